@@ -49,6 +49,8 @@ handleFaults();
 // What goes through here in bulk (chunks, images) is in buffers outside the heap. Left alone, V8 goes through the whole heap for each
 // 64 MB of them: that was two fifths of all processor time of a restore.
 setFlagsFromString('--external-memory-accounted-in-global-limit');
+// For the worker threads, which would otherwise get the main thread's small young generation.
+setFlagsFromString('--max-semi-space-size=16');
 raisePriority();
 protectFromOomKiller();
 await answerInterfacesAtOnce();

@@ -17,6 +17,17 @@ const lazyBuildKit = {
   },
 };
 
+/** `import` evaluates every lazy export of a built-in module: for node:http that is the WebSocket client, with 4.5 MB. */
+const lazyBuiltins = {
+  name: 'lazy-builtins',
+  setup({ onResolve, onLoad }) {
+    onResolve({ filter: /^(node:)?(http|util)$/ }, ({ path, kind }) =>
+      kind === 'import-statement' ? { path, namespace: 'builtin' } : undefined,
+    );
+    onLoad({ filter: /./, namespace: 'builtin' }, ({ path }) => ({ contents: `module.exports = require('${path}');` }));
+  },
+};
+
 const entries = {
   'task-org-peer': 'src/cli/task-org-peer.ts',
   'task-org': 'src/cli/task-org.ts',
@@ -50,10 +61,14 @@ const programs = build({
   platform: 'node',
   format: 'esm',
   target: 'node22',
+  // V8 keeps the text of every loaded file, with two bytes a character if a comment is not Latin-1. Names stay, for stack traces.
+  minifyWhitespace: true,
+  lineLimit: 200,
+  legalComments: 'linked',
   sourcemap: 'linked',
   sourcesContent: false,
   alias: { ssh2: './config/tooling/ssh2-later.cjs' },
-  plugins: [lazyBuildKit],
+  plugins: [lazyBuildKit, lazyBuiltins],
   external: ['classic-level', '@fastify/swagger-ui', 'dockerode/lib/*', 'systeminformation', 'playwright-core'],
   banner: { js: "import { createRequire as __cr } from 'node:module'; const require = __cr(import.meta.url);" },
   logLevel: 'warning',

@@ -3,7 +3,6 @@ import { showConfig } from '../model/config.ts';
 import { VERSION } from '../model/version.ts';
 import type { Log } from '../ports/log.ts';
 import { type ApiContext, expectOk, type NoticeBus } from '../services/api/context.ts';
-import { createMetrics } from '../services/api/metrics.ts';
 import { type ApiServer, startApi } from '../services/api/server.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { SECRET_SETTING } from './credentials.ts';
@@ -38,6 +37,7 @@ export async function openApi(deps: {
     () => driver.peer.state(),
     () => clock.wall(),
   );
+  let metrics: ApiContext['metrics'] | undefined;
   const ctx: ApiContext = {
     version: VERSION,
     clusterId,
@@ -61,7 +61,11 @@ export async function openApi(deps: {
     waiting: waiting.ask,
     rejectedPeers: () => transport.rejected(),
     misconduct: () => transport.misconduct(),
-    metrics: createMetrics({ driver, transport, dataChecks: backup.dataChecks, volumes, offsite }),
+    metrics: async () => {
+      const { createMetrics } = await import('../services/api/metrics.ts');
+      metrics ??= createMetrics({ driver, transport, dataChecks: backup.dataChecks, volumes, offsite });
+      return await metrics();
+    },
     makeToken,
     recover: exits.recover,
     rejoin: async (epochId) => driver.post({ type: 'rejoin', epochId }),

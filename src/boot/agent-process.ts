@@ -66,7 +66,13 @@ export class AgentProcess {
       detached: true,
       // V8 keeps here what it made of the programs: without it the agent's next start takes a quarter more processor time.
       // With the usual four threads, writes that wait for a replicated volume could starve the log that would release them.
-      env: { NODE_COMPILE_CACHE: join(options.dataDir, 'run', 'compiled'), UV_THREADPOOL_SIZE: '24', ...process.env },
+      // glibc would keep freed memory for each of these threads.
+      env: {
+        MALLOC_ARENA_MAX: '2',
+        NODE_COMPILE_CACHE: join(options.dataDir, 'run', 'compiled'),
+        UV_THREADPOOL_SIZE: '24',
+        ...process.env,
+      },
     });
     this.#child = child;
     let ended = false;

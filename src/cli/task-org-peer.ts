@@ -64,7 +64,8 @@ process.exitCode = await runBoot([
   '--data-dir',
   dataDir,
   '--agent-node-arg',
-  '--max-semi-space-size=16',
+  // V8 keeps the pages of a young generation that has once been large: 20 MB of an idle agent.
+  '--max-semi-space-size=2',
   '--',
   '--data-dir',
   dataDir,

@@ -14,7 +14,7 @@ const REST_PER_PEER_MS = 2_000;
 const WINDOW_MS = 20_000;
 const MIB = 1024 * 1024;
 /** What a peer may cost. */
-const LIMIT = { memoryMiB: 150, cpuPercent: 3 };
+const LIMIT = { memoryMiB: 110, cpuPercent: 1 };
 /** A peer of the largest cluster may cost so many times what one of the smallest does. */
 const GROWTH_LIMIT = 1.5;
 

@@ -42,6 +42,10 @@ export interface ApiServer {
   close(): Promise<void>;
 }
 
+const unused = (): never => {
+  throw new TaskOrgError('internal', 'a route has no schema compiler');
+};
+
 /** The routes, not listening anywhere yet. */
 export async function createApi(ctx: ApiContext, features: readonly FeatureService[]): Promise<FastifyInstance> {
   const app: FastifyInstance = Fastify({
@@ -49,6 +53,8 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
     bodyLimit: LIMITS.rpcFrameBytes,
     forceCloseConnections: true,
     routerOptions: { maxParamLength: 128 },
+    // Otherwise Fastify loads its default compilers, which are replaced below.
+    schemaController: { compilersFactory: { buildValidator: unused, buildSerializer: unused } },
   });
   await app.register(swagger, {
     openapi: {

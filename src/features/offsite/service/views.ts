@@ -1,4 +1,3 @@
-import { Gauge, Registry } from 'prom-client';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { OffsiteViews } from '../../../services/api/context.ts';
 import { coverageOf } from '../core/coverage.ts';
@@ -30,6 +29,7 @@ const READINGS: readonly Reading[] = [
 async function metricsOf(state: ClusterState, wall: number): Promise<string> {
   const all = targets.all(state);
   if (all.size === 0) return '';
+  const { Gauge, Registry } = (await import('prom-client')).default;
   // A new registry for each scrape, so that a removed target leaves no series behind.
   const registry = new Registry();
   for (const [name, help, read] of READINGS) {
