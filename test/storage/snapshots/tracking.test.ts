@@ -1,6 +1,17 @@
 import { spawn } from 'node:child_process';
 import { hash } from 'node:crypto';
-import { lstatSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  constants,
+  openSync,
+  lstatSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -12,12 +23,15 @@ import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
 import { Chunker } from '../../../src/storage/chunks/chunker.ts';
 import { captureTrees } from '../../../src/storage/snapshots/capture.ts';
 import { ChangeTrackers, FULL_SCAN_EVERY_MS } from '../../../src/storage/snapshots/change-tracker.ts';
+import { entriesOf, readRoot } from '../../../src/storage/snapshots/index-reader.ts';
+import type { Part } from '../../../src/storage/snapshots/snapshot-format.ts';
 import { walk } from '../../../src/storage/snapshots/reading.ts';
 import { libc } from '../../../src/storage/snapshots/system-calls.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { chunksIn } from '../../fixtures/trees.ts';
 
 const SEEDS = Number(process.env.TASKORG_TEST_SEEDS ?? 1);
+const O_TMPFILE = 0o20000000 | constants.O_DIRECTORY;
 const WRITER = join(import.meta.dirname, '../../fixtures/volume-writer.py');
 
 const line = (path: string, mode: number, modifiedAt: number, content: Uint8Array): string =>
@@ -103,7 +117,7 @@ async function trackedVolume(files: number, seed = 0) {
   }
 
   await run(`random.seed(${seed}); fill(${files})`);
-  return { dir, run, capture, isTracked, settle, restart: () => trackers.close() };
+  return { dir, chunks, run, capture, isTracked, settle, restart: () => trackers.close() };
 }
 
 describe.skipIf(lacks('root', 'fanotify', 'program:python3'))('tracked captures', () => {
@@ -137,15 +151,17 @@ describe.skipIf(lacks('root', 'fanotify', 'program:python3'))('tracked captures'
   });
 
   it('examine only what changed, and write the index that a full scan writes', async () => {
-    const { run, capture, settle } = await trackedVolume(400);
-    await capture();
+    const { chunks, run, capture, settle } = await trackedVolume(400);
+    const [part] = readRoot(chunks, (await capture()).root).parts;
+    const [leaf] = entriesOf(chunks, part as Part);
     // A file that was too recent to be known at the first scans is examined a few more times.
     await settle();
-    await run('write("a/new"); remove_run()');
+    // Without its last entry, the leaf ends elsewhere.
+    await run(`os.unlink("${leaf?.at(-1)?.path}"); write("0")`);
     const statx = vi.spyOn(libc, 'statx');
     onTestFinished(() => statx.mockRestore());
     const { root, isTracked } = await capture();
-    expect([isTracked, statx.mock.calls.length < 300]).toEqual([true, true]);
+    expect([isTracked, statx.mock.calls.length < 100]).toEqual([true, true]);
     expect(await capture({ tracking: 'keep' })).toMatchObject({ root, newChunks: 0 });
   });
 
@@ -155,7 +171,10 @@ describe.skipIf(lacks('root', 'fanotify', 'program:python3'))('tracked captures'
       'a new directory': () => run('os.mkdir("d"); write("d/f"); map_file("d/f")'),
       'a renamed directory': () => run('os.rename("d", "e")'),
       'a socket': () => run('socket.socket(socket.AF_UNIX).bind("a/socket")'),
-      'lost events': () => run('for i in range(17000): os.close(os.open(f".", os.O_TMPFILE | os.O_RDWR))'),
+      'lost events': () => {
+        // This process's own opens fill the queue, but no other limit counts them.
+        for (let i = 0; i < 17_000; i++) closeSync(openSync(join(dir, 'volume'), O_TMPFILE | constants.O_RDWR));
+      },
       'a damaged cache': () => writeFileSync(join(dir, 'known.segments'), ''),
       'a restart': restart,
       'the time': () => {
