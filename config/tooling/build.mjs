@@ -36,6 +36,7 @@ const entries = {
   boot: 'src/boot.ts',
   'data-worker': 'src/data-worker.ts',
   'port-check': 'src/port-check.ts',
+  spawner: 'src/spawner.ts',
   sidecar: 'src/features/sidecar/main.ts',
   'view-server': 'src/features/socket-view/server/main.ts',
   'volume-server': 'src/features/replication/server/main.ts',

@@ -39,6 +39,7 @@ export interface LaunchOptions {
   readonly oomScore: number;
   /** Words before the launcher's own, which also make it that user. Absent: none. */
   readonly before?: readonly string[];
+  readonly stdinFile?: string | undefined;
 }
 
 export interface Launched {
@@ -48,10 +49,15 @@ export interface Launched {
   readonly open: () => void;
 }
 
+export interface LaunchedReplica extends Omit<Launched, 'child'> {
+  readonly exited: Promise<void>;
+}
+
 export const EXIT_FILE = 'exit';
 
 /** Starts the launcher of a replica, its output appended to `stdout.log` and `stderr.log` in `dir`, waiting at its gate. */
-export async function launchReplica(dir: string, options: LaunchOptions, stdinFile?: string): Promise<Launched> {
+export async function launchReplica(dir: string, options: LaunchOptions): Promise<LaunchedReplica> {
+  const { stdinFile } = options;
   const fds: number[] = [];
   try {
     for (const [name, flags] of [
@@ -62,7 +68,9 @@ export async function launchReplica(dir: string, options: LaunchOptions, stdinFi
       fds.push(openSync(join(dir, name), flags, 0o600));
     if (stdinFile !== undefined) fds.push(openSync(stdinFile, 'r'));
     const [out, err, exit, input] = fds as [number, number, number, number?];
-    return await launch(LAUNCHER, [input ?? 'ignore', out, err, 'pipe', exit], options);
+    const { child, ...launched } = await launch(LAUNCHER, [input ?? 'ignore', out, err, 'pipe', exit], options);
+    child.unref();
+    return { ...launched, exited: new Promise((resolve) => child.once('exit', () => resolve())) };
   } finally {
     for (const fd of fds) closeSync(fd);
   }

@@ -27,9 +27,9 @@ import type {
 import { BackupPauses } from './backup-pauses.ts';
 import { cgroupMounts } from './cgroup-fs.ts';
 import { findCommand } from './command-path.ts';
-import { changeLimits, replicaCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
+import { changeLimits, parentCgroupName, replicaCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
 import { type ReadLogsOptions, readReplicaLogs } from './replica-logs.ts';
-import { readRecord, recordDirectories, writeRecord } from './replica-record.ts';
+import { readRecord, recordDirectories, removeReplicaDirectory, writeRecord } from './replica-record.ts';
 import { CpuPins, usableCores } from './cpu-pins.ts';
 import { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
@@ -38,6 +38,7 @@ import { KILLED, ProcessReplica } from './process-replica.ts';
 import { execInReplica } from './process-exec.ts';
 import { openProcessOutput } from './process-output.ts';
 import { processStats } from './process-stats.ts';
+import { Spawner } from './spawner.ts';
 import { type StartContext, startReplica } from './start-replica.ts';
 import { endUnrecorded } from './unrecorded.ts';
 import { resolveUser } from './users.ts';
@@ -97,10 +98,11 @@ class ProcessRuntime implements Runtime {
     this.#ctx = {
       dataDir: options.dataDir,
       // What stands in it and has no record is ended: a sandbox needs one of its own.
-      groupParent: `taskorg-${plain(options.clusterId).slice(0, 8)}-${plain(options.nodeId).slice(-8)}${isolated ? '-sandbox' : ''}`,
+      groupParent: `${parentCgroupName(options.clusterId, options.nodeId)}${isolated ? '-sandbox' : ''}`,
       isolated,
       pins: new CpuPins(usableCores()),
       ports: new HostPorts(),
+      spawner: new Spawner(),
       log: options.log,
     };
     mkdirSync(this.#replicasDir, { recursive: true, mode: 0o700 });
@@ -179,11 +181,7 @@ class ProcessRuntime implements Runtime {
       );
       const replica = new ProcessReplica(dir, launched.record);
       this.#replicas.set(replicaId, replica);
-      const { child } = launched;
-      child.unref();
-      const over = (): void => void (this.#closed || this.#over(replica));
-      if (child.exitCode !== null || child.signalCode !== null) over();
-      else child.once('exit', over);
+      void launched.exited.then(() => (this.#closed ? undefined : this.#over(replica)));
       launched.open();
       const note = `limits not enforced on this machine: ${launched.unmet.join(', ')}`;
       return { ...(replica.observe() as ObservedReplica), ...(launched.unmet.length > 0 ? { note } : {}) };
@@ -248,7 +246,7 @@ class ProcessRuntime implements Runtime {
       await Promise.race([Promise.all(replica.readers), delay(LAST_READ_MS, undefined, { ref: false })]);
     if (this.#replicas.get(replica.replicaId) === replica) this.#replicas.delete(replica.replicaId);
     if (keep) await setAside(this.#o.dataDir, replica.replicaId, replica.dir);
-    else await rm(replica.dir, { recursive: true, force: true });
+    else await removeReplicaDirectory(replica.dir);
   }
 
   /** A run ended: what is left is ended too, then everybody is told, once. */
@@ -294,7 +292,7 @@ class ProcessRuntime implements Runtime {
     const unmet = changeLimits(record.cgroupDirs, { cpus, pins, memoryBytes }, this.#ctx.pins.all);
     if (unmet.length > 0)
       throw new TaskOrgError('refused', `the kernel did not accept the limit on ${unmet.join(' and ')}`);
-    await writeRecord(dir, Object.assign(record, { pins: pins ?? '', memoryBytes }));
+    writeRecord(dir, Object.assign(record, { pins: pins ?? '', memoryBytes }));
   }
 
   async stats(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
@@ -366,6 +364,7 @@ class ProcessRuntime implements Runtime {
     clearInterval(this.#timer);
     await this.#ready.catch(() => {});
     for (const replica of this.#replicas.values()) replica.leave();
+    this.#ctx.spawner.close();
     removeParentCgroup(this.#ctx.groupParent);
   }
 
@@ -429,8 +428,6 @@ class ProcessRuntime implements Runtime {
     }
   }
 }
-
-const plain = (text: string): string => text.replace(/[^A-Za-z0-9]/g, '');
 
 const aborted = (signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {

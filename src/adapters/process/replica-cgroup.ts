@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, readdirSync, rmdirSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -15,6 +15,8 @@ const V2_WANTED = ['cpuset', 'cpu', 'memory', 'pids'];
 const PIDS_MAX = 8192;
 const REMOVE_TRIES = 40;
 const REMOVE_PAUSE_MS = 5;
+/** How long the parent groups count as set up, so that a burst of starts does not repeat that. */
+const PARENTS_VALID_MS = 1000;
 
 export interface CgroupLimits {
   /** Cores, 0 = no limit. */
@@ -34,36 +36,53 @@ export interface ReplicaCgroup {
   readonly unmet: readonly string[];
 }
 
+interface Group {
+  readonly mount: CgroupMount;
+  readonly dir: string;
+}
+
+let prepared: { readonly parent: string; readonly groups: readonly Group[]; readonly until: number } | undefined;
+
+/** Makes the group `PARENT` in every hierarchy worth one. */
+function prepareParents(parent: string): readonly Group[] {
+  const now = performance.now();
+  if (prepared?.parent === parent && now < prepared.until && prepared.groups.every(({ dir }) => existsSync(dir)))
+    return prepared.groups;
+  const own = cgroupsOf('self');
+  const groups: Group[] = [];
+  for (const mount of cgroupMounts()) {
+    const controllers = mount.v2 ? ['v2'] : mount.controllers.filter((c) => V1_WANTED.includes(c));
+    const ours = own?.get(controllers[0] ?? '');
+    const dir = ours === undefined ? undefined : directoryOf(mount, join(dirname(ours), parent));
+    if (dir === undefined) continue;
+    if (mount.v2) delegate(dirname(dir));
+    if (!makeGroup({ mount, dir })) continue;
+    if (mount.v2) delegate(dir);
+    groups.push({ mount, dir });
+  }
+  prepared = { parent, groups, until: now + PARENTS_VALID_MS };
+  return groups;
+}
+
+/** False if this hierarchy does not allow it; the others may. */
+function makeGroup({ mount, dir }: Group): boolean {
+  try {
+    mkdirSync(dir, { recursive: true });
+  } catch {
+    return false;
+  }
+  if (mount.controllers.includes('cpuset')) inheritCpuset(dir);
+  return true;
+}
+
 /**
  * Makes the group `PARENT/NAME` in every hierarchy worth one. Undefined where no group can be killed as a whole (not
  * allowed, or no cgroups): then the process group is all there is.
  */
 export function createReplicaCgroup(parent: string, name: string, limits: CgroupLimits): ReplicaCgroup | undefined {
-  const own = cgroupsOf('self');
-  if (!own) return undefined;
-  const made: { mount: CgroupMount; dir: string }[] = [];
-  for (const mount of cgroupMounts()) {
-    const controllers = mount.v2 ? ['v2'] : mount.controllers.filter((c) => V1_WANTED.includes(c));
-    const ours = own.get(controllers[0] ?? '');
-    const base = ours === undefined ? undefined : directoryOf(mount, join(dirname(ours), parent));
-    if (base === undefined) continue;
-    try {
-      if (mount.v2) {
-        delegate(dirname(base));
-        mkdirSync(base, { recursive: true });
-        delegate(base);
-      } else {
-        mkdirSync(base, { recursive: true });
-        if (mount.controllers.includes('cpuset')) inheritCpuset(base);
-      }
-      const dir = join(base, name);
-      mkdirSync(dir, { recursive: true });
-      if (mount.controllers.includes('cpuset')) inheritCpuset(dir);
-      made.push({ mount, dir });
-    } catch {
-      // not allowed in this hierarchy: the others may do
-    }
-  }
+  const made = prepareParents(parent)
+    .map(({ mount, dir }) => ({ mount, dir: join(dir, name) }))
+    .filter(makeGroup);
   const killers = made.filter(({ mount, dir }) =>
     mount.v2 ? existsSync(join(dir, 'cgroup.kill')) : mount.controllers.includes('freezer'),
   );
@@ -77,18 +96,20 @@ export function createReplicaCgroup(parent: string, name: string, limits: Cgroup
 }
 
 /**
- * Moves the process into the group, in every hierarchy. Throws where the kernel refuses. Not on the event loop's thread:
- * the first move in a while waits for a grace period of the kernel's RCU, 15 ms and more.
+ * Moves the process into the group, in every hierarchy. Throws where the kernel refuses. The first move is not on the event
+ * loop's thread: after a pause it waits for a grace period of the kernel's RCU, 15 ms and more, which those that follow it do not.
  */
 export async function enterCgroup(dirs: readonly string[], pid: number): Promise<void> {
-  for (const dir of dirs) await writeFile(join(dir, 'cgroup.procs'), String(pid));
+  const [first, ...others] = dirs.map((dir) => join(dir, 'cgroup.procs'));
+  if (first !== undefined) await writeFile(first, String(pid));
+  for (const file of others) writeFileSync(file, String(pid));
 }
 
 /** Removes the group; its processes must be dead. A busy one is tried again for 200 ms, then left to the next call. */
 export async function removeCgroup(dirs: readonly string[]): Promise<void> {
   for (const dir of dirs) {
     for (let i = 0; i < REMOVE_TRIES; i++) {
-      if (cgroupTree(dir).reverse().every(rmdirQuietly)) break;
+      if (rmdirQuietly(dir) || cgroupTree(dir).reverse().every(rmdirQuietly)) break;
       await delay(REMOVE_PAUSE_MS);
     }
   }
@@ -187,6 +208,18 @@ export function removeParentCgroup(parent: string): void {
     const base = parentOf(mount, own, parent);
     if (base !== undefined) rmdirQuietly(base);
   }
+}
+
+const plain = (text: string): string => text.replace(/[^A-Za-z0-9]/g, '');
+
+/** The group above those of one peer's replicas. */
+export const parentCgroupName = (clusterId: string, nodeId: string): string =>
+  `taskorg-${plain(clusterId).slice(0, 8)}-${plain(nodeId).slice(-8)}`;
+
+/** Removes the empty groups of a cluster whose peers this process started and killed. A killed peer leaves them behind. */
+export async function removeClusterCgroups(clusterId: string): Promise<void> {
+  for (const [name, dirs] of replicaCgroups(''))
+    if (name.startsWith(parentCgroupName(clusterId, ''))) await removeCgroup(dirs);
 }
 
 const parentOf = (

@@ -9,10 +9,11 @@ import { type ReplicaRecord, storedEnv, writeRecord } from './replica-record.ts'
 import type { CpuPins } from './cpu-pins.ts';
 import type { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
-import { type Launched, launchReplica } from './launcher.ts';
+import { type LaunchedReplica, launchReplica } from './launcher.ts';
 import { inNewNetwork } from './own-network.ts';
 import { bootId, readProcStat } from './proc-fs.ts';
 import { targetOf } from './process-replica.ts';
+import type { Spawner } from './spawner.ts';
 import { resolveUser } from './users.ts';
 import { prepareEnvironment } from './work-directory.ts';
 import { coresToPin } from '../../model/reservations.ts';
@@ -25,10 +26,11 @@ export interface StartContext {
   readonly isolated: boolean;
   readonly pins: CpuPins;
   readonly ports: HostPorts;
+  readonly spawner: Spawner;
   readonly log: Log;
 }
 
-export interface StartedReplica extends Launched {
+export interface StartedReplica extends LaunchedReplica {
   readonly record: ReplicaRecord;
   /** Limits that this machine cannot enforce. */
   readonly unmet: readonly string[];
@@ -68,8 +70,15 @@ export async function startReplica(
     signal.throwIfAborted();
     const before = ctx.isolated ? { before: inNewNetwork(user) } : {};
     const argv = [...spec.command, ...spec.args];
-    const options = { argv, oomScore: oomScoreOf(desired), ...around, ...user, ...before };
-    const launched = await launchReplica(dir, options, desired.stdinFile);
+    const options = {
+      argv,
+      oomScore: oomScoreOf(desired),
+      ...around,
+      ...user,
+      ...before,
+      stdinFile: desired.stdinFile,
+    };
+    const launched = await (spec.job === undefined ? launchReplica(dir, options) : ctx.spawner.launch(dir, options));
     const startTicks = readProcStat(launched.pid)?.startTicks ?? 0;
     target = { type: 'process-group', pgid: launched.pid, startTicks };
     const record: ReplicaRecord = {
@@ -89,11 +98,9 @@ export async function startReplica(
       pins: pins ?? '',
     };
     // The launcher stands in its cgroup before that is registered: a kill from then on cannot miss it.
-    const [entered] = await Promise.all([enter(ctx, group, replicaId, launched.pid), writeRecord(dir, record)]);
-    if (!entered && record.killPaths.length > 0) {
-      record.killPaths = [];
-      await writeRecord(dir, record);
-    }
+    const entered = await enter(ctx, group, replicaId, launched.pid);
+    if (!entered) record.killPaths = [];
+    writeRecord(dir, record);
     const unmet = entered ? (group?.unmet ?? []) : limitsOf(desired);
     if (unmet.length > 0)
       ctx.log.warn(
