@@ -8,7 +8,7 @@ import { nodeName } from './fleet.ts';
 import { commandLine, signalPid } from './hosts/processes.ts';
 import { type LiveBackend, LiveStage } from './live-stage.ts';
 import { apiSocket, isAgentCommand, peerCommand } from './peer-command.ts';
-import { killPeer, processesOfPeer, STAGE_MARK } from './processes-of-peer.ts';
+import { killPeer, removeCgroupsOfPeers, processesOfPeer, STAGE_MARK } from './processes-of-peer.ts';
 import type { FaultAction, ScenarioStage, StageFault, StageOptions, Topology } from './types.ts';
 
 /**
@@ -115,6 +115,7 @@ class ProcessBackend implements LiveBackend {
 
   async teardown(): Promise<void> {
     for (const [node, child] of this.#children) await killPeer(child.pid, this.dataDir(node));
+    await removeCgroupsOfPeers([...this.#children.keys()].map((node) => this.dataDir(node)));
     if (this.#dir !== '' && !this.#options.keep) rmSync(this.#dir, { recursive: true, force: true });
   }
 

@@ -1,6 +1,8 @@
 import { readFileSync, readlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
+import { readText } from '../../adapters/host/sysfs.ts';
 import { listProcesses, readProcStat } from '../../adapters/process/proc-fs.ts';
+import { removeClusterCgroups } from '../../adapters/process/replica-cgroup.ts';
 import { commandLine, signalPid } from './hosts/processes.ts';
 
 /** Environment mark of everything a stage starts; children that keep their environment carry it on. */
@@ -44,6 +46,14 @@ export async function killPeer(rootPid: number | undefined, dataDir: string): Pr
     await delay(2);
   }
   return atMs;
+}
+
+/** After all peers of a local cluster were killed, and before their data directories are deleted. */
+export async function removeCgroupsOfPeers(dataDirs: readonly string[]): Promise<void> {
+  const ids = dataDirs.flatMap(
+    (dir) => /"clusterId": ?"([^"]+)"/.exec(readText(`${dir}/cluster.json`) ?? '')?.[1] ?? [],
+  );
+  for (const id of new Set(ids)) await removeClusterCgroups(id);
 }
 
 function belongs(pid: number, dataDir: string): boolean {
