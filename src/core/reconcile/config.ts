@@ -28,6 +28,8 @@ export interface ReconcileConfig {
   readonly keepEndedMs: DurationMs;
   /** Ended replicas kept; the oldest go first. */
   readonly keepEnded: number;
+  /** Changes of process jobs' replicas are announced this late at most. */
+  readonly jobFactsMs: DurationMs;
   /** `released` is said again this often while the record still names this machine. */
   readonly releaseRepeatMs: DurationMs;
 }
@@ -48,5 +50,6 @@ export const DEFAULT_RECONCILE_CONFIG: ReconcileConfig = {
   endRetryCapMs: ms(10_000),
   keepEndedMs: ms(600_000),
   keepEnded: 64,
+  jobFactsMs: ms(200),
   releaseRepeatMs: ms(2000),
 };

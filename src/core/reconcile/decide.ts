@@ -138,7 +138,7 @@ export function sendStop(ctx: ReconcileState, c: Replica, graceful: boolean, rea
   c.stopSeen = false;
   c.graceful = graceful;
   ctx.timers.delete(`p${c.id}`);
-  ctx.factsDirty = true;
+  ctx.changed.add(c);
   const stopSignal = c.spec?.stopSignal ?? UNKNOWN_STOP.signal;
   const graceMs = ctx.graces?.get(c.id) ?? c.spec?.stopGraceMs ?? UNKNOWN_STOP.graceMs;
   c.graceMs = graceMs;
@@ -187,7 +187,7 @@ function onExit(ctx: ReconcileState, c: Replica, exit: Exit): void {
   c.exit = exit;
   c.health = 'none';
   ctx.timers.delete(`h${c.id}`);
-  ctx.factsDirty = true;
+  ctx.changed.add(c);
   const next = afterExit(spec, c.restarts, exit);
   if (!next.restart && hasUnsavedResults(spec, exit)) {
     beginFinalBackup(ctx, c);
@@ -217,7 +217,7 @@ export function waitFor(ctx: ReconcileState, c: Replica, phase: 'backoff' | 'blo
   c.startedMono = undefined;
   // Up to 10 % of jitter, so that replicas that failed together do not restart together.
   ctx.timers.set(`p${c.id}`, Math.ceil(ctx.now + pauseMs * (1 + ctx.rng.next() / 10)));
-  ctx.factsDirty = true;
+  ctx.changed.add(c);
 }
 
 export function reportEnd(ctx: ReconcileState, c: Replica): void {
@@ -271,7 +271,7 @@ function startWaiting(ctx: ReconcileState): void {
     c.present = true;
     ctx.startsOut++;
     if (c.desired.spec.dependsOn) limit++;
-    ctx.factsDirty = true;
+    ctx.changed.add(c);
     ctx.effects.push({ type: 'start', replicaId: c.id, replica: withJoined(ctx, c, asNamed(c.desired)) });
   }
 }
@@ -327,7 +327,7 @@ export function checked(ctx: ReconcileState, c: Replica, ok: boolean, output: st
       }
     }
   }
-  if (before !== c.health) ctx.factsDirty = true;
+  if (before !== c.health) ctx.changed.add(c);
 }
 
 /** A health check is due, or the one that is out is overdue. */

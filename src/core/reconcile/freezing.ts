@@ -15,5 +15,5 @@ export function setFrozen(ctx: ReconcileState, c: Replica, frozen: boolean): voi
   // Checks restart, as for an adopted replica, once it runs again.
   c.health = 'none';
   ctx.timers.delete(`h${c.id}`);
-  ctx.factsDirty = true;
+  ctx.changed.add(c);
 }

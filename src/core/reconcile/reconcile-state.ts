@@ -15,7 +15,7 @@ export type RuntimeKind = 'docker' | 'process';
 /**
  * What the parts of this core share: the replicas, their timers, the effects of the step under way. Timer names: `p` + id
  * for what the phase waits for, `h` health, `e` end report, `k` how long an ended replica is kept, `l` + lease key, `r` +
- * lease key.
+ * lease key. `f` alone announces the facts of jobs.
  */
 export class ReconcileState {
   readonly replicas = new Map<ReplicaId, Replica>();
@@ -49,7 +49,8 @@ export class ReconcileState {
   /** The records have been current at least once since this agent started. */
   wasCurrent = false;
   startsOut = 0;
-  factsDirty = false;
+  /** Replicas whose fact may have changed in this step. */
+  readonly changed = new Set<Replica>();
   effects: ReconcileEffect[] = [];
   #order = 0;
 
@@ -81,7 +82,7 @@ export class ReconcileState {
     siblings?.delete(c);
     if (siblings?.size === 0) this.bySlot.delete(c.slotText);
     for (const prefix of ['p', 'h', 'e', 'k']) this.timers.delete(prefix + c.id);
-    this.factsDirty = true;
+    this.changed.add(c);
     // A newer replica of the slot may have waited for this one.
     for (const s of siblings ?? []) this.touch(s);
   }
@@ -89,7 +90,7 @@ export class ReconcileState {
   /** The replica is to be decided upon (again) before this step ends, and its fact may have changed. */
   touch(c: Replica): void {
     this.dirty.add(c);
-    this.factsDirty = true;
+    this.changed.add(c);
   }
 
   touchSlot(c: Replica): void {

@@ -67,8 +67,7 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
       desiredOnce = true;
     } else onEvent(ctx, event);
     settle(ctx);
-    if (ctx.factsDirty) ctx.effects.push({ type: 'facts' });
-    ctx.factsDirty = false;
+    announceFacts(ctx);
     const { effects } = ctx;
     ctx.effects = [];
     return effects;
@@ -91,6 +90,16 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
         .map((c) => ({ replicaId: c.id, ...c.key, wanted: c.desired !== undefined, lost: c.lost })),
   };
 }
+
+/** Short jobs change many times a second, and their results do not depend on facts. So their changes are announced together. */
+function announceFacts(ctx: ReconcileState): void {
+  if (ctx.changed.size === 0) return;
+  if ([...ctx.changed].some((c) => !isProcessJob(c) || c.exclusive)) ctx.effects.push({ type: 'facts' });
+  else if (ctx.timers.get('f') === undefined) ctx.timers.set('f', ctx.now + ctx.config.jobFactsMs);
+  ctx.changed.clear();
+}
+
+const isProcessJob = (c: Replica): boolean => c.spec?.job !== undefined && c.runtime === 'process';
 
 function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'desired' }>): void {
   switch (event.type) {
@@ -136,7 +145,7 @@ function onReplicaEvent(ctx: ReconcileState, c: Replica, event: ReplicaEvent): v
     case 'start-progress':
       if (c.phase !== 'starting' || c.error === event.words) return;
       c.error = event.words;
-      ctx.factsDirty = true;
+      ctx.changed.add(c);
       return;
     case 'start-failed':
       startAnswered(ctx, c);
@@ -184,7 +193,7 @@ function onStopAnswered(ctx: ReconcileState, c: Replica, error: string): void {
   else {
     c.error = `cannot be stopped: ${error}`;
     c.stopTries++;
-    ctx.factsDirty = true;
+    ctx.changed.add(c);
   }
   if (c.stopsOut > 0) {
     // A driver may answer two stops at once; the second answer is not waited for longer than this.
@@ -230,8 +239,7 @@ function onDesired(ctx: ReconcileState, event: Extract<ReconcileEvent, { type: '
     const c = ctx.replicas.get(id);
     // As in Docker, `down` and `rm` leave no container of a service. Those of other tasks stay a while for their logs.
     // A job's output is saved before it ends, and each replica that stays adds to the cost of the next job.
-    const isProcessJob = c?.spec?.job !== undefined && c.runtime === 'process';
-    if (c?.endCommitted && (c.spec?.service !== undefined || isProcessJob)) clearKept(ctx, c);
+    if (c?.endCommitted && (c.spec?.service !== undefined || isProcessJob(c))) clearKept(ctx, c);
   }
   ctx.evicting = [...ctx.replicas.values()].filter((c) => c.desired?.evicts);
   ctx.graces = event.graces;
@@ -360,6 +368,7 @@ function onLease(ctx: ReconcileState, { key, deadline, stopAllowanceMs }: LeaseD
 }
 
 function onTimer(ctx: ReconcileState, name: string): void {
+  if (name === 'f') return void ctx.effects.push({ type: 'facts' });
   const rest = name.slice(1);
   if (name.startsWith('l')) {
     const lease = ctx.leases.get(rest);

@@ -63,6 +63,20 @@ it.each([{ service: 'init' }, { job: 'sum', runtime: 'process' as const }])(
   },
 );
 
+it("announces a process job's facts a moment later, and those of a service at once", () => {
+  const announces = (fields: object): boolean[] => {
+    const { spec, ...rest } = service('no');
+    const { core, listing } = bench();
+    listing([]);
+    const replicas = [{ ...rest, spec: { ...spec, ...fields } }];
+    const atOnce = core.step({ type: 'desired', replicas, current: true }, monoMs(2000), wallMs(0));
+    const later = core.step({ type: 'tick' }, monoMs(2200), wallMs(0));
+    return [atOnce, later].map((effects) => effects.some(({ type }) => type === 'facts'));
+  };
+  expect(announces({ job: 'sum', runtime: 'process' })).toEqual([false, true]);
+  expect(announces({})).toEqual([true, false]);
+});
+
 it("stops with an order's grace, and kills a stopping replica once when ordered to", () => {
   const { machine, id } = running(service('on-failure'));
   const order = (graceMs: number) =>
