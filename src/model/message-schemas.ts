@@ -176,6 +176,7 @@ const FACTS = {
   'facts-digest': define('facts-digest', {
     digest: list(Type.Tuple([NodeIdSchema, IncarnationSchema, Whole()]), LIMITS.peers),
     reply: Type.Boolean(),
+    partial: Type.Optional(Type.Literal(true)),
   }),
   'facts-want': define('facts-want', { nodes: list(NodeIdSchema, LIMITS.peers) }),
 };

@@ -27,6 +27,8 @@ export type FactsMessage =
       readonly type: 'facts-digest';
       readonly digest: readonly (readonly [NodeId, Incarnation, number])[];
       readonly reply: boolean;
+      /** It says nothing of the peers that it leaves out. Since version 9. */
+      readonly partial?: true;
     }
   | { readonly type: 'facts-want'; readonly nodes: readonly NodeId[] };
 

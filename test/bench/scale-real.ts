@@ -68,7 +68,8 @@ export async function realTraffic(): Promise<Phases> {
     const after = await read();
     return trafficOf((key) => after[key] - before[key]);
   };
-  process.once('SIGINT', interrupted).once('SIGTERM', interrupted);
+  // Not `once`: a second signal must not end the process before its peers are gone.
+  process.on('SIGINT', interrupted).on('SIGTERM', interrupted);
   try {
     for (const node of nodes)
       cluster.extras.set(node, { env: { TASKORG_MEMBERSHIP_FULL_MESH_PEERS: String(FULL_MESH_PEERS) } });
@@ -85,8 +86,8 @@ export async function realTraffic(): Promise<Phases> {
     });
     return { idle, active };
   } finally {
-    process.off('SIGINT', interrupted).off('SIGTERM', interrupted);
     for (const api of apis) api.close();
     await cluster.dispose();
+    process.off('SIGINT', interrupted).off('SIGTERM', interrupted);
   }
 }

@@ -3,6 +3,8 @@ import { foundWith, recordOf } from '../../src/chaos/sim/faults.ts';
 import type { Machine } from '../../src/chaos/sim/machine.ts';
 import { checkRecords, unsettled } from '../../src/chaos/sim/settled.ts';
 import type { World } from '../../src/chaos/sim/world.ts';
+import type { NodeFacts } from '../../src/model/facts.ts';
+import type { NodeId } from '../../src/model/ids.ts';
 import { type Cost, CostMeter, PEER_ID_LENGTH } from './scale-meter.ts';
 
 const LOOK_MS = 20;
@@ -37,6 +39,13 @@ export function runUntil(world: World, missing: () => string | undefined): numbe
   return world.now - start;
 }
 
+/** Gives everybody the others' first facts. As messages they are a million steps at 1,000 machines, before anything is measured. */
+function shareFacts({ machines }: World): void {
+  const all = machines.flatMap((m) => m.peer?.facts().get(m.id) ?? []);
+  for (const { peer } of machines)
+    for (const facts of all) (peer?.facts() as Map<NodeId, NodeFacts> | undefined)?.set(facts.nodeId, facts);
+}
+
 /** All machines start together with the records on their disks, as after a power cut of the whole cluster. */
 export function formAtOnce(seed: string, machines: number, fullMeshPeers?: number): World {
   const { membership } = DEFAULT_PEER_CONFIG;
@@ -55,6 +64,7 @@ export function formAtOnce(seed: string, machines: number, fullMeshPeers?: numbe
     world.jumped(m, m.disk.applied);
     m.powerOn();
   }
+  shareFacts(world);
   runUntil(world, () => unsettled(world));
   world.run(world.now + REST_MS);
   return world;
@@ -77,31 +87,39 @@ export function measureWindow(world: World, durationMs: number, during: () => vo
   return { peers, master: costOf(world.leader() as Machine), simulatorMs };
 }
 
-/** A tenth of the machines, alike at every size: one voter, a tenth of those with a task, and others at random. */
+/** A tenth of the machines, alike at every size: one voter, a tenth of each task's holders, and others at random. */
 function chooseTenth(world: World): Machine[] {
   const master = world.leader() as Machine;
   const voters = master.peer?.consensus().membership.voters ?? [];
   const all = world.rngFor('victims').shuffle(world.machines.filter((m) => m !== master));
   const learners = all.filter((m) => !voters.includes(m.id));
-  const busy = learners.filter((m) => m.replicas.size > 0);
+  const holdersOf = (name: string): Machine[] => {
+    const busy = learners.filter((m) => [...m.replicas.values()].some((one) => one.desired.spec.name === name));
+    return busy.slice(0, Math.ceil(busy.length / 10));
+  };
   const lost = [
     ...all.filter((m) => voters.includes(m.id)).slice(0, 1),
-    ...busy.slice(0, Math.ceil(busy.length / 10)),
+    ...holdersOf('exclusive'),
+    ...holdersOf('available'),
     ...learners.filter((m) => m.replicas.size === 0),
   ];
-  return lost.slice(0, Math.ceil(world.machines.length / 10));
+  return [...new Set(lost)].slice(0, Math.ceil(world.machines.length / 10));
 }
 
-/** Every second task is exclusive. */
-export function runTasks(world: World, tasks: number): void {
-  for (let i = 0; i < tasks; i++) world.submit(world.leader() as Machine, makeSpec(`task${i}`, i % 2 === 0));
-  runUntil(world, () => (world.leader()?.peer?.state().tasks.size === tasks ? unsettled(world) : 'tasks wait'));
+/** An exclusive and an available task, with half of the replicas each. */
+export function runTasks(world: World, replicas: number): void {
+  for (const isExclusive of [true, false])
+    world.submit(
+      world.leader() as Machine,
+      makeSpec(isExclusive ? 'exclusive' : 'available', isExclusive, replicas / 2),
+    );
+  runUntil(world, () => (world.leader()?.peer?.state().tasks.size === 2 ? unsettled(world) : 'tasks wait'));
 }
 
-export function simulateLoss(seed: string, machines: number, tasks: number, windowMs: number): ScaleRun {
+export function simulateLoss(seed: string, machines: number, replicas: number, windowMs: number): ScaleRun {
   const world = formAtOnce(seed, machines);
-  runTasks(world, tasks);
-  world.run(world.now + 3000);
+  runTasks(world, replicas);
+  world.run(world.now + 1000);
   const idle = measureWindow(world, windowMs);
   const lost = chooseTenth(world);
   const survivors = machines - lost.length;

@@ -8,7 +8,7 @@ import { type ScaleRun, simulateLoss } from './scale-simulated.ts';
 export const SCALE_PARTS = ['simulated', 'real'];
 
 const SIZES = [100, 300, 1000];
-const SERVICES = 50;
+const REPLICAS = 50;
 const WINDOW_MS = 20_000;
 /** A peer of the largest cluster may cost this many times what one of the smallest does. */
 const GROWTH_LIMIT = 2;
@@ -52,10 +52,10 @@ function simulated({ trials, hosts, scale, log }: BenchContext): Part {
   const sizes = hosts === null ? SIZES : [...new Set([SIZES[0] as number, hosts])];
   const windowMs = WINDOW_MS * scale;
   // Otherwise the smallest cluster alone would pay for compiling the cores.
-  simulateLoss('warm-up', sizes[0] as number, SERVICES, WINDOW_MS);
+  simulateLoss('warm-up', sizes[0] as number, REPLICAS, WINDOW_MS);
   const all = sizes.map((machines) => {
     log(`${machines} machines`);
-    return Array.from({ length: trials }, (_, trial) => simulateLoss(`scale-${trial}`, machines, SERVICES, windowMs));
+    return Array.from({ length: trials }, (_, trial) => simulateLoss(`scale-${trial}`, machines, REPLICAS, windowMs));
   });
   const [smallest = [], largest = []] = [all[0], all.at(-1)];
   const growth = WINDOWS.flatMap((window) =>
@@ -73,7 +73,7 @@ function simulated({ trials, hosts, scale, log }: BenchContext): Part {
   const slowestMs = Math.max(...all.flat().map((run) => Math.max(run.recoveredMs, run.detectedMs)));
   return {
     setting: [
-      `simulated machines with ${SERVICES} services, half of them exclusive; a tenth lose power, one voter among them`,
+      `simulated machines with ${REPLICAS} replicas, half of them exclusive; a tenth lose power, one voter among them`,
       `costs are for ${windowMs / 1000} s of virtual time, before the loss and from it; messages and traffic are sent plus received`,
     ],
     series: sizes.flatMap((machines, i) => seriesOf(machines, all[i] ?? [])),

@@ -1,7 +1,9 @@
 import { expect, it } from 'vitest';
-import { formCluster, makeWorld } from '../../src/chaos/sim/campaign.ts';
+import { formCluster, makeSpec, makeWorld } from '../../src/chaos/sim/campaign.ts';
 import { admit } from '../../src/chaos/sim/faults.ts';
 import type { Machine } from '../../src/chaos/sim/machine.ts';
+import { checkRecords, unsettled } from '../../src/chaos/sim/settled.ts';
+import { formAtOnce, runTasks, runUntil } from '../bench/scale-simulated.ts';
 
 // Beyond the full mesh a machine is connected to few others, and need not know who votes.
 
@@ -42,4 +44,52 @@ it('a machine that was away while every voter was replaced finds those that vote
   away.powerOn();
   const caughtUp = (): boolean => away.peer?.state().applied === world.leader()?.peer?.state().applied;
   expect(world.run(world.now + 30_000, caughtUp)).toBe(true);
+});
+
+it('a tenth of the machines are lost with the master: everybody learns of it, and the tasks run again', () => {
+  const world = formAtOnce('tenth', 50);
+  runTasks(world, 40);
+  const learners = world.machines.filter((m) => m.peer?.consensus().role === 'learner' && m.replicas.size > 0);
+  const lost = [world.leader() as Machine, ...learners.slice(0, 4)];
+  for (const m of lost) m.powerOff();
+  world.run(world.now + 2500);
+  for (const { peer } of world.machines.filter((m) => m.up))
+    expect(lost.map((m) => peer?.members().get(m.id)?.status)).toEqual(lost.map(() => 'dead'));
+  expect(runUntil(world, () => unsettled(world))).toBeLessThan(5000);
+  checkRecords(world);
+});
+
+it('a learner detects its rollback from partial digests', () => {
+  const world = formAtOnce('rollback', 30);
+  const victim = world.machines[12] as Machine;
+  const snapshot = victim.disk.copy();
+  // It comes back with the incarnation that the others remember, so only the version of its facts tells.
+  victim.killAgent(100);
+  world.run(world.now + 5000);
+  const { network } = world;
+  const send = network.send.bind(network);
+  network.send = (from, to, effect) => {
+    if (effect.message.type !== 'facts-digest' || effect.message.partial) send(from, to, effect);
+  };
+  world.rollbacks.restore(victim, snapshot);
+  victim.powerOn();
+  world.run(world.now + 5000);
+  expect(world.rollbacks.wasDetected(victim)).toBe(true);
+});
+
+it('under steady commits every learner hears from the master in turn', () => {
+  const world = formAtOnce('turns', 40);
+  const master = world.leader() as Machine;
+  const told = new Set([master]);
+  world.meter = {
+    frame: (from, to, message) => void (from === master && 'prevIndex' in message && told.add(to)),
+    gossip: () => {},
+    step: (_machine, run) => run(),
+  };
+  // Tasks that fit nowhere, so that no learner is served for an assignment.
+  for (let i = 0; i < 30; i++) {
+    world.submit(master, { ...makeSpec(`task${i}`, false), constraints: ['node.name==none'] } as never);
+    world.run(world.now + 300);
+  }
+  expect(told.size).toBe(40);
 });

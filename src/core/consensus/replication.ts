@@ -24,9 +24,10 @@ const TELL_AFTER_MS = 3;
 const SLOW_HEARTBEAT_MS = 1000;
 /**
  * Learners that follow the log topic, however many: one that may have missed something is told soon, a few with each beat, so
- * that gaps are noticed; the others in turn, one in each such time.
+ * that gaps are noticed; the others in turn, one in each such time. In a large cluster, all have had their turn after so many beats.
  */
 const TOLD_PER_BEAT = 4;
+const BEATS_FOR_ALL = 25;
 const TOLD_IN_TURN_MS = 250;
 const SNAPSHOT_OFFER_MS = 1000;
 /** Slow heartbeats refused in a row before the leader serves a learner itself, and how many at a time. */
@@ -146,17 +147,19 @@ export function onBeat(c: Core, l: LeaderState): void {
 
 function tellFollowersOfTheTopic(c: Core, l: LeaderState): void {
   const inTurnMs = Math.max(SLOW_HEARTBEAT_MS, (l.progress.size - l.served.length) * TOLD_IN_TURN_MS);
-  let remaining = TOLD_PER_BEAT;
+  const due: Progress[] = [];
   for (const p of l.progress.values()) {
     if (p.served) continue;
     const since = c.now - p.lastSent;
     const behind = p.commitSent < c.commit || p.gaps > 0;
     // Of a new leader all hear at once.
-    const first = since === Number.POSITIVE_INFINITY;
-    if (!first && (remaining <= 0 || since < (behind ? SLOW_HEARTBEAT_MS : inTurnMs))) continue;
-    if (!first) remaining--;
-    sendAppend(c, p, c.commit, []);
+    if (since === Number.POSITIVE_INFINITY) sendAppend(c, p, c.commit, []);
+    else if (since >= (behind ? SLOW_HEARTBEAT_MS : inTurnMs)) due.push(p);
   }
+  const most = Math.max(TOLD_PER_BEAT, Math.ceil(l.progress.size / BEATS_FOR_ALL));
+  // Longest untold first: under steady commits everybody is behind, and the same few would take every turn.
+  if (due.length > most) due.sort((a, b) => a.lastSent - b.lastSent);
+  for (const p of due.slice(0, most)) sendAppend(c, p, c.commit, []);
 }
 
 export function beatAll(c: Core, l: LeaderState): void {

@@ -1,6 +1,6 @@
 import type { Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';
-import type { Ring } from './monitors.ts';
+import { neighboursOf, type Ring } from './monitors.ts';
 import type { Spread } from './dissemination.ts';
 import type { MemberStatus, MembershipConfig, MembershipEffect, MembershipMessage, MemberView } from './types.ts';
 
@@ -64,8 +64,8 @@ export interface Member {
   waiters: Waiter[];
   waitersSince: number;
   waitersUntil: number;
-  /** Who else watches it, in a cluster beyond the full mesh; computed when first needed. */
-  jury: readonly NodeId[] | undefined;
+  /** What this peer reported of it goes on the topic then, unless somebody has published its death. */
+  gossipAt: number | undefined;
 }
 
 export interface Context {
@@ -84,9 +84,16 @@ export interface Context {
   out: MembershipEffect[];
   incarnation: Incarnation;
   fullMesh: boolean;
-  /** Beyond the full mesh: this peer and the members that are neither dead nor left, as they stand on the ring. */
+  /** Beyond the full mesh: this peer and all members, as they stand on the ring. */
   ring: Ring;
-  /** Somebody has left the ring or come back to it in this step. */
+  /** The members that this peer probes. A new array when it changes. */
+  monitored: readonly NodeId[];
+  /** The master, where it publishes deaths for everybody. */
+  readonly relay: () => NodeId | null;
+  /** On the relay: deaths and arrivals still to be published, and the earliest time for that. */
+  readonly unpublished: Set<Member>;
+  publishAt: number;
+  /** Somebody has died, left or come back in this step. */
   ringChanged: boolean;
   probeIntervalMs: number;
   seq: number;
@@ -109,6 +116,9 @@ export const DIAL_EVERY_MS = 400;
 export const INDIRECT_EVERY_MS = 1000;
 /** Peers a change is sent to directly; the rest hear of it by gossip and piggyback. */
 export const DIRECT_FANOUT = 64;
+/** The relay publishes deaths at most this often. A monitor waits this long for it before it publishes by itself. */
+export const RELAY_EVERY_MS = 100;
+export const RELAY_WAIT_MS = 500;
 /** Waiting ping-reqs about one member. */
 export const MAX_WAITERS = 16;
 /** One step of local health is won back in this time without trouble. */
@@ -145,7 +155,7 @@ export function newMember(ctx: Context, id: NodeId): Member {
     waiters: [],
     waitersSince: 0,
     waitersUntil: 0,
-    jury: undefined,
+    gossipAt: undefined,
   };
 }
 
@@ -200,6 +210,10 @@ export function returned(ctx: Context, id: NodeId): boolean {
 }
 
 export const settled = (status: MemberStatus): boolean => status === 'dead' || status === 'left';
+
+/** Who watches `id` beyond the full mesh. The ring closes over the dead. */
+export const monitorsOf = (ctx: Context, id: NodeId): NodeId[] =>
+  neighboursOf(id, ctx.ring, ctx.config.monitors, (other) => !settled(ctx.views.get(other)?.status ?? 'alive'));
 
 export function setStatus(ctx: Context, m: Member, to: MemberStatus, evidence: readonly string[]): void {
   const from = m.view.status;

@@ -85,16 +85,18 @@ export function piggyback(ctx: Context, to: Member): readonly MemberUpdate[] {
   return out;
 }
 
-/** To every connected peer now (the member itself too: it alone can refute), by gossip where that leaves somebody out. */
-export function announce(ctx: Context, id: NodeId, updates: readonly MemberUpdate[]): void {
-  let remaining = DIRECT_FANOUT;
-  for (const to of ctx.members.keys()) {
-    if (!ctx.connected.has(to)) continue;
-    if (remaining-- <= 0) break;
-    send(ctx, to, { type: 'updates', updates });
-  }
+/** To the connected peers now (the member itself too: it alone can refute). Returns whom it told. */
+export function tellConnected(ctx: Context, id: NodeId, updates: readonly MemberUpdate[]): NodeId[] {
+  const told = [...ctx.members.keys()].filter((to) => ctx.connected.has(to)).slice(0, DIRECT_FANOUT);
+  for (const to of told) send(ctx, to, { type: 'updates', updates });
   ctx.spread.add(id);
-  if (remaining < 0 || someoneApart(ctx, id)) ctx.out.push({ type: 'gossip', updates });
+  return told;
+}
+
+/** Directly, and by gossip where that leaves somebody out. */
+export function announce(ctx: Context, id: NodeId, updates: readonly MemberUpdate[]): void {
+  tellConnected(ctx, id, updates);
+  if (ctx.connected.size > DIRECT_FANOUT || someoneApart(ctx, id)) ctx.out.push({ type: 'gossip', updates });
 }
 
 function someoneApart(ctx: Context, about: NodeId): boolean {
@@ -104,10 +106,15 @@ function someoneApart(ctx: Context, about: NodeId): boolean {
   return false;
 }
 
-/** The whole list in as many push-pull messages as the limit asks for; only the last asks for a reply. */
-export function pushPull(ctx: Context, to: NodeId, reply: boolean): void {
+/** The whole list, or the members given, in as many push-pull messages as the limit asks for; only the last asks for a reply. */
+export function pushPull(
+  ctx: Context,
+  to: NodeId,
+  reply: boolean,
+  members: Iterable<Member> = ctx.members.values(),
+): void {
   const updates: MemberUpdate[] = [selfUpdate(ctx, 'alive')];
-  for (const m of ctx.members.values()) if (m.known) updates.push(...updatesOf(m));
+  for (const m of members) if (m.known) updates.push(...updatesOf(m));
   const most = LIMITS.gossipUpdatesPerMessage;
   for (let i = 0; i < updates.length; i += most) {
     const last = i + most >= updates.length;

@@ -27,6 +27,7 @@ import {
   probe,
 } from './probing.ts';
 import { announce, piggyback, pushPull, Spread, selfUpdate } from './dissemination.ts';
+import { heardOnTopic, publishBatch, publishReport } from './relay.ts';
 import type { MembershipConfig, MembershipEffect, MembershipEvent, MembershipMessage, MemberView } from './types.ts';
 import { assignWatches, raiseIncarnation, risen, setPeers, takeUpdates, weighAccused } from './updates.ts';
 
@@ -41,6 +42,8 @@ export interface MembershipOptions {
   readonly incarnation: Incarnation;
   readonly config: MembershipConfig;
   readonly seed: string;
+  /** The master, if every member's release knows that it publishes deaths. */
+  readonly relay?: () => NodeId | null;
 }
 
 /** One peer's view of the others. A value: time comes in with each step, effects go out in order. */
@@ -59,6 +62,8 @@ export interface Membership {
   monitored(): readonly NodeId[];
   /** Updates and messages that named peers not admitted here. */
   ignored(): number;
+  /** Beyond the full mesh: it is known to be alive and no connection to it was lost, so it has been hearing the news from others. */
+  isInTouch(id: NodeId): boolean;
 }
 
 export function createMembership(options: MembershipOptions): Membership {
@@ -71,7 +76,7 @@ const probed = (m: Member): boolean =>
 
 class SwimMembership implements Membership {
   readonly #ctx: Context;
-  #monitored: readonly NodeId[] = [];
+  #admitted: readonly NodeId[] | undefined;
   #wake: number | undefined;
   #syncAt = Number.POSITIVE_INFINITY;
   #stalledAt = Number.NEGATIVE_INFINITY;
@@ -93,6 +98,10 @@ class SwimMembership implements Membership {
       incarnation: options.incarnation,
       fullMesh: true,
       ring: [],
+      monitored: [],
+      relay: options.relay ?? (() => null),
+      unpublished: new Set(),
+      publishAt: 0,
       ringChanged: false,
       probeIntervalMs: options.config.probeIntervalMs,
       seq: 0,
@@ -110,10 +119,7 @@ class SwimMembership implements Membership {
     this.#noticeStall(event.type === 'tick' ? event.lateMs : 0);
     this.#dispatch(event);
     weighAccused(ctx);
-    if (ctx.ringChanged && !ctx.fullMesh) {
-      assignWatches(ctx);
-      this.#noteMonitored();
-    }
+    if (ctx.ringChanged && !ctx.fullMesh) assignWatches(ctx);
     this.#wake = this.#left ? undefined : this.#nextDue();
     const out = ctx.out;
     ctx.out = [];
@@ -125,8 +131,13 @@ class SwimMembership implements Membership {
   members = (): ReadonlyMap<NodeId, MemberView> => this.#ctx.views;
   localHealth = (): number => this.#ctx.health;
   incarnation = (): Incarnation => this.#ctx.incarnation;
-  monitored = (): readonly NodeId[] => this.#monitored;
+  monitored = (): readonly NodeId[] => this.#ctx.monitored;
   ignored = (): number => this.#ctx.ignored;
+
+  isInTouch(id: NodeId): boolean {
+    const m = this.#ctx.members.get(id);
+    return !this.#ctx.fullMesh && m?.known === true && m.view.status === 'alive' && m.view.hint === 'none';
+  }
 
   #dispatch(event: MembershipEvent): void {
     const ctx = this.#ctx;
@@ -135,8 +146,9 @@ class SwimMembership implements Membership {
         this.#tick();
         return;
       case 'peers': {
+        if (event.peers === this.#admitted) return;
+        this.#admitted = event.peers;
         for (const id of setPeers(ctx, event)) if (ctx.connected.has(id)) this.#connected(id);
-        this.#noteMonitored();
         if (this.#syncAt === Number.POSITIVE_INFINITY) this.#scheduleSync();
         return;
       }
@@ -166,6 +178,12 @@ class SwimMembership implements Membership {
         else ctx.ignored++;
         return;
       }
+      case 'gossip':
+        if (ctx.members.has(event.from)) {
+          takeUpdates(ctx, event.from, event.updates);
+          heardOnTopic(ctx, event.updates);
+        } else ctx.ignored++;
+        return;
       case 'raise-incarnation':
         raiseIncarnation(ctx, event.above);
         announce(ctx, ctx.self, [selfUpdate(ctx, 'alive')]);
@@ -183,10 +201,11 @@ class SwimMembership implements Membership {
     const ctx = this.#ctx;
     const m = ctx.members.get(id);
     if (m === undefined || !ctx.connected.has(id)) return;
+    const members = this.isInTouch(id) ? [m] : ctx.members.values();
     m.view.connected = true;
     // An admitted connection is a proof of life; if it was held for dead, it learns so from the list and refutes.
     hear(ctx, m);
-    pushPull(ctx, id, false);
+    pushPull(ctx, id, false, members);
   }
 
   #disconnected(id: NodeId): void {
@@ -243,7 +262,7 @@ class SwimMembership implements Membership {
         return;
       }
       case 'updates':
-        // No sign of life: gossip brings these too, signed by the sender but relayed by others, perhaps late.
+        // No sign of life, as when gossip brings them.
         takeUpdates(ctx, m.id, message.updates);
         return;
       case 'push-pull':
@@ -271,8 +290,11 @@ class SwimMembership implements Membership {
       else if (m.pingDeadline !== undefined) {
         if (now >= m.pingDeadline) inquire(ctx, m);
       } else if (probed(m) && now >= m.nextProbeAt) probe(ctx, m);
-      if (!m.monitored && m.check === undefined && m.waiters.length === 0) ctx.active.delete(m);
+      if (m.gossipAt !== undefined && now >= m.gossipAt) publishReport(ctx, m);
+      if (!m.monitored && m.check === undefined && m.waiters.length === 0 && m.gossipAt === undefined)
+        ctx.active.delete(m);
     }
+    if (ctx.unpublished.size > 0 && now >= ctx.publishAt) publishBatch(ctx);
     if (now >= this.#syncAt) {
       this.#scheduleSync();
       const id = ctx.rng.pick([...ctx.connected].filter((c) => ctx.members.has(c)));
@@ -284,10 +306,6 @@ class SwimMembership implements Membership {
     const ctx = this.#ctx;
     const every = Math.max(SYNC_EVERY_MS, ctx.members.size * SYNC_PER_PEER_MS);
     this.#syncAt = ctx.now + ctx.rng.int(every / 2, every);
-  }
-
-  #noteMonitored(): void {
-    this.#monitored = [...this.#ctx.members.values()].filter((m) => m.monitored).map((m) => m.id);
   }
 
   /** Lifeguard section IV: this peer was not running. It accuses nobody on account of it: everybody gets fresh deadlines. */
@@ -326,8 +344,10 @@ class SwimMembership implements Membership {
       if (at < best) best = at;
     };
     if (ctx.health > 0) sooner(ctx.healthAt);
+    if (ctx.unpublished.size > 0) sooner(ctx.publishAt);
     for (const m of ctx.active) {
       if (m.waiters.length > 0) sooner(m.waitersUntil);
+      if (m.gossipAt !== undefined) sooner(m.gossipAt);
       const check = m.check;
       if (check !== undefined) {
         sooner(check.bootNextAt);

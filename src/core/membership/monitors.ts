@@ -19,20 +19,35 @@ export function ringOf(peers: Iterable<NodeId>): Ring {
   return ring.sort((a, b) => (before(a.at, a.id, b.at, b.id) ? -1 : 1));
 }
 
-/** The `count` nearest to `id`, half on each side (one more after it where `count` is odd). `id` may be on the ring or not. */
-export function neighboursOf(id: NodeId, ring: Ring, count: number): NodeId[] {
+/** How many on the ring stand before `id`. */
+function positionOf(id: NodeId, ring: Ring): number {
   const at = placeOf(id);
-  const place = ring.filter((one) => before(one.at, one.id, at, id)).length;
-  const after = ring[place]?.id === id ? place + 1 : place;
-  const others = ring.length - (after - place);
-  const found = new Set<NodeId>();
-  const take = (index: number): void => {
-    const one = ring[((index % ring.length) + ring.length) % ring.length];
-    if (one !== undefined && one.id !== id) found.add(one.id);
-  };
-  for (let step = 0; found.size < Math.min(count, others); step++) {
-    take(after + step);
-    if (found.size < count) take(place - 1 - step);
+  let [low, high] = [0, ring.length];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    const one = ring[middle] as Ring[number];
+    if (before(one.at, one.id, at, id)) low = middle + 1;
+    else high = middle;
   }
-  return [...found];
+  return low;
+}
+
+/**
+ * The `count` nearest to `id` among those that `counts` accepts, half on each side (one more after it where `count` is odd). `id`
+ * may be on the ring or not.
+ */
+export function neighboursOf(
+  id: NodeId,
+  ring: Ring,
+  count: number,
+  counts: (id: NodeId) => boolean = () => true,
+): NodeId[] {
+  const found: NodeId[] = [];
+  let after = positionOf(id, ring);
+  let behind = after + ring.length - 1;
+  while (found.length < count && after <= behind) {
+    const other = (ring[(found.length % 2 === 0 ? after++ : behind--) % ring.length] as Ring[number]).id;
+    if (other !== id && counts(other)) found.push(other);
+  }
+  return found;
 }

@@ -21,6 +21,7 @@ import {
 } from './context.ts';
 import { ownEvidence } from './evidence.ts';
 import { announce, piggyback, updatesOf } from './dissemination.ts';
+import { report } from './relay.ts';
 
 // Probing one member (SWIM section 3.1): ping; no ack in time -> an inquiry asks boot, other members and, where the
 // connection is gone, dials. It ends with a sign of life of the agent, or goes on beside a claim: agent-down while boot
@@ -183,6 +184,8 @@ function claim(ctx: Context, m: Member, kind: Claim['kind']): void {
   // An agent that is merely slow, under a living boot, is no news that cannot wait for the next pings: where a whole machine
   // park is short of CPU, telling everybody of every slow answer, and of its refutation, would take the rest of it.
   if (kind === 'agent-down' && m.view.hint === 'none') ctx.spread.add(m.id);
+  // Others take a change of claim only from the accuser itself, so it cannot go through the relay.
+  else if (kind === 'suspect' && own === undefined) report(ctx, m);
   else announce(ctx, m.id, updatesOf(m));
 }
 

@@ -1,6 +1,5 @@
 import type { NodeId } from '../../model/ids.ts';
-import { agentGone, type Context, claimTtlMs, type Member, settled } from './context.ts';
-import { neighboursOf } from './monitors.ts';
+import { agentGone, type Context, claimTtlMs, type Member, monitorsOf, settled } from './context.ts';
 import type { MembershipConfig } from './types.ts';
 
 // Lifeguard's LHA-Suspicion (section IV-B): the time from accusation to death shrinks from max to min with independent
@@ -74,8 +73,7 @@ function* jury(ctx: Context, m: Member): Iterable<Member> {
     for (const p of ctx.members.values()) if (p !== m) yield p;
     return;
   }
-  m.jury ??= neighboursOf(m.id, ctx.ring, ctx.config.monitors);
-  for (const id of m.jury) {
+  for (const id of monitorsOf(ctx, m.id)) {
     const p = ctx.members.get(id);
     if (p !== undefined) yield p;
   }

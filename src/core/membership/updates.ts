@@ -5,6 +5,7 @@ import {
   inTime,
   type Member,
   meet,
+  monitorsOf,
   newMember,
   RETURN_GRACE_MS,
   returned,
@@ -17,7 +18,8 @@ import {
 import { agreement, ownEvidence } from './evidence.ts';
 import { answerWaiters, inquire, refreshAccusers, setClaim, showClaims } from './probing.ts';
 import { neighboursOf, ringOf } from './monitors.ts';
-import { announce, selfUpdate, updatesOf } from './dissemination.ts';
+import { announce, selfUpdate } from './dissemination.ts';
+import { relayArrival, relayDeath, relaySuspicion, report } from './relay.ts';
 import { type Verdict, verdictOn } from './suspicion.ts';
 import type { MembershipEvent, MemberUpdate } from './types.ts';
 
@@ -53,10 +55,12 @@ function aboutSelf(ctx: Context, from: NodeId, u: MemberUpdate): void {
 
 function take(ctx: Context, m: Member, from: NodeId, u: MemberUpdate): void {
   if (u.incarnation < m.view.incarnation) return;
+  const isFirst = m.view.incarnation === 0 && u.incarnation > 0;
   const news = u.incarnation > m.view.incarnation || !m.known;
   meet(ctx, m, `named by ${from}`);
   if (u.status === 'alive') {
     if (news) risen(ctx, m, u.incarnation, from);
+    if (isFirst) relayArrival(ctx, m);
     return;
   }
   if (u.incarnation > m.view.incarnation) forgetClaims(m, ctx, u.incarnation);
@@ -113,6 +117,7 @@ function saidSilent(ctx: Context, m: Member, from: NodeId, u: MemberUpdate, kind
     if (old?.kind !== kind) news = true;
     setClaim(ctx, m, who, kind);
   }
+  if (news && kind === 'suspect') relaySuspicion(ctx, m, u);
   if (news) ctx.spread.add(m.id);
   else if (m.view.status !== 'alive') return;
   if (healthy(ctx, m)) return;
@@ -126,13 +131,8 @@ function saidDead(ctx: Context, m: Member, from: NodeId, u: MemberUpdate): void 
   // The claim stands from a round that boot answered until one that it does not, however far apart rounds are.
   const bootAnswersUs = m.claims.get(ctx.self)?.kind === 'agent-down';
   if (!vouched(ctx, m, from) && !bootAnswersUs) {
-    over(
-      ctx,
-      m,
-      'dead',
-      [`declared dead by ${from}, accused by ${u.accusers.join(', ')}`, ...ownEvidence(ctx, m)],
-      u.accusers,
-    );
+    const accusedBy = u.accusers.length > 0 ? `, accused by ${u.accusers.join(', ')}` : '';
+    over(ctx, m, 'dead', [`declared dead by ${from}${accusedBy}`, ...ownEvidence(ctx, m)], u.accusers);
     return;
   }
   // Heard here just now: it must hear of it, and deny.
@@ -157,6 +157,7 @@ function over(
   if (status === 'dead' && m.view.connected) ctx.out.push({ type: 'hang-up', peer: m.id });
   m.view.accusers = accusers;
   setStatus(ctx, m, status, evidence);
+  if (status === 'dead') relayDeath(ctx, m);
   ctx.spread.add(m.id);
 }
 
@@ -173,7 +174,7 @@ export function weighAccused(ctx: Context): void {
 
 function declareDead(ctx: Context, m: Member, verdict: Verdict): void {
   over(ctx, m, 'dead', [...ownEvidence(ctx, m), agreement(verdict)], verdict.agree);
-  announce(ctx, m.id, updatesOf(m));
+  report(ctx, m);
 }
 
 /** The admitted set. Members not in it are forgotten, their claims too. */
@@ -186,6 +187,7 @@ export function setPeers(ctx: Context, event: Extract<MembershipEvent, { type: '
     ctx.views.delete(m.id);
     ctx.active.delete(m);
     ctx.accused.delete(m);
+    ctx.unpublished.delete(m);
     ctx.spread.forget(m.id);
     for (const other of ctx.members.values()) if (other.claims.delete(m.id)) refreshAccusers(ctx, other);
   }
@@ -197,6 +199,8 @@ export function setPeers(ctx: Context, event: Extract<MembershipEvent, { type: '
     ctx.views.set(id, m.view);
     added.push(id);
   }
+  ctx.fullMesh = ctx.members.size < ctx.config.fullMeshPeers;
+  ctx.ring = ctx.fullMesh ? [] : ringOf([ctx.self, ...ctx.members.keys()]);
   assignWatches(ctx);
   return added;
 }
@@ -206,23 +210,22 @@ export function setPeers(ctx: Context, event: Extract<MembershipEvent, { type: '
  * watchers in the same cut is found out too; they stay watched, should they return.
  */
 export function assignWatches(ctx: Context): void {
-  const { fullMeshPeers, monitors, probeIntervalMs } = ctx.config;
-  const all = [ctx.self, ...ctx.members.keys()];
-  const living = all.filter((id) => id === ctx.self || !settled(ctx.members.get(id)?.view.status ?? 'alive'));
+  const { monitors, probeIntervalMs } = ctx.config;
   ctx.ringChanged = false;
-  ctx.fullMesh = all.length <= fullMeshPeers;
-  ctx.ring = ctx.fullMesh ? [] : ringOf(living);
-  const near = ctx.fullMesh ? [...ctx.members.keys()] : neighboursOf(ctx.self, ctx.ring, monitors);
-  const watched = new Set(ctx.fullMesh ? near : [...near, ...neighboursOf(ctx.self, ringOf(all), monitors)]);
-  for (const m of ctx.members.values()) {
-    m.jury = undefined;
-    if (m.monitored === watched.has(m.id)) continue;
+  const near = ctx.fullMesh ? [...ctx.members.keys()] : monitorsOf(ctx, ctx.self);
+  const watched = new Set(ctx.fullMesh ? near : [...near, ...neighboursOf(ctx.self, ctx.ring, monitors)]);
+  // In a full mesh too: what a peer sends must not grow with it, and the more watch a member, the sooner one of them asks.
+  ctx.probeIntervalMs = probeIntervalMs * Math.max(1, near.length / 4);
+  const isUnchanged = watched.size === ctx.monitored.length && ctx.monitored.every((id) => watched.has(id));
+  if (isUnchanged) return;
+  for (const id of new Set([...ctx.monitored, ...watched])) {
+    const m = ctx.members.get(id);
+    if (m === undefined || m.monitored === watched.has(id)) continue;
     m.monitored = !m.monitored;
     if (!m.monitored) continue;
     ctx.active.add(m);
     const grace = m.view.connected ? 0 : RETURN_GRACE_MS;
     m.nextProbeAt = Math.max(m.nextProbeAt, ctx.now + grace + ctx.rng.int(0, probeIntervalMs));
   }
-  // In a full mesh too: what a peer sends must not grow with it, and the more watch a member, the sooner one of them asks.
-  ctx.probeIntervalMs = probeIntervalMs * Math.max(1, near.length / 4);
+  ctx.monitored = [...watched];
 }

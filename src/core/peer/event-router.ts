@@ -82,7 +82,8 @@ export function createEventRouter(
     caretaking.mark();
     for (const id of changed) epochs.met(id, facts.all.get(id));
     if (ctx.state().cluster?.parents !== undefined || memberSync.voting().length < 3) memberSync.tellHealth();
-    if (topology.refresh(ctx.state(), facts.all)) memberSync.tellTransport();
+    const hasMoved = changed.some((id) => topology.hasMoved(ctx.state(), facts.all.get(id)));
+    if (hasMoved && topology.refresh(ctx.state(), facts.all)) memberSync.tellTransport();
   }
 
   const mail = createMessageRouter(ctx, {
@@ -157,11 +158,13 @@ export function createEventRouter(
         return mail.message(event);
       case 'gossip':
         return mail.gossip(event.from, event);
-      case 'connected':
+      case 'connected': {
+        const isInTouch = membership.isInTouch(event.peer);
         memberStep({ type: 'connected', peer: event.peer });
-        facts.greet(event.peer);
+        facts.greet(event.peer, isInTouch);
         memberSync.arrived(event.peer);
         return memberSync.tellHealth();
+      }
       case 'disconnected':
         memberStep({ type: 'disconnected', peer: event.peer });
         if (event.peer === ctx.leader()) ctx.stepConsensus({ type: 'leader-lost' });

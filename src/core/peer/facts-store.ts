@@ -82,6 +82,8 @@ export interface FactsStore {
     allowed: (id: NodeId) => boolean,
   ): { readonly changed: readonly NodeId[]; readonly replies: readonly FactsMessage[] };
   digest(reply: boolean): FactsMessage;
+  /** A partial digest, with this one peer's version. */
+  digestOf(id: NodeId): FactsMessage;
   forget(keep: (id: NodeId) => boolean): void;
 }
 
@@ -154,7 +156,7 @@ export function createFactsStore(self: NodeId, startIncarnation: Incarnation, fi
       }
       case 'facts-digest': {
         const theirs = new Map(message.digest.map(([id, inc, v]) => [id, [inc, v] as const]));
-        for (const f of all.values()) {
+        for (const f of message.partial ? message.digest.flatMap(([id]) => all.get(id) ?? []) : all.values()) {
           const t = theirs.get(f.nodeId);
           if (!t || f.incarnation > t[0] || (f.incarnation === t[0] && f.version > t[1]))
             replies.push({ type: 'facts-full', facts: f });
@@ -194,6 +196,10 @@ export function createFactsStore(self: NodeId, startIncarnation: Incarnation, fi
       reply,
       digest: [...all.values()].map((f) => [f.nodeId, f.incarnation, f.version] as const),
     }),
+    digestOf: (id) => {
+      const f = all.get(id);
+      return { type: 'facts-digest', reply: false, partial: true, digest: f ? [[id, f.incarnation, f.version]] : [] };
+    },
     forget: (keep) => {
       for (const id of all.keys()) if (id !== self && !keep(id)) all.delete(id);
     },

@@ -1,3 +1,4 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ReplicaFact, EpochFact, NodeFacts } from '../../model/facts.ts';
 import type { Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
 import type { FactsDelta, FactsMessage } from '../../model/peer-messages.ts';
@@ -11,6 +12,9 @@ import type { HostFacts } from './types.ts';
 // the cluster. Directly where everybody is connected (one packet for each peer, where gossip takes several and a signature).
 // Else changes go by gossip, and load to the master alone: the others learn of it when they compare digests with a neighbour.
 
+/** Beyond the full mesh, new connections cause a whole digest at most this often: each may be answered with everybody's facts. */
+const GREETING_DIGEST_MS = 1000;
+
 export interface FactsSync {
   readonly all: ReturnType<typeof createFactsStore>['all'];
   /** When facts of a peer last arrived here. */
@@ -20,8 +24,8 @@ export interface FactsSync {
   /** What this machine was last told to be, with an epoch that has changed. */
   restate(): void;
   replicasChanged(): void;
-  /** Everything of this peer, and what it knows of the others by version. */
-  greet(peer: NodeId): void;
+  /** Everything of this peer, and what it knows of the others by version. `isInTouch`: that peer has missed nothing. */
+  greet(peer: NodeId, isInTouch: boolean): void;
   tellLeader(leader: NodeId): void;
   /** Returns the peers whose facts moved. */
   receive(from: NodeId, message: FactsMessage, canReply: boolean): readonly NodeId[];
@@ -71,7 +75,12 @@ export function createFactsSync(
   let everybodyAt = 0;
   let urgent = false;
   let compareAt: MonoMs | undefined;
+  /** A new connection whose whole digest had to wait, and the earliest time for the next one. */
+  let compareWith: NodeId | undefined;
+  let greetingDigestAt = 0;
   let machine: HostFacts | undefined;
+
+  const isLarge = (): boolean => ctx.peerCount() > ctx.config.membership.fullMeshPeers;
 
   /** Somebody who lives is not connected. */
   function someoneApart(): boolean {
@@ -98,8 +107,28 @@ export function createFactsSync(
     const first = compareAt === undefined;
     const every = Math.max(ctx.config.factsCompareMs, (ctx.peerCount() * ctx.config.factsPerPeerMs) / 10);
     compareAt = later(ctx, every / 2 + deps.rng.int(0, every));
-    const neighbour = first ? undefined : deps.rng.pick(deps.neighbours());
+    const neighbour = compareWith ?? (first ? undefined : deps.rng.pick(deps.neighbours()));
+    compareWith = undefined;
     if (neighbour !== undefined) factsTo(ctx, neighbour, book.digest(false));
+  }
+
+  function lacksFacts(): boolean {
+    for (const { id, status } of deps.members().values()) if (status === 'alive' && !book.all.has(id)) return true;
+    return false;
+  }
+
+  function greetingDigest(peer: NodeId, isInTouch: boolean): FactsMessage {
+    if (!isLarge() || !clusterSupports(ctx.state(), 9)) return book.digest(false);
+    if (!isInTouch || lacksFacts()) {
+      if (ctx.now() >= greetingDigestAt) {
+        greetingDigestAt = ctx.now() + GREETING_DIGEST_MS;
+        return book.digest(false);
+      }
+      compareWith = peer;
+      compareAt = earlier(compareAt, greetingDigestAt as MonoMs);
+    }
+    // The peer's own entry is always sent: that is how it detects a rollback.
+    return book.digestOf(peer);
   }
 
   const tellLeader = (leader: NodeId): void => {
@@ -113,11 +142,13 @@ export function createFactsSync(
     const head = epoch === undefined ? said : { ...said, epoch };
     // Between two spreads the book stays as it is: a version others never heard of would make each of them ask for all.
     if (!sameMachine(book.own(), head)) urgent = true;
-    const news = urgent || book.own() === undefined;
+    const isFirst = book.own() === undefined;
+    const news = urgent || isFirst;
     if (!news && ctx.now() < everybodyAt) return;
     urgent = false;
     everybodyAt = ctx.now() + Math.max(ctx.config.factsHeadMs, ctx.peerCount() * ctx.config.factsPerPeerMs);
-    spread(book.updateOwn({ head, quiet: !news }), news);
+    // Nobody can apply the first delta of a run, and only a connected peer could ask for the rest.
+    spread(book.updateOwn({ head, quiet: !news }), news && !(isFirst && isLarge()));
   };
 
   return {
@@ -134,9 +165,9 @@ export function createFactsSync(
     replicasChanged: () => {
       replicasAt ??= later(ctx, ctx.config.factsDebounceMs);
     },
-    greet: (peer) => {
+    greet: (peer, isInTouch) => {
       tellLeader(peer);
-      factsTo(ctx, peer, book.digest(false));
+      factsTo(ctx, peer, greetingDigest(peer, isInTouch));
     },
     tellLeader,
     receive: (from, message, canReply) => {

@@ -48,7 +48,13 @@ export function createMemberSync(
     return [...m.voters, ...(m.outgoing ?? [])];
   };
 
+  const leads = (): boolean => ctx.consensus().role === 'leader';
+  // Only a leader's consensus reads the learners and their health, and it is told of both when it is elected. In a large cluster
+  // the others save the pass over all members.
+  const canWait = (): boolean => !leads() && ctx.peerCount() > ctx.config.membership.fullMeshPeers;
+
   function tellLearners(): void {
+    if (canWait()) return;
     const now = ctx.now();
     const voters = new Set(voting());
     for (const [id, until] of direct) if (until <= now || voters.has(id)) direct.delete(id);
@@ -64,7 +70,7 @@ export function createMemberSync(
   };
 
   function serveDirectly(node: NodeId): void {
-    if (ctx.consensus().role !== 'leader' || node === ctx.self || direct.has(node) || voting().includes(node)) return;
+    if (!leads() || node === ctx.self || direct.has(node) || voting().includes(node)) return;
     direct.set(node, later(ctx, DIRECT_MS));
     tellLearners();
   }
@@ -85,6 +91,7 @@ export function createMemberSync(
       tellTransport();
     },
     tellHealth: () => {
+      if (canWait()) return;
       const counted = (id: NodeId): boolean =>
         parts.view(id)?.status === 'alive' && parts.shares(id) && (voting().length >= 3 || parts.canStore(id));
       const alive = topology.ids().filter((id) => id === ctx.self || counted(id));

@@ -65,7 +65,8 @@ export function createMessageRouter(
         const voting = to.voting();
         if (!voting.includes(ctx.self) && voting.includes(from) && to.epochs.accepts(gossip.message))
           ctx.stepConsensus({ type: 'committed-entries', ...gossip.message });
-      } else if (gossip.message.type === 'updates') to.memberStep({ type: 'message', from, message: gossip.message });
+      } else if (gossip.message.type === 'updates')
+        to.memberStep({ type: 'gossip', from, updates: gossip.message.updates });
       else to.onFacts(from, gossip.message, to.connected(from));
     },
   };

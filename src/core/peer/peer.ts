@@ -1,3 +1,4 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
 import type { LogIndex, MonoMs, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
 import { isAffected } from '../../model/machine-faults.ts';
 import { createRng } from '../../model/random.ts';
@@ -59,6 +60,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     incarnation: options.incarnation,
     config: config.membership,
     seed: `${options.seed}/membership`,
+    relay: () => (clusterSupports(state, 9) ? leader : null),
   });
   const consensus = createConsensus(
     {

@@ -18,6 +18,8 @@ export interface Topology {
   allowed(id: NodeId): boolean;
   /** Recomputes from the records; true when anything changed. */
   refresh(state: ClusterState, facts: ReadonlyMap<NodeId, NodeFacts>): boolean;
+  /** Whether these facts of a peer would change its addresses. */
+  hasMoved(state: ClusterState, facts: NodeFacts | undefined): boolean;
   /** Whom to stay connected to: everybody in a small cluster; else the monitored members and the voters. */
   wanted(monitored: readonly NodeId[], voters: readonly NodeId[], fullMeshPeers: number): readonly NodeId[];
   /** Whether the records have named this peer in this life. */
@@ -31,16 +33,18 @@ export interface Topology {
 /** Newcomers that may have joined while a peer was away, and may lead now. */
 const MAX_VOUCHED = 16;
 
+/** Newest first: what the peer says of itself now, then what it was admitted with. */
+const addressesOf = (said: readonly string[] | undefined, admitted: readonly string[]): string[] => [
+  ...new Set([...(said ?? []), ...admitted]),
+];
+const hasAddresses = (peer: KnownPeer | undefined, addresses: readonly string[]): peer is KnownPeer =>
+  peer?.addresses.length === addresses.length && peer.addresses.every((a, i) => a === addresses[i]);
+
 export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topology {
   let peers = new Map<NodeId, KnownPeer>(seeds.filter((p) => p.id !== self).map((p) => [p.id, p]));
   let ids: NodeId[] = [self, ...peers.keys()];
   let listed = false;
   const vouched = new Map<NodeId, KnownPeer>();
-  /** What the addresses of each peer were last made of: facts come in all the time, and hardly ever with others. */
-  const madeOf = new Map<
-    NodeId,
-    { readonly said: readonly string[] | undefined; readonly admitted: readonly string[] }
-  >();
 
   const put = (next: Map<NodeId, KnownPeer>): void => {
     peers = new Map([...next, ...vouched]);
@@ -55,28 +59,14 @@ export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topol
     for (const record of state.peers.values()) {
       if (record.nodeId === self) continue;
       vouched.delete(record.nodeId);
-      const said = facts.get(record.nodeId)?.addresses;
-      const last = madeOf.get(record.nodeId);
       const before = peers.get(record.nodeId);
-      if (before !== undefined && last?.said === said && last?.admitted === record.addresses) {
-        next.set(record.nodeId, before);
-        continue;
-      }
-      madeOf.set(record.nodeId, { said, admitted: record.addresses });
-      // Newest first: what the peer says of itself now, then what it was admitted with.
-      const addresses = [...new Set([...(said ?? []), ...record.addresses])];
-      const same =
-        before !== undefined &&
-        before.addresses.length === addresses.length &&
-        before.addresses.every((a, i) => a === addresses[i]);
+      const addresses = addressesOf(facts.get(record.nodeId)?.addresses, record.addresses);
+      const same = hasAddresses(before, addresses);
       if (!same) changed = true;
       next.set(record.nodeId, same ? before : { id: record.nodeId, addresses });
     }
     for (const id of peers.keys()) if (!next.has(id) && !vouched.has(id)) changed = true;
-    if (changed) {
-      put(next);
-      for (const id of madeOf.keys()) if (!next.has(id)) madeOf.delete(id);
-    }
+    if (changed) put(next);
     return changed;
   };
 
@@ -85,6 +75,11 @@ export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topol
     ids: () => ids,
     allowed: (id) => id === self || peers.has(id),
     refresh,
+    hasMoved: (state, facts) => {
+      const record = facts && state.peers.get(facts.nodeId);
+      if (record === undefined) return false;
+      return !hasAddresses(peers.get(record.nodeId), addressesOf(facts?.addresses, record.addresses));
+    },
     wanted: (monitored, voters, fullMeshPeers) => {
       if (ids.length <= fullMeshPeers) return [...peers.keys()];
       return [...new Set([...monitored, ...voters])].filter((id) => id !== self && peers.has(id));

@@ -19,9 +19,16 @@ const [A, B, C, D] = ['a', 'b', 'c', 'd'].map(nodeId) as [NodeId, NodeId, NodeId
 
 class Bench {
   now = 1000;
+  relay: NodeId | null = null;
   readonly core: Membership;
   constructor(peers: readonly NodeId[] = [A, B, C, D], connect: readonly NodeId[] = peers.filter((p) => p !== A)) {
-    this.core = createMembership({ self: A, incarnation: incarnation(5), config, seed: 'bench' });
+    this.core = createMembership({
+      self: A,
+      incarnation: incarnation(5),
+      config,
+      seed: 'bench',
+      relay: () => this.relay,
+    });
     this.step({ type: 'peers', peers, voters: peers });
     for (const peer of connect) this.step({ type: 'connected', peer });
   }
@@ -342,6 +349,88 @@ describe('dissemination (SWIM 4.1)', () => {
     const bench = new Bench([A, B], [B, C]);
     bench.step({ type: 'peers', peers: [A, B, C], voters: [] });
     expect(bench.core.view(C)).toMatchObject({ connected: true, lastHeardAt: 1000 });
+  });
+});
+
+describe('beyond the full mesh', () => {
+  const peers = Array.from({ length: 60 }, (_, i) => nodeId(`p${i}`));
+  const ring = ringOf([A, ...peers]);
+  const [silent, ...near] = neighboursOf(A, ring, config.monitors) as [NodeId, NodeId, ...NodeId[]];
+  const far = peers.filter((p) => !neighboursOf(A, ring, 12).includes(p));
+  const [master, stranger] = far as [NodeId, NodeId];
+  const published = (effects: readonly MembershipEffect[]) =>
+    effects.flatMap((e) => (e.type === 'gossip' ? [e.updates.map((u) => `${u.id} ${u.status}`)] : []));
+  const told = (effects: readonly MembershipEffect[]) =>
+    effects.flatMap((e) => (e.type === 'send' && e.message.type === 'updates' ? [e.to] : []));
+  function start(relay: NodeId | null): Bench {
+    const bench = new Bench([A, ...peers], [silent, ...near, master]);
+    bench.relay = relay;
+    bench.said(master, ...peers.map((p) => of(p, 'alive', 0)));
+    return bench;
+  }
+  /** Runs until this peer declares its silent neighbour dead. */
+  function lose(bench: Bench): MembershipEffect[] {
+    const effects: MembershipEffect[] = [];
+    while (bench.status(silent) !== 'suspect') effects.push(...bench.pass(10, near));
+    for (const p of near.slice(0, 2)) effects.push(...bench.said(p, of(silent, 'suspect', 0, p)));
+    effects.push(...bench.pass(config.suspicionMinMs + 10, near));
+    expect(bench.status(silent)).toBe('dead');
+    return effects;
+  }
+
+  it('a monitor reports to the master, and neither publishes nor repeats a death that the master published', () => {
+    const bench = start(master);
+    const effects = lose(bench);
+    expect(told(effects).filter((to) => to === master)).toHaveLength(2);
+    bench.step({ type: 'gossip', from: master, updates: [of(silent, 'dead', 0, A)] });
+    const later = bench.pass(1000, peers);
+    expect(published([...effects, ...later])).toEqual([]);
+    expect(JSON.stringify(sends(later, 'ping'))).not.toContain('dead');
+  });
+  it('it publishes the death itself if the master does not', () => {
+    const bench = start(master);
+    lose(bench);
+    expect(published(bench.pass(1000, peers))).toEqual([[`${silent} dead`]]);
+  });
+  it.each([null, stranger, silent])('it publishes at once when the master is %s: none, apart or silent', (relay) => {
+    expect(published(lose(start(relay)))).toEqual([[`${silent} suspect`], [`${silent} dead`]]);
+  });
+  it('the master publishes deaths in batches', () => {
+    const bench = start(A);
+    const effects = far
+      .slice(1, 11)
+      .flatMap((p) => [...bench.said(master, of(p, 'dead', 0, master)), ...bench.pass(5, peers)]);
+    expect(published([...effects, ...bench.pass(200, peers)]).map((batch) => batch.length)).toEqual([1, 9]);
+  });
+  it('it passes a suspicion to the member and its monitors, once', () => {
+    const bench = new Bench([A, ...peers]);
+    bench.relay = A;
+    const claim = of(stranger, 'suspect', 0, master);
+    expect(told(bench.said(master, claim))).toEqual([stranger, ...neighboursOf(stranger, ring, config.monitors)]);
+    expect(told(bench.said(master, claim))).toEqual([]);
+  });
+  it('a distant death leaves the monitored list as it is, and a near one closes the ring', () => {
+    const bench = start(master);
+    const before = bench.core.monitored();
+    bench.said(master, of(stranger, 'dead', 0, master));
+    expect(bench.core.monitored()).toBe(before);
+    lose(bench);
+    const closed = neighboursOf(A, ringOf([A, ...peers.filter((p) => p !== silent)]), config.monitors);
+    expect(new Set(bench.core.monitored())).toEqual(new Set([...closed, silent]));
+  });
+  it('a new connection carries the whole list only to a peer that may have missed news', () => {
+    const bench = start(master);
+    const listed = (peer: NodeId) =>
+      bench
+        .step({ type: 'connected', peer })
+        .flatMap((e) =>
+          e.type === 'send' && e.message.type === 'push-pull' ? e.message.updates.map((u) => u.id) : [],
+        );
+    expect(listed(stranger)).toEqual([A, stranger]);
+    bench.step({ type: 'disconnected', peer: stranger });
+    expect(listed(stranger)).toHaveLength(61);
+    bench.said(master, of(far[2] as NodeId, 'dead', 0, master));
+    expect(listed(far[2] as NodeId)).toHaveLength(61);
   });
 });
 

@@ -59,6 +59,17 @@ function pair() {
 }
 
 describe('facts book', () => {
+  it('a partial digest is answered only for the peer that it names', () => {
+    const { a, b } = pair();
+    a.updateOwn({ head: head(0.1) });
+    b.updateOwn({ head: head(0.1) });
+    expect(a.receive(b.digestOf(A), all).replies).toEqual([]);
+    for (const reply of a.receive(b.digest(false), all).replies) b.receive(reply, all);
+    expect(b.digestOf(A)).toMatchObject({ digest: [[A, 1, a.own()?.version]] });
+    a.updateOwn({ head: head(0.2) });
+    expect(a.receive(b.digestOf(A), all).replies).toEqual([{ type: 'facts-full', facts: a.own() }]);
+  });
+
   it('deltas in order rebuild the document, removed replicas included', () => {
     const { a, b } = pair();
     a.updateOwn({ head: head(0.1) });
