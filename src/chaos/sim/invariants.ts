@@ -141,7 +141,8 @@ export class Invariants implements Bystander {
     if (run.until > now) return false;
     if (run.fenced === true) return true;
     if (run.frozen === true) return true;
-    return run.thawedAt !== undefined && run.until <= run.thawedAt && now <= run.thawedAt + THAW_MS;
+    // Also if it thawed just before the lease ended: the time for its fence had passed by then.
+    return run.thawedAt !== undefined && now <= run.thawedAt + THAW_MS;
   }
   runThaws(run: RunInterval): void {
     run.frozen = false;
