@@ -51,9 +51,7 @@ function prepareParents(parent: string): readonly Group[] {
   const own = cgroupsOf('self');
   const groups: Group[] = [];
   for (const mount of cgroupMounts()) {
-    const controllers = mount.v2 ? ['v2'] : mount.controllers.filter((c) => V1_WANTED.includes(c));
-    const ours = own?.get(controllers[0] ?? '');
-    const dir = ours === undefined ? undefined : directoryOf(mount, join(dirname(ours), parent));
+    const dir = parentOf(mount, own, parent);
     if (dir === undefined) continue;
     if (mount.v2) delegate(dirname(dir));
     if (!makeGroup({ mount, dir })) continue;
@@ -227,7 +225,8 @@ const parentOf = (
   own: ReadonlyMap<string, string> | undefined,
   parent: string,
 ): string | undefined => {
-  const ours = own?.get(mount.v2 ? 'v2' : (mount.controllers[0] ?? ''));
+  // The list of a v1 mount begins with options such as `rw`.
+  const ours = own?.get(mount.v2 ? 'v2' : (mount.controllers.find((c) => V1_WANTED.includes(c)) ?? ''));
   return ours === undefined ? undefined : directoryOf(mount, join(dirname(ours), parent));
 };
 
