@@ -101,7 +101,8 @@ class Connection {
       host,
       port,
       pskCallback: () => credentials,
-      // There are no certificates: knowing the key proves that the server made the offer.
+      // Knowing the key proves that the server made the offer. No certificate may take its place.
+      ca: [],
       checkServerIdentity: () => undefined,
       // Reusing one read buffer means that incoming bytes are copied only once, into their frame.
       onread: { buffer: Buffer.allocUnsafeSlow(READ_BYTES), callback: onRead },
