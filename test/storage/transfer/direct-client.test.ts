@@ -19,7 +19,7 @@ it.skipIf(lacks('program:openssl'))(
     const files = ['-keyout', join(dir, 'key'), '-out', join(dir, 'cert')];
     const keyType = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256'];
     execFileSync('openssl', ['req', '-x509', '-nodes', '-subj', '/CN=test', ...keyType, ...files], { stdio: 'ignore' });
-    const [key, cert] = ['key', 'cert'].map((name) => readFileSync(join(dir, name), 'utf8'));
+    const [key, cert] = [readFileSync(join(dir, 'key')), readFileSync(join(dir, 'cert'))];
     let wasAsked = false;
     const server = createServer({ key, cert }, (socket) =>
       socket
