@@ -21,7 +21,10 @@ export interface ObjectStore {
   list(directory: string, signal: AbortSignal): Promise<readonly StoredObject[]>;
   /** Throws not_found. Returns fewer bytes than the range if the object ends before it. */
   read(name: string, signal: AbortSignal, range?: ByteRange): Promise<Uint8Array>;
-  /** A failed or interrupted write may leave the start of the object under its name. */
+  /**
+   * A failed or interrupted write may leave the start of the object under its name.
+   * If the root is missing, the first write must be of an object at the top.
+   */
   write(name: string, parts: readonly Uint8Array[], signal: AbortSignal): Promise<void>;
   /** A missing object is no error. */
   remove(name: string, signal: AbortSignal): Promise<void>;

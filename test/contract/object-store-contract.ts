@@ -23,7 +23,8 @@ export function objectStoreContract(open: () => ObjectStore | Promise<ObjectStor
   });
 
   it('lists what was written and not removed, by full name', async () => {
-    const names = ['top', 'a/1', 'a/b/1', 'a/gone', 'ab/1'];
+    await store.write('top', [Buffer.from('top')], NEVER);
+    const names = ['a/1', 'a/b/1', 'a/gone', 'ab/1'];
     await Promise.all(names.map((name) => store.write(name, [Buffer.from(name)], NEVER)));
     await store.write('a/empty', [], NEVER);
     await store.remove('a/gone', NEVER);

@@ -45,7 +45,10 @@ describe.skipIf(lacks('release'))('release 0.2.0', { timeout: 180_000 }, () => {
   function holdVersion(): void {
     const { hostFacts, propose } = World.prototype;
     World.prototype.hostFacts = function (machine) {
-      return Object.assign(hostFacts.call(this, machine), { wireVersion: VERSION });
+      const facts = hostFacts.call(this, machine);
+      // An agent reports this only to a cluster that supports replicated volumes.
+      const { canReplicate: _, ...resources } = facts.resources;
+      return Object.assign(facts, { wireVersion: VERSION, resources });
     };
     World.prototype.propose = function (machine, command, then) {
       const { type, cluster } = command;
