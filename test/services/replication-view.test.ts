@@ -83,8 +83,8 @@ describe("a slot's replication", () => {
     expect(cluster.taskView().slots[0]?.replication).toMatchObject({ state: 'starting', inSync: [] });
   });
 
-  it('expects no restore in the time to recover', () => {
-    expect(replicatedCluster().taskView().data?.recoveryMs).toBe(5000);
+  it('expects a short lease and no restore in the time to recover', () => {
+    expect(replicatedCluster().taskView().data?.recoveryMs).toBe(3000);
     expect(replicatedCluster({ inSync: null }).taskView().data?.recoveryMs).toBeGreaterThan(100_000);
   });
 });

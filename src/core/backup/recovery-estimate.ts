@@ -2,10 +2,15 @@ import {
   type BackupRecord,
   type DataSetRecord,
   type DataSize,
+  dataSetOf,
   newestBackup,
   partsOfDataSet,
 } from '../../model/backups.ts';
 import type { DurationMs, NodeId } from '../../model/ids.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { isExclusive } from '../../model/task-spec.ts';
+import { termsOf } from '../lease/terms.ts';
+import { activeVolume } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Estimates what the loss of a slot's machine would mean: how many copies remain, and how long recovery takes.
@@ -25,11 +30,17 @@ export const copiesHeld = (
   runsOn: NodeId | null,
 ): number => backup.holders.filter((id) => id !== runsOn && isAlive(id)).length;
 
-/** Time from a machine's death to the start elsewhere: detection and decision, plus lease expiry if exclusive. */
-const AVAILABLE_MS = 1_000;
-const EXCLUSIVE_MS = 5_000;
-/** The part of EXCLUSIVE_MS that overlaps with the restore: from detecting the death until the lease expires. */
-const PREFETCH_MS = 3_000;
+/** How long a successor waits for the lease of the slot's replica: 0 if it has none. A short one counts only without a restore. */
+export function leaseWaitMs(state: ClusterState, { spec, slots }: TaskRecord, slot: number): number {
+  if (!isExclusive(spec)) return 0;
+  const volume = activeVolume(state, dataSetOf(spec.group ?? spec.name, spec.group === undefined ? slot : 0));
+  return (volume && slots[slot]?.shortLeaseMs) ?? termsOf(state.cluster).leaseMs;
+}
+
+/** From a machine's death to the start elsewhere, without a lease or data: detection, decision and start. */
+const FAILOVER_MS = 1_000;
+/** A restore begins so long after the death, and overlaps with the rest of the lease. */
+const DETECTION_MS = 1_000;
 /** Defaults for when nothing has been measured: two cores with an SSD, and a gigabit network. */
 const RESTORE = { bytesPerMs: 250_000, filesPerMs: 16 } as const;
 const NETWORK_BYTES_PER_MS = 50_000;
@@ -69,7 +80,7 @@ export const standbyCheckMs = ({ sizeBytes, files }: DataSize, isChecked: boolea
  * what the target machine reports, if it has a standby.
  */
 export function recoveryMs(
-  exclusive: boolean,
+  leaseMs: number,
   distance: DataDistance,
   sizeBytes: number,
   measured: Measured = {},
@@ -82,20 +93,20 @@ export function recoveryMs(
   const fetchMs = distance === 'elsewhere' ? sizeBytes / NETWORK_BYTES_PER_MS : 0;
   const data =
     distance === 'none' || distance === 'ready' ? 0 : fetchMs + (standbyMs ?? restoreMs(sizeBytes, files, measured));
-  const decided = exclusive ? EXCLUSIVE_MS + Math.max(0, data - PREFETCH_MS) : AVAILABLE_MS + data;
-  return Math.round(decided + start) as DurationMs;
+  const waitMs = leaseMs === 0 ? data : Math.max(leaseMs, DETECTION_MS + data);
+  return Math.round(FAILOVER_MS + waitMs + start) as DurationMs;
 }
 
 /** Assumes that a holder takes over, since placement prefers holders: the slowest of those that reported `standbys`. */
 export function expectedRecoveryMs(
   set: DataSetRecord | undefined,
-  exclusive: boolean,
+  leaseMs: number,
   standbys: ReadonlyMap<NodeId, number | null> = new Map(),
 ): DurationMs | null {
   const newest = newestBackup(set);
   if (newest === undefined) return null;
   const { sizeBytes, files } = newest;
   const reported = standbys.size === 0 ? [null] : [...standbys.values()];
-  const times = reported.map((standbyMs) => recoveryMs(exclusive, 'held', sizeBytes, set, { files, standbyMs }));
+  const times = reported.map((standbyMs) => recoveryMs(leaseMs, 'held', sizeBytes, set, { files, standbyMs }));
   return Math.max(...times) as DurationMs;
 }

@@ -2,7 +2,7 @@ import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts'
 import type { DurationMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { copiesHeld, type DataDistance, recoveryMs } from '../backup/recovery-estimate.ts';
+import { copiesHeld, type DataDistance, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { Placement, Rejection } from '../scheduling/types.ts';
 import { jobOf, slotLabel } from '../state/preemption.ts';
@@ -141,7 +141,7 @@ function describePlan(
     const data = v.data.kind === 'elsewhere' && newest?.holders.includes(placement.node) ? 'held' : v.data.kind;
     const distance = data === 'held' || data === 'elsewhere' ? data : 'none';
     const target = { files: newest?.files, standbyMs: set && standbyMs?.(set.id, placement.node) };
-    const decided = recoveryMs(isExclusive(task.spec), distance, newest?.sizeBytes ?? 0, set, target);
+    const decided = recoveryMs(leaseWaitMs(state, task, slot.slot), distance, newest?.sizeBytes ?? 0, set, target);
     const expectedMs = (decided + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
     return { ...of, to: placement.node, reason: placement.reason, rejections: [], data, expectedMs };
   });

@@ -74,6 +74,6 @@ function replaced(loss: Loss, before: Outcome, after: Outcome, { state }: Cluste
       ? `${what} switches to ${replacement}`
       : `${what} is planned again${replacement ? `, with variant ${replacement}` : ''}`,
     rejections: [],
-    expectedMs: Math.round(recoveryMs(false, 'none', 0) + waitMs) as DurationMs,
+    expectedMs: Math.round(recoveryMs(0, 'none', 0) + waitMs) as DurationMs,
   };
 }

@@ -2,6 +2,7 @@ import {
   copiesHeld,
   DEFAULT_COPIES,
   expectedRecoveryMs,
+  leaseWaitMs,
   recoveryMs,
   runsOn,
 } from '../../core/backup/recovery-estimate.ts';
@@ -10,10 +11,9 @@ import type { Peer } from '../../core/peer/peer.ts';
 import { activeVolume } from '../../core/state/replicated-volumes.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import { checkFailure } from '../../model/backup-checks.ts';
-import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup } from '../../model/backups.ts';
+import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
-import { isExclusive } from '../../model/task-spec.ts';
 import type { LastBackup } from '../../ports/task-backups.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
@@ -45,12 +45,13 @@ function recoveryMsOf(
   peer: Sight,
   set: DataSetId,
   known: DataSetRecord | undefined,
-  exclusive: boolean,
+  task: TaskRecord | undefined,
   look: LastBackup | undefined,
 ): number | null {
   const volume = activeVolume(peer.state(), set);
-  if (volume === undefined) return expectedRecoveryMs(known, exclusive, look?.standbys);
-  return volume.inSync.filter(isThere(peer)).length < 2 ? null : recoveryMs(exclusive, 'ready', 0, known);
+  const leaseMs = task === undefined ? 0 : leaseWaitMs(peer.state(), task, partsOfDataSet(set).slot);
+  if (volume === undefined) return expectedRecoveryMs(known, leaseMs, look?.standbys);
+  return volume.inSync.filter(isThere(peer)).length < 2 ? null : recoveryMs(leaseMs, 'ready', 0, known);
 }
 
 /** `task` undefined: it was removed. */
@@ -79,7 +80,7 @@ export function viewSlotData(
     ),
     drilledAt: known?.drilled?.at ?? null,
     drilledError: known?.drilled?.error ?? '',
-    recoveryMs: recoveryMsOf(peer, set, known, task !== undefined && isExclusive(task.spec), look),
+    recoveryMs: recoveryMsOf(peer, set, known, task, look),
     branches: known?.branches.length ?? 0,
     error: look?.error ?? '',
   };

@@ -6,6 +6,7 @@ import { nodeId, type WallMs, wallMs } from '../../../src/model/ids.ts';
 import { assign, commit, type Draft, init, POLICY, rootOf, START, story, submit, taken } from '../state/fixtures.ts';
 
 const GIB = 1024 ** 3;
+const LEASE_MS = 4000;
 const trial = (fields: Partial<VerifiedRestore> = {}): VerifiedRestore => ({
   ...{ root: rootOf(1), at: wallMs(START), by: nodeId('n2'), sizeBytes: GIB, ms: 20_000, error: '' },
   ...fields,
@@ -18,19 +19,22 @@ const drill = (fields: Partial<Drill> = {}): Drill => ({
 
 describe('the expected time to be back', () => {
   it('adds the way of the data to that of the decision, at the pace of the last trial', () => {
-    expect(recoveryMs(false, 'none', GIB, undefined)).toBe(1000);
-    expect(recoveryMs(true, 'ready', GIB, undefined)).toBe(5000);
-    expect(recoveryMs(true, 'held', 2 * GIB, { verified: trial() })).toBe(42_000);
+    expect(recoveryMs(0, 'none', GIB, undefined)).toBe(1000);
+    expect(recoveryMs(LEASE_MS, 'ready', GIB, undefined)).toBe(5000);
+    expect(recoveryMs(10_000, 'ready', GIB, undefined)).toBe(11_000);
+    expect(recoveryMs(LEASE_MS, 'held', 2 * GIB, { verified: trial() })).toBe(42_000);
     // What is restored before the lease has run out costs nothing.
-    expect(recoveryMs(true, 'held', GIB / 10, undefined)).toBe(5000);
-    expect(recoveryMs(false, 'held', GIB / 2, undefined)).toBeGreaterThan(3000);
+    expect(recoveryMs(LEASE_MS, 'held', GIB / 10, undefined)).toBe(5000);
+    expect(recoveryMs(0, 'held', GIB / 2, undefined)).toBeGreaterThan(3000);
     const measured = { verified: trial() };
-    expect(recoveryMs(true, 'elsewhere', GIB, measured)).toBeGreaterThan(recoveryMs(true, 'held', GIB, measured));
+    expect(recoveryMs(LEASE_MS, 'elsewhere', GIB, measured)).toBeGreaterThan(
+      recoveryMs(LEASE_MS, 'held', GIB, measured),
+    );
   });
   it('takes no pace from a trial that failed or moved next to nothing', () => {
-    const usual = recoveryMs(true, 'held', GIB, undefined);
-    expect(recoveryMs(true, 'held', GIB, { verified: trial({ error: 'spoiled' }) })).toBe(usual);
-    expect(recoveryMs(true, 'held', GIB, { verified: trial({ sizeBytes: 10, ms: 50 }) })).toBe(usual);
+    const usual = recoveryMs(LEASE_MS, 'held', GIB, undefined);
+    expect(recoveryMs(LEASE_MS, 'held', GIB, { verified: trial({ error: 'spoiled' }) })).toBe(usual);
+    expect(recoveryMs(LEASE_MS, 'held', GIB, { verified: trial({ sizeBytes: 10, ms: 50 }) })).toBe(usual);
   });
   it.each<[string, Partial<Drill>, number]>([
     ['takes the time to be well from a drill, and the pace of the newest that tells', {}, 12_700],
@@ -38,20 +42,20 @@ describe('the expected time to be back', () => {
     ['the drill moved next to nothing', { sizeBytes: 10, restoreMs: 5 }, 22_700],
     ['the drill failed', { error: 'exit code 1' }, 22_000],
   ])('%s', (_name, fields, ms) => {
-    expect(recoveryMs(true, 'held', GIB, { verified: trial(), drilled: drill(fields) })).toBe(ms);
+    expect(recoveryMs(LEASE_MS, 'held', GIB, { verified: trial(), drilled: drill(fields) })).toBe(ms);
   });
   it('counts files, and ignores a trial of much less data', () => {
-    const plain = recoveryMs(true, 'held', 3 * GIB);
-    expect(recoveryMs(true, 'held', 3 * GIB, { verified: trial() })).toBe(plain);
-    expect(recoveryMs(true, 'held', 3 * GIB, {}, { files: 500_000 })).toBeGreaterThan(plain + 10_000);
+    const plain = recoveryMs(LEASE_MS, 'held', 3 * GIB);
+    expect(recoveryMs(LEASE_MS, 'held', 3 * GIB, { verified: trial() })).toBe(plain);
+    expect(recoveryMs(LEASE_MS, 'held', 3 * GIB, {}, { files: 500_000 })).toBeGreaterThan(plain + 10_000);
   });
   it('takes the time that the slowest possible successor reports for its standby', () => {
     const set = { backups: [taken('t1', 1, 1, { sizeBytes: GIB })], verified: trial() } as unknown as DataSetRecord;
     const expected = (...times: (number | null)[]) =>
-      expectedRecoveryMs(set, true, new Map(times.map((ms, i) => [nodeId(`n${i}`), ms])));
+      expectedRecoveryMs(set, LEASE_MS, new Map(times.map((ms, i) => [nodeId(`n${i}`), ms])));
     expect([expected(100), expected(100, 4000), expected(100, null), expected()]).toEqual([5000, 6000, 22_000, 22_000]);
   });
-  it('is not known without a backup', () => expect(expectedRecoveryMs(undefined, true)).toBeNull());
+  it('is not known without a backup', () => expect(expectedRecoveryMs(undefined, LEASE_MS)).toBeNull());
 });
 
 describe('trial restores', () => {

@@ -6,7 +6,7 @@ import { N1, N2, N3, replicatedCluster } from '../../fixtures/replicated-cluster
 import { remove } from '../state/fixtures.ts';
 
 test('a replicated task goes to its in-sync copy, not to its backup, and restores nothing', () => {
-  expect(whatIf(replicatedCluster().view, N1).losses).toMatchObject([{ to: N2, data: 'in-sync', expectedMs: 5000 }]);
+  expect(whatIf(replicatedCluster().view, N1).losses).toMatchObject([{ to: N2, data: 'in-sync', expectedMs: 3000 }]);
   expect(whatIf(replicatedCluster({ inSync: null }).view, N1).losses).toMatchObject([{ to: N3, data: 'held' }]);
 });
 
