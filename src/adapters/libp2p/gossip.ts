@@ -23,6 +23,8 @@ const MESSAGES_PER_TURN = 16;
 /** A connected peer that has shown no subscription for this long gets its gossip streams anew. */
 const WATCHDOG_MS = 2_000;
 const MAX_REPAIRS = 3;
+/** Scores have no weight here, so their upkeep need not wake an idle peer every second. */
+const SCORE_DECAY_MS = 60_000;
 
 export const topicName = (cluster: ClusterId, topic: Topic): string => `task-org/${cluster}/${topic}`;
 
@@ -80,7 +82,7 @@ export class GossipService {
       allowedTopics: [...this.#topics.keys()],
       allowPublishToZeroTopicPeers: true,
       // Every peer is admitted and known by name: scores would only turn peers on one address, or a slow one, into outcasts.
-      scoreParams: { IPColocationFactorWeight: 0, behaviourPenaltyWeight: 0 },
+      scoreParams: { IPColocationFactorWeight: 0, behaviourPenaltyWeight: 0, decayInterval: SCORE_DECAY_MS },
       fallbackToFloodsub: false,
       doPX: false,
       tagMeshPeers: false,

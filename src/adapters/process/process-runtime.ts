@@ -86,7 +86,8 @@ class ProcessRuntime implements Runtime {
   readonly #starting = new Map<ReplicaId, { observed: Promise<ObservedReplica>; called: AbortController }>();
   readonly #listeners = new Set<(event: RuntimeEvent) => void>();
   readonly #ready: Promise<void>;
-  readonly #timer: NodeJS.Timeout;
+  /** Runs only while there are replicas. */
+  #timer: NodeJS.Timeout | undefined;
   #looks = 0;
   #closed = false;
 
@@ -110,8 +111,6 @@ class ProcessRuntime implements Runtime {
     this.#ready.catch((error: unknown) =>
       options.log.error({ error: String(error) }, 'process replicas could not be read back'),
     );
-    this.#timer = setInterval(() => this.#look(), LOOK_MS);
-    this.#timer.unref();
   }
 
   async info(): Promise<RuntimeInfo> {
@@ -180,7 +179,7 @@ class ProcessRuntime implements Runtime {
         signal,
       );
       const replica = new ProcessReplica(dir, launched.record);
-      this.#replicas.set(replicaId, replica);
+      this.#add(replica);
       void launched.exited.then(() => (this.#closed ? undefined : this.#over(replica)));
       launched.open();
       const note = `limits not enforced on this machine: ${launched.unmet.join(', ')}`;
@@ -391,7 +390,7 @@ class ProcessRuntime implements Runtime {
         continue;
       }
       groups.delete(replicaId);
-      this.#replicas.set(replicaId, replica);
+      this.#add(replica);
       if (alive && replica.record.pins !== '') pins.restore(replicaId, replica.record.pins);
       if (alive) ports.restore(replicaId, replica.record.ports);
       // An agent that died while it took a snapshot left the replica paused.
@@ -407,7 +406,16 @@ class ProcessRuntime implements Runtime {
     await Promise.race([Promise.all(ending), delay(ADOPT_WAIT_MS, undefined, { ref: false })]);
   }
 
+  #add(replica: ProcessReplica): void {
+    this.#replicas.set(replica.replicaId, replica);
+    if (!this.#closed) this.#timer ??= setInterval(() => this.#look(), LOOK_MS).unref();
+  }
+
   #look(): void {
+    if (this.#replicas.size === 0) {
+      clearInterval(this.#timer);
+      this.#timer = undefined;
+    }
     const sample = this.#looks++ % LOOKS_PER_LOG_SAMPLE === 0;
     for (const replica of this.#replicas.values()) {
       if (!replica.running || this.#closed) continue;
