@@ -1,5 +1,5 @@
 import { cpSync, mkdirSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { constants, setPriority, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
@@ -103,7 +103,10 @@ async function run(
     log(`${kind} for ${seconds} s`);
     const fromMs = uptimeMs();
     if (kind === 'cpu') for (const host of all) await injectHostFault(lab, host, 'cpu-saturate');
+    // This thread carries the lossy network's frames, and other work on the machine must not add to their delay.
+    else setPriority(constants.priority.PRIORITY_HIGHEST);
     await delay(seconds * 1000);
+    setPriority(constants.priority.PRIORITY_NORMAL);
     const span = { fromMs, toMs: uptimeMs() };
     const lives = ticks.lives({ everything: true });
     const results = tasks.map((task) => ({
