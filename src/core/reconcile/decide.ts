@@ -41,6 +41,8 @@ function decide(ctx: ReconcileState, c: Replica): void {
     case 'starting':
     case 'running':
     case 'lost':
+      if (fenceless && !unwanted && c.phase === 'starting')
+        ctx.report(c, 'start-failed', 'its lease expired during the start: no master renewed it in time');
       if (fenceless) stop(ctx, c, false, 'no valid lease');
       else if (unwanted)
         stop(

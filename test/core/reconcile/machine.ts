@@ -47,6 +47,7 @@ export const observed = (d: DesiredReplica, patch: Partial<ObservedReplica> = {}
 export function bench(config: Partial<ReconcileConfig> = {}) {
   const core = createReconcile(config, 'seed');
   let now = 1000;
+  const incidents: unknown[] = [];
   const say = (e: ReconcileEffect): string => {
     switch (e.type) {
       case 'start':
@@ -60,6 +61,8 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
       case 'released':
         return `released ${e.key.generation.g}`;
       case 'incident':
+        incidents.push(e.incident);
+        return '';
       case 'facts':
         return '';
     }
@@ -72,6 +75,7 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
   return {
     core,
     run,
+    incidents,
     get now() {
       return now;
     },

@@ -194,6 +194,7 @@ describe('exclusive replicas', () => {
     const b = fresh();
     b.lease(1, b.now + 3960);
     expect(b.lease(1, undefined)).toEqual(['kill t.0.1.1.1']);
+    expect(b.incidents).toMatchObject([{ kind: 'start-failed', reason: expect.stringContaining('lease expired') }]);
   });
 
   test('found running with no valid lease: killed at once; with one kept by boot: adopted', () => {
