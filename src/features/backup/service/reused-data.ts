@@ -188,7 +188,7 @@ async function check(
   if (repaired.length > 0)
     log.error(
       { set, root, files: repaired.length, paths: repaired.slice(0, 5) },
-      'damaged files were repaired from their backup; check this disk',
+      'files differed from their backup and were repaired; if nobody changed them, check this disk',
     );
   if (uncheckedFiles > 0)
     log.warn({ set, root, files: uncheckedFiles }, 'files are used unchecked: they or their chunks cannot be read');
