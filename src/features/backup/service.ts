@@ -16,6 +16,7 @@ import type { BackupContext, MountedVolumes } from './service/context.ts';
 import { createVolumeData, type VolumeData } from './service/volume-data.ts';
 import { ReuseChecks } from './service/reused-data.ts';
 import { createSetLocks, type SetLocks } from './service/set-locks.ts';
+import { UnconfirmedBackups } from './service/unconfirmed-backups.ts';
 import { startsFrom } from './service/starting-data.ts';
 import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
@@ -64,9 +65,11 @@ export async function createBackupService(
   movedVolumes: MovedVolumes,
 ): Promise<BackupService> {
   const { dataDir, driver, transport, clock, log } = deps;
+  const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
   const ctx: BackupContext = {
     peer: driver.peer,
     propose: driver.propose,
+    catchUp: current,
     runtime: deps.runtime,
     blobs,
     trees: blobs.trees,
@@ -74,7 +77,7 @@ export async function createBackupService(
     local: withDeferredStamps(await openLocalData(dataDir, log)),
     volumes,
     locks: createSetLocks(),
-    unconfirmed: new Map(),
+    unconfirmed: new UnconfirmedBackups(),
     trials: new Map(),
     standbyBytes: deps.settings.data.standbyBytes,
     disk: { keepFreeBytes: deps.settings.data.keepFreeBytes, statfs },
@@ -86,7 +89,6 @@ export async function createBackupService(
   const reporter = createRestoreReporter(ctx, coverage, closing.signal);
   const scheduler = createBackupScheduler(ctx, reporter);
   blobs.register(backupBlobUser(ctx, scheduler.isBackingUp));
-  const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
   const maintenance = startMaintenance(ctx, { current, isBackingUp: scheduler.isBackingUp });
   const liveChecks = startLiveChecks(ctx, scheduler, current);
   const drills = openDrills(deps, ctx, current, drillDeps);

@@ -15,6 +15,7 @@ import type { CaptureRequest, DataPart } from '../../../src/ports/data-trees.ts'
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { Runtime, StopOptions } from '../../../src/ports/runtime.ts';
 import { taskSpec } from '../../model/fixtures.ts';
+import { UnconfirmedBackups } from '../../../src/features/backup/service/unconfirmed-backups.ts';
 
 // A runtime that only notes how it is told to stop a replica, and a machine whose records say why.
 
@@ -69,7 +70,8 @@ function machine(parts: readonly DataPart[]) {
     },
     local: { stamp: async () => stamp },
     locks: createSetLocks(),
-    unconfirmed: new Map(),
+    unconfirmed: new UnconfirmedBackups(),
+    catchUp: async () => true,
     clock: { mono: () => monoMs(now), wall: () => wallMs(now), at: () => () => {} },
     log: SILENT_LOG,
   } as unknown as BackupContext);

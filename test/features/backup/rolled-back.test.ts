@@ -3,6 +3,7 @@ import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import type { LocalStamp } from '../../../src/core/backup/start.ts';
+import type { ClusterState } from '../../../src/core/state/types.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
 import type { BackupRecord, ChunkId } from '../../../src/model/backups.ts';
@@ -117,6 +118,50 @@ it('does not continue with data that the disk failed to store', async () => {
   await cluster.restore(ctx);
   await reconcileOrphanedData(ctx, never);
   expect([readFileSync(file(), 'utf8'), await contentOf(cluster.newest)]).toEqual(['only in memory', 'only in memory']);
+});
+
+describe('a backup that is committed late, after further ones have failed', () => {
+  async function failToRecord(...texts: string[]) {
+    const propose = vi.fn().mockResolvedValue({ ok: false, message: 'timeout' });
+    for (const text of texts) {
+      writeFileSync(file(), text);
+      await expect(cluster.scheduler({ ...ctx, propose }).backUpNow(SET)).rejects.toThrow('not recorded');
+    }
+    return () => cluster.records.append(propose.mock.calls[0]?.[0]);
+  }
+  const backups = () => Promise.all(cluster.records.latest.dataSets.get(SET)?.backups.map(contentOf) ?? []);
+
+  it('is an ordinary backup', async () => {
+    (await failToRecord('one', 'two', 'three'))();
+    await writeAndBackUp('four');
+    expect([(await backups()).slice(-2), await branches()]).toEqual([['one', 'four'], []]);
+  });
+
+  it('also if its record has not reached this machine', async () => {
+    const commitFirst = await failToRecord('one', 'two');
+    let lagging: ClusterState | undefined = {
+      ...cluster.records.latest,
+      dataSets: new Map(cluster.records.latest.dataSets),
+    };
+    commitFirst();
+    const catchUp = async () => {
+      lagging = undefined;
+      return true;
+    };
+    ctx = { ...ctx, catchUp, peer: { ...ctx.peer, state: () => lagging ?? cluster.records.latest } };
+    await writeAndBackUp('three');
+    expect([(await backups()).slice(-2), await branches()]).toEqual([['one', 'three'], []]);
+  });
+
+  it('becomes a branch if the files have been restored from an older one meanwhile', async () => {
+    const commitFirst = await failToRecord('one', 'two');
+    rollBack(['volumes']);
+    await cluster.restore(ctx);
+    expect(readFileSync(file(), 'utf8')).toBe('newest');
+    commitFirst();
+    await writeAndBackUp('three');
+    expect([await contentOf(cluster.newest), await branches()]).toEqual(['three', ['one']]);
+  });
 });
 
 describe('a replica continues with its newer local data', () => {

@@ -31,12 +31,16 @@ export async function backUp(
 ): Promise<BackupRecord> {
   const { peer, clock, log } = ctx;
   const { set } = found;
-  // The last snapshot may have been recorded although the reply was lost. Its record can arrive at any time, so this is
+  const ancestors = ctx.unconfirmed.ancestors(set, found.root);
+  const newest = () => newestBackup(peer.state().dataSets.get(set));
+  // An earlier snapshot may have been recorded although the reply was lost. Its record can arrive at any time, so this is
   // evaluated again at each step.
-  const currentStamp = (): LocalStamp =>
-    found.root !== null && backupOf(peer.state().dataSets.get(set), found.root) !== undefined
-      ? { ...found, parent: found.root }
-      : found;
+  function currentStamp(): LocalStamp {
+    if (found.root !== null && backupOf(peer.state().dataSets.get(set), found.root) !== undefined)
+      return { ...found, parent: found.root };
+    const late = ancestors.find((root) => root === newest()?.root);
+    return late === undefined ? found : { ...found, parent: late };
+  }
   // Later writes may be missing from the snapshot.
   const at = clock.wall();
   const begunAt = clock.mono();
@@ -45,7 +49,6 @@ export async function backUp(
   const generation = writer?.generation ?? found.generation;
   const sequence = nextSequence(ctx, found, generation);
   const copies = writer?.policy.copies ?? peer.state().tasks.get(found.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
-  const newest = () => newestBackup(peer.state().dataSets.get(set));
   const placement = (): Placement => ({ key: set, copies, previous: newest()?.holders });
   const settled = writer === undefined;
   let takenAt = begunAt;
@@ -58,6 +61,7 @@ export async function backUp(
         ));
     takenAt = clock.mono();
     const { root, changes } = snapshot.taken;
+    ctx.unconfirmed.snapshotTaken(set, root, ancestors);
     const before = newest();
     return {
       ...snapshot,
@@ -77,21 +81,24 @@ export async function backUp(
     log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');
   const markRecorded = (): Promise<void> =>
     ctx.local.write({ ...written, parent: taken.root, recorded: true }, settled);
+  // The parent must not be chosen from records that lack a backup which was committed late.
+  if (ctx.unconfirmed.last(set) !== undefined) await (settled ? unlessAborted(ctx.catchUp(), signal) : ctx.catchUp());
   const stamp = currentStamp();
   const before = newest();
   if (before?.root === taken.root) {
+    if (ctx.unconfirmed.last(set)?.root === taken.root) ctx.unconfirmed.confirmed(set);
     if (stamp.parent !== taken.root || stamp.recorded !== true) await markRecorded();
     return before;
   }
   const replicatedAt = clock.mono();
   const backup = recordOf(ctx, currentStamp(), { ...taken, generation, sequence, holders, at });
-  ctx.unconfirmed.set(set, backup);
+  ctx.unconfirmed.proposed(set, backup, ancestors);
   const recorded = commit(ctx, `the backup of ${set}`, entryOf(backup));
   // A master that dies now never replies, and a start may be waiting for this data, so the wait can be aborted if no
   // replica is running. With a running replica it cannot: the final backup would get the same sequence number and
   // become a branch.
   await (settled ? unlessAborted(recorded, signal) : recorded);
-  if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) ctx.unconfirmed.delete(set);
+  if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) ctx.unconfirmed.confirmed(set);
   const took = {
     snapshotMs: takenAt - begunAt,
     spreadMs: replicatedAt - takenAt,
@@ -107,7 +114,7 @@ function nextSequence({ peer, unconfirmed }: BackupContext, stamp: LocalStamp, g
   const newest = newestBackup(peer.state().dataSets.get(stamp.set));
   // Skip the number of an unconfirmed proposal. If that were committed late under the same number, its older data would
   // be the newest backup and this one a branch.
-  const earlier = [newest, unconfirmed.get(stamp.set)].map((one) =>
+  const earlier = [newest, unconfirmed.last(stamp.set)].map((one) =>
     one !== undefined && sameGeneration(one.generation, generation) ? one.sequence : 0,
   );
   return Math.max(stamp.sequence ?? 0, ...earlier) + 1;

@@ -1,6 +1,6 @@
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { ClientResult } from '../../../core/peer/types.ts';
-import type { DataSetId, TakenBackup, VerifiedRestore } from '../../../model/backups.ts';
+import type { DataSetId, VerifiedRestore } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { DiskSpace } from '../../../model/disk-space.ts';
 import type { Clock } from '../../../ports/clock.ts';
@@ -11,6 +11,7 @@ import type { Runtime } from '../../../ports/runtime.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
 import type { ReuseChecks } from './reused-data.ts';
 import type { SetLocks } from './set-locks.ts';
+import type { UnconfirmedBackups } from './unconfirmed-backups.ts';
 
 /** The replicated volumes that are mounted on this machine. */
 export interface MountedVolumes {
@@ -23,6 +24,8 @@ export interface MountedVolumes {
 export interface BackupContext {
   readonly peer: Peer;
   readonly propose: (command: Command) => Promise<ClientResult>;
+  /** Waits until the local records are current. False if no master answers in time. */
+  readonly catchUp: () => Promise<boolean>;
   readonly runtime: (kind: 'docker' | 'process') => Runtime | undefined;
   readonly blobs: BlobService;
   /** `blobs.trees`. */
@@ -33,8 +36,7 @@ export interface BackupContext {
   readonly volumes?: MountedVolumes;
   readonly locks: SetLocks;
   readonly reuse: ReuseChecks;
-  /** The last backup of each data set that was proposed here and is not known to be recorded. It may still be committed. */
-  readonly unconfirmed: Map<DataSetId, TakenBackup>;
+  readonly unconfirmed: UnconfirmedBackups;
   readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;
   /** The largest data set that is kept restored here as a standby. */
   readonly standbyBytes: number;
