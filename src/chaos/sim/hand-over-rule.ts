@@ -1,7 +1,8 @@
 import { leaseText, slotRecord, slotText } from '../../core/lease/keys.ts';
 import type { LeaseKey } from '../../core/lease/types.ts';
+import { activeVolume } from '../../core/state/replicated-volumes.ts';
 import type { ClusterState } from '../../core/state/types.ts';
-import { type ChunkId, dataSetOf } from '../../model/backups.ts';
+import { type ChunkId, type DataSetId, dataSetOf } from '../../model/backups.ts';
 import type { Command } from '../../model/commands.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { InvariantViolation } from './invariant-violation.ts';
@@ -20,7 +21,7 @@ export class HandOverRule {
   /** By machine and lease: the first snapshot with all of the replica's writes, or why there is none. */
   readonly #writes = new Map<string, ChunkId | 'running' | 'unsaved'>();
   /** By slot: the machine that has yet to hand it over. */
-  readonly #owed = new Map<string, NodeId>();
+  readonly #owed = new Map<string, { readonly node: NodeId; readonly isEvacuated: boolean }>();
 
   constructor(world: World) {
     this.#world = world;
@@ -42,15 +43,16 @@ export class HandOverRule {
     const task = 'taskId' in command ? state.tasks.get(command.taskId) : undefined;
     if (task?.spec.backup === undefined || state.cluster?.parents !== undefined) return;
     if (command.type === 'slot.release') this.#released(command, dataSetOf(task.spec.name, command.slot), state);
-    if (command.type === 'slot.assign') this.#assigned(command);
+    if (command.type === 'slot.assign') this.#assigned(command, dataSetOf(task.spec.name, command.slot), state);
     for (const { slot, state: held } of task.slots) {
       const name = slotText({ taskId: task.id, slot });
-      if (held.kind === 'closed' && held.move !== undefined && !held.released) this.#owed.set(name, held.node);
+      if (held.kind === 'closed' && held.move !== undefined && !held.released)
+        this.#owed.set(name, { node: held.node, isEvacuated: held.evacuate === true });
       else this.#owed.delete(name);
     }
   }
 
-  #released(release: LeaseKey & { by: NodeId }, set: ReturnType<typeof dataSetOf>, state: ClusterState): void {
+  #released(release: LeaseKey & { by: NodeId }, set: DataSetId, state: ClusterState): void {
     const generation = slotRecord(state, release)?.grewFrom ?? release.generation;
     const last = this.#writes.get(`${release.by} ${leaseText({ ...release, generation })}`);
     if (last === undefined) return;
@@ -62,9 +64,11 @@ export class HandOverRule {
       );
   }
 
-  #assigned(assign: Extract<Command, { type: 'slot.assign' }>): void {
-    const source = this.#owed.get(slotText(assign));
+  #assigned(assign: Extract<Command, { type: 'slot.assign' }>, set: DataSetId, state: ClusterState): void {
+    const { node: source, isEvacuated } = this.#owed.get(slotText(assign)) ?? {};
     if (source === undefined || source === assign.node) return;
+    // An in-sync copy has every acknowledged write, so a machine with a faulty disk is not waited for.
+    if (isEvacuated && activeVolume(state, set)?.inSync.includes(assign.node)) return;
     // A `keep` task that also ran on the other side of a partition: one side's writes become a branch.
     if (assign.adopts !== undefined) return;
     const master = this.#world.machine(assign.by);
