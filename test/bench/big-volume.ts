@@ -96,6 +96,8 @@ function withTask<T>(context: BenchContext, part: Part, work: (scene: Scene) => 
 }
 
 async function backUp({ context, cluster }: Scene, host: number): Promise<void> {
+  // Writing the files blocks this thread for minutes. It must first notice the connections that the peer has closed meanwhile.
+  await sleep(100);
   await cluster.fleet.client(host).request('POST', `/v1/tasks/${TASK}/backup`, undefined, TIMEOUT_MS);
   context.log('backed up');
 }
