@@ -17,6 +17,7 @@ import {
   createSetLocks,
   ReuseChecks,
 } from '../../../features/backup/service.ts';
+import { UnconfirmedBackups } from '../../../features/backup/service/unconfirmed-backups.ts';
 import { createBlobService } from '../../../storage/blobs/blob-service.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
@@ -102,7 +103,8 @@ export class Agent implements Endpoint {
       ...{ peer, trees, clock, log },
       locks: createSetLocks(),
       reuse: new ReuseChecks(),
-      unconfirmed: new Map(),
+      unconfirmed: new UnconfirmedBackups(),
+      catchUp: current,
       trials: new Map(),
       standbyBytes: Number.POSITIVE_INFINITY,
       blobs: world.isPlanted('record-first') ? earlyPushBlobs() : createBlobService(deps),
