@@ -35,6 +35,7 @@ export type { BackupContext, MountedVolumes } from './service/context.ts';
 export type { VolumeData } from './service/volume-data.ts';
 export { createRounds } from './service/maintenance.ts';
 export { ReuseChecks } from './service/reused-data.ts';
+export { UnconfirmedBackups } from './service/unconfirmed-backups.ts';
 export { createSetLocks } from './service/set-locks.ts';
 export type { AgentDrills } from './service/start-drills.ts';
 

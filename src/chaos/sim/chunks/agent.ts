@@ -16,8 +16,8 @@ import {
   createRounds,
   createSetLocks,
   ReuseChecks,
+  UnconfirmedBackups,
 } from '../../../features/backup/service.ts';
-import { UnconfirmedBackups } from '../../../features/backup/service/unconfirmed-backups.ts';
 import { createBlobService } from '../../../storage/blobs/blob-service.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
