@@ -21,6 +21,8 @@ import { jobOfTask, tasksDirectory, type WorkContent, type WorkDirectoryOf } fro
 // Fills the work directory of a job's task before every start, and deletes it when the attempt is over.
 
 const STAGING = '.task-org-incoming';
+/** A short job's replica can come and go between two announcements, and its end then causes no notice. */
+const RECHECK_MS = 500;
 const run = promisify(execFile);
 
 export const inputsOf =
@@ -42,6 +44,7 @@ export function createFiller(ctx: FeatureContext, contents: readonly WorkContent
   const filled = new Set<string>();
   const deletions = new Map<string, Promise<void>>();
   let unsubscribe = (): void => {};
+  let recheck: NodeJS.Timeout | undefined;
 
   const preStart: PreStartHook = async (replica, { runtime, signal, onProgress, afterRestore, beforeRun }) => {
     const { taskId, spec } = replica;
@@ -97,6 +100,7 @@ export function createFiller(ctx: FeatureContext, contents: readonly WorkContent
   }
 
   function removeEnded(): void {
+    clearTimeout(recheck);
     if (filled.size === 0) return;
     const { byTask } = indexOf(peer.state());
     // A replica that has ended may stay listed for its output.
@@ -113,6 +117,7 @@ export function createFiller(ctx: FeatureContext, contents: readonly WorkContent
         deletion.finally(() => deletions.delete(id)),
       );
     }
+    if ([...filled].some((id) => !byTask.has(id as TaskId))) recheck = setTimeout(removeEnded, RECHECK_MS).unref();
   }
 
   return {
@@ -130,6 +135,7 @@ export function createFiller(ctx: FeatureContext, contents: readonly WorkContent
     },
     stop: async (): Promise<void> => {
       unsubscribe();
+      clearTimeout(recheck);
       stopped.abort();
       await Promise.all(deletions.values());
     },
