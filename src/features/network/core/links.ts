@@ -80,6 +80,12 @@ export const vxlanMac = (index: number): string =>
 export const pathMtu = ({ uplink, transport }: Topology, mtu: number): number =>
   Math.min(mtu, uplink.mtu) - OVERHEAD[transport];
 
+/**
+ * The engine publishes a port before its container can answer ARP. A client that connects in between waits for the next request,
+ * by default a second. An unused address is still given up after three seconds.
+ */
+const BRIDGE_ARP = 'retrans 50 mcast_probes 60';
+
 /** Lines for `ip -batch`. They can be repeated. */
 export function routeCommands(topology: Topology, present: readonly HostRoute[]): string[] {
   const { range, transport, names, gateway, uplink } = topology;
@@ -88,6 +94,7 @@ export function routeCommands(topology: Topology, present: readonly HostRoute[])
     `address replace ${gateway}/${parseCidr(topology.subnet).prefix} broadcast + dev ${names.bridge}`,
     // The kernel adds this route with the address, but not again if somebody deletes it.
     `route replace ${topology.subnet} dev ${names.bridge} proto kernel scope link src ${gateway}`,
+    `ntable change name arp_cache dev ${names.bridge} ${BRIDGE_ARP}`,
   ];
   if (transport !== 'routes') lines.push(`link set ${names[transport]} mtu ${uplink.mtu - OVERHEAD[transport]} up`);
   // The whole range leads to the bridge, so that nothing addressed to it leaves by the default route.
