@@ -63,11 +63,14 @@ function decide(ctx: ReconcileState, c: Replica): void {
       else if (c.graceful && c.graceMs > 0 && ctx.graces?.get(c.id) === 0) sendStop(ctx, c, false, 'ordered');
       return;
     case 'exited':
-      if (c.exit?.interrupted && outlivesInterruption(c)) startAgain(ctx, c, 'restarting', c.exit.error);
-      // The supervisor or the guard killed it.
-      else if (c.desired !== undefined && fenceless && c.exit?.exitCode !== 0 && !c.exit?.isBackedUp)
-        startAgain(ctx, c, 'killed', 'its lease ran out');
-      else if (c.desired !== undefined) onExit(ctx, c, c.exit ?? { exitCode: null, error: '' });
+      if (c.exit?.interrupted && outlivesInterruption(c)) {
+        c.restartReason = c.exit.error;
+        startAgain(ctx, c);
+      } else if (c.desired !== undefined && fenceless && c.exit?.exitCode !== 0 && !c.exit?.isBackedUp) {
+        // The supervisor or the guard killed it.
+        ctx.report(c, 'killed', 'its lease ran out');
+        startAgain(ctx, c);
+      } else if (c.desired !== undefined) onExit(ctx, c, c.exit ?? { exitCode: null, error: '' });
       else if (unwanted) clear(ctx, c);
       return;
     case 'backing-up':
@@ -94,8 +97,7 @@ const outlivesInterruption = ({ desired }: Replica): boolean =>
   desired !== undefined && (desired.spec.restart.policy !== 'no' || desired.isAwaited === true);
 
 /** The run did not end by itself, so the restart policy is not asked and no attempt is counted. */
-function startAgain(ctx: ReconcileState, c: Replica, kind: 'killed' | 'restarting', reason: string): void {
-  ctx.report(c, kind, reason);
+function startAgain(ctx: ReconcileState, c: Replica): void {
   c.phase = 'waiting';
   c.startedMono = undefined;
   c.health = 'none';
@@ -266,6 +268,8 @@ function startWaiting(ctx: ReconcileState): void {
   for (const c of ready) {
     if (ctx.startsOut >= limit) return;
     if (c.desired === undefined || ctx.slotBusy(c)) continue;
+    if (c.restartReason !== undefined) ctx.report(c, 'restarting', c.restartReason);
+    c.restartReason = undefined;
     c.phase = 'starting';
     c.startOut = true;
     c.exit = undefined;

@@ -84,6 +84,8 @@ export interface Replica {
   startedMono: MonoMs | undefined;
   /** Restarts under this generation, counted as Docker counts them: never reset. */
   restarts: number;
+  /** Of an interrupted run. It is reported with the next start, which never comes if the slot has moved meanwhile. */
+  restartReason: string | undefined;
   /** Restarts in quick succession: the exponent of the back-off. */
   streak: number;
   startTries: number;
@@ -144,6 +146,7 @@ export function createReplica(
     startedAt: null,
     startedMono: undefined,
     restarts: 0,
+    restartReason: undefined,
     streak: 0,
     startTries: 0,
     health: 'none',

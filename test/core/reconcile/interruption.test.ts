@@ -49,6 +49,19 @@ it('tells an interruption from a completion after a restart of the agent', () =>
   expect(found({})).toEqual([`end ${formatReplicaId(replica)} finished 0`]);
 });
 
+it.each([
+  [true, [{ kind: 'restarting' }]],
+  [false, []],
+])('reports the restart of an interrupted replica only if it gets its lease again: %s', (isRenewed, incidents) => {
+  const replica = wanted(1, { onPartition: 'stop' });
+  const machine = bench();
+  machine.listing([observed(replica, { running: false, exitCode: 255, interrupted: true })]);
+  machine.desired([replica], false);
+  if (isRenewed) machine.lease(1, machine.now + 4000);
+  else machine.desired([]);
+  expect(machine.incidents).toMatchObject(incidents);
+});
+
 it.each([{ service: 'init' }, { job: 'sum', runtime: 'process' as const }])(
   'removes the ended replica of %o with its task',
   (fields) => {
