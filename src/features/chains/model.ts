@@ -210,6 +210,8 @@ export const SessionRecord = Type.Object(
     previous: Stages,
     /** The master's worker thread is to search further than the controller may. */
     needsSearch: Type.Boolean(),
+    /** `message` says why the plan cannot be repaired. From records version 9. */
+    isUnrepaired: Type.Optional(Type.Literal(true)),
     /** Of a profiling session: it keeps its plan, and is deleted at this time at the latest. */
     expiresAt: Type.Optional(WallSchema),
   },

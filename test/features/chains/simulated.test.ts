@@ -245,6 +245,16 @@ test('a chain on a lesser variant is repaired at once, not at its next review', 
   expect(world.now - from).toBeLessThan(1500);
 });
 
+test('a session stops saying that a handler fits no machine once that machine is back', () => {
+  const { run, until, strong, session, status } = simulation('pinned');
+  run({ handlers: { only: { command: 'pinned', node: strong.id } } });
+  until(() => session()?.state === 'running');
+  strong.powerOff();
+  until(() => session()?.message.includes('fits no machine'));
+  strong.powerOn();
+  until(() => status().ready && session()?.message === '');
+});
+
 test('a handler that fills its machine makes room for its successor', () => {
   const { run, wait, strong, running } = simulation('room');
   for (const command of ['old', 'new']) {

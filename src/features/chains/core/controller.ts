@@ -128,7 +128,8 @@ class SessionController {
       return this.#repair(ctx, chain, session, fault ?? 'the chain or its measurements changed', now);
     }
     if (session.stages.some(({ task }) => unreadySince.has(task))) return undefined;
-    if (session.state === 'starting' || session.stages.some(({ started }) => !started)) return { type: 'started' };
+    if (session.state === 'starting' || session.isUnrepaired || session.stages.some(({ started }) => !started))
+      return { type: 'started' };
     if (session.previous.length > 0) return now - watch.since >= DRAIN_MS ? { type: 'retire' } : undefined;
     if (!mayPlan || now < watch.nextReviewAt || session.expiresAt !== undefined) return undefined;
     const run = (): Command | undefined => {

@@ -4,6 +4,7 @@ import { addEvent, type Change } from '../../../core/state/change.ts';
 import { defineCommand, featureRefusal } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { wallMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
@@ -30,6 +31,7 @@ import { taskNamed } from '../../../core/state/task-named.ts';
 // From plans to tasks. A session and its tasks change in one log entry, so no failure of the master can separate them.
 
 const SUFFIXES = 36 ** 4;
+const UNREPAIRED_VERSION = 9;
 
 /** `event` is the last word of the cluster event; without it there is none. */
 export function putSession(change: Change, session: SessionRecord, event?: string): void {
@@ -57,7 +59,7 @@ export function removeStages(change: Change, stages: readonly Stage[]): void {
 
 export function endSession(change: Change, session: SessionRecord, state: 'stopped' | 'failed', message: string): void {
   removeStages(change, [...session.stages, ...session.previous]);
-  const { plan: _, ...rest } = session;
+  const { plan: _, isUnrepaired: __, ...rest } = session;
   putSession(change, { ...rest, state, message, stages: [], previous: [], needsSearch: false }, state);
 }
 
@@ -142,7 +144,8 @@ export function deployPlan(
   for (const submission of submissions)
     taskSubmit({ ...change, isChecked: true }, { type: 'task.submit', by: change.by, at: change.at, submission });
   const event = session.plan === undefined ? 'starting' : 'replanned';
-  putSession(change, { ...session, plan, stages, previous, message, needsSearch: false }, event);
+  const { isUnrepaired: _, ...rest } = session;
+  putSession(change, { ...rest, plan, stages, previous, message, needsSearch: false }, event);
   return OK;
 }
 
@@ -183,13 +186,17 @@ export const advanceSession = defineCommand({
       else putSession(change, { ...session, message: result.reason });
     } else if (step.type === 'started') {
       const stages = session.stages.map((stage) => ({ ...stage, started: true }));
-      putSession(change, { ...session, state: 'running', stages }, 'running');
+      const { isUnrepaired, message, ...rest } = session;
+      putSession(change, { ...rest, state: 'running', stages, message: isUnrepaired ? '' : message }, 'running');
     } else if (step.type === 'retire') {
       removeStages(change, session.previous);
       putSession(change, { ...session, previous: [] });
     } else if (step.type === 'roll-back') endSession(change, session, 'failed', step.reason);
     else if (step.type === 'search') putSession(change, { ...session, needsSearch: step.needed });
-    else putSession(change, { ...session, message: step.message }, 'degraded');
+    else {
+      const mark = clusterSupports(change.state, UNREPAIRED_VERSION) && ({ isUnrepaired: true } as const);
+      putSession(change, { ...session, ...mark, message: step.message }, 'degraded');
+    }
     return OK;
   },
 });
