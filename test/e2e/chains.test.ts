@@ -1,3 +1,4 @@
+import { connect } from 'node:net';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
@@ -77,6 +78,8 @@ test('answers plain HTTP on its port', async () => {
   expect(await (await post('plain')).text()).toBe(expected('plain'));
   expect((await post('x'.repeat(70_000))).status).toBe(413);
   expect((await post('reject:a')).status).toBe(422);
+  const halfClosed = connect(port, '127.0.0.1').end('POST / HTTP/1.0\r\nContent-Length: 4\r\n\r\nlast');
+  expect((await halfClosed.toArray()).join('')).toContain(expected('last'));
 });
 
 test('a packet that is too large, is rejected or crashes a handler fails alone', async () => {

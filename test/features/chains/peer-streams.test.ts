@@ -93,8 +93,9 @@ test('reports a direct connection that goes silent, and returns to the stream', 
   const { seen, send, sendUntil, isDirect } = await pair();
   await sendUntil(isDirect);
   seen.isCut = true;
-  vi.advanceTimersByTime(10_000);
+  vi.advanceTimersByTime(5000);
   expect(seen.broken).toContain(B);
+  expect(seen.logged).toBe(1);
   const count = seen.ids.length;
   send();
   await until(() => seen.ids.length > count);

@@ -13,7 +13,7 @@ const CONNECT_MS = 3000;
 const MAX_CONNECTIONS = 1024;
 const HEARTBEAT_MS = 1000;
 const HEARTBEAT = Uint8Array.of(0);
-const SILENCE_MS = 5000;
+const MAX_MISSED_HEARTBEATS = 4;
 
 const Hex = Type.String({ pattern: '^[0-9a-f]{64}$' });
 /** Contains a secret: send it only over an encrypted connection. */
@@ -118,10 +118,12 @@ export async function connectDirect(
     throw error;
   }
   let heardBytes = socket.bytesRead;
+  let missed = 0;
   const watch = setInterval(() => {
-    if (socket.bytesRead === heardBytes) onSilent();
+    missed = socket.bytesRead === heardBytes ? missed + 1 : 0;
     heardBytes = socket.bytesRead;
-  }, SILENCE_MS);
+    if (missed === MAX_MISSED_HEARTBEATS) onSilent();
+  }, HEARTBEAT_MS);
   signal.addEventListener('abort', close);
   socket.on('close', () => {
     clearInterval(watch);

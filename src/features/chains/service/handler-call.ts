@@ -49,7 +49,7 @@ export class HandlerClient {
   /** Never rejects. */
   call({ path, headers, packet, maxBytes, timeoutMs }: HandlerRequest): Promise<HandlerAnswer> {
     const target = path.toWellFormed().replace(/[^!-~]+/g, encodeURIComponent);
-    let head = `POST ${target} HTTP/1.1\r\nHost: ${this.#host}\r\nConnection: keep-alive\r\n`;
+    let head = `POST ${target} HTTP/1.1\r\nHost: ${this.#host}\r\nConnection: keep-alive\r\nAccept-Encoding: identity\r\n`;
     for (const [name, value] of Object.entries(headers)) head += `${name}: ${value}\r\n`;
     head += `content-type: ${mediaType(packet.type)}\r\ncontent-length: ${packet.body.length}\r\n\r\n`;
     const connection = this.#idle.pop() ?? this.#connect();

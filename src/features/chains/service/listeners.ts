@@ -78,6 +78,8 @@ export class Listeners {
     const server = createServer({ requestTimeout: REQUEST_MS }, (request, response) =>
       this.#serve(chain, request, response),
     );
+    // Otherwise a client that closes its side after the request, as netcat does, would get no answer.
+    Object.assign(server, { httpAllowHalfOpen: true });
     const port = await listen(server, address, MAX_CONNECTIONS);
     this.#servers.add(server);
     return { port, close: () => server.close(() => this.#servers.delete(server)) };

@@ -158,7 +158,10 @@ export class PeerStreams {
 
   /** Tries until it succeeds or `signal` aborts. */
   async #connectDirect(to: NodeId, out: Outgoing, offer: Offer, signal: AbortSignal): Promise<void> {
+    const report = (error: string): void =>
+      this.#log.info({ peer: to, port: offer.port, error }, 'no direct connection: packets take more CPU time');
     const onSilent = (): void => {
+      report('the connection went silent; check the firewall');
       this.#silent.add(to);
       out.abort.abort();
     };
@@ -170,8 +173,8 @@ export class PeerStreams {
         out.direct = await connectDirect(host, offer, signal, onSilent);
       } catch (error) {
         signal.throwIfAborted();
-        const fields = { peer: to, port: offer.port, error: String(error) };
-        if (failures === 0) this.#log.info(fields, 'no direct connection: packets take more CPU time');
+        const isTimeout = (error as Error).name === 'AbortError';
+        if (failures === 0) report(isTimeout ? 'the port does not answer; check the firewall' : String(error));
         await delay(DIRECT_RETRY_MS, undefined, { signal });
       }
   }
