@@ -69,6 +69,13 @@ describe.skipIf(lacks('lab', ...PROGRAMS))("faults of a machine's firewall and k
     await lab.down();
   }, TEST_MS);
 
+  it("repeats ARP requests on the bridge every 50 ms, for the kernel's usual 3 s", async () => {
+    const read = async (name: string) => Number(await net.sh(2, `cat /proc/sys/net/ipv4/neigh/${bridge}/${name}`));
+    // The kernel rounds up to its tick.
+    expect(await read('retrans_time_ms')).toBeLessThan(60);
+    expect(await read('mcast_solicit')).toBe(60);
+  });
+
   it('needs no loose reverse path filter', async () => {
     await onSecond('for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 >$file; done');
     await expectTraffic();

@@ -62,13 +62,13 @@ const call = (client: HandlerClient, text: string, timeoutMs = 30_000) =>
 test('calls a server over one connection', async () => {
   let connections = 0;
   const server = createHttpServer(async (request, response) => {
-    response.write(`${request.url} ${request.headers.x} `);
+    response.write(`${request.url} ${request.headers.x} ${request.headers['accept-encoding']} `);
     response.end(await buffer(request));
   }).on('connection', () => connections++);
   const client = await clientOf(server);
   for (const text of ['', 'a', '0123456789'.repeat(200_000)]) {
     const answer = await call(client, text);
-    expect(answer.kind === 'answer' && `${answer.body}` === `/a%20b 7 ${text}`).toBe(true);
+    expect(answer.kind === 'answer' && `${answer.body}` === `/a%20b 7 identity ${text}`).toBe(true);
   }
   expect(connections).toBe(1);
 });
