@@ -43,9 +43,8 @@ export function majorityInReach(ctx: Pick<CaretakerContext, 'consensus' | 'membe
   if (role === 'leader' || (role === 'follower' && leader !== null)) return true;
   const reached = (voters: readonly NodeId[]): boolean => {
     let count = 0;
-    for (const id of voters)
-      if ((id === self || ctx.members.get(id)?.status === 'alive') && ++count > voters.length / 2) return true;
-    return false;
+    for (const id of voters) if (id === self || ctx.members.get(id)?.status === 'alive') count += 1;
+    return count > voters.length / 2;
   };
   return reached(membership.voters) && (membership.outgoing === null || reached(membership.outgoing));
 }
