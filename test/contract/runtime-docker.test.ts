@@ -232,9 +232,13 @@ else {
 
     test('a replica over its memory limit is told as such', () =>
       using(async (runtime) => {
-        const replica = replicaFrom(spec('x=a; while :; do x=$x$x; done', { memoryBytes: 8 * 2 ** 20 }));
+        // containerd watches a container's memory only once it has started, so the allocation waits for that.
+        const script = 'until [ -e /go ]; do sleep 0.05; done; x=a; while :; do x=$x$x; done';
+        const replica = replicaFrom(spec(script, { memoryBytes: 32 * 2 ** 20 }));
         const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(replica));
-        await run(runtime, replica);
+        const { observed } = await run(runtime, replica);
+        const exec = await api.call('POST', `/containers/${observed.handle}/exec`, { Cmd: ['touch', '/go'] });
+        await api.call('POST', `/exec/${(exec as { Id: string }).Id}/start`, { Detach: true });
         expect(await end.event).toMatchObject({ exitCode: 137, oomKilled: true });
         end.close();
       }));

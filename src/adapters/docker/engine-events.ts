@@ -9,7 +9,7 @@ import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 import { isEngineGone } from './engine-outage.ts';
 import { engineStartedAt } from './engine-start.ts';
-import { RecentIds } from './waiting.ts';
+import { RecentIds, within } from './waiting.ts';
 
 /** Between two tries of an engine that is gone: soon at first, since it is mostly being restarted; then up to the longest. */
 const RECONNECT_MS = 250;
@@ -24,6 +24,8 @@ const LINE_LIMIT = 1024 * 1024;
 const NANOS = 1_000_000_000n;
 /** Exit code of SIGKILL. Only then is the memory limit the cause of death: a child process may have hit it long before. */
 const KILLED = 137;
+/** containerd sends `oom` and `die` independently. On a busy machine, one `oom` in 15 comes last, by up to 160 ms. */
+const OOM_EVENT_WAIT_MS = 500;
 
 interface EngineEvent {
   readonly Action?: string;
@@ -48,6 +50,8 @@ export async function followEvents(
   // By container, which ends once: `since` names the last events again, and events that happen together come in any order.
   const told = new RecentIds(BOOT_LIMITS.replicas);
   const signalled = new RecentIds(BOOT_LIMITS.replicas);
+  const killedByEngine = new RecentIds(BOOT_LIMITS.replicas);
+  const awaitingOom = new Map<string, () => void>();
   let connectedAt = 0;
   let lastNano = BigInt(Date.now()) * 1_000_000n;
   let connected: boolean | undefined;
@@ -73,6 +77,11 @@ export async function followEvents(
     }
   };
 
+  const oomFollows = (id: string): Promise<boolean> => {
+    const arrival = new Promise<void>((resolve) => awaitingOom.set(id, resolve));
+    return within(arrival, OOM_EVENT_WAIT_MS).finally(() => awaitingOom.delete(id));
+  };
+
   const take = async (line: string): Promise<void> => {
     const event = parse(line);
     const nano = BigInt(Math.round(event?.timeNano ?? 0));
@@ -80,11 +89,17 @@ export async function followEvents(
     const id = event?.Actor?.ID ?? '';
     if (!event || replicaId === undefined) return;
     if (nano > lastNano) lastNano = nano;
-    if (event.Action === 'oom') oom.add(id);
-    if (event.Action === 'kill') signalled.add(id);
+    if (event.Action === 'oom') {
+      oom.add(id);
+      awaitingOom.get(id)?.();
+    } else if (event.Action === 'kill') {
+      signalled.add(id);
+      if (event.Actor?.Attributes?.signal === '9') killedByEngine.add(id);
+    }
     if (event.Action !== 'die' || told.has(id)) return;
     told.add(id);
     const limitMet = oom.delete(id);
+    const isCauseKnown = killedByEngine.delete(id) || limitMet;
     const atMs = Number(nano / 1_000_000n);
     const isInDoubt = signalled.delete(id) || atMs < connectedAt;
     if (isInDoubt && isPresent(replicaId, id) && (await isEngineRestart(atMs))) {
@@ -92,14 +107,14 @@ export async function followEvents(
       if (connected && atMs >= connectedAt) throw new Error('the engine has restarted');
       return;
     }
-    if (!isPresent(replicaId, id)) return;
     const code = Number(event.Actor?.Attributes?.exitCode ?? Number.NaN);
-    onEvent({
-      type: 'exited',
-      replicaId,
-      exitCode: Number.isInteger(code) ? code : null,
-      oomKilled: limitMet && code === KILLED,
-    });
+    const report = (oomKilled: boolean): void => {
+      if (signal.aborted || !isPresent(replicaId, id)) return;
+      onEvent({ type: 'exited', replicaId, exitCode: Number.isInteger(code) ? code : null, oomKilled });
+    };
+    // Not awaited: the `oom` event comes through this stream.
+    if (code === KILLED && !isCauseKnown) void oomFollows(id).then(report);
+    else report(limitMet && code === KILLED);
   };
 
   while (!signal.aborted) {
