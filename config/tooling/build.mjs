@@ -83,7 +83,13 @@ await programs
   });
 // The client's declarations are needed only when the package is packed or installed.
 if (process.env.npm_lifecycle_event === 'prepare') {
-  const args = ['node_modules/typescript/bin/tsc', '-p', 'config/tooling/tsconfig.client.json', '--outDir', `${fresh}/types`];
+  const args = [
+    'node_modules/typescript/bin/tsc',
+    '-p',
+    'config/tooling/tsconfig.client.json',
+    '--outDir',
+    `${fresh}/types`,
+  ];
   execFileSync(process.execPath, args, { stdio: 'inherit' });
 }
 // Node acts on --env-file even after the script name, unless `--` comes first. BusyBox has no `env -S` to put that in a shebang,

@@ -24,7 +24,8 @@ export function guardOf(flag: Flag): () => void {
   return () => {
     const why = Atomics.load(flag, 0);
     if (why === FLAG.running) return;
-    if (why === FLAG.aborted) throw new TaskOrgError('aborted', 'the data operation was cancelled', { retryable: true });
+    if (why === FLAG.aborted)
+      throw new TaskOrgError('aborted', 'the data operation was cancelled', { retryable: true });
     throw new TaskOrgError('busy', 'too much changed to be read within the longest pause', { retryable: true });
   };
 }

@@ -37,7 +37,8 @@ export class AnswerReader {
   }
 
   #beginBody(length: number): void {
-    if (length > this.#frame.length) throw new TaskOrgError('too_large', 'received a frame that is larger than any chunk');
+    if (length > this.#frame.length)
+      throw new TaskOrgError('too_large', 'received a frame that is larger than any chunk');
     if (length === 0) return this.#onEnd();
     this.#isBody = true;
     this.#wanted = length;

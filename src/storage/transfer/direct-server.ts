@@ -108,7 +108,8 @@ export class DirectServer {
   async #serve(socket: TLSSocket): Promise<void> {
     for await (const { body } of splitFrames(socket, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
       // A client that is still a member renews its offer in time.
-      if (!((this.#untilMs.get(socket) ?? 0) > performance.now())) throw new TaskOrgError('refused', 'the offer has expired');
+      if (!((this.#untilMs.get(socket) ?? 0) > performance.now()))
+        throw new TaskOrgError('refused', 'the offer has expired');
       for (const id of readIds(body)) await this.#send(socket, id);
       socket.write(END_FRAME);
     }
