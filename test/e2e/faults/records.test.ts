@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { commandLine } from '../../../src/chaos/scenario/hosts/processes.ts';
@@ -12,7 +12,8 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 
 const isRoot = !lacks('root');
 /** Accepted, kept, and never run: no machine has the label. */
-const waiting = (name: string): { readonly name: string } => sleeper(name, { constraints: ['node.labels.none==here'] });
+const waiting = (name: string, over = {}): { readonly name: string } =>
+  sleeper(name, { constraints: ['node.labels.none==here'], ...over });
 const names = (prefix: string, count: number): string[] => Array.from({ length: count }, (_, i) => `${prefix}-${i}`);
 
 async function expectRecords(cluster: TestCluster, node: number, expected: readonly string[]): Promise<void> {
@@ -99,21 +100,18 @@ describe('three peers', () => {
     'a disk that fills up: the peer says so, keeps running, and has every record',
     async () => {
       const filler = join(cluster.dataDir(3), 'filler');
+      // The peer allocates its store's log and a reserve in its first disk check.
+      await until('it has a disk reserve', WAIT_MS, () => existsSync(join(cluster.dataDir(3), 'reserve')));
       spawnSync('dd', ['if=/dev/zero', `of=${filler}`, 'bs=4k']);
       const said = cluster.peer(3).text.length;
-      let full: unknown;
-      const fills = cluster
-        .peer(3)
-        .says(/the store cannot be written/, said)
-        .then((match) => {
-          full = match;
-        });
+      const isStalled = (): boolean => cluster.peer(3).text.includes('the store cannot be written', said);
       cluster.fleet.setReachable([3], false);
-      for (let i = 0; full === undefined && i < 200; i += 1) {
-        await cluster.fleet.submit(waiting(`full-${i}`));
+      // In all, more than the preallocated log holds.
+      for (let i = 0; !isStalled() && i < 200; i += 1) {
+        await cluster.fleet.submit(waiting(`full-${i}`, { env: { A: 'a'.repeat(30_000) } }));
         known.push(`full-${i}`);
       }
-      await fills;
+      await cluster.peer(3).says(/the store cannot be written/, said);
       for (const node of [1, 2]) await expectRecords(cluster, node, known);
       rmSync(filler);
       await cluster.peer(3).says(/the store is written again/, said);
