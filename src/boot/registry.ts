@@ -7,6 +7,7 @@ import {
   BOOT_LIMITS,
   DEFAULT_STOP_ALLOWANCE_MS,
   type KillTarget,
+  NO_DEADLINE,
   type PausedBy,
   type RegisteredReplica,
 } from '../model/boot-protocol.ts';
@@ -180,7 +181,9 @@ export class Registry {
   async #write(): Promise<void> {
     const copies = [...this.#replicas.values()];
     const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.#stopAllowanceMs, copies });
-    const watched = this.watched().map((replica) => ({
+    // The guard would poll for ever for a lease that does not expire, also after the peer has stopped.
+    const due = this.watched().filter(({ condemned, deadlineMs }) => condemned || (deadlineMs ?? 0) < NO_DEADLINE);
+    const watched = due.map((replica) => ({
       copyId: replica.copyId,
       targets: replica.targets,
       killAtMs: this.fenceAtMs(replica) ?? 0,

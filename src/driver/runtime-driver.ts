@@ -1,5 +1,5 @@
-import { NO_DEADLINE } from '../core/lease/single-machine.ts';
 import type { ReplicaId, DesiredReplica, ReconcileEvent, RuntimeEffect } from '../core/reconcile/types.ts';
+import { NO_DEADLINE } from '../model/boot-protocol.ts';
 import { toTaskOrgError } from '../model/errors.ts';
 import type { MonoMs } from '../model/ids.ts';
 import { isExclusive } from '../model/task-spec.ts';

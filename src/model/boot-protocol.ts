@@ -1,3 +1,5 @@
+import type { MonoMs } from './ids.ts';
+
 // Messages between a peer's two processes, the agent and its supervisor `boot`, over the child process's IPC channel. The
 // supervisor outlives agents: it keeps the registry of replicas and hands it to the next agent, which may be of a later release.
 // So `copyId` and `copyIds` (replica ids) keep their names, here and in the registry file.
@@ -43,6 +45,8 @@ export interface RegisteredReplica {
 /** An exclusive replica that is registered without a deadline and gets none is killed after this long. */
 export const BOOT_GRACE_MS = 1000;
 export const DEFAULT_STOP_ALLOWANCE_MS = 1000;
+/** Deadline of a lease that does not expire: three thousand years of uptime, and still a valid time for the supervisor. */
+export const NO_DEADLINE = 1e14 as MonoMs;
 
 export interface SelfTestResult {
   /** Boot can kill what runs here: only then may exclusive tasks come. */

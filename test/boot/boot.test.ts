@@ -4,10 +4,12 @@ import { existsSync, mkdirSync, readFileSync, utimesSync, writeFileSync } from '
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { isAlive } from '../../src/adapters/process/kill-target.ts';
+import { listProcesses, readProcStat } from '../../src/adapters/process/proc-fs.ts';
 import { guardFile } from '../../src/boot/guard.ts';
 import { openLeaseDir } from '../../src/boot/lease-dir.ts';
 import { parseBootArguments } from '../../src/boot/options.ts';
-import type { KillTarget, SelfTestResult } from '../../src/model/boot-protocol.ts';
+import { type KillTarget, NO_DEADLINE, type SelfTestResult } from '../../src/model/boot-protocol.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { BootBed } from './boot-bed.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
@@ -327,6 +329,44 @@ describe('the guard', () => {
     again.process.kill('SIGTERM');
     await again.exit;
     await bed.gone(second);
+  });
+
+  describe('with a lease that does not expire', () => {
+    async function unlimited() {
+      const boot = bed.boot();
+      const agent = (await bed.event('hello')).pid as number;
+      const victim = bed.victim();
+      await bed.lease('exclusive', victim.target, 60_000);
+      const setDeadline = async (deadlineMs: number): Promise<void> => {
+        bed.tell({ do: 'deadline', copyId: 'exclusive', deadlineMs });
+        bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
+        await bed.event('registered');
+      };
+      await setDeadline(NO_DEADLINE);
+      return { boot, agent, victim, setDeadline, guard: pidIn('guard.pid') };
+    }
+
+    it('ends with boot, and leaves the replica running', async () => {
+      const { boot, victim, guard } = await unlimited();
+      boot.process.kill('SIGKILL');
+      await until('the guard has ended', 10_000, () => ['Z', 'X', undefined].includes(readProcStat(guard)?.state));
+      expect(isAlive(victim.target)).toBe(true);
+    });
+
+    it('wakes when that lease gets a deadline, and enforces it', async () => {
+      const { boot, agent, victim, setDeadline, guard } = await unlimited();
+      await until('the guard no longer polls', 10_000, () => listProcesses().every(({ ppid }) => ppid !== guard));
+      const deadline = bed.time.nowMs() + 2500;
+      await setDeadline(deadline);
+      process.kill(agent, 'SIGSTOP');
+      boot.process.kill('SIGSTOP');
+      try {
+        expect(await victim.ended).toBeLessThan(deadline);
+      } finally {
+        boot.process.kill('SIGCONT');
+        process.kill(agent, 'SIGCONT');
+      }
+    });
   });
 
   it('gives way to a new boot, which takes the registry over and ends the orphaned agent', async () => {

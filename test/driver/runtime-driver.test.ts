@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { NO_DEADLINE } from '../../src/core/lease/single-machine.ts';
 import type { ObservedReplica, RuntimeEffect } from '../../src/core/reconcile/types.ts';
 import { createRuntimeDriver } from '../../src/driver/runtime-driver.ts';
+import { NO_DEADLINE } from '../../src/model/boot-protocol.ts';
 import { monoMs } from '../../src/model/ids.ts';
 import type { BeforeEndHook } from '../../src/ports/replica-hooks.ts';
 import type { SupervisorLink } from '../../src/ports/boot.ts';

@@ -1,8 +1,8 @@
-import { NO_DEADLINE } from '../../core/lease/single-machine.ts';
 import type { LeaseKey, RenewAckMessage } from '../../core/lease/types.ts';
 import type { Peer, PeerOptions } from '../../core/peer/peer.ts';
 import type { PeerEvent } from '../../core/peer/types.ts';
 import { dumpState } from '../../core/state/state.ts';
+import { NO_DEADLINE } from '../../model/boot-protocol.ts';
 import { logIndex, type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';
 import { SimAgent } from './agent.ts';

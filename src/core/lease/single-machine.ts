@@ -1,3 +1,4 @@
+import { NO_DEADLINE } from '../../model/boot-protocol.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -7,9 +8,6 @@ import { asHolder, shortened, termsOf } from './terms.ts';
 import type { LeaseConfig, LeaseKey, SlotKey } from './types.ts';
 
 // The only machine of a cluster has no rival, so its leases do not expire. README.md ("One machine") has the safety argument.
-
-/** Deadline of a lease that does not expire: three thousand years of uptime, and still a valid time for the supervisor. */
-export const NO_DEADLINE = monoMs(1e14);
 
 export interface SingleMachineHolder extends LeaseHolder {
   /** Call after every change of peers or slots, before the master decides anything from it. */
