@@ -28,6 +28,8 @@ const TIMEOUT_MS = 3_600_000;
 const QUIET_CORES = 0.25;
 const QUIET_STEP_MS = 5_000;
 const QUIET_STEPS = 7;
+/** The hosts share one disk. With the default of up to 8 GiB, they would delete standbys that fit. */
+const KEEP_FREE = 'data.keepFree=2GiB';
 const APPEND = 'while :; do echo $(($(wc -l </data/log) + 1)) >>/data/log; sleep 1; done';
 
 interface Scene {
@@ -82,7 +84,8 @@ export async function benchBigVolume(context: BenchContext): Promise<BenchReport
 
 function withTask<T>(context: BenchContext, part: Part, work: (scene: Scene) => Promise<T>): Promise<T> {
   return onHosts(context, context.hosts ?? HOSTS, true, async (lab, all) => {
-    const cluster = new OurCluster(lab, all, () => (part === 'no-standby' ? ['--set', 'data.standby=0'] : []));
+    const settings = [KEEP_FREE, ...(part === 'no-standby' ? ['data.standby=0'] : [])];
+    const cluster = new OurCluster(lab, all, () => settings.flatMap((setting) => ['--set', setting]));
     const scene = { context, lab, cluster, all };
     try {
       await cluster.form();
