@@ -14,6 +14,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { formatRecoveryKey, newRecoveryKey } from '../../../src/features/export/recovery-key.ts';
 import { directory, offsiteOf, RECOVERY_KEY, startLedger } from '../../features/offsite/site.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
+import { filesWith } from '../../fixtures/file-search.ts';
 
 // Only the second machine may use the disk, and the first is asked. Each test continues from the one before.
 
@@ -55,8 +56,9 @@ describe('a directory as an off-site target', { timeout: 120_000 }, () => {
     const view = await offsite.when('vault', 'has a result', ({ results }) => results.length);
     expect(view).toMatchObject({ state: 'ok', snapshot: { tasks: 1, problems: [] } });
     expect(view.snapshot?.sentBytes).toBeGreaterThan(300_000);
-    const stored = filesBelow(cluster.dir).map((file) => readFileSync(file, 'latin1'));
-    expect([JSON.stringify(view), ...stored].filter((text) => text.includes(RECOVERY_KEY))).toEqual([]);
+    expect(JSON.stringify(view)).not.toContain(RECOVERY_KEY);
+    expect(filesWith(cluster.dir, ['vault'])).not.toEqual([]);
+    expect(filesWith(cluster.dir, [RECOVERY_KEY])).toEqual([]);
     expect(await cluster.call(1, 'POST', '/v1/offsite/vault/access')).toMatchObject({ recoveryKey: RECOVERY_KEY });
     await offsite.update('vault', { node: 'node2' });
   });

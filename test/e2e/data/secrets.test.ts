@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto';
-import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { SecretFiles } from '../../../src/features/secrets/files.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
+import { filesWith } from '../../fixtures/file-search.ts';
 
 const random = (): string => randomBytes(18).toString('hex');
 const values = { secret: random(), config: random(), env: random() };
@@ -35,20 +35,6 @@ async function expectDelivered(cluster: TestCluster): Promise<void> {
     `${values.env} ${values.secret} ${values.secret}${values.config} tmpfs\n`,
   );
 }
-
-const filesWith = (dir: string, texts: readonly string[]): string[] =>
-  readdirSync(dir, { recursive: true, withFileTypes: true })
-    .filter((entry) => entry.isFile())
-    .map((entry) => join(entry.parentPath, entry.name))
-    .filter((path) => {
-      try {
-        const content = readFileSync(path);
-        return texts.some((text) => content.includes(text));
-      } catch (error) {
-        if ((error as NodeJS.ErrnoException).code === 'ENOENT') return false;
-        throw error;
-      }
-    });
 
 test('secrets reach their task, also in a restored cluster, and no disk, view or log', {
   timeout: 180_000,
