@@ -200,3 +200,9 @@ export function signalPeer(lab: HostLab, host: number, which: 'agent' | 'boot' |
   if (pids.length === 0) throw new Error(`host ${host} has no ${which} process to kill`);
   for (const pid of pids) signalPid(pid, 'SIGKILL');
 }
+
+export function volumeServerPids(lab: HostLab, host: number): number[] {
+  const pids = lab.pids(host).filter((pid) => commandLine(pid).some((word) => word.endsWith('/volume-server.js')));
+  if (pids.length === 0) throw new Error(`host ${host} has no volume server`);
+  return pids;
+}

@@ -23,18 +23,23 @@ export class Site {
   readonly backups: (Backup & { readonly task: string; readonly id: string })[] = [];
   readonly lab: HostLab;
   readonly #on = new Set<number>(HOSTS);
+  readonly #hasDocker: boolean;
 
-  constructor(options: Pick<HostLabOptions, 'dir' | 'prefix' | 'subnet' | 'disks' | 'engineArgs'>) {
-    this.lab = createHostLab({ ...options, hosts: HOSTS.length, docker: true });
+  constructor(
+    options: Pick<HostLabOptions, 'dir' | 'prefix' | 'subnet' | 'disks' | 'engineArgs'> & { docker?: boolean },
+  ) {
+    this.#hasDocker = options.docker ?? true;
+    this.lab = createHostLab({ ...options, hosts: HOSTS.length, docker: this.#hasDocker });
     this.fleet = fleetOnHosts(this.lab);
   }
 
-  /** Every host gets PostgreSQL's image and these. */
+  /** With Docker, every host gets PostgreSQL's image and these. */
   async up(images: readonly Buffer[]): Promise<void> {
     await this.lab.up();
-    await loadPostgresImage(this.lab, HOSTS);
+    if (this.#hasDocker) await loadPostgresImage(this.lab, HOSTS);
     for (const image of images) await Promise.all(HOSTS.map((host) => this.lab.loadImage(host, image)));
-    await this.fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
+    const runtime = this.#hasDocker ? 'docker' : 'process';
+    await this.fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime, seed: '' });
   }
 
   async down(): Promise<void> {

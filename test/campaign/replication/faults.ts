@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
-import { commandLine, signalPid } from '../../../src/chaos/scenario/hosts/processes.ts';
-import { signalPeer } from '../fault-injector.ts';
+import { signalPid } from '../../../src/chaos/scenario/hosts/processes.ts';
+import { signalPeer, volumeServerPids } from '../fault-injector.ts';
 import { HOSTS } from '../power-cuts/site.ts';
 import { type Cluster, type Mode, type Roles, WAIT_MS } from './cluster.ts';
 import { DATABASES } from './databases.ts';
@@ -204,12 +204,7 @@ async function kill({ cluster }: Fault, host: number, what: 'agent' | 'server'):
   const starts = cluster.ticks.lives().length;
   const errors = new Map(cluster.tasks.map((task) => [task, cluster.writer(task).errors.length]));
   if (what === 'agent') signalPeer(lab, host, 'agent');
-  else {
-    const isServer = (pid: number) => commandLine(pid).some((word) => word.endsWith('/volume-server.js'));
-    const pids = lab.pids(host).filter(isServer);
-    if (pids.length === 0) throw new Error(`host ${host} has no volume server to kill`);
-    for (const pid of pids) signalPid(pid, 'SIGKILL');
-  }
+  else for (const pid of volumeServerPids(lab, host)) signalPid(pid, 'SIGKILL');
   await delay(AFTER_KILL_MS);
   await fleet.untilAlive(HOSTS.length);
   await cluster.settle();

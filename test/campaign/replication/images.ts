@@ -7,13 +7,13 @@ import { requireTool } from '../../../src/chaos/scenario/hosts/requirements.ts';
 // Reads ext4 images without the product.
 
 const UUID_OFFSET = 1024 + 0x68;
-const PIECE_BYTES = 64 * 1024;
+export const PIECE_BYTES = 64 * 1024;
 const SEEK_DATA = 3;
 const ENXIO = 6;
 const FSCK_TIMEOUT_MS = 120_000;
 
-function withFile<T>(path: string, use: (fd: number) => T): T {
-  const fd = openSync(path, 'r');
+export function withFile<T>(path: string, use: (fd: number) => T, flags = 'r'): T {
+  const fd = openSync(path, flags);
   try {
     return use(fd);
   } finally {
@@ -28,23 +28,25 @@ export function uuidOf(path: string): string {
   return uuid.toString('hex');
 }
 
-/** By offset, the digest of each piece that is not all zeros. Holes are skipped: an image is as large as its host's disk. */
-function digestsOf(path: string): Map<number, string> {
+/** By offset, what `keep` makes of each piece that is not all zeros. Holes are skipped: an image is as large as its host's disk. */
+export function piecesOf<T>(path: string, keep: (piece: Buffer) => T): Map<number, T> {
   const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
   const lseek = koffi.load(null).func('int64_t lseek(int, int64_t, int)');
   const [piece, zeros] = [Buffer.alloc(PIECE_BYTES), Buffer.alloc(PIECE_BYTES)];
-  const digests = new Map<number, string>();
+  const kept = new Map<number, T>();
   withFile(path, (fd) => {
     for (let data = Number(lseek(fd, 0, SEEK_DATA)); data >= 0; ) {
       const offset = data - (data % PIECE_BYTES);
       piece.fill(0, readSync(fd, piece, 0, PIECE_BYTES, offset));
-      if (!piece.equals(zeros)) digests.set(offset, createHash('sha1').update(piece).digest('hex'));
+      if (!piece.equals(zeros)) kept.set(offset, keep(piece));
       data = Number(lseek(fd, offset + PIECE_BYTES, SEEK_DATA));
     }
     if (koffi.errno() !== ENXIO) throw new Error(`cannot find the data in ${path}: errno ${koffi.errno()}`);
   });
-  return digests;
+  return kept;
 }
+
+const digestsOf = (path: string) => piecesOf(path, (piece) => createHash('sha1').update(piece).digest('hex'));
 
 /** The offsets of the pieces in which two images differ. A hole equals zeros. */
 export function differences(first: string, second: string): number[] {

@@ -43,7 +43,7 @@ export const replicationPassed = (report: ReplicationReport): boolean =>
   [report.overlaps, report.ioErrors, report.leftovers].every(({ length }) => length === 0);
 
 export const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;
-const some = (lines: readonly string[]): string[] => lines.slice(0, SHOWN).map((line) => `  ${line}`);
+export const some = (lines: readonly string[]): string[] => lines.slice(0, SHOWN).map((line) => `  ${line}`);
 
 export function formatReplication(report: ReplicationReport): string {
   const { rounds, overlaps, ioErrors, leftovers, failure } = report;
