@@ -1,11 +1,9 @@
 import type { Argument, Command, Option } from 'commander';
 import { PEER_USAGE } from '../../src/agent/settings.ts';
-import { createProgram } from '../../src/cli/program.ts';
 import { VERBS } from '../../src/cli/verbs.ts';
+import { pathOf, wholeProgram } from './command-line.ts';
 import { prose, table } from './markdown.ts';
 
-const pathOf = (command: Command): string =>
-  command.parent ? `${pathOf(command.parent)} ${command.name()}` : command.name();
 const linkTo = (command: Command): string => `[\`${command.name()}\`](#${pathOf(command).replaceAll(' ', '-')})`;
 const subcommandsOf = (command: Command): Command[] =>
   command
@@ -66,9 +64,7 @@ function sectionsOf(command: Command, level: number): string[] {
 
 /** Every command of both programs, from the definitions that parse their command lines. */
 export async function cliPage(): Promise<string> {
-  const program = createProgram();
-  const loaders = Object.values(VERBS).flatMap((verbs) => verbs.map(([, , load]) => load()));
-  for (const define of new Set(await Promise.all(loaders))) define(program);
+  const program = await wholeProgram();
   const groups = Object.entries(VERBS).map(([heading, verbs]) => ({
     heading,
     commands: verbs.flatMap(([name]) => program.commands.filter((command) => command.name() === name)),

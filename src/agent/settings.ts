@@ -70,6 +70,23 @@ Examples:
   $ task-org-peer --data-dir /srv/task-org --label zone=attic --runtime docker
 `;
 
+/** The other flags of `task-org-peer` never reach the agent. */
+export const AGENT_FLAGS = {
+  join: { type: 'string' },
+  'cluster-key-file': { type: 'string' },
+  'data-dir': { type: 'string' },
+  name: { type: 'string' },
+  config: { type: 'string' },
+  runtime: { type: 'string' },
+  listen: { type: 'string', multiple: true },
+  label: { type: 'string', multiple: true },
+  priority: { type: 'string' },
+  witness: { type: 'boolean' },
+  'no-mdns': { type: 'boolean' },
+  'log-level': { type: 'string' },
+  set: { type: 'string', multiple: true },
+} as const;
+
 /** Flags, environment, file, defaults. Throws invalid_input naming every wrong value and where it stands. */
 export function loadSettings(
   argv: readonly string[],
@@ -118,26 +135,7 @@ export function loadSettings(
 
 function parse(argv: readonly string[]) {
   try {
-    return parseArgs({
-      args: [...argv],
-      strict: true,
-      allowPositionals: false,
-      options: {
-        join: { type: 'string' },
-        'cluster-key-file': { type: 'string' },
-        'data-dir': { type: 'string' },
-        name: { type: 'string' },
-        config: { type: 'string' },
-        runtime: { type: 'string' },
-        listen: { type: 'string', multiple: true },
-        label: { type: 'string', multiple: true },
-        priority: { type: 'string' },
-        witness: { type: 'boolean' },
-        'no-mdns': { type: 'boolean' },
-        'log-level': { type: 'string' },
-        set: { type: 'string', multiple: true },
-      },
-    });
+    return parseArgs({ args: [...argv], strict: true, allowPositionals: false, options: AGENT_FLAGS });
   } catch (cause) {
     throw new TaskOrgError('invalid_input', (cause as Error).message, {
       cause,
