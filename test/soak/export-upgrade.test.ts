@@ -53,14 +53,17 @@ describe.skipIf(lacks('release'))('an export directory of an earlier release', {
     const { copiedBytes } = JSON.parse(await ok(cluster, ...exportAll, '--format', 'json'));
     expect(copiedBytes).toBeLessThan(kept.length / 2);
 
-    const before = filesIn(dir);
-    for (const args of [
-      [...exportAll, '--keep', '1'],
-      ['cluster', 'restore', '--from', ...place],
-    ])
-      expect(released(...args).stderr).toContain('has form 2, this release knows form 1');
-    expect(released('backup', 'exports', dir, '--verify').status).not.toBe(0);
-    expect(filesIn(dir)).toEqual(before);
+    // Format 2 came with 0.3.0.
+    if (RELEASES[release] < RELEASES['0.3.0']) {
+      const before = filesIn(dir);
+      for (const args of [
+        [...exportAll, '--keep', '1'],
+        ['cluster', 'restore', '--from', ...place],
+      ])
+        expect(released(...args).stderr).toContain('has form 2, this release knows form 1');
+      expect(released('backup', 'exports', dir, '--verify').status).not.toBe(0);
+      expect(filesIn(dir)).toEqual(before);
+    }
 
     await ok(cluster, ...exportAll, '--keep', '1');
     const storedBytes = filesIn(dir)

@@ -1,5 +1,5 @@
 import type { TSchema } from 'typebox';
-import { beforeAll, describe, expect, test, vi } from 'vitest';
+import { afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
 import { plainSchema } from '../../../config/tooling/schema-set.ts';
 import { runCampaign } from '../../../src/chaos/sim/campaign.ts';
 import { Network } from '../../../src/chaos/sim/network.ts';
@@ -10,34 +10,51 @@ import type { Applied, ClusterState } from '../../../src/core/state/types.ts';
 import { checker } from '../../../src/model/record-schemas.ts';
 import { misfits } from '../../../src/model/released/misfit.ts';
 import { version8 } from '../../../src/model/released/v8.ts';
+import { version9 } from '../../../src/model/released/v9.ts';
+import { REPLICATION_VERSION } from '../../../src/model/task-replication.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { loadStateMachine, RELEASES } from '../../fixtures/releases.ts';
 
-// Compares this source with that of 0.2.0, without starting peers.
+// Compares this source with that of earlier releases, without starting peers.
 
-const VERSION = RELEASES['0.2.0'];
+const FROZEN = [
+  ['0.2.0', version8],
+  ['0.3.0', version9],
+] as const;
 
-describe.skipIf(lacks('release'))('release 0.2.0', { timeout: 180_000 }, () => {
+describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 }, (release, frozen) => {
+  const version = RELEASES[release];
   let released: Awaited<ReturnType<typeof loadStateMachine>>;
   beforeAll(async () => {
-    released = await loadStateMachine('0.2.0');
+    released = await loadStateMachine(release);
+  });
+  const originals = [World, Network].map(
+    ({ prototype }) => [prototype, Object.getOwnPropertyDescriptors(prototype)] as const,
+  );
+  afterEach(() => {
+    vi.restoreAllMocks();
+    for (const [prototype, methods] of originals) Object.defineProperties(prototype, methods);
   });
 
   test('has exactly the frozen schemas', () => {
     const { commands, records } = released.createCatalog(released.FEATURE_CORES);
     const plain = (entries: (readonly [string, object])[]) =>
       Object.fromEntries(entries.map(([name, schema]) => [name, plainSchema(schema)]));
-    expect(version8()).toEqual({
+    expect(frozen()).toEqual({
       commands: plain(Object.entries(released.COMMAND_SCHEMAS)),
       featureCommands: plain([...commands].map(([name, { schema }]) => [name, schema])),
       records: plain([...records].map(([prefix, { schema }]) => [prefix, schema])),
-      messages: plain([
-        ...Object.entries(released.CHANNELS).flatMap(([channel, schemas]) =>
-          Object.entries(schemas).map(([type, schema]) => [`${channel}/${type}`, schema] as const),
-        ),
-        ['gossip/tasks', released.SubmissionSchema],
-        ['gossip/log', released.CommittedEntries],
-      ]),
+      messages: plain(
+        released.MESSAGE_SCHEMAS
+          ? Object.entries(released.MESSAGE_SCHEMAS)
+          : [
+              ...Object.entries(released.CHANNELS).flatMap(([channel, schemas]) =>
+                Object.entries(schemas).map(([type, schema]) => [`${channel}/${type}`, schema] as const),
+              ),
+              ['gossip/tasks', released.SubmissionSchema],
+              ['gossip/log', released.CommittedEntries],
+            ],
+      ),
     });
   });
 
@@ -48,18 +65,18 @@ describe.skipIf(lacks('release'))('release 0.2.0', { timeout: 180_000 }, () => {
       const facts = hostFacts.call(this, machine);
       // An agent reports this only to a cluster that supports replicated volumes.
       const { canReplicate: _, ...resources } = facts.resources;
-      return Object.assign(facts, { wireVersion: VERSION, resources });
+      return Object.assign(facts, { wireVersion: version }, version < REPLICATION_VERSION && { resources });
     };
     World.prototype.propose = function (machine, command, then) {
       const { type, cluster } = command;
-      const held = type === 'cluster.init' ? { cluster: { ...(cluster as object), version: VERSION } } : {};
+      const held = type === 'cluster.init' ? { cluster: { ...(cluster as object), version: version } } : {};
       propose.call(this, machine, { ...command, ...held }, then);
     };
   }
 
   /** Reports each message that the release would drop. */
   function checkMessages(problems: Set<string>, seen: Set<string>): void {
-    const schemas = Object.entries(version8().messages);
+    const schemas = Object.entries(frozen().messages);
     const checks = new Map(schemas.map(([name, schema]) => [name, { schema, fits: checker(schema as TSchema) }]));
     const check = (name: string, message: object): void => {
       seen.add(name);

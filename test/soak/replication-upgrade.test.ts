@@ -1,0 +1,54 @@
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { lacks } from '../fixtures/prerequisites.ts';
+import { NODES, UpgradedVolume } from '../fixtures/upgraded-volume.ts';
+
+// The longer cases of test/e2e/upgrade/replication.test.ts.
+
+async function startSite(): Promise<UpgradedVolume> {
+  const site = new UpgradedVolume();
+  onTestFinished(() => site.cluster.dispose());
+  await site.start();
+  return site;
+}
+
+describe.skipIf(lacks('soak', 'release', 'volumes'))('a replicated volume of 0.3.0', { timeout: 400_000 }, () => {
+  test.each(['shut down', 'killed'])('is whole after its cluster was %s and upgraded', async (how) => {
+    const site = await startSite();
+    const { cluster, db } = site;
+    const released = await site.snapshot();
+    await site.edit();
+    const { primary, replica } = await db.inSync();
+    if (how === 'killed') await Promise.all(NODES.map((node) => cluster.kill(node)));
+    else
+      for (const node of [replica, primary, 3]) {
+        cluster.fleet.setReachable([node], false);
+        expect(await cluster.attempt(cluster.dataDir(node), ['--shutdown'])).toMatchObject({ code: 0 });
+      }
+    for (const node of NODES) site.install(node, 'current');
+    await Promise.all(NODES.map((node) => cluster.restart(node)));
+    await site.untilUpgraded();
+    await site.expectWhole();
+    await site.edit();
+    await site.failOver();
+    await db.cli('volume', 'verify', 'db');
+    const upgraded = await site.snapshot();
+    for (const node of NODES) await cluster.kill(node);
+    for (const snapshot of [released, upgraded]) await site.expectRestores(snapshot);
+  });
+
+  test('stays mounted while its primary changes release, and fails over in both directions', async () => {
+    const site = await startSite();
+    const { primary } = await site.db.inSync();
+    for (const build of ['current', 'released', 'current'] as const) {
+      await site.db.survives(() => site.switchTo(primary, build));
+      await site.edit();
+    }
+    await site.failOver();
+    await site.edit();
+    await site.failOver();
+    await site.db.cli('volume', 'verify', 'db');
+    const mixed = await site.snapshot();
+    for (const node of NODES) await site.cluster.kill(node);
+    await site.expectRestores(mixed);
+  });
+});
