@@ -76,6 +76,21 @@ test.concurrent('a script with an absolute path runs in its place, as long as it
   expect(await logsOf('installed')).toMatch(/^(\.|.*\/work\/.*)\/run\n$/);
 });
 
+test.concurrent('standard error says what the first word was taken for', async () => {
+  write('said.sh', 'true');
+  write('said.yaml', '{command: [date]}');
+  for (const [words, notice] of [
+    ['said.sh', `the job runs a copy of the local file ${local}/said.sh\n`],
+    ['said.yaml', `submitting the job file ${local}/said.yaml\n`],
+    ['/bin/date', 'the job uses /bin/date of its machine, not a local file\n'],
+    ['-- date', ''],
+  ]) {
+    const { stdout, stderr } = await shell(`task-org job submit --no-stdin --format json ${words}`);
+    expect(stderr).toBe(notice);
+    expect(JSON.parse(stdout)).toHaveProperty('name');
+  }
+});
+
 test.concurrent('input that belongs to a loop, or that stays idle, is not read', async () => {
   const loop = 'while read name; do task-org job submit --name $name -- cat; done';
   expect(await output(`printf 'first\\nsecond\\n' | ${loop}`)).toBe('first\nsecond\n');

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { dirname, isAbsolute } from 'node:path';
+import { dirname, isAbsolute, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { Type } from 'typebox';
 import { inputName, readInput } from '../../../adapters/host/text-file.ts';
@@ -86,12 +86,18 @@ function checkFlags(document: Record<string, unknown>): unknown {
   });
 }
 
+interface Submission extends ShipOptions {
+  readonly documents: unknown[];
+  /** Says what the first word was taken for, unless `-f` or `--` decided that. */
+  readonly notice?: string;
+}
+
 async function documentsOf(
   client: ApiClient,
   words: readonly string[],
   command: Command,
   shipper: FileShipper,
-): Promise<ShipOptions & { readonly documents: unknown[] }> {
+): Promise<Submission> {
   const { file, wait, format, host, dataDir, context, cpusetCpus, volume, constraint, env, ...rest } = command.opts();
   const { input, output, stdin, ...same } = rest;
   // As with Docker, a variable without a value is taken from the environment.
@@ -119,7 +125,10 @@ async function documentsOf(
     return { documents, baseDir: dirname(path), stdin: stdin === true };
   };
   if (file === undefined && words.length === 1 && !same.image && /^-$|\.(ya?ml|json)$/i.test(first))
-    return fromFile(first);
+    return {
+      ...(await fromFile(first)),
+      ...(first !== '-' && { notice: `submitting the job file ${resolve(first)}` }),
+    };
   if (file !== undefined && words.length === 0) return fromFile(file);
   if (file !== undefined || (words.length === 0 && !same.image))
     throw new TaskOrgError('invalid_input', 'expected either a job file, or a command or --image', {
@@ -129,7 +138,12 @@ async function documentsOf(
   const isBeforeDashes = words.length > (dashes < 0 ? 0 : process.argv.length - dashes - 1);
   const mayBeRemote = ['image', 'workdir', 'volumes'].some((name) => name in fields);
   if (isBeforeDashes && (await shipper.isScript(client, first, mayBeRemote)))
-    return { documents: [checkFlags({ ...fields, script: first, args: words.slice(1) })], baseDir: '.', stdin };
+    return {
+      documents: [checkFlags({ ...fields, script: first, args: words.slice(1) })],
+      baseDir: '.',
+      stdin,
+      notice: `the job runs a copy of the local file ${resolve(first)}`,
+    };
   // In `python -u main.py`, -u could be meant for either program.
   if (words.some((word, i) => word !== process.argv.at(i - words.length)))
     throw new TaskOrgError('invalid_input', `an option follows the command ${first}`, {
@@ -138,7 +152,14 @@ async function documentsOf(
   const local = words.slice(1).find((word) => !isAbsolute(word) && /\.\w+$/.test(word) && existsSync(word));
   if (local !== undefined && !mayBeRemote && !('inputs' in fields))
     note(`${local} is not shipped to the job; --input ${local} would do that`);
-  return { documents: [checkFlags({ ...fields, [same.image ? 'args' : 'command']: words })], baseDir: '.', stdin };
+  return {
+    documents: [checkFlags({ ...fields, [same.image ? 'args' : 'command']: words })],
+    baseDir: '.',
+    stdin,
+    ...(isBeforeDashes && {
+      notice: `the job uses ${first} of its ${same.image ? 'image' : 'machine'}, not a local file`,
+    }),
+  };
 }
 
 export async function submitJobs(
@@ -149,8 +170,10 @@ export async function submitJobs(
 ): Promise<void> {
   const { wait, format } = command.opts<{ wait?: boolean; format: string }>();
   const names: string[] = [];
-  const { documents, ...options } = await documentsOf(client, words, command, shipper);
-  for (const document of await shipper.ship(client, documents, options)) {
+  const { documents, notice, ...options } = await documentsOf(client, words, command, shipper);
+  const shipped = await shipper.ship(client, documents, options);
+  if (notice !== undefined) note(notice);
+  for (const document of shipped) {
     const accepted = await postJob(client, document);
     print(format === 'json' ? JSON.stringify(accepted) : accepted.name);
     printWarnings(accepted.warnings);
