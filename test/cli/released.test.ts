@@ -10,9 +10,10 @@ import {
 } from '../../config/tooling/frozen-command-line.ts';
 
 const frozen = readFrozen();
+const present = await currentCommandLine();
 
-it(`the command lines of release ${frozen.release} keep their meaning`, async () => {
-  expect(breakingChanges(frozen.commands, await currentCommandLine(), readReworded()).join('\n')).toBe('');
+it(`the command lines of release ${frozen.release} keep their meaning`, () => {
+  expect(breakingChanges(frozen.commands, present, readReworded()).join('\n')).toBe('');
 });
 
 it('the frozen command line was never edited', () => {
