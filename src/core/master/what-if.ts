@@ -6,7 +6,7 @@ import { copiesHeld, type DataDistance, leaseWaitMs, recoveryMs } from '../backu
 import { place } from '../scheduling/scheduling.ts';
 import type { Placement, Rejection } from '../scheduling/types.ts';
 import { jobOf, slotLabel } from '../state/preemption.ts';
-import { activeVolume, pathsLeftBehind, replicatedVolumes } from '../state/replicated-volumes.ts';
+import { activeVolume, intactCopies, pathsLeftBehind, replicatedVolumes } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
 import { type FailoverPlan, planFailover, requestOf } from './failover-plan.ts';
@@ -203,14 +203,14 @@ function dataLeft(
   isLeft: (id: NodeId) => boolean,
 ): { readonly kind: Loss['data']; readonly stuck: boolean } {
   const { backup, name, group } = task.spec;
-  if (group !== undefined && activeVolume(state, dataSetOf(group, 0))?.inSync.some(isLeft))
-    return { kind: 'in-sync', stuck: false };
+  const shared = group === undefined ? undefined : activeVolume(state, dataSetOf(group, 0));
+  if (shared !== undefined && intactCopies(shared).some(isLeft)) return { kind: 'in-sync', stuck: false };
   if (backup === undefined)
     return { kind: pathsLeftBehind(state, task).length > 0 ? 'only-there' : 'none', stuck: false };
   const newest = newestBackup(state.dataSets.get(dataSetOf(name, slot.slot)));
   const hasBackup = newest !== undefined && copiesHeld(newest, isLeft, null) > 0;
   const volume = activeVolume(state, dataSetOf(name, slot.slot));
-  if (volume?.inSync.some(isLeft)) return { kind: 'in-sync', stuck: false };
+  if (volume !== undefined && intactCopies(volume).some(isLeft)) return { kind: 'in-sync', stuck: false };
   if (volume !== undefined) return { kind: hasBackup ? 'backup-only' : 'only-there', stuck: true };
   return hasBackup ? { kind: 'elsewhere', stuck: false } : { kind: 'only-there', stuck: newest !== undefined };
 }
@@ -234,9 +234,9 @@ function onlyThere(state: ClusterState, node: NodeId, isLeft: (id: NodeId) => bo
   const running = new Set(runningOn(state, node).map((v) => dataSetOf(v.task.spec.name, v.slot.slot)));
   const replicated = [...replicatedVolumes.all(state).keys()] as DataSetId[];
   return [...new Set([...(state.heldData.get(node) ?? []), ...replicated])].filter((id) => {
-    const inSync = activeVolume(state, id)?.inSync;
-    if (running.has(id) || inSync?.some(isLeft)) return false;
-    if (inSync?.includes(node)) return true;
+    const volume = activeVolume(state, id);
+    if (running.has(id) || (volume !== undefined && intactCopies(volume).some(isLeft))) return false;
+    if (volume?.inSync.includes(node)) return true;
     const newest = newestBackup(state.dataSets.get(id));
     return newest?.holders.includes(node) === true && copiesHeld(newest, isLeft, null) === 0;
   });

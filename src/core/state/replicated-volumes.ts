@@ -20,6 +20,13 @@ export const MAX_LISTED_COPIES = 8;
 export const RandomIdSchema = Type.String({ pattern: '^[0-9a-f]{32}$' });
 export const CopyList = Type.Array(NodeIdSchema, { maxItems: MAX_LISTED_COPIES });
 
+/** First records version that has a volume's `damage`. */
+export const DAMAGE_VERSION = 10;
+
+/** `nodes`: the members whose damage is being repaired. Without it, no member has a good version of some data. */
+export const VolumeDamage = Type.Object({ nodes: Type.Optional(CopyList), reason: Str(512) }, CLOSED);
+export type VolumeDamage = Static<typeof VolumeDamage>;
+
 const VolumeRecordSchema = Type.Object(
   {
     /** Names one history of blocks. Copies with different ids are never compared or overwritten. */
@@ -42,6 +49,8 @@ const VolumeRecordSchema = Type.Object(
     checkpoint: Whole(),
     /** The backup that had all of its data when it was unmounted in that term. */
     saved: Type.Optional(Type.Object({ term: Whole(1), root: ChunkIdSchema }, CLOSED)),
+    /** While it is set, no copy of the volume is deleted. */
+    damage: Type.Optional(VolumeDamage),
     /** Absent while the volume is being filled from a backup. `chosen` names the last backup that an operator chose for it. */
     active: Type.Optional(Type.Object({ chosen: Str(256) }, CLOSED)),
   },
@@ -95,6 +104,10 @@ export function activeVolume(state: ClusterState, set: DataSetId): VolumeRecord 
   const choice = choiceOf(newestBackup(state.dataSets.get(set)));
   return choice === '' || choice === volume.active.chosen ? volume : undefined;
 }
+
+/** The members that are not known to be damaged. Only these are reported as in sync, although the task may start on any member. */
+export const intactCopies = ({ inSync, damage }: VolumeRecord): readonly NodeId[] =>
+  damage === undefined ? inSync : inSync.filter((node) => damage.nodes?.includes(node) === false);
 
 /** Whether the slot's volume may hold more than its newest backup. */
 export function hasUnsavedWrites(state: ClusterState, set: DataSetId): boolean {

@@ -6,7 +6,7 @@ import { taskAt } from '../../model/task-update.ts';
 import type { CopyStatus, VolumeStatus } from '../../model/volume-status.ts';
 import { groupOwner } from './groups.ts';
 import { peerName } from './peer-name.ts';
-import { activeVolume, type VolumeRecord } from './replicated-volumes.ts';
+import { activeVolume, intactCopies, type VolumeRecord } from './replicated-volumes.ts';
 import type { ClusterState } from './types.ts';
 
 // The one place that decides how a slot's replication is reported. The records say which copies are in sync; the primary's
@@ -33,6 +33,8 @@ export interface ReplicationHealth {
   readonly connecting: readonly Pick<CopyStatus, 'node' | 'error'>[];
   /** Why it is degraded; otherwise empty. */
   readonly reason: string;
+  /** No member has a good version of some data. `reason` says which. */
+  readonly hasLostData?: true;
   /** Why writes wait; empty if they are not known to. */
   readonly writesWaiting: string;
   readonly status: VolumeStatus | undefined;
@@ -56,19 +58,24 @@ export function replicationHealth(
   const runsOn = held?.kind === 'assigned' && isAlive(held.node) ? held.node : null;
   // A caller may have kept the status from before a failover.
   const status = runsOn !== null && runsOn === (volume?.primary ?? runsOn) ? sources.statuses.get(set) : undefined;
-  const inSync = volume?.inSync.filter(isAlive) ?? [];
+  const inSync = volume === undefined ? [] : intactCopies(volume).filter(isAlive);
   const others = status?.copies.filter(({ node }) => isAlive(node)) ?? [];
   const catchingUp = others
-    .filter((copy) => copy.state !== 'connecting' && !inSync.includes(copy.node))
+    .filter((copy) => copy.state !== 'connecting' && volume?.inSync.includes(copy.node) !== true)
     .map((copy) => ({ node: copy.node, percent: percentOf(copy) }));
   const connecting = others.filter((copy) => copy.state === 'connecting').map(({ node, error }) => ({ node, error }));
   const common = { inSync, copies, minCopies, catchingUp, connecting, status, reason: '' };
   if (volume === undefined) return { ...common, state: 'starting', primary: runsOn, writesWaiting: '' };
 
   const isMounted = runsOn === volume.primary;
-  const writesWaiting = isMounted ? whyWritesWait(inSync.length, minCopies, status?.stalledMs ?? 0) : '';
+  const writesWaiting = isMounted
+    ? whyWritesWait(volume.inSync.filter(isAlive).length, minCopies, status?.stalledMs ?? 0)
+    : '';
   const active = { ...common, primary: volume.primary, writesWaiting };
   if (inSync.length >= copies) return { ...active, state: 'in-sync' };
+  const { nodes, reason: damage } = volume.damage ?? {};
+  if (damage !== undefined)
+    return { ...active, state: 'degraded', reason: damage, ...(!nodes && { hasLostData: true }) };
   if (catchingUp.length > 0) return { ...active, state: 'catching-up' };
   return { ...active, state: 'degraded', reason: whyDegraded(sources, volume, connecting, isMounted) };
 }

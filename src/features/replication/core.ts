@@ -7,13 +7,25 @@ import {
   checkVolumeAccess,
   createVolume,
   markSaved,
+  noteRestart,
   openVolume,
+  reportDamage,
   retireVolume,
   withdrawCopy,
 } from './core/commands.ts';
 
 export const replicationCore: FeatureCore = {
   records: [replicatedVolumes, discardedVolumes],
-  commands: [createVolume, openVolume, changeMembers, withdrawCopy, activateVolume, markSaved, retireVolume],
+  commands: [
+    createVolume,
+    openVolume,
+    changeMembers,
+    withdrawCopy,
+    activateVolume,
+    markSaved,
+    retireVolume,
+    reportDamage,
+    noteRestart,
+  ],
   afterApply: { since: REPLICATION_VERSION, run: () => {}, checkTask: checkVolumeAccess },
 };

@@ -8,6 +8,8 @@ export const SYSTEM_PATH = [process.env.PATH ?? '', '/usr/sbin', '/sbin', '/usr/
 const PROGRAMS = {
   'mkfs.ext4': 'e2fsprogs',
   e2fsck: 'e2fsprogs',
+  e2undo: 'e2fsprogs',
+  debugfs: 'e2fsprogs',
   resize2fs: 'e2fsprogs',
   dumpe2fs: 'e2fsprogs',
   mount: 'mount',

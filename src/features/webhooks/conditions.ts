@@ -66,7 +66,10 @@ export function replicationAlerts({ name, group, desired, slots }: TaskView): Al
       ['replication.error', error && `${primary}: ${error}`],
       ['replication.mismatch', describeDifference(view)],
     ] as const;
-    return problems.flatMap(([type, problem]) => (problem ? alert(type, id, `volume ${id}: ${problem}`) : []));
+    return [
+      ...problems.flatMap(([type, problem]) => (problem ? alert(type, id, `volume ${id}: ${problem}`) : [])),
+      ...(view.hasLostData ? [alert('replication.mismatch', id, `volume ${id}: ${reason}`, `${id}/lost`)] : []),
+    ];
   });
 }
 

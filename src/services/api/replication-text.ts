@@ -36,8 +36,10 @@ export function summarizeReplication(view: ReplicationView): string {
   return `${state.replace('-', ' ')}${count}${catchingUp.length === 0 ? '' : ` (${describeProgress(view)})`}`;
 }
 
-export const describeDifference = ({ differingPieces = 0 }: ReplicationView): string =>
-  differingPieces === 0 ? '' : `its copies differ in ${differingPieces} ${differingPieces === 1 ? 'piece' : 'pieces'}`;
+export const describeDifference = ({ differingPieces = 0, hasLostData }: ReplicationView): string =>
+  differingPieces === 0 || hasLostData
+    ? ''
+    : `its copies differ in ${differingPieces} ${differingPieces === 1 ? 'piece' : 'pieces'}`;
 
 /** What needs an operator's attention, most urgent first. */
 export const replicationProblems = (view: ReplicationView): string[] =>

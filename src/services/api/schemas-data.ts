@@ -55,9 +55,12 @@ export const ReplicationView = Type.Object({
     description: 'copies without a connection to the primary, and why the last attempt failed',
   }),
   reason: Type.String({ description: 'why it is degraded; otherwise empty' }),
+  hasLostData: Type.Optional(Type.Boolean({ description: 'no reachable copy has a good version of some data' })),
   writesWaiting: Type.String({ description: 'why writes wait; empty if they are not known to' }),
   stalledMs: Type.Optional(Type.Number({ description: 'how long a write or flush has been waiting' })),
-  error: Type.Optional(Type.String({ description: "a failure of the primary's disk; empty if there is none" })),
+  error: Type.Optional(
+    Type.String({ description: "a failure of the primary's disk or file system; empty if there is none" }),
+  ),
   differingPieces: Type.Optional(Type.Number({ description: 'pieces of 256 KiB that differ and are not repaired' })),
   repairedPieces: Type.Optional(Type.Number({ description: 'since the primary opened the volume' })),
   sizeBytes: Type.Optional(Type.Number({ description: 'of the file system' })),

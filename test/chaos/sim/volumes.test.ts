@@ -21,7 +21,7 @@ test('every invariant holds for a cluster-hour in which every kind of event happ
   expect(Object.entries(counts).filter(([, count]) => count === 0)).toEqual([]);
 });
 
-const LOST_DATA = /: (acknowledged|committed|first-read|read-is-stable|member-write): /;
+const LOST_DATA = /: (acknowledged|committed|first-read|read-is-stable|member-write|promotable|diverged): /;
 const FOUND_BY: Record<VolumeDefect, RegExp> = {
   'early-ack': LOST_DATA,
   'stale-promoted': LOST_DATA,

@@ -1,96 +1,169 @@
 import { randomBytes } from 'node:crypto';
-import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { cpSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import { EMPTY_HEADER } from '../../../src/features/replication/core/copy.ts';
+import { FIRST_HEADER } from '../../../src/features/replication/core/copy.ts';
 import { GEOMETRY } from '../../../src/features/replication/core/messages.ts';
 import {
   createCopyDir,
   decodeHeader,
   encodeHeader,
-  readHeader,
+  writeHeader,
 } from '../../../src/features/replication/server/copy-layout.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
+import { overwrite } from '../../fixtures/overwrite.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
+const HEADER = { term: 1, period: 5, checkpoint: 5, confirmed: 4 };
+
 test('a torn header leaves the one before', () => {
-  const [older, newer] = [
-    { term: 2, period: 7, checkpoint: 5 },
-    { term: 3, period: 7, checkpoint: 5 },
-  ];
-  const file = Buffer.concat([encodeHeader(newer), encodeHeader(older)]);
-  expect(decodeHeader(file)).toEqual({ header: newer, slot: 0 });
-  file[3] = 9;
-  expect(decodeHeader(file)).toEqual({ header: older, slot: 1 });
-  expect(decodeHeader(file.subarray(0, 4100)).header).toEqual(EMPTY_HEADER);
+  const seal = (sequence: number) => ({ sequence, summaryFile: 1, summaryCrc: 7, isClosed: false });
+  const file = Buffer.concat([encodeHeader(HEADER, seal(2)), encodeHeader(HEADER, seal(1))]);
+  expect(decodeHeader(file)).toEqual({ header: HEADER, seal: seal(2), slot: 0 });
+  file[49] = 9;
+  expect(decodeHeader(file)).toEqual({ header: HEADER, seal: seal(1), slot: 1 });
+  expect(decodeHeader(file.subarray(0, 4100))).toBeUndefined();
 });
 
 describe.skipIf(lacks('linux'))('the files of a copy', () => {
   const root = mkdtempSync(join(tmpdir(), 'task-org-copy-'));
   afterAll(() => rmSync(root, { recursive: true }));
-  const open = async (name: string) =>
-    (await import('../../../src/features/replication/server/copy-files.ts')).CopyFiles.open(join(root, name));
+  const open = async (dir: string) =>
+    (await import('../../../src/features/replication/server/copy-files.ts')).CopyFiles.open(dir);
   const data = randomBytes(8192);
-  async function written(name: string) {
-    await createCopyDir(join(root, name), dataSetOf('db', 0), EMPTY_HEADER);
-    const files = await open(name);
-    await files.saveStamps([[0, 4]]);
-    files.write({ offset: 4096, length: data.length, data });
-    return files;
+  let copies = 0;
+
+  /** Has `data` in blocks 1 and 2, and has taken a checkpoint since. */
+  async function written() {
+    const dir = join(root, String(copies++));
+    await createCopyDir(dir, dataSetOf('db', 0), FIRST_HEADER);
+    const files = await open(dir);
+    const write = async (offset: number, period: number, bytes: Buffer = data) => {
+      const extent = Math.floor(offset / GEOMETRY.extentBytes);
+      await files.saveStamps([[extent, period]]);
+      files.stamps.set(extent, period);
+      files.write({ offset, length: bytes.length, period, data: bytes });
+    };
+    await write(4096, 4);
+    await files.sync(HEADER);
+    return { dir, files, write, path: (name: string) => join(dir, name) };
   }
-  function damage(name: string, offset: number): void {
-    const fd = openSync(join(root, name, 'image'), 'r+');
-    writeSync(fd, 'damage', offset);
-    closeSync(fd);
+  async function damagedIn(dir: string) {
+    const files = await open(dir);
+    const found = Buffer.alloc(4 * 4096, 1);
+    const damaged = await files.image.read(found, 0);
+    files.close();
+    return { damaged, found, files };
   }
 
-  test('keep their data, stamps, header and checksums', async () => {
-    const before = await written('kept');
-    await before.sync({ term: 1, period: 5, checkpoint: 5 });
-    before.close();
-    damage('kept', 0);
-    const files = await open('kept');
-    const found = Buffer.alloc(3 * 4096, 1);
-    await files.read(found, 4096);
-    expect(found).toEqual(Buffer.concat([data, Buffer.alloc(4096)]));
-    expect([files.header, [...files.stamps]]).toEqual([{ term: 1, period: 5, checkpoint: 5 }, [[0, 4]]]);
-    expect([files.digest(0).isDamaged, files.digest(1)]).toEqual([true, { hash: '', isDamaged: false }]);
-    files.close();
+  test('keep their data, stamps and header', async () => {
+    const copy = await written();
+    copy.files.close();
+    const { damaged, found, files } = await damagedIn(copy.dir);
+    expect([damaged, found]).toEqual([[], Buffer.concat([Buffer.alloc(4096), data, Buffer.alloc(4096)])]);
+    expect([files.header, [...files.stamps]]).toEqual([HEADER, [[0, 4]]]);
   });
 
-  test('do not take a write that a power cut tore for damage', async () => {
-    (await written('torn')).close();
-    damage('torn', 4096);
-    const files = await open('torn');
-    expect(files.digest(0).isDamaged).toBe(false);
+  test('name the damaged blocks of a read, also where zeros belong', async () => {
+    const { dir, files, path } = await written();
     files.close();
+    for (const block of [0, 2]) overwrite(path('image'), block * 4096 + 100, 'damage');
+    expect((await damagedIn(dir)).damaged).toEqual([0, 2]);
   });
 
-  test('heal a block only with the bytes that were written, and pass damage on as damage', async () => {
-    const [files, other] = [await written('a'), await written('b')];
-    const good = Buffer.from(files.readPiece(0) ?? []);
-    damage('a', 4096);
-    other.write(files.pieceAsWrite(0));
-    expect(other.digest(0)).toEqual({ hash: files.digest(0).hash, isDamaged: true });
-    expect(files.heal(0, randomBytes(GEOMETRY.pieceBytes))).toBe(false);
-    expect(files.heal(0, good)).toBe(true);
-    expect(readFileSync(join(root, 'a/image')).subarray(4096)).toEqual(data);
+  const MISHAPS = {
+    deleted: (path: string) => rmSync(path),
+    emptied: (path: string) => truncateSync(path),
+    'cut short': (path: string) => truncateSync(path, readFileSync(path).length - 1),
+    zeroed: (path: string) => overwrite(path, 0, Buffer.alloc(readFileSync(path).length)),
+    overwritten: (path: string) => overwrite(path, 0, Buffer.alloc(readFileSync(path).length, 0xf3)),
+  };
+  const cases = ['header', 'stamps', 'summary.0', 'checksums', 'image'].flatMap((name) =>
+    Object.entries(MISHAPS)
+      .slice(0, name === 'image' || name === 'checksums' ? 3 : undefined)
+      .map(([mishap, apply]) => ({ name, mishap, apply })),
+  );
+  test.each(cases)('are refused, open or closed, once $name is $mishap', async ({ name, apply }) => {
+    const { dir, files, path } = await written();
+    files.verify();
+    apply(path(name));
+    expect(() => files.verify()).toThrow(/^its /);
+    files.close();
+    await expect(open(dir)).rejects.toThrow(/^its /);
+  });
+
+  test('rebuild damaged checksums from intact blocks, and never from damaged ones', async () => {
+    const { dir, files, path } = await written();
+    files.close();
+    MISHAPS.zeroed(path('checksums'));
+    expect((await damagedIn(dir)).damaged).toEqual([]);
+    for (const name of ['checksums', 'image']) MISHAPS.zeroed(path(name));
+    await expect(open(dir)).rejects.toThrow('its file of checksums is damaged');
+  });
+
+  test('are uncertain only of the extents written since the checkpoint, and only after a crash', async () => {
+    const { dir, files, write, path } = await written();
+    await write(GEOMETRY.extentBytes, 5);
+    overwrite(path('image'), GEOMETRY.extentBytes, 'torn');
+    cpSync(dir, `${dir}-crashed`, { recursive: true });
+    await files.finishWriting(HEADER);
+    files.close();
+    const [closed, crashed] = [await open(dir), await open(`${dir}-crashed`)];
+    expect([closed, crashed].map(({ image }) => [0, 64].map((piece) => image.isUncertain(piece)))).toEqual([
+      [false, false],
+      [false, true],
+    ]);
+    expect([closed, crashed].map(({ image }) => [image.resolve(64), image.digest(64).isDamaged])).toEqual([
+      [0, true],
+      [1, false],
+    ]);
+    for (const one of [closed, crashed]) one.close();
+  });
+
+  test('open as 0.3.0 leaves them, with unknown checksums and a summary that is out of date', async () => {
+    const { dir, files, path } = await written();
+    files.close();
+    overwrite(path('image'), 4096, 'written by 0.3.0');
+    overwrite(path('checksums'), 4, Buffer.alloc(4, 0xff));
+    await writeHeader(dir, { ...HEADER, term: 2 });
+    overwrite(path('image'), 8192, 'damage');
+    const { damaged, found } = await damagedIn(dir);
+    expect([damaged, found.toString('latin1', 4096, 4112)]).toEqual([[2], 'written by 0.3.0']);
+    overwrite(path('image'), 4096, 'damage');
+    expect((await damagedIn(dir)).damaged).toEqual([1, 2]);
+  });
+
+  test('repair a block only with the bytes that were written, and pass damage on as damage', async () => {
+    const [{ files, path }, { files: other }] = [await written(), await written()];
+    const good = Buffer.from(files.image.readPiece(0).data);
+    overwrite(path('image'), 4096, 'damage');
+    other.write({ ...files.image.pieceAsWrite(0), period: 0 });
+    expect(other.image.digest(0)).toEqual({ hash: files.image.digest(0).hash, isDamaged: true });
+    expect(files.image.repair(0, randomBytes(GEOMETRY.pieceBytes))).toBe(false);
+    expect(files.image.repair(0, good)).toBe(true);
+    expect(readFileSync(path('image')).subarray(4096)).toEqual(data);
     for (const one of [files, other]) one.close();
   });
 
   test('read as zeros after a discard', async () => {
-    const files = await written('discarded');
-    files.write({ offset: 0, length: GEOMETRY.extentBytes, data: undefined });
-    expect(files.digest(0)).toEqual({ hash: '', isDamaged: false });
+    const { files } = await written();
+    files.write({ offset: 0, length: GEOMETRY.extentBytes, period: 5, data: undefined });
+    expect(files.image.digest(0)).toEqual({ hash: '', isDamaged: false });
     files.close();
   });
 
-  test('refuse to sync once the image is deleted, and then count as missing', async () => {
-    const files = await written('deleted');
-    rmSync(join(root, 'deleted/image'));
-    await expect(files.sync(undefined)).rejects.toThrow('has been deleted');
-    expect(await readHeader(join(root, 'deleted'))).toBeUndefined();
+  test.each(['deleted', 'emptied'] as const)('refuse to sync once the image is %s', async (mishap) => {
+    const { files, path } = await written();
+    MISHAPS[mishap](path('image'));
+    await expect(files.sync(undefined)).rejects.toThrow('its file "image" has been');
     files.close();
+  });
+
+  test('stay refused once they are marked', async () => {
+    const { dir, files, path } = await written();
+    files.close();
+    writeFileSync(path('damaged'), 'it was rolled back');
+    await expect(open(dir)).rejects.toThrow('it was rolled back');
   });
 });

@@ -1,5 +1,13 @@
+import { crc32 } from 'node:zlib';
 import type { ToCopy } from '../../../src/features/replication/core/messages.ts';
-import { decodeHeader, encodeHeader } from '../../../src/features/replication/server/copy-layout.ts';
+import {
+  DamagedCopy,
+  decodeHeader,
+  decodeStamps,
+  decodeSummary,
+  encodeHeader,
+  encodeSummary,
+} from '../../../src/features/replication/server/copy-layout.ts';
 import {
   decodeFromCopy,
   decodeToCopy,
@@ -36,9 +44,10 @@ function stream<T>(
 const TO_COPY: ToCopy[] = [
   { type: 'hello', term: 3 },
   { type: 'stamps', stamps: [[1, 7]] },
-  { type: 'write', offset: 4096, length: 16, period: 7, data: new Uint8Array(16) },
+  { type: 'write', offset: 4096, length: 4096, period: 7, data: new Uint8Array(4096) },
   { type: 'write', offset: 4096, length: 8192, period: 7, data: undefined },
-  { type: 'flush', period: 7, checkpoint: 6 },
+  { type: 'flush', period: 7, checkpoint: 6, confirmed: 6 },
+  { type: 'set-aside' },
   { type: 'read', piece: 9 },
 ];
 
@@ -46,12 +55,32 @@ const header: FuzzTarget = {
   ...common,
   name: 'volume-header',
   grammar: 'bytes',
-  seeds: [encodeHeader({ term: 1, period: 2, checkpoint: 2 }).subarray(0, 32)],
+  seeds: [undefined, { sequence: 3, summaryFile: 1, summaryCrc: 7, isClosed: true }].map((seal) =>
+    encodeHeader({ term: 1, period: 2, checkpoint: 2, confirmed: 1 }, seal).subarray(0, 64),
+  ),
   decode: (bytes) => {
-    const found = decodeHeader(bytes).header;
-    if (!sameValue(decodeHeader(encodeHeader(found)).header, found))
+    const found = decodeHeader(bytes);
+    if (found === undefined) return 'refused';
+    if (!sameValue(decodeHeader(encodeHeader(found.header, found.seal))?.header, found.header))
       throw new FuzzFailure('a header changes when it is saved again');
-    return found.term === 0 ? 'refused' : 'accepted';
+    return 'accepted';
+  },
+};
+
+const sideFiles: FuzzTarget = {
+  ...common,
+  name: 'volume-side-files',
+  grammar: 'bytes',
+  seeds: [encodeSummary({ imageBytes: 8192, checksumsBytes: 8, extents: [{ extent: 0, crc: 0, stamp: 5 }] })],
+  decode: (bytes) => {
+    try {
+      decodeSummary(Buffer.from(bytes), crc32(bytes));
+      decodeStamps(Buffer.from(bytes));
+      return 'accepted';
+    } catch (error) {
+      if (error instanceof DamagedCopy) return 'refused';
+      throw error;
+    }
   },
 };
 
@@ -76,7 +105,7 @@ export const replicationTargets = (): FuzzTarget[] => [
   stream(
     'volume-from-copy',
     [
-      { type: 'state', checkpoint: 6, changed: [[1, 7]] },
+      { type: 'state', period: 7, checkpoint: 6, confirmed: 6, changed: [[1, 7]] },
       { type: 'flushed', count: 2 },
       { type: 'digest', piece: 9, hash: 'abc', isDamaged: true },
     ],
@@ -84,5 +113,6 @@ export const replicationTargets = (): FuzzTarget[] => [
     decodeFromCopy,
   ),
   header,
+  sideFiles,
   requests,
 ];

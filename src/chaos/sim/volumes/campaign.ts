@@ -52,7 +52,8 @@ function checkScrub(world: World): void {
       const isRepairable = ours < 0 ? primary.disk.isDamaged(block) : disk.isDamaged(block);
       const isHeldBack = theirs < 0 && primary.disk.digest(piece).isDamaged;
       check(!isRepairable || isHeldBack, 'scrub', () => `block ${block} differs on ${id} and was not repaired`);
-      const isReported = mount.primary?.state?.links.get(id)?.differing.has(piece) === true;
+      const { links, lost } = mount.primary?.state ?? {};
+      const isReported = links?.get(id)?.differing.has(piece) === true || lost?.has(piece) === true;
       check(isReported, 'scrub', () => `block ${block} differs on ${id} and was not reported`);
     }
 }

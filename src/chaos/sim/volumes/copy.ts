@@ -11,6 +11,7 @@ import {
 import { assertNever } from '../../../model/ids.ts';
 import { blocksOf, encode, GEOMETRY } from './disk.ts';
 import type { Machine } from './machine.ts';
+import { check } from './oracle.ts';
 
 /** The primary that a copy serves: over a connection, or on the same machine. */
 export interface CopyClient {
@@ -105,6 +106,8 @@ export class Copy {
       case 'refuse':
         world.counts.refusedTerms++;
         return this.end();
+      case 'set-aside':
+        return check(false, 'diverged', () => `${machine.id} is set aside, although its primary was not rolled back`);
       default:
         assertNever(effect, 'copy effect');
     }

@@ -137,7 +137,8 @@ export class Machine {
     if (!isPromotable(this.disk.header.read(0), checkpoint) && world.defect !== 'rollback-unnoticed')
       return world.propose(this, 'replication.withdraw', { revision, reason: 'its disk was replaced' });
     const lost = inSync.filter((node) => node !== this.id && world.lost.includes(node));
-    const drop = lost.slice(0, Math.max(0, inSync.length - world.minCopies));
+    // 0.3.0 drops them with the new term. Later releases leave that to the primary.
+    const drop = world.rng.next() < 0.5 ? lost.slice(0, Math.max(0, inSync.length - world.minCopies)) : [];
     const process = this.#process;
     world.propose(this, 'replication.open', { revision, mountId: mount.id, drop }, (view) => {
       if (process !== this.#process || mount !== this.mount || mount.primary !== undefined) return;

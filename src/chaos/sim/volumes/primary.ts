@@ -42,7 +42,12 @@ export class Primary {
       reply: (message) => {
         if (message.type !== 'state') return this.#onReply(self, message);
         const config = world.defect === 'no-window' ? { ...world.config, windowBytes: 1e9 } : world.config;
-        const own = { stamps: this.#copy.state?.stamps ?? new Map(), checkpoint: message.checkpoint };
+        const own = {
+          stamps: this.#copy.state?.stamps ?? new Map(),
+          own: message,
+          hasCrashed: mount.history === undefined && world.rng.next() < 0.5,
+          damaged: [],
+        };
         this.state = createPrimary({ config, term, record, plan: machine.plan(), self, ...own }, world.now);
         mount.resume();
       },
@@ -97,7 +102,8 @@ export class Primary {
         return this.connections.get(effect.node)?.send(effect.message);
       case 'send-piece': {
         const { node, piece, period } = effect;
-        const isNeeded = this.#digests.get(`${node} ${piece}`)?.hash !== machine.disk.digest(piece).hash;
+        const isDifferent = this.#digests.get(`${node} ${piece}`)?.hash !== machine.disk.digest(piece).hash;
+        const isNeeded = isDifferent || world.oracle.corruptedPieces.has(piece);
         check(isNeeded, 'only-changes', () => `${node} is sent piece ${piece}, which it has`);
         world.counts.resyncedPieces++;
         const [length, data] = [GEOMETRY.pieceBytes, encode(machine.disk.piece(piece))];
@@ -124,6 +130,12 @@ export class Primary {
         }
         return world.propose(machine, 'replication.members', effect.proposal);
       }
+      case 'accept-uncertain':
+        return machine.onDisk(() => this.post({ type: 'recovered' }));
+      case 'rolled-back':
+        return check(false, 'diverged', () => `${machine.id} takes its copy for one that was rolled back`);
+      case 'repaired':
+        return;
       case 'answer':
         return this.#mount.answered(effect.request);
       default:
@@ -137,12 +149,12 @@ export class Primary {
       return void this.post({ type: 'reply', node, message: { ...message, checkpoint: 0 } });
     if (message.type === 'state' || message.type === 'flushed') return void this.post({ type: 'reply', node, message });
     const { piece } = message;
-    const key = `${node} ${piece}`;
-    if (message.type === 'digest') this.#digests.set(key, message);
-    const theirs = this.#digests.get(key) as Digest;
-    const healing = message.type === 'data' ? { hasHealed: this.#heal(piece, decode(message.data)) } : {};
+    const hasRepaired = message.type === 'data' && this.#heal(piece, decode(message.data));
     const ours = { ...disk.digest(piece), ...(world.defect === 'damage-ignored' && { isDamaged: false }) };
-    this.post({ type: 'compared', node, piece, theirs, ours, ...healing });
+    if (message.type === 'data')
+      return void this.post({ type: 'fetched', node, piece, hasRepaired, isDamaged: ours.isDamaged });
+    this.#digests.set(`${node} ${piece}`, message);
+    this.post({ type: 'compared', node, piece, theirs: message, ours });
   }
 
   #heal(piece: number, received: readonly number[]): boolean {

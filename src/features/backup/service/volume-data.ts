@@ -59,6 +59,13 @@ export interface VolumeData {
   memberRoot(set: DataSetId, signal: AbortSignal): Promise<string | undefined>;
   /** Keeps what an abandoned copy holds as a branch, unless a backup has all of it or an operator has removed the data. */
   saveAsBranch(set: DataSetId, root: string, signal: AbortSignal): Promise<void>;
+  /** Where a path below `root` is in the task's data, and the newest backup that has it. Undefined if it is no part of that data. */
+  findInBackups(
+    set: DataSetId,
+    root: string,
+    path: string,
+    signal: AbortSignal,
+  ): Promise<{ readonly part: string; readonly path: string; readonly backup: ChunkId | undefined } | undefined>;
 }
 
 const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
@@ -198,6 +205,22 @@ export function createVolumeData(
       });
     },
     memberRoot: (set, signal) => memberRoot(ctx, set, signal),
+    findInBackups: async (set, root, path, signal) => {
+      const stamp = await inVolume(ctx, root)
+        .local.stamp(set)
+        .catch(() => undefined);
+      const part = stamp?.parts.find((one) => `${root}${path}/`.startsWith(`${one.path}/`));
+      if (part === undefined) return undefined;
+      const found = { part: part.name, path: `${root}${path}`.slice(part.path.length) };
+      for (const { root: backup } of (ctx.peer.state().dataSets.get(set)?.backups ?? []).toReversed())
+        try {
+          for await (const _ of ctx.trees.walk(backup, `${found.part}${found.path}`, signal))
+            return { ...found, backup };
+        } catch {
+          // No machine in reach has its index.
+        }
+      return { ...found, backup: undefined };
+    },
     saveAsBranch: async (set, root, signal) => {
       const volume = inVolume(ctx, root);
       const stamp = await volume.local.stamp(set);

@@ -6,18 +6,21 @@ import { peerName } from '../../../core/state/peer-name.ts';
 import {
   activeVolume,
   CopyList,
+  DAMAGE_VERSION,
   discardVolume,
   MAX_LISTED_COPIES,
   RandomIdSchema,
   replicatedVolumes,
+  VolumeDamage,
   type VolumeRecord,
 } from '../../../core/state/replicated-volumes.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
-import { ChunkIdSchema, CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
+import { ChunkIdSchema, CLOSED, Null, Str, Whole } from '../../../model/record-schemas.ts';
 import { REPLICATION_VERSION as since } from '../../../model/task-replication.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 
@@ -129,7 +132,7 @@ export const changeMembers = defineCommand({
   },
 });
 
-/** A member has found its own copy missing or rolled back. The set may become empty; the task then waits for an operator. */
+/** A member has found its own copy damaged. Under 0.3.0 the set may become empty; the task then waits for an operator. */
 export const withdrawCopy = defineCommand({
   name: 'replication.withdraw',
   since,
@@ -137,10 +140,39 @@ export const withdrawCopy = defineCommand({
   apply: (c, { set, id, revision, reason }) => {
     const volume = replicatedVolumes.get(c.state, set);
     if (volume?.id !== id || volume.revision !== revision) return changed(set);
-    // Only the slot's holder may, so no other primary is running.
-    if (assignedTo(c.state, set) !== c.by) return notHere(set);
+    // Before that version only the slot's holder may.
+    if (assignedTo(c.state, set) !== c.by && !clusterSupports(c.state, DAMAGE_VERSION)) return notHere(set);
     const others = volume.inSync.filter((node) => node !== c.by);
     putMembers(c, set, volume, others, reason);
+    return OK;
+  },
+});
+
+/** The primary of `term`, or the last member, says what is damaged. Null: nothing is any more. */
+export const reportDamage = defineCommand({
+  name: 'replication.damage',
+  since: DAMAGE_VERSION,
+  schema: Type.Object({ set: SetSchema, id: RandomIdSchema, term: Whole(1), damage: Null(VolumeDamage) }, CLOSED),
+  apply: (c, { set, id, term, damage }) => {
+    const volume = replicatedVolumes.get(c.state, set);
+    if (volume?.id !== id || volume.term !== term || !volume.inSync.includes(c.by)) return changed(set);
+    const { damage: before, ...rest } = volume;
+    replicatedVolumes.put(c, set, { ...rest, ...(damage && { damage }) });
+    if (damage !== null && damage.reason !== before?.reason)
+      addEvent(c, 'replication.damaged', set, `${set}: ${damage.reason}`);
+    if (damage === null && before !== undefined) addEvent(c, 'replication.repaired', set, `${set}: no damage is left`);
+    return OK;
+  },
+});
+
+/** Only adds an event. */
+export const noteRestart = defineCommand({
+  name: 'replication.restart',
+  since: DAMAGE_VERSION,
+  schema: Type.Object({ set: SetSchema, cause: Str(512) }, CLOSED),
+  apply: (c, { set, cause }) => {
+    if (replicatedVolumes.get(c.state, set)?.primary !== c.by) return changed(set);
+    addEvent(c, 'replication.restarted', set, `${set} is restarted on ${peerName(c.state, c.by)} because ${cause}`);
     return OK;
   },
 });

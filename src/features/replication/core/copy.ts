@@ -18,11 +18,13 @@ export interface CopyHeader {
   readonly period: Period;
   /** It differs from its primary only in extents that either has stamped with this period or later. 0: it was never complete. */
   readonly checkpoint: Period;
+  /** Every member has reached this period. It is saved only along with the other fields. */
+  readonly confirmed: Period;
 }
 
-export const EMPTY_HEADER: CopyHeader = { term: 0, period: 0, checkpoint: 0 };
+export const EMPTY_HEADER: CopyHeader = { term: 0, period: 0, checkpoint: 0, confirmed: 0 };
 /** Of the copy that a new volume begins with: all zeros, and complete. */
-export const FIRST_HEADER: CopyHeader = { term: 0, period: 1, checkpoint: 1 };
+export const FIRST_HEADER: CopyHeader = { term: 0, period: 1, checkpoint: 1, confirmed: 0 };
 
 /** A member's copy fails this only if its disk was replaced or rolled back. */
 export const isPromotable = (header: CopyHeader, recordedCheckpoint: Period): boolean =>
@@ -34,6 +36,8 @@ export interface CopyState {
   header: CopyHeader;
   /** As on disk. */
   readonly stamps: Map<number, Period>;
+  /** The latest that it has been told. */
+  confirmed: Period;
   /** The first is being applied. The sender's window bounds the rest. */
   readonly queue: ToCopy[];
   /** The first message waits for the disk. */
@@ -54,19 +58,21 @@ export type CopyEffect =
   /** Make them durable, then post `stamps-saved`. */
   | { readonly type: 'save-stamps'; readonly stamps: readonly ExtentStamp[] }
   /** Post `written` once a read would see it. */
-  | { readonly type: 'write'; readonly write: Write }
+  | { readonly type: 'write'; readonly write: Write & { readonly period: Period } }
   /** Make all writes so far durable, then the header if there is one, then post `synced`. */
   | { readonly type: 'sync'; readonly header: CopyHeader | undefined }
   /** Read the piece now, and reply with its digest or its data. */
   | { readonly type: 'reply-digest' | 'reply-data'; readonly piece: number }
   | { readonly type: 'reply'; readonly message: FromCopy }
   /** The primary is of an earlier term. End the connection. */
-  | { readonly type: 'refuse' };
+  | { readonly type: 'refuse' }
+  | { readonly type: 'set-aside' };
 
 export const createCopy = (geometry: Geometry, header: CopyHeader, stamps: Map<number, Period>): CopyState => ({
   geometry,
   header,
   stamps,
+  confirmed: header.confirmed,
   queue: [],
   isWaiting: false,
   next: undefined,
@@ -126,8 +132,12 @@ function apply(state: CopyState, message: ToCopy, effects: CopyEffect[]): boolea
       if (hasStamps(state, stampsOf(state, message), effects)) effects.push({ type: 'write', write: message });
       return false;
     case 'flush':
+      state.confirmed = Math.max(state.confirmed, message.confirmed);
       requestSync(state, message).flushes++;
       return true;
+    case 'set-aside':
+      effects.push(message);
+      return false;
     case 'digest':
     case 'read':
       effects.push({ type: message.type === 'digest' ? 'reply-digest' : 'reply-data', piece: message.piece });
@@ -142,8 +152,9 @@ function greet(state: CopyState, term: number, effects: CopyEffect[]): boolean {
   if (term < header.term) effects.push({ type: 'refuse' });
   else if (term > header.term) requestSync(state, { term });
   else {
-    const { checkpoint } = header;
-    effects.push({ type: 'reply', message: { type: 'state', checkpoint, changed: stampsSince(stamps, checkpoint) } });
+    const { period, checkpoint, confirmed } = header;
+    const changed = stampsSince(stamps, checkpoint);
+    effects.push({ type: 'reply', message: { type: 'state', period, checkpoint, confirmed, changed } });
   }
   return term === header.term;
 }
@@ -157,6 +168,7 @@ function requestSync(state: CopyState, atLeast: Partial<CopyHeader>): { flushes:
       term: Math.max(term, header.term),
       period: Math.max(period, header.period),
       checkpoint: Math.max(checkpoint, header.checkpoint),
+      confirmed: state.confirmed,
     };
   return state.next;
 }

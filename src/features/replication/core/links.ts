@@ -1,5 +1,6 @@
 import { backoffMs } from '../../../model/backoff.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { EMPTY_HEADER } from './copy.ts';
 import type { Link, PrimaryState, Step } from './primary-state.ts';
 
 // A primary's connections: their flow control, their timeouts and their retries.
@@ -29,6 +30,9 @@ export const createLink = (node: NodeId, phase: Link['phase'], now: number): Lin
   scan: undefined,
   scrubAt: Number.POSITIVE_INFINITY,
   differing: new Set(),
+  isBehind: false,
+  toFetch: new Set(),
+  fetching: new Set(),
 });
 
 /** In the committed set, or in one that may be committed at any time. */
@@ -37,12 +41,15 @@ export const isMember = ({ record, proposal }: PrimaryState, node: NodeId): bool
 
 export const getsWrites = ({ phase }: Link): boolean => phase === 'resyncing' || phase === 'streaming';
 
+/** Half of the window is left to the application's writes. */
+export const hasRoom = ({ config }: PrimaryState, link: Link): boolean => link.unflushedBytes < config.windowBytes / 2;
+
 export function sendFlush({ state, effects }: Step, link: Link): void {
   const isComplete = link.phase === 'streaming';
   link.flushes.push({ seq: isComplete ? state.seq : 0, bytes: link.bytesSinceFlush });
   link.bytesSinceFlush = 0;
-  const { period, checkpoint } = isComplete ? state : { period: 0, checkpoint: 0 };
-  effects.push({ type: 'send', node: link.node, message: { type: 'flush', period, checkpoint } });
+  const { period, checkpoint, confirmed } = isComplete ? state : EMPTY_HEADER;
+  effects.push({ type: 'send', node: link.node, message: { type: 'flush', period, checkpoint, confirmed } });
 }
 
 /** Call after the effect that sends them. */
@@ -50,6 +57,14 @@ export function countSent(step: Step, link: Link, bytes: number): void {
   link.unflushedBytes += bytes;
   link.bytesSinceFlush += bytes;
   if (link.bytesSinceFlush >= step.state.config.flushBytes) sendFlush(step, link);
+}
+
+/** A resync's pieces are in extents that the copy has stamped already. A repair is stamped and flushed like a write. */
+export function sendPiece(step: Step, link: Link, piece: number, purpose: 'resync' | 'repair'): void {
+  const { state, effects } = step;
+  effects.push({ type: 'send-piece', node: link.node, piece, period: purpose === 'resync' ? 0 : state.stamp });
+  countSent(step, link, state.config.pieceBytes);
+  if (purpose === 'repair') sendFlush(step, link);
 }
 
 export function onFlushed({ state }: Step, link: Link, count: number): void {
@@ -77,6 +92,8 @@ export function onDisconnected({ state, now }: Step, link: Link, error: string):
   link.bytesSinceFlush = 0;
   link.silentSince = undefined;
   link.scan = undefined;
+  link.toFetch.clear();
+  link.fetching.clear();
 }
 
 export function disconnect(step: Step, link: Link, error: string): void {
@@ -102,7 +119,7 @@ export function maintainLinks(step: Step): void {
       links.delete(node);
     } else if (!isMember(state, node) && now >= stalledAt(state, link)) disconnect(step, link, 'it was too slow');
     else if (now >= (link.silentSince ?? now) + config.silenceMs) disconnect(step, link, 'it does not answer');
-    else if (link.phase === 'down' && now >= link.retryAt) {
+    else if (link.phase === 'down' && now >= link.retryAt && (state.recovery === 'done' || isMember(state, node))) {
       link.phase = 'connecting';
       effects.push({ type: 'connect', node });
     }
@@ -111,9 +128,9 @@ export function maintainLinks(step: Step): void {
 
 /** Starts and stops the timers of a link. `isBlocking`: the application is waiting for it. */
 export function watchLink({ now }: Step, link: Link, isBlocking: boolean): void {
-  const { phase, flushes, scan } = link;
+  const { phase, flushes, fetching, scan } = link;
   const isAsked =
-    phase === 'connecting' || phase === 'greeting' || flushes.length > 0 || (scan?.inFlight.size ?? 0) > 0;
+    phase === 'connecting' || phase === 'greeting' || flushes.length + fetching.size + (scan?.inFlight.size ?? 0) > 0;
   link.silentSince = isAsked ? (link.silentSince ?? now) : undefined;
   link.blockingSince = isBlocking ? (link.blockingSince ?? now) : undefined;
 }

@@ -16,7 +16,7 @@ function faultOf({ state, now }: Step, link: Link): string | undefined {
 }
 
 function nextChange(step: Step): (Pick<PrimaryState['record'], 'inSync'> & { reason: string }) | undefined {
-  const { record, links, plan, checkpoint } = step.state;
+  const { record, links, plan, checkpoint, recovery } = step.state;
   const { inSync } = record;
   const members: Link[] = [];
   for (const link of links.values())
@@ -24,6 +24,9 @@ function nextChange(step: Step): (Pick<PrimaryState['record'], 'inSync'> & { rea
     // Every flush since it began to stream has waited for it, and it has acknowledged one, which covers all earlier ones.
     else if (link.acked > 0 && inSync.length <= plan.copies) return { inSync: [...inSync, link.node], reason: '' };
   const without = ({ node }: Link, reason: string) => ({ inSync: inSync.filter((one) => one !== node), reason });
+  const behind = members.find(({ isBehind }) => isBehind);
+  if (behind !== undefined) return without(behind, 'it was damaged or rolled back');
+  if (recovery !== 'done') return undefined;
   for (const link of inSync.length > plan.minCopies ? members : []) {
     const fault = faultOf(step, link);
     if (fault !== undefined) return without(link, fault);

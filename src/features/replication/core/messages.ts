@@ -2,11 +2,12 @@
 
 /**
  * Logical time: the primary's term and a counter within it, in one number that only rises. 0 is "never".
- * A _checkpoint_ is a period such that every write of an earlier period has been flushed on every member.
+ * A period is _confirmed_ once every member has been flushed in it.
+ * A _checkpoint_ is a confirmed period that all later writes are stamped with, or with a later one.
  */
 export type Period = number;
 
-const PERIODS_PER_TERM = 2 ** 24;
+export const PERIODS_PER_TERM = 2 ** 24;
 export const firstPeriodOf = (term: number): Period => term * PERIODS_PER_TERM;
 
 /** An extent's number, and the latest period in which it may have been written. */
@@ -21,9 +22,15 @@ export interface Geometry {
 
 export const GEOMETRY: Geometry = { extentBytes: 16 * 1024 ** 2, pieceBytes: 256 * 1024 };
 
-export interface Write {
+export interface Range {
   readonly offset: number;
   readonly length: number;
+}
+
+/** The unit of checksums. Writes are whole blocks. */
+export const BLOCK_BYTES = 4096;
+
+export interface Write extends Range {
   /** Undefined: the range reads as zeros afterwards, and its space is freed. */
   readonly data: Uint8Array | undefined;
   /** Of a piece that is copied: the checksums that its blocks were written with, so that damage stays recognizable. */
@@ -43,14 +50,25 @@ export type ToCopy =
   | { readonly type: 'stamps'; readonly stamps: readonly ExtentStamp[] }
   /** `period` is 0 in a resync, whose extents are stamped already. */
   | ({ readonly type: 'write'; readonly period: Period } & Write)
-  /** Both are 0 for a copy that is still being resynced. */
-  | { readonly type: 'flush'; readonly period: Period; readonly checkpoint: Period }
+  /** All are 0 for a copy that is still being resynced. 0.3.0 sends `confirmed` as 0. */
+  | { readonly type: 'flush'; readonly period: Period; readonly checkpoint: Period; readonly confirmed: Period }
+  /** It has acknowledged writes that the primary lacks. It is kept under another name, and the connection ends. */
+  | { readonly type: 'set-aside' }
   | { readonly type: 'digest'; readonly piece: number }
   | { readonly type: 'read'; readonly piece: number };
 
+/** Answers `hello`. 0.3.0 sends `period` and `confirmed` as 0. */
+export interface CopyReport {
+  readonly type: 'state';
+  readonly period: Period;
+  readonly checkpoint: Period;
+  readonly confirmed: Period;
+  /** The extents that it may have written since its checkpoint. */
+  readonly changed: readonly ExtentStamp[];
+}
+
 export type FromCopy =
-  /** Answers `hello`. `changed`: the extents that it may have written since its checkpoint. */
-  | { readonly type: 'state'; readonly checkpoint: Period; readonly changed: readonly ExtentStamp[] }
+  | CopyReport
   /** Answers the `count` oldest unanswered flushes. */
   | { readonly type: 'flushed'; readonly count: number }
   | ({ readonly type: 'digest'; readonly piece: number } & Digest)

@@ -21,6 +21,8 @@ export interface PlanInput {
   /** False while too many other volumes of this machine are being resynced. */
   readonly mayAdd: boolean;
   readonly usedBytes: number;
+  /** No copy that has been asked could repair some block. */
+  readonly hasLostBlocks: boolean;
   /** Whether the task could take over there. Expensive. */
   canRun(node: NodeId): boolean;
 }
@@ -74,6 +76,9 @@ export function planCopies(input: PlanInput): CopyPlan {
     candidates.delete(best);
     zones.add(zoneOf(best));
   }
+  // A copy that is out of date may still have them.
+  for (const node of input.hasLostBlocks ? volume.stale : [])
+    if (node !== volume.primary && view.isAlive(node) && !targets.includes(node)) targets.push(node);
   const lost = [...new Set([...volume.inSync, ...current])].filter((node) => node !== volume.primary && isLost(node));
   return { copies: policy.copies, minCopies: policy.minCopies, targets, lost };
 }

@@ -22,8 +22,12 @@ export interface PrimaryConfig extends Geometry {
   readonly windowBytes: number;
   /** A copy is told to flush after this much. */
   readonly flushBytes: number;
-  /** Time from a period's first write to its checkpoint. A returning copy compares the extents of about one period too many. */
+  /** Time from a write to the checkpoint that covers it. A returning copy compares the extents of about that time too many. */
+  readonly checkpointMs: number;
+  /** Time from a write to the end of its period, which makes its checksums durable and lets a rollback be recognized. */
   readonly periodMs: number;
+  /** How long a copy that was not closed cleanly waits for the other members, before it is trusted without them. */
+  readonly memberWaitMs: number;
   /** Pieces whose digests may be outstanding on one connection. */
   readonly piecesInFlight: number;
   /** From the moment that a copy is in sync to its first comparison, between comparisons, and between their batches of pieces. */
@@ -40,7 +44,9 @@ export const PRIMARY_CONFIG: PrimaryConfig = {
   silenceMs: 15_000,
   windowBytes: 16 * 1024 ** 2,
   flushBytes: 4 * 1024 ** 2,
-  periodMs: 30_000,
+  checkpointMs: 30_000,
+  periodMs: 2000,
+  memberWaitMs: 15_000,
   piecesInFlight: 8,
   firstScrubMs: 600_000,
   scrubEveryMs: 86_400_000,
@@ -74,6 +80,8 @@ export interface Scan {
   asked: number;
   /** By piece: whether it was written after its digest was requested. */
   readonly inFlight: Map<number, boolean>;
+  /** Those of `inFlight` that are compared a second time, after the primary has fetched them to repair its own. */
+  readonly fetched: Set<number>;
   /** No piece is requested before this time. Undefined: as fast as possible. */
   resumeAt: number | undefined;
 }
@@ -102,14 +110,21 @@ export interface Link {
   scrubAt: number;
   /** Pieces that differ, of which neither copy is known to be the good one. */
   readonly differing: Set<number>;
+  /** It lacks acknowledged writes, and has not been resynced since. For a member that means damage, or a rollback. */
+  isBehind: boolean;
+  /** Damaged pieces of the primary that it will be asked for, and that it has been asked for. */
+  readonly toFetch: Set<number>;
+  readonly fetching: Set<number>;
 }
 
 export interface Waiter {
   readonly seq: number;
   /** Answered on completion. */
   readonly request: number | undefined;
-  /** Becomes the checkpoint on completion. */
-  readonly checkpoint: Period | undefined;
+  /** Is confirmed on completion. */
+  readonly period: Period;
+  /** Whether `period` then also becomes the checkpoint. */
+  readonly isCheckpoint: boolean;
   readonly since: number;
 }
 
@@ -126,10 +141,32 @@ export interface PrimaryState {
   proposeAt: number;
   readonly local: Link;
   readonly links: Map<NodeId, Link>;
+  /** The period that its own copy had reached before this term. */
+  readonly openedIn: Period;
   period: Period;
+  /** Undefined while neither this period nor the one before has a write. */
+  periodEndsAt: number | undefined;
+  /** The period of the latest write. */
+  writtenIn: Period;
+  confirmed: Period;
+  /** What writes are stamped with: the period of the latest checkpoint that was begun. */
+  stamp: Period;
   checkpoint: Period;
-  /** When to end the period. Undefined while it has no write. */
+  /** When to begin a checkpoint. Undefined until there is a write. */
   checkpointAt: number | undefined;
+  /**
+   * After a crash, its own copy's latest blocks may fail their checksums without being damaged. They are compared with the members
+   * until `recoverAt`, and the rest is then accepted. Until that is `done`, no flush completes and no other copy is resynced.
+   */
+  recovery: 'comparing' | 'accepting' | 'done';
+  readonly recoverAt: number;
+  /** Damaged pieces of its own copy: those that another copy may yet supply, and those that none could. */
+  readonly repairing: Set<number>;
+  readonly lost: Set<number>;
+  /** Other copies on which damage was found. Each is scrubbed at full speed, because it may have more. */
+  readonly suspects: Set<NodeId>;
+  /** Reads that wait for a repair. */
+  readers: readonly { readonly request: number; readonly piece: number; readonly since: number }[];
   /** Whether the first checkpoint of this term is complete. */
   isOpen: boolean;
   /** Number of the latest flush, and of the latest that every member has acknowledged. */
@@ -148,8 +185,6 @@ export interface Comparison {
   /** The copy's digest from its reply, and the primary's at the time of this event. */
   readonly theirs: Digest;
   readonly ours: Digest;
-  /** Set if the reply was the piece's data: whether blocks of it replaced damaged ones of the primary. */
-  readonly hasHealed?: boolean;
 }
 
 export type PrimaryEvent =
@@ -168,6 +203,17 @@ export type PrimaryEvent =
       readonly message: Extract<FromCopy, { type: 'state' | 'flushed' }>;
     }
   | ({ readonly type: 'compared' } & Comparison)
+  /** A copy has answered `read`. `hasRepaired`: blocks of it replaced damaged ones. `isDamaged`: the own piece still is. */
+  | {
+      readonly type: 'fetched';
+      readonly node: NodeId;
+      readonly piece: number;
+      readonly hasRepaired: boolean;
+      readonly isDamaged: boolean;
+    }
+  /** A piece of its own copy has been read. `request` is answered once the piece is repaired, or no copy can do that. */
+  | { readonly type: 'checked'; readonly piece: number; readonly isDamaged: boolean; readonly request?: number }
+  | { readonly type: 'recovered' }
   /** A committed record of this term. Old ones are ignored. */
   | { readonly type: 'record'; readonly record: PrimaryState['record'] }
   | { readonly type: 'plan'; readonly plan: CopyPlan }
@@ -185,6 +231,12 @@ export type PrimaryEffect =
   /** Post nothing more of that connection. */
   | { readonly type: 'disconnect'; readonly node: NodeId; readonly error: string }
   | { readonly type: 'propose'; readonly proposal: Proposal }
+  /** Accept the blocks of its own copy that are still uncertain, make that durable, and post `recovered`. */
+  | { readonly type: 'accept-uncertain' }
+  /** A member has acknowledged writes that its own copy lacks. The volume must not be opened here. */
+  | { readonly type: 'rolled-back' }
+  /** For the log: `node` had the damaged copy. */
+  | { readonly type: 'repaired'; readonly node: NodeId; readonly piece: number }
   | { readonly type: 'answer'; readonly request: number };
 
 /** One step in progress. */

@@ -13,30 +13,50 @@ import {
   watchLink,
 } from './links.ts';
 import { downAt, proposeChanges } from './members.ts';
-import { firstPeriodOf, type Period } from './messages.ts';
+import { type CopyReport, firstPeriodOf, PERIODS_PER_TERM } from './messages.ts';
 import type { CopyPlan, Link, PrimaryEffect, PrimaryEvent, PrimaryState, Step } from './primary-state.ts';
-import { advanceScan, noteWrite, onCompared, startResync, startScrub } from './scan.ts';
+import { advanceRecovery, advanceRepairs, onChecked, onFetched } from './repair.ts';
+import { advanceScan, noteWrite, onCompared, onGreeted, startScrub } from './scan.ts';
 
 // The primary of one term: mirrors writes, and acknowledges a flush once every member has it. This is DRBD's protocol C for flushes
 // only, with the member set kept in Raft as in Vertical Paxos (Lamport et al. 2009). ../README.md has the safety argument.
 
 /** A discard carries no data, but must not be free to queue. */
 const DISCARD_BYTES = 4096;
+/** No period ends while this many flushes wait. */
+const MAX_WAITERS = 64;
 
-/** `checkpoint` and `stamps` are those of its own copy, which must have answered the `hello` of `term`. */
-export function createPrimary(
-  init: Pick<PrimaryState, 'config' | 'term' | 'record' | 'plan' | 'stamps' | 'checkpoint'> & { readonly self: NodeId },
-  now: number,
-): PrimaryState {
-  const { self, ...given } = init;
+export interface PrimaryInit extends Pick<PrimaryState, 'config' | 'term' | 'record' | 'plan' | 'stamps'> {
+  readonly self: NodeId;
+  /** How its own copy has answered the `hello` of `term`. */
+  readonly own: CopyReport;
+  /** Its own copy was not closed cleanly. */
+  readonly hasCrashed: boolean;
+  /** Copies on which an earlier primary has found damage. */
+  readonly damaged: readonly NodeId[];
+}
+
+export function createPrimary({ self, own, hasCrashed, damaged, ...given }: PrimaryInit, now: number): PrimaryState {
   return {
     ...given,
     proposal: undefined,
     proposeAt: now,
     local: createLink(self, 'streaming', now),
     links: new Map(),
-    period: firstPeriodOf(init.term),
+    openedIn: own.period,
+    period: firstPeriodOf(given.term),
+    periodEndsAt: undefined,
+    writtenIn: 0,
+    confirmed: Math.max(own.confirmed, given.record.checkpoint),
+    stamp: firstPeriodOf(given.term),
+    checkpoint: own.checkpoint,
     checkpointAt: undefined,
+    recovery: hasCrashed ? 'comparing' : 'done',
+    recoverAt: now + given.config.memberWaitMs,
+    repairing: new Set(),
+    lost: new Set(),
+    suspects: new Set(damaged.filter((node) => node !== self)),
+    readers: [],
     isOpen: false,
     seq: 1,
     completed: 0,
@@ -52,13 +72,16 @@ export function stepPrimary(state: PrimaryState, event: PrimaryEvent, now: numbe
   handle(step, event);
   maintainLinks(step);
   completeFlushes(step);
-  // A period ends only between writes, so that no write of it follows the flush that ends it.
+  // A checkpoint begins only between writes, so that no write with the earlier stamp follows its flush.
   if (state.write === undefined && now >= (state.checkpointAt ?? Number.POSITIVE_INFINITY)) checkpoint(step, undefined);
+  if (now >= (state.periodEndsAt ?? Number.POSITIVE_INFINITY) && state.waiters.length < MAX_WAITERS) endPeriod(step);
   startWrite(step);
+  advanceRepairs(step);
   for (const link of state.links.values()) {
     advanceScan(step, link);
     watchLink(step, link, isBlocking(state, link));
   }
+  advanceRecovery(step);
   proposeChanges(step);
   return step.effects;
 }
@@ -75,7 +98,13 @@ function handle(step: Step, event: PrimaryEvent): void {
     case 'flush':
       state.counts.flushes++;
       if (state.isDirty) flushAll(step);
-      state.waiters.push({ seq: state.seq, request: event.request, checkpoint: undefined, since: now });
+      wait(step, event.request, false);
+      break;
+    case 'checked':
+      onChecked(step, event);
+      break;
+    case 'recovered':
+      state.recovery = 'done';
       break;
     case 'checkpoint':
       checkpoint(step, event.request);
@@ -112,10 +141,13 @@ function handleLink(step: Step, link: Link, event: Extract<PrimaryEvent, { node:
       break;
     case 'reply':
       if (event.message.type === 'flushed') onFlushed(step, link, event.message.count);
-      else if (link.phase === 'greeting') startResync(step, link, event.message);
+      else if (link.phase === 'greeting') onGreeted(step, link, event.message);
       break;
     case 'compared':
       onCompared(step, link, event);
+      break;
+    case 'fetched':
+      onFetched(step, link, event);
       break;
     default:
       assertNever(event, 'primary event');
@@ -139,7 +171,7 @@ function startWrite({ state, effects }: Step): void {
   const { write, local } = state;
   if (write === undefined || write.period !== undefined || isFull(state, local)) return;
   for (const link of state.links.values()) if (isFull(state, link)) return;
-  write.period = state.period;
+  write.period = state.stamp;
   effects.push({ type: 'send', node: local.node, message: { type: 'write', period: write.period, ...write.write } });
 }
 
@@ -150,7 +182,9 @@ function mirrorWrite(step: Step): void {
   const bytes = write.data?.length ?? Math.min(DISCARD_BYTES, write.length);
   state.write = undefined;
   state.isDirty = true;
-  state.checkpointAt ??= now + state.config.periodMs;
+  state.writtenIn = state.period;
+  state.periodEndsAt ??= now + state.config.periodMs;
+  state.checkpointAt ??= now + state.config.checkpointMs;
   state.counts.writtenBytes += write.data?.length ?? 0;
   for (const link of state.links.values()) {
     if (!getsWrites(link)) continue;
@@ -170,12 +204,28 @@ function flushAll(step: Step): void {
   sendFlush(step, state.local);
 }
 
-function checkpoint(step: Step, request: number | undefined): void {
+function wait({ state, now }: Step, request: number | undefined, isCheckpoint: boolean): void {
+  state.waiters.push({ seq: state.seq, request, period: state.period, isCheckpoint, since: now });
+}
+
+function endPeriod(step: Step): void {
   const { state, now } = step;
-  const period: Period = ++state.period;
-  state.checkpointAt = undefined;
+  // Only the end of the next period tells the copies that this one's end is confirmed.
+  state.periodEndsAt = state.writtenIn === state.period ? now + state.config.periodMs : undefined;
+  // The second half of a term's periods is left to checkpoints, for which it lasts eight years.
+  if (state.period % PERIODS_PER_TERM >= PERIODS_PER_TERM / 2) return;
+  state.period++;
   flushAll(step);
-  state.waiters.push({ seq: state.seq, request, checkpoint: period, since: now });
+  wait(step, undefined, false);
+}
+
+function checkpoint(step: Step, request: number | undefined): void {
+  const { state } = step;
+  state.stamp = ++state.period;
+  state.checkpointAt = undefined;
+  state.periodEndsAt = undefined;
+  flushAll(step);
+  wait(step, request, true);
 }
 
 /** A copy that streams is waited for before it is a member, so that it lacks nothing when it becomes one. */
@@ -184,6 +234,7 @@ const lacks = (state: PrimaryState, link: Link, seq: number): boolean =>
 
 function isComplete(state: PrimaryState, seq: number): boolean {
   if (seq <= state.completed) return true;
+  if (state.recovery !== 'done') return false;
   if (state.local.acked < seq || state.record.inSync.length < state.plan.minCopies) return false;
   for (const link of state.links.values()) if (lacks(state, link, seq)) return false;
   return true;
@@ -195,12 +246,13 @@ function completeFlushes(step: Step): void {
   for (let first = waiters[0]; first !== undefined && isComplete(state, first.seq); first = waiters[0]) {
     waiters.shift();
     state.completed = first.seq;
-    if (first.checkpoint !== undefined) {
-      state.checkpoint = first.checkpoint;
+    state.confirmed = Math.max(state.confirmed, first.period);
+    if (first.isCheckpoint) {
+      state.checkpoint = first.period;
       state.isOpen = true;
       // The next flush tells the copies.
       flushAll(step);
-      waiters.push({ ...first, seq: state.seq, checkpoint: undefined });
+      waiters.push({ ...first, seq: state.seq, isCheckpoint: false });
     } else if (first.request !== undefined) effects.push({ type: 'answer', request: first.request });
   }
 }
@@ -221,6 +273,8 @@ export function nextTick(state: PrimaryState, now: number): number {
     if (time !== undefined && time > now && time < at) at = time;
   };
   consider(state.checkpointAt);
+  consider(state.periodEndsAt);
+  if (state.recovery === 'comparing') consider(state.recoverAt);
   consider(state.proposal && state.proposeAt);
   for (const link of state.links.values()) {
     consider(stalledAt(state, link));
@@ -231,8 +285,8 @@ export function nextTick(state: PrimaryState, now: number): number {
   return at;
 }
 
-/** Since when the oldest unanswered write or flush has waited. */
-export function waitingSince({ write, waiters }: PrimaryState): number | undefined {
-  const times = [write?.since, ...waiters.map(({ since }) => since)].filter((time) => time !== undefined);
+/** Since when the oldest unanswered request has waited. */
+export function waitingSince({ write, waiters, readers }: PrimaryState): number | undefined {
+  const times = [write, ...waiters, ...readers].flatMap((request) => request?.since ?? []);
   return times.length === 0 ? undefined : Math.min(...times);
 }

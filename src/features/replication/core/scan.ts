@@ -1,6 +1,7 @@
-import { countSent, sendFlush } from './links.ts';
-import { type FromCopy, stampsSince, type Write } from './messages.ts';
+import { disconnect, hasRoom, sendFlush, sendPiece } from './links.ts';
+import { type CopyReport, type ExtentStamp, firstPeriodOf, stampsSince, type Write } from './messages.ts';
 import type { Comparison, Link, PrimaryConfig, Scan, Step } from './primary-state.ts';
+import { fetchPiece, onChecked } from './repair.ts';
 
 // Compares a copy with the primary's while writes continue: a resync, or a scrub of a copy that is in sync.
 //
@@ -15,12 +16,32 @@ const piecesPerExtent = ({ extentBytes, pieceBytes }: PrimaryConfig): number => 
 export const piecesOf = (config: PrimaryConfig, scan: Scan): number => scan.extents.length * piecesPerExtent(config);
 
 function scanOf(kind: Scan['kind'], extents: Iterable<number>, resumeAt: number | undefined): Scan {
-  return { kind, extents: [...new Set(extents)].sort((a, b) => a - b), asked: 0, inFlight: new Map(), resumeAt };
+  const sorted = [...new Set(extents)].sort((a, b) => a - b);
+  return { kind, extents: sorted, asked: 0, inFlight: new Map(), fetched: new Set(), resumeAt };
 }
 
-export function startResync({ state, effects }: Step, link: Link, theirs: Extract<FromCopy, { type: 'state' }>): void {
-  const stamps = stampsSince(state.stamps, theirs.checkpoint);
+/** A copy has answered `hello`. If either of the two lacks writes that the other has seen confirmed, it was rolled back. */
+export function onGreeted(step: Step, link: Link, theirs: CopyReport): void {
+  const { state, effects } = step;
+  const { node } = link;
+  if (theirs.confirmed > state.openedIn && theirs.confirmed < firstPeriodOf(state.term)) {
+    const staysMember = state.record.inSync.includes(node) && state.proposal?.inSync.includes(node) !== false;
+    effects.push(staysMember ? { type: 'rolled-back' } : { type: 'send', node, message: { type: 'set-aside' } });
+    return;
+  }
+  link.isBehind = theirs.checkpoint === 0 || (theirs.period > 0 && theirs.period < state.confirmed);
+  if (link.isBehind && state.recovery !== 'done') disconnect(step, link, 'it was damaged or rolled back');
+  else startResync(step, link, theirs);
+}
+
+function startResync({ state, effects }: Step, link: Link, theirs: CopyReport): void {
+  const since = state.recovery === 'done' ? theirs.checkpoint : Math.min(theirs.checkpoint, state.checkpoint);
+  // A copy's extents must not change unless they are stamped with its checkpoint or later.
+  const stamps = stampsSince(state.stamps, since).map(
+    ([extent, period]): ExtentStamp => [extent, Math.max(period, theirs.checkpoint)],
+  );
   effects.push({ type: 'send', node: link.node, message: { type: 'stamps', stamps } });
+  for (const piece of [...state.repairing, ...state.lost]) link.toFetch.add(piece);
   link.phase = 'resyncing';
   link.error = '';
   link.scan = scanOf(
@@ -45,13 +66,11 @@ export function noteWrite({ pieceBytes }: PrimaryConfig, { scan }: Link, { offse
     if (offset < (piece + 1) * pieceBytes && piece * pieceBytes < offset + length) scan?.inFlight.set(piece, true);
 }
 
-/** Half of the window is left to the application's writes. */
-const hasRoom = (config: PrimaryConfig, link: Link): boolean => link.unflushedBytes < config.windowBytes / 2;
-
 export function advanceScan(step: Step, link: Link): void {
   const { state, now, effects } = step;
   const { config } = state;
-  if (now >= link.scrubAt && link.scan === undefined) startScrub(step, link, 'slow');
+  if (link.scan === undefined && state.suspects.has(link.node)) startScrub(step, link, 'fast');
+  if (link.scan === undefined && now >= link.scrubAt) startScrub(step, link, 'slow');
   const { scan } = link;
   if (scan === undefined) return;
   const total = piecesOf(config, scan);
@@ -64,7 +83,7 @@ export function advanceScan(step: Step, link: Link): void {
     scan.resumeAt = now + config.scrubPauseMs;
   }
   const perExtent = piecesPerExtent(config);
-  while (scan.asked < total && scan.inFlight.size < config.piecesInFlight && hasRoom(config, link)) {
+  while (scan.asked < total && scan.inFlight.size < config.piecesInFlight && hasRoom(state, link)) {
     const piece = (scan.extents[Math.floor(scan.asked / perExtent)] ?? 0) * perExtent + (scan.asked % perExtent);
     if (scan.inFlight.has(piece)) return;
     scan.asked++;
@@ -77,33 +96,44 @@ function finish(step: Step, link: Link, { kind }: Scan): void {
   const { state, now } = step;
   link.scan = undefined;
   link.scrubAt = now + (kind === 'resync' ? state.config.firstScrubMs : state.config.scrubEveryMs);
-  if (kind === 'scrub') return;
+  if (kind === 'scrub') {
+    state.suspects.delete(link.node);
+    return;
+  }
   link.phase = 'streaming';
+  link.isBehind = false;
   link.since = now;
   sendFlush(step, link);
+  advanceScan(step, link);
 }
 
-export function onCompared(step: Step, link: Link, { piece, ours, theirs, hasHealed }: Comparison): void {
+export function onCompared(step: Step, link: Link, { piece, ours, theirs }: Comparison): void {
   const { state, effects } = step;
   const { scan, node } = link;
   const wasWritten = scan?.inFlight.get(piece);
   if (scan === undefined || wasWritten === undefined) return;
   const isEqual = ours.hash === theirs.hash;
-  // The copy may have the only good version of the primary's damaged blocks.
-  if (!isEqual && ours.isDamaged && hasHealed === undefined) {
-    effects.push({ type: 'send', node, message: { type: 'read', piece } });
+  // The copy may have the only good version of the primary's damaged blocks, so it is not overwritten before it has been asked.
+  if (!isEqual && ours.isDamaged && !scan.fetched.has(piece)) {
+    scan.fetched.add(piece);
+    fetchPiece(step, link, piece);
+    effects.push({ type: 'send', node, message: { type: 'digest', piece } });
     return;
   }
   scan.inFlight.delete(piece);
+  scan.fetched.delete(piece);
+  onChecked(step, { piece, isDamaged: ours.isDamaged });
   const { pieceBytes } = state.config;
   if (scan.kind === 'scrub') state.counts.comparedBytes += pieceBytes;
-  const isRepair = !isEqual && theirs.isDamaged && !ours.isDamaged;
-  if (hasHealed || (isRepair && scan.kind === 'scrub')) state.counts.repairedPieces++;
-  if (isEqual) return;
-  if (scan.kind === 'resync' || isRepair) {
-    effects.push({ type: 'send-piece', node, piece, period: scan.kind === 'resync' ? 0 : state.period });
-    if (scan.kind === 'resync') state.counts.resyncedBytes += pieceBytes;
-    countSent(step, link, pieceBytes);
-    if (scan.kind === 'scrub') sendFlush(step, link);
-  } else if (!wasWritten && link.differing.size < MAX_DIFFERING) link.differing.add(piece);
+  if (isEqual && !ours.isDamaged && !theirs.isDamaged) return;
+  if (scan.kind === 'resync') {
+    state.counts.resyncedBytes += pieceBytes;
+    sendPiece(step, link, piece, 'resync');
+  } else if (theirs.isDamaged && !ours.isDamaged) {
+    state.counts.repairedPieces++;
+    state.suspects.add(node);
+    scan.resumeAt = undefined;
+    effects.push({ type: 'repaired', node, piece });
+    sendPiece(step, link, piece, 'repair');
+  } else if (!ours.isDamaged && !wasWritten && link.differing.size < MAX_DIFFERING) link.differing.add(piece);
 }

@@ -1,12 +1,15 @@
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
+import { rmSync } from 'node:fs';
 import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
 import { connect, createServer, type TLSSocket } from 'node:tls';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
 import { TLS } from '../../../storage/transfer/wire.ts';
 import type { Grant, Offer } from './control.ts';
 import type { CopyFiles } from './copy-files.ts';
+import { DAMAGE_FILE } from './copy-layout.ts';
 import { CopyRunner } from './copy-runner.ts';
 import { FrameStream } from './frame-stream.ts';
 import { decodeToCopy, encodeFromCopy } from './wire.ts';
@@ -84,6 +87,7 @@ export class ReplicaListener {
 export async function serveCopy(socket: TLSSocket, files: CopyFiles, term: number): Promise<void> {
   let failure: Error | undefined;
   let isGreeted = false;
+  let isComplete = false;
   const isReady = (): boolean => copy.state.queue.length === 0 && !socket.writableNeedDrain;
   const resume = (): void => void (isReady() && stream.resume());
   const copy = new CopyRunner(files, {
@@ -99,6 +103,12 @@ export async function serveCopy(socket: TLSSocket, files: CopyFiles, term: numbe
     if (message.type === 'hello' ? message.term !== term : !isGreeted)
       throw new TaskOrgError('invalid_input', 'unexpected greeting');
     isGreeted = true;
+    // Its resync is complete, so it has the primary's blocks.
+    if (message.type === 'flush' && message.period > 0 && !isComplete) {
+      isComplete = true;
+      for (const piece of files.image.uncertainPieces()) files.image.resolve(piece);
+      rmSync(join(files.dir, DAMAGE_FILE), { force: true });
+    }
     copy.receive(message);
     return isReady();
   });

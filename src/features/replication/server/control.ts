@@ -47,6 +47,25 @@ export interface OpenRequest extends Grant, MountSettings {
   readonly mode: 'create' | 'mount' | 'resume';
   /** The id that the copy has on disk, if it has not been renamed yet. */
   readonly parent: string | undefined;
+  /** The members that the records list as damaged. */
+  readonly damaged: readonly NodeId[];
+}
+
+/** Why a file system takes no writes. After `errors`, which include an aborted journal, it is read-only too. */
+export type FileSystemFault = 'errors' | 'read-only' | 'full' | 'no-inodes';
+
+export interface DamageView {
+  /** Members on which damage was found, until all of their blocks have been checked. */
+  readonly suspects: readonly NodeId[];
+  /** Set if no copy could repair some blocks. `files` are paths in the file system, as byte strings. */
+  readonly lost:
+    | { readonly pieces: number; readonly files: readonly string[]; readonly preventsMount: boolean }
+    | undefined;
+}
+
+/** `damage`: why this machine's copy must not be used. */
+export interface Verdict {
+  readonly damage?: string;
 }
 
 export interface MountView {
@@ -60,6 +79,10 @@ export interface MountView {
   readonly hasDiskError: boolean;
   /** It has to be mounted again to reach the size that it should have. */
   readonly awaitsGrowth: boolean;
+  /** `status.error` describes it. */
+  readonly fault: FileSystemFault | 'sync-failed' | undefined;
+  /** Undefined while it is not known. */
+  readonly damage: DamageView | undefined;
   readonly status: VolumeStatus;
 }
 
@@ -68,8 +91,12 @@ export interface ServerCalls {
   hello(
     request: object,
   ): Promise<{ readonly build: string; readonly pid: number; readonly mounts: readonly MountView[] }>;
-  /** Resolves when the volume is mounted and every member has been compared or dropped. */
-  open(request: OpenRequest): Promise<void>;
+  /** Resolves when the volume is mounted and every member has been compared or dropped, or the copy is found damaged. */
+  open(request: OpenRequest): Promise<Verdict>;
+  /** Checks a copy that nobody has open: its files, and with `readsAll` its blocks too. It must have reached `checkpoint`. */
+  inspect(
+    request: Omit<Grant, 'term'> & { readonly checkpoint: number; readonly readsAll?: boolean },
+  ): Promise<Verdict & { readonly isInUse?: true }>;
   update(request: { readonly set: DataSetId; readonly term: number } & MountSettings): Promise<void>;
   /** Whatever still uses the volume gets I/O errors. With `force` it is not flushed first. */
   close(request: { readonly mountId: string; readonly force: boolean }): Promise<void>;

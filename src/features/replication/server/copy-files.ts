@@ -1,184 +1,253 @@
-import { hash, randomUUID } from 'node:crypto';
 import {
   closeSync,
+  constants,
+  existsSync,
   fdatasync,
   fdatasyncSync,
   fstatSync,
   openSync,
-  read,
   readFileSync,
-  readSync,
   statfsSync,
-  writeSync,
+  statSync,
+  writeFileSync,
 } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { crc32 } from 'node:zlib';
-import { dataAfter, dropCache, punchHole, SystemError } from '../../../storage/snapshots/system-calls.ts';
+import { syncDirectory } from '../../../adapters/data-dir/data-dir.ts';
+import { dataAfter, dropCache, SystemError } from '../../../storage/snapshots/system-calls.ts';
 import type { CopyHeader } from '../core/copy.ts';
-import { type Digest, type ExtentStamp, GEOMETRY, type Period, type Write } from '../core/messages.ts';
-import { COPY_FILES, decodeHeader, encodeHeader, HEADER_SLOT_BYTES } from './copy-layout.ts';
+import { BLOCK_BYTES, type ExtentStamp, type Period, type Range, type Write } from '../core/messages.ts';
+import { ChecksumTables, readAll, writeAll } from './checksum-tables.ts';
+import { CopyImage } from './copy-image.ts';
+import {
+  COPY_FILES,
+  DAMAGE_FILE,
+  DamagedCopy,
+  decodeHeader,
+  decodeStamps,
+  decodeSummary,
+  encodeHeader,
+  encodeSummary,
+  HEADER_SLOT_BYTES,
+  ROLLED_BACK,
+  type Seal,
+  STAMP_BYTES,
+  type Summary,
+  summaryPath,
+  UNKNOWN,
+} from './copy-layout.ts';
+import { SKIPS_CHECKS } from './planted-defects.ts';
 
-// Reads and writes one copy. Writes go to the page cache and are synchronous; only waiting for the disk is not.
+// The open files of one copy: proves them intact, and makes them durable. Writes go to the page cache and are synchronous; only waiting
+// for the disk is not.
 
-export const BLOCK_BYTES = 4096;
-const { pieceBytes, extentBytes } = GEOMETRY;
-const CHECKSUM_BYTES = 4;
-const STAMP_BYTES = 8;
-const UNKNOWN = 0xffff_ffff;
 /** The file system above caches the same data, so this cache is dropped after so much traffic. */
 const CACHE_BYTES = 32 * 1024 ** 2;
 /** The image does not grow into this much free space, or this share of a small disk: the peer's own records need it. */
 const RESERVE_BYTES = 256 * 1024 ** 2;
 const RESERVE_SHARE = 0.05;
 const SPACE_CHECK_BYTES = 4 * 1024 ** 2;
-
 /** A sync of at most this much is done on the event loop while syncs take less than this, because a thread would add as much again. */
 const QUICK_SYNC = { bytes: 256 * 1024, ms: 1 };
-
-const ZEROS = Buffer.alloc(pieceBytes);
-const CRC_OF_ZEROS = crc32(ZEROS.subarray(0, BLOCK_BYTES));
-/** 0 for a block of zeros, so that holes need no entry. */
-const checksumOf = (block: Uint8Array): number => (crc32(block) ^ CRC_OF_ZEROS) >>> 0;
-const scratch = Buffer.allocUnsafeSlow(pieceBytes);
+/** The checksum tables that are verified when a copy is opened, latest first, and in each later check. Any other is on its first use. */
+const TABLES = { onOpen: 1024, perCheck: 16 };
+/** Every so many checks read the side files from the disk instead of the cache. */
+const UNCACHED_EVERY = 300;
+/** More than the primary lets any copy leave unflushed. */
+const RECENT_BYTES = 20 * 1024 ** 2;
 
 const sync = promisify(fdatasync);
-const readAsync = promisify(read);
 
-function writeAll(fd: number, data: Uint8Array, position: number): void {
-  for (let done = 0; done < data.length; ) done += writeSync(fd, data, done, data.length - done, position + done);
+type Descriptors = Record<(typeof COPY_FILES)[number], number>;
+
+/** What a server remembers of a copy from one use to the next. */
+export interface CopyMemory {
+  /** Of the header that it wrote last. */
+  sequence: number;
+  /** The latest writes since the checkpoint, oldest first. They include all that another member may lack. */
+  recent: (Range & { readonly period: Period })[];
 }
 
-/** What lies beyond the end of a file reads as zeros. */
-function readAll(fd: number, into: Buffer, position: number): Buffer {
-  let done = 0;
-  for (let last = 1; last > 0 && done < into.length; done += last)
-    last = readSync(fd, into, done, into.length - done, position + done);
-  return into.fill(0, done);
-}
-
-export const hashOf = (piece: Uint8Array): string => (ZEROS.equals(piece) ? '' : hash('sha256', piece, 'base64'));
+const contentOf = (fd: number): Buffer => readAll(fd, Buffer.allocUnsafe(fstatSync(fd).size), 0);
 
 export class CopyFiles {
-  readonly header: CopyHeader;
-  readonly stamps = new Map<number, Period>();
-  readonly #dir: string;
-  readonly #fd: Record<(typeof COPY_FILES)[number], number>;
+  readonly dir: string;
+  readonly image: CopyImage;
+  /** As on disk. The copy core keeps them current. */
+  readonly stamps: Map<number, Period>;
+  readonly wasClosed: boolean;
+  readonly memory: CopyMemory;
+  header: CopyHeader;
+  readonly #fd: Descriptors;
+  readonly #tables: ChecksumTables;
+  /** What the two small files must hold, and how long the two large ones must be. */
+  readonly #content: Record<'header' | 'stamps', Buffer>;
+  readonly #length: Record<'image' | 'checksums', number>;
+  #seal: Seal | undefined;
   #headerSlot: number;
+  #isWriting = false;
+  #checks = 0;
+  #recentBytes = 0;
   #cachedBytes = 0;
   #unsyncedBytes = 0;
   /** A moving average over small syncs. */
   #syncMs = QUICK_SYNC.ms;
   #uncheckedBytes = SPACE_CHECK_BYTES;
 
-  private constructor(dir: string) {
-    this.#dir = dir;
-    const [image = -1, stamps = -1, checksums = -1, header = -1] = COPY_FILES.map((name) =>
-      openSync(join(dir, name), 'r+'),
+  private constructor(dir: string, fd: Descriptors, memory: CopyMemory) {
+    this.memory = memory;
+    this.dir = dir;
+    this.#fd = fd;
+    this.#content = { header: contentOf(fd.header), stamps: contentOf(fd.stamps) };
+    const stored = this.#content.header.length === 2 * HEADER_SLOT_BYTES && decodeHeader(this.#content.header);
+    if (!stored) throw new DamagedCopy('its header is damaged');
+    const { header, seal, slot } = stored;
+    [this.header, this.#seal, this.#headerSlot] = [header, seal, slot];
+    if (header.checkpoint > 0 && existsSync(join(dir, DAMAGE_FILE)))
+      throw new DamagedCopy(readFileSync(join(dir, DAMAGE_FILE), 'utf8').slice(0, 200) || 'it is marked as damaged');
+    if ((seal?.sequence ?? 0) < memory.sequence && !SKIPS_CHECKS) throw new DamagedCopy(ROLLED_BACK);
+    this.#forgetWrites();
+    this.wasClosed = seal?.isClosed === true;
+    this.stamps = decodeStamps(this.#content.stamps);
+    const summary = SKIPS_CHECKS ? undefined : this.#readSummary();
+    if (summary?.extents.some(({ extent, stamp }) => (this.stamps.get(extent) ?? 0) < stamp))
+      throw new DamagedCopy('its file of stamps is damaged');
+    this.#length = { image: summary?.imageBytes ?? 0, checksums: summary?.checksumsBytes ?? 0 };
+    const crcs = new Map(summary?.extents.map(({ extent, crc }) => [extent, crc]));
+    const uncertain = [...this.stamps].flatMap(([extent, period]) =>
+      period >= header.checkpoint && !this.wasClosed ? [extent] : [],
     );
-    this.#fd = { image, stamps, checksums, header };
-    ({ header: this.header, slot: this.#headerSlot } = decodeHeader(readFileSync(header)));
+    for (const extent of summary === undefined ? this.stamps.keys() : uncertain) crcs.set(extent, UNKNOWN);
+    this.#tables = new ChecksumTables(fd.checksums, fd.image, crcs);
+    this.image = new CopyImage(fd.image, this.#tables, uncertain, (bytes) => {
+      this.#cachedBytes += bytes;
+      if (this.#cachedBytes >= 2 * CACHE_BYTES) this.#dropCache();
+    });
   }
 
-  /** Nobody else may have the copy open. */
-  static async open(dir: string): Promise<CopyFiles> {
-    const files = new CopyFiles(dir);
+  /** Nobody else may have the copy open. Rejects with an error for `damageOf` unless its files are intact. */
+  static async open(dir: string, memory: CopyMemory = { sequence: 0, recent: [] }): Promise<CopyFiles> {
+    const opened: number[] = [];
     try {
-      await files.#load();
+      for (const name of COPY_FILES) {
+        if (!existsSync(join(dir, name))) throw new DamagedCopy(`its file "${name}" is missing`);
+        opened.push(openSync(join(dir, name), 'r+'));
+      }
+      // A process that was killed may have left unflushed writes, and a failed sync leaves pages that are not on the disk.
+      for (const fd of opened) {
+        await sync(fd);
+        dropCache(fd);
+      }
+      const [image = -1, stamps = -1, checksums = -1, header = -1] = opened;
+      const files = new CopyFiles(dir, { image, stamps, checksums, header }, memory);
+      files.verify();
+      const latestFirst = [...files.stamps].sort(([, a], [, b]) => b - a);
+      for (const [i, [extent]] of latestFirst.slice(0, TABLES.onOpen).entries()) {
+        files.#tables.verify(extent);
+        if (i % TABLES.perCheck === 0) await nextTurn();
+      }
+      return files;
     } catch (error) {
-      files.close();
+      for (const fd of opened) closeSync(fd);
       throw error;
     }
-    return files;
   }
 
-  async #load(): Promise<void> {
-    // A process that was killed may have left unflushed writes, and a failed sync leaves pages that are not on the disk.
-    for (const fd of Object.values(this.#fd)) {
-      await sync(fd);
-      dropCache(fd);
-    }
-    const table = readFileSync(this.#fd.stamps);
-    const unknown = Buffer.alloc((extentBytes / BLOCK_BYTES) * CHECKSUM_BYTES, 0xff);
-    for (let extent = 0; (extent + 1) * STAMP_BYTES <= table.length; extent++) {
-      const stored = table.readDoubleLE(extent * STAMP_BYTES);
-      // A damaged stamp makes its extent count as changed for good.
-      const period = Number.isSafeInteger(stored) && stored >= 0 ? stored : Number.MAX_SAFE_INTEGER;
-      if (period === 0) continue;
-      this.stamps.set(extent, period);
-      // Checksums are durable only up to the checkpoint.
-      if (period >= this.header.checkpoint) writeAll(this.#fd.checksums, unknown, extent * unknown.length);
-    }
+  /** Must precede the first write. */
+  async beginWriting(): Promise<void> {
+    if (this.#seal?.isClosed) await this.#writeHeader(this.header, { ...this.#seal, isClosed: false });
+  }
+
+  /** Saves the exact checksums of everything, if they are known. Nothing may be written afterwards. */
+  async finishWriting(header: CopyHeader): Promise<void> {
+    this.verify();
+    if (!this.#isWriting && this.image.uncertainPieces().length === 0) await this.sync(header, true);
   }
 
   close(): void {
     for (const fd of Object.values(this.#fd)) closeSync(fd);
   }
 
+  /** Keeps the copy from being opened again. What was noticed while it was open may not be recognizable then. */
+  markDamaged({ message }: DamagedCopy): void {
+    try {
+      writeFileSync(join(this.dir, DAMAGE_FILE), message, { mode: 0o600, flush: true });
+    } catch {
+      // Its directory is gone, or its disk takes no writes.
+    }
+  }
+
+  #readSummary(): Summary | undefined {
+    if (this.#seal === undefined) return undefined;
+    const path = summaryPath(this.dir, this.#seal.summaryFile);
+    return decodeSummary(existsSync(path) ? readFileSync(path) : Buffer.alloc(0), this.#seal.summaryCrc);
+  }
+
+  /** An open file still takes writes after it has been deleted, and loses them when it is closed. */
+  #requireWhole(name: 'image' | 'checksums'): void {
+    const { nlink, size } = fstatSync(this.#fd[name]);
+    if (nlink === 0) throw new DamagedCopy(`its file "${name}" has been deleted`);
+    if (size < this.#length[name] && !SKIPS_CHECKS) throw new DamagedCopy(`its file "${name}" has been cut short`);
+    this.#length[name] = size;
+  }
+
+  /** Throws an error for `damageOf` unless the files are as they were written. Reads no data, and the next few checksum tables. */
+  verify(): void {
+    if (SKIPS_CHECKS) return;
+    if (++this.#checks % UNCACHED_EVERY === 0)
+      for (const fd of [this.#fd.header, this.#fd.stamps, this.#fd.checksums]) dropCache(fd);
+    for (const name of COPY_FILES)
+      if (statSync(join(this.dir, name), { throwIfNoEntry: false })?.ino !== fstatSync(this.#fd[name]).ino)
+        throw new DamagedCopy(`its file "${name}" has been deleted`);
+    for (const name of ['image', 'checksums'] as const) this.#requireWhole(name);
+    for (const name of ['header', 'stamps'] as const)
+      if (!contentOf(this.#fd[name]).equals(this.#content[name]))
+        throw new DamagedCopy(`its file "${name}" has been overwritten`);
+    this.#readSummary();
+    const block = Buffer.allocUnsafe(BLOCK_BYTES);
+    try {
+      readAll(this.#fd.image, block, 0);
+    } catch {
+      // One bad sector can be repaired. Two that are far apart mean that the whole file is unreadable.
+      readAll(this.#fd.image, block, Math.max(0, this.#length.image - BLOCK_BYTES));
+    }
+    // A write that failed is repeated, and its table is not in the file yet.
+    const extents = this.#isWriting ? [] : [...this.stamps.keys()];
+    for (let i = 0; i < Math.min(TABLES.perCheck, extents.length); i++)
+      this.#tables.verify(extents[(this.#checks * TABLES.perCheck + i) % extents.length] ?? 0);
+  }
+
   /** Throws ENOSPC, also a little before the disk is full. */
-  write({ offset, length, data, checksums: given }: Write): void {
-    const first = Math.floor(offset / BLOCK_BYTES);
-    const blocks = Math.ceil((offset + length) / BLOCK_BYTES) - first;
-    const isAligned = offset % BLOCK_BYTES === 0 && length % BLOCK_BYTES === 0;
-    if (data === undefined) punchHole(this.#fd.image, offset, length);
-    else {
-      this.#requireSpace(offset, length);
-      writeAll(this.#fd.image, data, offset);
-      this.#cachedBytes += length;
-      this.#unsyncedBytes += length;
-    }
-    if (given !== undefined) {
-      writeAll(this.#fd.checksums, given, first * CHECKSUM_BYTES);
-      return;
-    }
-    if (data === undefined && isAligned) {
-      punchHole(this.#fd.checksums, first * CHECKSUM_BYTES, blocks * CHECKSUM_BYTES);
-      return;
-    }
-    const checksums = Buffer.allocUnsafe(blocks * CHECKSUM_BYTES).fill(0xff);
-    for (let i = 0; data !== undefined && isAligned && i < blocks; i++)
-      checksums.writeUInt32LE(checksumOf(data.subarray(i * BLOCK_BYTES, (i + 1) * BLOCK_BYTES)), i * CHECKSUM_BYTES);
-    writeAll(this.#fd.checksums, checksums, first * CHECKSUM_BYTES);
+  write(write: Write & { readonly period: Period }): void {
+    const { offset, length, period, data } = write;
+    if (data !== undefined) this.#requireSpace(offset, length);
+    this.#isWriting = true;
+    this.image.write(write);
+    this.#isWriting = false;
+    if (data === undefined) return;
+    this.#length.image = Math.max(this.#length.image, offset + length);
+    this.#cachedBytes += length;
+    this.#unsyncedBytes += length;
+    if (write.checksums !== undefined) return;
+    this.memory.recent.push({ offset, length, period });
+    this.#recentBytes += length;
+    while (this.#recentBytes > RECENT_BYTES)
+      this.#recentBytes -= this.memory.recent.shift()?.length ?? this.#recentBytes;
   }
 
   #requireSpace(offset: number, length: number): void {
     this.#uncheckedBytes += length;
     if (this.#uncheckedBytes < SPACE_CHECK_BYTES) return;
-    const { bavail, blocks, bsize } = statfsSync(this.#dir);
+    const { bavail, blocks, bsize } = statfsSync(this.dir);
     if (bavail * bsize > Math.min(RESERVE_BYTES, RESERVE_SHARE * blocks * bsize)) {
       this.#uncheckedBytes = 0;
       return;
     }
     const allocated = dataAfter(this.#fd.image, offset);
-    if (allocated?.start !== offset || allocated.end < offset + length) throw new SystemError('ENOSPC', this.#dir);
-  }
-
-  async read(into: Buffer, offset: number): Promise<void> {
-    let done = 0;
-    for (let last = 1; last > 0 && done < into.length; done += last)
-      last = (await readAsync(this.#fd.image, into, done, into.length - done, offset + done)).bytesRead;
-    into.fill(0, done);
-    this.#countRead(done);
-  }
-
-  /** Valid until the next call on any copy. Undefined if the piece is all zeros. */
-  readPiece(piece: number): Buffer | undefined {
-    if (piece * pieceBytes >= fstatSync(this.#fd.image).size) return undefined;
-    readAll(this.#fd.image, scratch, piece * pieceBytes);
-    this.#countRead(pieceBytes);
-    return ZEROS.equals(scratch) ? undefined : scratch;
-  }
-
-  /** A piece as a write to another copy. Valid until the next call on any copy. */
-  pieceAsWrite(piece: number): Write {
-    const { stored: checksums } = this.#checksums(piece);
-    const data = this.readPiece(piece) ?? (checksums.some((byte) => byte !== 0) ? ZEROS : undefined);
-    return { offset: piece * pieceBytes, length: pieceBytes, data, ...(data && { checksums }) };
-  }
-
-  #countRead(bytes: number): void {
-    this.#cachedBytes += bytes;
-    if (this.#cachedBytes >= 2 * CACHE_BYTES) this.#dropCache();
+    if (allocated?.start !== offset || allocated.end < offset + length) throw new SystemError('ENOSPC', this.dir);
   }
 
   #dropCache(): void {
@@ -186,67 +255,20 @@ export class CopyFiles {
     dropCache(this.#fd.image);
   }
 
-  #checksums(piece: number): { readonly stored: Buffer; readonly position: number } {
-    const bytes = (pieceBytes / BLOCK_BYTES) * CHECKSUM_BYTES;
-    return { stored: readAll(this.#fd.checksums, Buffer.allocUnsafe(bytes), piece * bytes), position: piece * bytes };
-  }
-
-  /** Also fills in the checksums that are unknown. */
-  digest(piece: number): Digest {
-    const { stored, position } = this.#checksums(piece);
-    let data: Buffer | undefined;
-    try {
-      data = this.readPiece(piece);
-    } catch {
-      return { hash: `unreadable ${randomUUID()}`, isDamaged: true };
-    }
-    let [isDamaged, isFilled] = [false, false];
-    for (let i = 0; i < pieceBytes / BLOCK_BYTES; i++) {
-      const actual = data === undefined ? 0 : checksumOf(data.subarray(i * BLOCK_BYTES, (i + 1) * BLOCK_BYTES));
-      const expected = stored.readUInt32LE(i * CHECKSUM_BYTES);
-      if (expected === UNKNOWN) stored.writeUInt32LE(actual, i * CHECKSUM_BYTES);
-      isFilled ||= expected === UNKNOWN;
-      isDamaged ||= expected !== UNKNOWN && expected !== actual;
-    }
-    if (isFilled) writeAll(this.#fd.checksums, stored, position);
-    return { hash: data === undefined ? '' : hashOf(data), isDamaged };
-  }
-
-  /** Replaces each damaged block of a piece by the one in `other`, if that is what was written here. Says whether it replaced any. */
-  heal(piece: number, other: Uint8Array): boolean {
-    const { stored } = this.#checksums(piece);
-    let hasHealed = false;
-    for (let i = 0; i < pieceBytes / BLOCK_BYTES; i++) {
-      const expected = stored.readUInt32LE(i * CHECKSUM_BYTES);
-      const block = other.subarray(i * BLOCK_BYTES, (i + 1) * BLOCK_BYTES);
-      const offset = piece * pieceBytes + i * BLOCK_BYTES;
-      if (expected === UNKNOWN || checksumOf(block) !== expected || this.#checksumAt(offset) === expected) continue;
-      writeAll(this.#fd.image, block, offset);
-      hasHealed = true;
-    }
-    return hasHealed;
-  }
-
-  #checksumAt(offset: number): number | undefined {
-    try {
-      return checksumOf(readAll(this.#fd.image, scratch.subarray(0, BLOCK_BYTES), offset));
-    } catch {
-      return undefined;
-    }
-  }
-
   async saveStamps(stamps: readonly ExtentStamp[]): Promise<void> {
     const bytes = Buffer.allocUnsafe(STAMP_BYTES);
     for (const [extent, period] of stamps) {
       bytes.writeDoubleLE(period);
-      writeAll(this.#fd.stamps, bytes, extent * STAMP_BYTES);
+      this.#overwrite('stamps', bytes, extent * STAMP_BYTES);
     }
     await sync(this.#fd.stamps);
   }
 
-  /** An open file still takes writes after it has been deleted, and loses them when it is closed. */
-  requireLinked(): void {
-    if (fstatSync(this.#fd.image).nlink === 0) throw new Error(`${this.#dir} has been deleted`);
+  #overwrite(name: 'header' | 'stamps', bytes: Buffer, position: number): void {
+    writeAll(this.#fd[name], bytes, position);
+    const known = this.#content[name];
+    if (known.length < position + bytes.length) this.#content[name] = Buffer.concat([known], position + bytes.length);
+    this.#content[name].set(bytes, position);
   }
 
   #beginSync(): () => void {
@@ -254,7 +276,7 @@ export class CopyFiles {
     this.#unsyncedBytes = 0;
     return () => {
       if (isSmall) this.#syncMs += (performance.now() - begun - this.#syncMs) / 16;
-      this.requireLinked();
+      this.#requireWhole('image');
       if (this.#cachedBytes >= CACHE_BYTES) this.#dropCache();
     };
   }
@@ -268,15 +290,52 @@ export class CopyFiles {
     return true;
   }
 
-  /** After a failure, nothing is known about earlier writes until the copy is opened again. */
-  async sync(header: CopyHeader | undefined): Promise<void> {
+  /** With a header, the checksums become durable too. After a failure, nothing is known about earlier writes until the next `open`. */
+  async sync(header: CopyHeader | undefined, isClosed = false): Promise<void> {
     const finish = this.#beginSync();
-    await sync(this.#fd.image);
-    finish();
-    if (header === undefined) return;
-    await sync(this.#fd.checksums);
-    this.#headerSlot = 1 - this.#headerSlot;
-    writeAll(this.#fd.header, encodeHeader(header), this.#headerSlot * HEADER_SLOT_BYTES);
+    if (header === undefined) return await sync(this.#fd.image).then(finish);
+    const kept = isClosed || header.checkpoint > this.header.checkpoint ? undefined : this.#seal;
+    // The summary is made first, so that it describes nothing which the two syncs do not cover.
+    const steps = [kept ?? this.#saveSummary(), sync(this.#fd.image).then(finish), sync(this.#fd.checksums)] as const;
+    await Promise.allSettled(steps);
+    const [summary] = await Promise.all(steps);
+    await this.#writeHeader(header, { ...summary, isClosed });
+  }
+
+  /** Overwrites the file that the header does not name, which needs no free space. */
+  async #saveSummary(): Promise<Pick<Seal, 'summaryFile' | 'summaryCrc'>> {
+    for (const name of ['image', 'checksums'] as const) this.#requireWhole(name);
+    const extents = [...this.stamps].map(([extent, stamp]) => ({ extent, stamp, crc: this.#tables.crcOf(extent) }));
+    const bytes = encodeSummary({ imageBytes: this.#length.image, checksumsBytes: this.#length.checksums, extents });
+    const summaryFile = 1 - (this.#seal?.summaryFile ?? 1);
+    const path = summaryPath(this.dir, summaryFile);
+    const isNew = !existsSync(path);
+    const file = await open(path, constants.O_WRONLY | constants.O_CREAT, 0o600);
+    try {
+      await file.writeFile(bytes);
+      await file.truncate(bytes.length);
+      await file.datasync();
+    } finally {
+      await file.close();
+    }
+    if (isNew) await syncDirectory(this.dir);
+    return { summaryFile, summaryCrc: crc32(bytes) };
+  }
+
+  async #writeHeader(header: CopyHeader, seal: Omit<Seal, 'sequence'>): Promise<void> {
+    // This write could otherwise hide that the whole directory was rolled back.
+    if (!SKIPS_CHECKS && !contentOf(this.#fd.header).equals(this.#content.header))
+      throw new DamagedCopy('its file "header" has been overwritten');
+    const next = { ...seal, sequence: (this.#seal?.sequence ?? 0) + 1 };
+    this.#overwrite('header', encodeHeader(header, next), (1 - this.#headerSlot) * HEADER_SLOT_BYTES);
+    [this.header, this.#seal, this.#headerSlot] = [header, next, 1 - this.#headerSlot];
+    this.#forgetWrites();
     await sync(this.#fd.header);
+    this.memory.sequence = next.sequence;
+  }
+
+  #forgetWrites(): void {
+    this.memory.recent = this.memory.recent.filter(({ period }) => period >= this.header.checkpoint);
+    this.#recentBytes = this.memory.recent.reduce((sum, { length }) => sum + length, 0);
   }
 }

@@ -2,10 +2,14 @@ import { assertNever } from '../../../model/ids.ts';
 import { type CopyEffect, type CopyEvent, type CopyState, createCopy, stepCopy } from '../core/copy.ts';
 import { type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
 import type { CopyFiles } from './copy-files.ts';
+import { DamagedCopy, damageOf } from './copy-layout.ts';
+
+/** The primary lacks writes that this copy has acknowledged. */
+export class DivergedCopy extends Error {}
 
 const RETRY_MS = 250;
-/** How soon the deletion of an idle copy is noticed. */
-const CHECK_MS = 10_000;
+/** How soon damage to the files of an idle copy is noticed. */
+const CHECK_MS = 2000;
 
 export interface CopyHandlers {
   /** The message's data is valid during the call only. */
@@ -24,8 +28,9 @@ export class CopyRunner {
   readonly #handlers: CopyHandlers;
   readonly #events: CopyEvent[] = [];
   readonly #pending = new Set<Promise<unknown>>();
-  readonly #check = setInterval(() => this.#checkFiles(), CHECK_MS);
+  readonly #check = setInterval(() => this.verify(), CHECK_MS);
   #isStopped = false;
+  #hasFailed = false;
   #closing: Promise<void> | undefined;
 
   constructor(files: CopyFiles, handlers: CopyHandlers) {
@@ -50,16 +55,36 @@ export class CopyRunner {
   close(): Promise<void> {
     this.#isStopped = true;
     clearInterval(this.#check);
-    this.#closing ??= Promise.allSettled(this.#pending).then(() => this.files.close());
+    this.#closing ??= Promise.allSettled(this.#pending).then(async () => {
+      const { files, state } = this;
+      try {
+        if (!this.#hasFailed) await files.finishWriting({ ...files.header, confirmed: state.confirmed });
+      } catch (error) {
+        if (error instanceof DamagedCopy) files.markDamaged(error);
+      }
+      files.close();
+    });
     return this.#closing;
   }
 
-  #checkFiles(): void {
+  /** Whether the copy is in order. */
+  verify(): boolean {
     try {
-      this.files.requireLinked();
+      if (!this.#isStopped) this.files.verify();
     } catch (error) {
-      this.#failed(undefined, error as Error);
+      if (damageOf(error) !== undefined) this.fail(error as Error);
     }
+    return !this.#isStopped;
+  }
+
+  /** Nothing more is written, or acknowledged. */
+  fail(error: Error): void {
+    if (this.#hasFailed) return;
+    this.#hasFailed = true;
+    if (error instanceof DamagedCopy) this.files.markDamaged(error);
+    if (this.#isStopped) return;
+    this.#isStopped = true;
+    this.#handlers.onError(error, false);
   }
 
   #post(event: CopyEvent): void {
@@ -81,12 +106,12 @@ export class CopyRunner {
   }
 
   /** A failed sync is never repeated: the kernel may have dropped the pages, and would report success the second time. */
-  #failed(effect: CopyEffect | undefined, error: Error): void {
-    if (this.#isStopped) return;
-    const isRetried = effect?.type === 'write' || effect?.type === 'save-stamps';
-    if (isRetried) setTimeout(() => this.#attempt(effect), RETRY_MS);
-    else this.#isStopped = true;
-    this.#handlers.onError(error, isRetried);
+  #failed(effect: CopyEffect, error: Error): void {
+    if (error instanceof DamagedCopy || (effect.type !== 'write' && effect.type !== 'save-stamps')) this.fail(error);
+    else if (!this.#isStopped) {
+      setTimeout(() => this.#attempt(effect), RETRY_MS);
+      this.#handlers.onError(error, true);
+    }
   }
 
   #run(effect: CopyEffect): void {
@@ -110,18 +135,18 @@ export class CopyRunner {
         else later(files.sync(effect.header), { type: 'synced' });
         break;
       case 'reply-digest':
-        this.#handlers.onReply({ type: 'digest', piece: effect.piece, ...files.digest(effect.piece) });
+        this.#handlers.onReply({ type: 'digest', piece: effect.piece, ...files.image.digest(effect.piece) });
         break;
-      case 'reply-data': {
-        const data = files.readPiece(effect.piece) ?? new Uint8Array(GEOMETRY.pieceBytes);
-        this.#handlers.onReply({ type: 'data', piece: effect.piece, data });
+      case 'reply-data':
+        this.#handlers.onReply({ type: 'data', piece: effect.piece, data: files.image.readPiece(effect.piece).data });
         break;
-      }
       case 'reply':
         this.#handlers.onReply(effect.message);
         break;
       case 'refuse':
         throw new Error('the copy belongs to a newer primary');
+      case 'set-aside':
+        throw new DivergedCopy('it has writes that its primary lacks');
       default:
         assertNever(effect, 'copy effect');
     }

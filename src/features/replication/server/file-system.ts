@@ -1,7 +1,10 @@
 import { execFile, spawn } from 'node:child_process';
 import { readFileSync, statfsSync } from 'node:fs';
+import { readdir, rm } from 'node:fs/promises';
+import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
+import { readText } from '../../../adapters/host/sysfs.ts';
 import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import { hasCapability, SYSTEM_PATH } from '../requirements.ts';
 
@@ -9,6 +12,9 @@ import { hasCapability, SYSTEM_PATH } from '../requirements.ts';
 // waits for its own server could not be killed, and would keep the FUSE connection open for ever.
 
 const BLOCK_BYTES = 4096;
+const KEPT_UNDO_FILES = 5;
+/** Limit on the blocks that are looked up at once. */
+const LOCATED_BLOCKS = 512;
 const ENV = { PATH: SYSTEM_PATH, LC_ALL: 'C' };
 const CAP_SYS_RESOURCE = 24;
 /** Named one by one, so that every supported kernel and e2fsprogs can use what any other made. */
@@ -21,23 +27,23 @@ const JOURNAL_MIB = 128;
  * do not ask for the file's size, and make a device of size zero.
  */
 const ATTACH = `stat "$0" >/dev/null || exit
-d=$(losetup --find --show --sector-size ${BLOCK_BYTES} --direct-io=on "$0") || exit
+d=$(losetup --find --show --sector-size 512 --direct-io=on "$0") || exit
 exec 3<"$d"; losetup --detach "$d"; echo "$d"; read _`;
 
-/** Resolves with the program's output. Rejects with its error output if it exits with more than `highestCode`. */
-export function run(program: string, args: readonly string[], highestCode = 0): Promise<string> {
+/** Resolves with the program's output as a byte string. Rejects with its error output if it exits with more than `highestCode`. */
+function runForCode(program: string, args: readonly string[], highestCode: number): Promise<[string, number]> {
   return new Promise((resolve, reject) => {
-    execFile(program, args, { env: ENV, cwd: '/' }, (error, stdout, stderr) => {
-      if (error === null || (typeof error.code === 'number' && error.code <= highestCode)) resolve(stdout);
-      else
-        reject(
-          new Error(
-            `${program} failed: ${`${stderr} ${stdout}`.replaceAll(/\s+/g, ' ').trim().slice(0, 300) || error.message}`,
-          ),
-        );
+    execFile(program, args, { env: ENV, cwd: '/', encoding: 'latin1' }, (error, stdout, stderr) => {
+      const code = error === null ? 0 : error.code;
+      const output = `${stderr} ${stdout}`.replaceAll(/\s+/g, ' ').trim().slice(0, 300);
+      if (typeof code === 'number' && code <= highestCode) resolve([stdout, code]);
+      else reject(new Error(`${program} failed: ${output || error?.message}`));
     });
   });
 }
+
+export const run = async (program: string, args: readonly string[]): Promise<string> =>
+  (await runForCode(program, args, 0))[0];
 
 /** Gives `work` a loop device for the file. It is released when `work` has ended and nothing has it mounted. */
 export async function withLoopDevice(file: string, work: (device: string) => Promise<void>): Promise<void> {
@@ -81,9 +87,41 @@ export async function format(device: string, bytes: number): Promise<void> {
   await run('mkfs.ext4', ['-q', '-F', ...layout, ...lazy, device, blocksOf(bytes)]);
 }
 
-/** Replays the journal, and makes the repairs that are safe if errors were recorded. Exit codes 1 and 2 mean "repaired". */
-export const check = (device: string, isFull = false): Promise<string> =>
-  run('e2fsck', [isFull ? '-fp' : '-p', device], 2);
+const undoFilesIn = async (dir: string): Promise<string[]> =>
+  (await readdir(dir)).filter((name) => name.endsWith('.e2undo')).sort();
+
+/**
+ * Replays the journal, and makes the repairs that are safe if errors were recorded. After repairs it resolves with a file in `dir` from
+ * which `e2undo` reverts them. If the file system needs more than that, it is left as it was.
+ */
+export async function check(device: string, dir: string, isFull = false): Promise<string | undefined> {
+  const undo = join(dir, `e2fsck-${new Date().toISOString().replaceAll(/[-:.]/g, '')}.e2undo`);
+  let isKept = true;
+  try {
+    // Exit codes 1 and 2 mean "repaired".
+    const [, code] = await runForCode('e2fsck', [isFull ? '-fp' : '-p', '-z', undo, device], 2);
+    isKept = code > 0;
+    return isKept ? undo : undefined;
+  } catch (error) {
+    isKept = await run('e2undo', [undo, device]).then(
+      () => false,
+      () => true,
+    );
+    throw error;
+  } finally {
+    if (!isKept) await rm(undo, { force: true });
+    else for (const name of (await undoFilesIn(dir)).slice(0, -KEPT_UNDO_FILES)) await rm(join(dir, name));
+  }
+}
+
+/** The paths of the files and directories that have these blocks, as byte strings. */
+export async function filesAt(device: string, blocks: readonly number[]): Promise<string[]> {
+  const ask = async (request: string): Promise<string[]> =>
+    [...(await run('debugfs', ['-c', '-R', request, device])).matchAll(/^\d+\t(.+)$/gm)].map((row) => row[1] ?? '');
+  const owners = await ask(`icheck ${blocks.slice(0, LOCATED_BLOCKS).join(' ')}`);
+  const inodes = new Set(owners.filter((inode) => /^\d+$/.test(inode)));
+  return inodes.size === 0 ? [] : await ask(`ncheck ${[...inodes].join(' ')}`);
+}
 
 export async function usageOf(device: string): Promise<Usage> {
   const header = await run('dumpe2fs', ['-h', device]);
@@ -106,13 +144,29 @@ export const unmount = (dir: string, isLazy: boolean): Promise<string> =>
 
 export const flush = (dir: string): Promise<string> => run('sync', ['-f', dir]);
 
-/** Maps the mount points below `dir`, which must be a real path, to their devices. */
-export function mountsBelow(dir: string): Map<string, string> {
+function mounts(): { readonly device: string; readonly path: string; readonly options: readonly string[] }[] {
   const unescaped = (field = ''): string =>
     field.replaceAll(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8)));
-  const mounts = readFileSync('/proc/self/mounts', 'utf8')
+  return readFileSync('/proc/self/mounts', 'utf8')
     .split('\n')
     .map((line) => line.split(' '))
-    .map(([device, path]) => [unescaped(path), unescaped(device)] as const);
-  return new Map(mounts.filter(([path]) => path.startsWith(`${dir}/`)));
+    .map(([device, path, , options = '']) => ({
+      device: unescaped(device),
+      path: unescaped(path),
+      options: options.split(','),
+    }));
+}
+
+/** The mount points below `dir`, which must be a real path. */
+export const mountsBelow = (dir: string): Set<string> =>
+  new Set(mounts().flatMap(({ path }) => (path.startsWith(`${dir}/`) ? [path] : [])));
+
+export const deviceAt = (dir: string): string => mounts().find(({ path }) => path === dir)?.device ?? '';
+
+/** Kernels differ in how they show that an error has made a file system read-only, and some do not. All count the error. */
+export function whyStopped(dir: string): 'errors' | 'read-only' | undefined {
+  const { device = '', options = [] } = mounts().find(({ path }) => path === dir) ?? {};
+  const errors = Number(readText(`/sys/fs/ext4/${basename(device)}/errors_count`) ?? 0);
+  if (errors > 0 || options.includes('emergency_ro') || options.includes('shutdown')) return 'errors';
+  return options.includes('ro') ? 'read-only' : undefined;
 }

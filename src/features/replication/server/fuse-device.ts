@@ -2,7 +2,7 @@ import { readSync, writeSync } from 'node:fs';
 import { constants } from 'node:os';
 import { MAX_VOLUME_BYTES } from '../../../model/task-replication.ts';
 import { free } from '../../../storage/chunks/free.ts';
-import type { Write } from '../core/messages.ts';
+import type { Range, Write } from '../core/messages.ts';
 import type { FuseHolder } from './fuse-holder.ts';
 import { mapShared, type Poll, pollReadable } from './libc.ts';
 import { MAX_WRITE_BYTES } from './wire.ts';
@@ -47,7 +47,7 @@ const { EIO, ENOSYS, EOPNOTSUPP } = constants.errno;
 export interface BlockHandlers {
   read(into: Buffer, offset: number): Promise<void>;
   /** The data is valid until `done` is called. */
-  write(write: Write, done: () => void): void;
+  write(write: Write, done: (hasFailed?: boolean) => void): void;
   flush(done: () => void): void;
   /** The loop device has been released, or the connection was aborted. */
   onEnd(): void;
@@ -149,8 +149,9 @@ export class FuseDevice {
 
   #write(write: Write, body: Buffer | undefined): void {
     this.#isWriting = true;
-    this.#handlers.write(write, () => {
-      this.#answer(this.#request, 0, body);
+    this.#handlers.write(write, (hasFailed) => {
+      if (hasFailed) this.#answer(this.#request, EIO);
+      else this.#answer(this.#request, 0, body);
       this.#isWriting = false;
       this.#updatePoll();
     });
@@ -206,6 +207,15 @@ export class FuseDevice {
     }
     request.writeUInt32LE(0, IN.opcode);
   }
+}
+
+/** The range of the write or discard that an earlier server left unanswered. Empty if there is none. */
+export function unansweredWrite({ memoryFd }: FuseHolder): Range {
+  const request = Buffer.alloc(IN.data);
+  readSync(memoryFd, request, 0, request.length, TABLE_BYTES);
+  const [opcode, offset] = [request.readUInt32LE(IN.opcode), numberAt(request, IN.offset)];
+  if (opcode === OP.write) return { offset, length: request.readUInt32LE(IN.size) };
+  return opcode === OP.fallocate ? { offset, length: numberAt(request, IN.size) } : { offset: 0, length: 0 };
 }
 
 const isOpen = (request: Buffer): boolean => request.readUInt32LE(IN.opcode) !== 0;

@@ -118,7 +118,7 @@ function tick(): void {
   releaseMemory();
   report();
   for (const volume of server.mounts()) {
-    void volume.growIfDue();
+    void volume.maintain();
     if (volume.stalledMs() > ABANDONED_MS && now - heardAt > ABANDONED_MS) void volume.abort();
   }
   if (!server.isIdle()) busyAt = now;

@@ -1,13 +1,15 @@
-import { mkdirSync, renameSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
+import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { bootId } from '../../../adapters/process/proc-fs.ts';
 import type { ProcessName } from '../../../adapters/process/process-file.ts';
 import type { DataSetId } from '../../../model/backups.ts';
-import { formatBytes } from '../../../model/human-units.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
+import type { Range } from '../core/messages.ts';
 import type { CopyFiles } from './copy-files.ts';
+import { copyDir, DamagedCopy, damageOf } from './copy-layout.ts';
+import { DamageWatch } from './damage-watch.ts';
 import {
   type AgentCalls,
   DATA_NAME,
@@ -17,13 +19,16 @@ import {
   mountsDir,
   type OpenRequest,
   serverPidFile,
+  type Verdict,
 } from './control.ts';
 import * as ext4 from './file-system.ts';
-import { FuseDevice, REQUEST_MEMORY_BYTES } from './fuse-device.ts';
+import { FileSystemWatch } from './file-system-watch.ts';
+import { FuseDevice, REQUEST_MEMORY_BYTES, unansweredWrite } from './fuse-device.ts';
 import { FuseHolder, killHolder } from './fuse-holder.ts';
 import { detachMount, mountFuseFile } from './libc.ts';
 import { PrimaryRunner } from './primary-runner.ts';
-import { stalledMs, statusOf } from './status.ts';
+import { describeFault, stalledMs, statusOf } from './status.ts';
+import { inWholeBlocks } from './whole-blocks.ts';
 
 // One mount of a volume on its primary, from the first checkpoint to the last. It can outlive a server, and then spans several terms.
 
@@ -31,7 +36,7 @@ import { stalledMs, statusOf } from './status.ts';
 const BUSY_MS = 1000;
 const BUSY_RETRY_MS = 50;
 const LAST_CHECKPOINT_MS = 3000;
-const GROW_RETRY_MS = 60_000;
+const REPAIR_LOG_MS = 10_000;
 
 /** What a successor needs, in `DATA-DIR/run/mounts/SET.json`. It is written once the volume is mounted, and void after a reboot. */
 interface SavedMount extends Pick<MountView, 'set' | 'id' | 'mountId'> {
@@ -65,9 +70,11 @@ export class MountedVolume {
   #settings: MountSettings | undefined;
   #setUp: Promise<unknown> = Promise.resolve();
   #ended: Promise<void> | undefined;
-  #sizeBytes = 0;
-  #growth = { error: '', retryAt: 0 };
-  #hasFailed = false;
+  readonly #fileSystem: FileSystemWatch;
+  #damage: DamageWatch | undefined;
+  /** Why its own copy completes no more flushes. */
+  #failure: Error | undefined;
+  #repairLoggedAt = Number.NEGATIVE_INFINITY;
   #adoptedAt: number | undefined;
 
   constructor(deps: MountDependencies, { set, id, mountId }: Pick<MountView, 'set' | 'id' | 'mountId'>) {
@@ -77,6 +84,7 @@ export class MountedVolume {
     this.mountId = mountId;
     this.dir = mountPoint(deps.dataDir, set);
     this.phase = 'opening';
+    this.#fileSystem = new FileSystemWatch(this.dir, deps.dataDir);
   }
 
   /** Takes over the mounts of an earlier server, and removes what is left of those that cannot continue. */
@@ -84,7 +92,7 @@ export class MountedVolume {
     const dir = savedDir(deps.dataDir);
     const mounted = ext4.mountsBelow(mountsDir(deps.dataDir));
     const adopted: MountedVolume[] = [];
-    for (const path of ext4.mountsBelow(dir).keys()) detachMount(path);
+    for (const path of ext4.mountsBelow(dir)) detachMount(path);
     for (const name of await readdir(dir).catch(() => [])) {
       const saved = (await readFile(join(dir, name), 'utf8')
         .then(JSON.parse)
@@ -97,7 +105,7 @@ export class MountedVolume {
         await rm(join(dir, name), { force: true });
       }
     }
-    for (const path of mounted.keys())
+    for (const path of mounted)
       if (!adopted.some((volume) => volume.dir === path)) await ext4.unmount(path, true).catch(() => {});
     return adopted;
   }
@@ -108,7 +116,7 @@ export class MountedVolume {
     } catch {
       return false;
     }
-    this.#sizeBytes = saved.sizeBytes;
+    this.#fileSystem.sizeBytes = saved.sizeBytes;
     this.phase = 'orphaned';
     this.#adoptedAt = performance.now();
     return this.#holder !== undefined;
@@ -123,7 +131,7 @@ export class MountedVolume {
   #save(): void {
     if (this.#holder === undefined) return;
     const { set, id, mountId } = this;
-    const sizeBytes = this.#hasFailed ? 0 : this.#sizeBytes;
+    const sizeBytes = this.#failure ? 0 : this.#fileSystem.sizeBytes;
     const saved: SavedMount = { set, id, mountId, holder: { ...this.#holder.name, boot: bootId() }, sizeBytes };
     const path = this.#savedFile();
     mkdirSync(savedDir(this.#deps.dataDir), { recursive: true, mode: 0o700 });
@@ -134,14 +142,18 @@ export class MountedVolume {
   #savedFile = (): string => join(savedDir(this.#deps.dataDir), `${this.set}.json`);
 
   /** Begins a term. The mount is aborted if that fails. */
-  async open(request: OpenRequest, openFiles: () => Promise<CopyFiles>): Promise<void> {
+  async open(request: OpenRequest, openFiles: (unanswered: Range | undefined) => Promise<CopyFiles>): Promise<Verdict> {
     const isResumed = this.phase === 'orphaned';
     const { signal } = this.#aborted;
     this.phase = 'opening';
     this.term = request.term;
     this.#settings = request;
     const setUp = async (): Promise<void> => {
-      const runner = await this.#startRunner(await openFiles(), request);
+      const files = await openFiles(this.#holder && unansweredWrite(this.#holder)).catch((error: Error) => {
+        this.#failure = error;
+        throw error;
+      });
+      const runner = await this.#startRunner(files, request);
       // What a member lacks of the unflushed writes of earlier terms must not be read here.
       await unlessAborted(runner.checkpoint(), signal);
       if (isResumed) this.#serve(runner);
@@ -153,10 +165,13 @@ export class MountedVolume {
       await this.#setUp;
     } catch (error) {
       await this.abort();
-      throw error;
+      const damage = damageOf(this.#failure ?? {});
+      if (damage === undefined) throw error;
+      return { damage };
     }
     this.phase = 'mounted';
     this.#deps.onChange();
+    return {};
   }
 
   async #startRunner(files: CopyFiles, request: OpenRequest): Promise<PrimaryRunner> {
@@ -165,11 +180,17 @@ export class MountedVolume {
     const runner = new PrimaryRunner(files, request, {
       offer: (node) => agent.offer({ set, id, term, node }),
       propose: (proposal) => void agent.propose({ set, id, proposal }).catch(() => {}),
-      onRepaired: (node, piece) =>
-        this.#log('error', { on: node, piece }, 'a damaged piece was repaired from another copy; check this disk'),
+      onRepaired: (node, piece) => {
+        if (performance.now() - this.#repairLoggedAt < REPAIR_LOG_MS) return;
+        this.#repairLoggedAt = performance.now();
+        this.#log('error', { on: node, piece }, 'a damaged piece was repaired from another copy; check this disk');
+      },
+      onUnverified: (blocks) =>
+        this.#log('warn', { blocks }, 'blocks that were written just before a crash are accepted without a checksum'),
       onLinkDown: (node, error) => this.#log('warn', { on: node, error }, 'the connection to a copy has ended'),
-      onDiskFailed: () => {
-        this.#hasFailed = true;
+      onDiskFailed: (error) => {
+        this.#failure = error;
+        if (this.phase === 'opening') void this.abort();
         try {
           rmSync(this.#savedFile(), { force: true });
         } catch {
@@ -185,6 +206,7 @@ export class MountedVolume {
       throw error;
     }
     this.runner = runner;
+    this.#damage = new DamageWatch(runner, request.damaged.includes(request.self));
     this.update(this.#settings ?? request);
     return runner;
   }
@@ -196,8 +218,7 @@ export class MountedVolume {
   #serve(runner: PrimaryRunner): void {
     this.#aborted.signal.throwIfAborted();
     this.#device = new FuseDevice(this.#holder as FuseHolder, {
-      read: (into, offset) => runner.read(into, offset),
-      write: (write, done) => runner.write(write, done),
+      ...inWholeBlocks(runner),
       flush: (done) => runner.flush(done),
       onEnd: () => {
         this.#released.resolve();
@@ -214,6 +235,12 @@ export class MountedVolume {
     mkdirSync(this.dir, { recursive: true });
     writeFileSync(join(this.dir, DATA_NAME), '');
     writeFileSync(file, '');
+    const check = async (device: string, isFull: boolean): Promise<void> => {
+      const undo = await ext4.check(device, copyDir(dataDir, this.id), isFull);
+      if (undo !== undefined) this.#log('warn', { undo }, 'the file system of a replicated volume was repaired');
+    };
+    // e2fsck would take a block that cannot be read for garbage, and repair the file system on every copy to match.
+    runner.holdsReads = true;
     try {
       mountFuseFile((this.#holder as FuseHolder).fuseFd, file);
       this.#serve(runner);
@@ -222,19 +249,20 @@ export class MountedVolume {
         detachMount(file);
         const wanted = ext4.wantedBytes(limit, dataDir);
         if (mode === 'create') await ext4.format(device, wanted);
-        else await ext4.check(device);
+        else await check(device, false);
         let usage = await ext4.usageOf(device);
         if (ext4.shouldGrow(usage, limit, wanted) && !ext4.canGrowMounted()) {
-          await ext4.check(device, true);
+          await check(device, true);
           await ext4.grow(device, wanted);
           usage = await ext4.usageOf(device);
         }
         if (runner.state.counts.flushes === 0)
           throw new Error('this kernel does not pass flushes through a loop device');
         await ext4.mount(device, this.dir);
-        this.#sizeBytes = usage.sizeBytes;
+        this.#fileSystem.sizeBytes = usage.sizeBytes;
       });
     } finally {
+      runner.holdsReads = false;
       detachMount(file);
       rmSync(file, { force: true });
     }
@@ -242,38 +270,18 @@ export class MountedVolume {
   }
 
   update(settings: MountSettings): void {
-    if (settings.sizeBytes !== this.#settings?.sizeBytes) this.#growth = { error: '', retryAt: 0 };
     this.#settings = settings;
     this.runner?.post({ type: 'record', record: settings.record });
     this.runner?.post({ type: 'plan', plan: settings.plan });
   }
 
-  #usage(): ext4.Usage {
-    if (this.phase !== 'mounted') return { sizeBytes: this.#sizeBytes, usedBytes: 0 };
-    const { blocks, bfree, bsize } = statfsSync(this.dir);
-    return { sizeBytes: this.#sizeBytes, usedBytes: (blocks - bfree) * bsize };
-  }
-
-  /** Grows the mounted file system if it should. */
-  async growIfDue(): Promise<void> {
-    if (this.phase !== 'mounted' || this.#settings === undefined || performance.now() < this.#growth.retryAt) return;
-    const limit = this.#settings.sizeBytes;
-    const wanted = ext4.wantedBytes(limit, this.#deps.dataDir);
-    if (!ext4.shouldGrow(this.#usage(), limit, wanted)) return;
-    const growth = { error: this.#growth.error, retryAt: Number.POSITIVE_INFINITY };
-    this.#growth = growth;
-    try {
-      if (!ext4.canGrowMounted()) throw new Error('this machine cannot grow a mounted file system; restart the task');
-      const device = ext4.mountsBelow(mountsDir(this.#deps.dataDir)).get(this.dir) ?? '';
-      await ext4.grow(device, wanted);
-      this.#sizeBytes = wanted;
-      this.#save();
-      growth.error = '';
-      this.#log('info', { sizeBytes: wanted }, 'a replicated volume has grown');
-    } catch (error) {
-      growth.error = `it has not grown to ${formatBytes(wanted)}: ${(error as Error).message}`.slice(0, 400);
-    }
-    growth.retryAt = performance.now() + GROW_RETRY_MS;
+  /** Once a second. */
+  async maintain(): Promise<void> {
+    const isMounted = this.phase === 'mounted';
+    this.#damage?.tick(isMounted ? (blocks) => ext4.filesAt(ext4.deviceAt(this.dir), blocks) : undefined);
+    if (!isMounted || !(await this.#fileSystem.growIfDue(this.#settings?.sizeBytes ?? null))) return;
+    this.#save();
+    this.#log('info', { sizeBytes: this.#fileSystem.sizeBytes }, 'a replicated volume has grown');
   }
 
   stalledMs = (): number =>
@@ -283,11 +291,14 @@ export class MountedVolume {
 
   view(): MountView {
     const { set, id, mountId, term, runner } = this;
+    const { sizeBytes, growthError } = this.#fileSystem;
+    const isMounted = this.phase === 'mounted';
     const diskError = runner?.diskError ?? '';
-    const status = {
-      ...statusOf(set, runner?.state, this.#usage(), diskError || this.#growth.error),
-      stalledMs: this.stalledMs(),
-    };
+    const fault = isMounted ? this.#fileSystem.fault() : undefined;
+    const error = diskError || [describeFault(fault), growthError].filter(Boolean).join('; ').slice(0, 400);
+    const usage = isMounted ? this.#fileSystem.usage() : { sizeBytes, usedBytes: 0 };
+    const damage = this.#damage?.view();
+    const status = { ...statusOf(set, runner?.state, usage, error, damage), stalledMs: this.stalledMs() };
     const phase = this.phase === 'closed' ? 'closing' : this.phase;
     return {
       set,
@@ -296,7 +307,9 @@ export class MountedVolume {
       term,
       phase,
       hasDiskError: diskError !== '',
-      awaitsGrowth: this.#growth.error !== '',
+      awaitsGrowth: growthError !== '',
+      fault: this.#failure && !(this.#failure instanceof DamagedCopy) ? 'sync-failed' : fault,
+      damage,
       status,
     };
   }

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
+import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises';
 import { assertNever, type NodeId } from '../../../model/ids.ts';
-import { type Digest, type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messages.ts';
+import { type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messages.ts';
 import {
   PRIMARY_CONFIG,
   type PrimaryEffect,
@@ -11,32 +12,34 @@ import {
 import { createPrimary, nextTick, stepPrimary } from '../core/primary.ts';
 import { dial } from './connections.ts';
 import type { Offer, OpenRequest } from './control.ts';
-import { type CopyFiles, hashOf } from './copy-files.ts';
+import type { CopyFiles } from './copy-files.ts';
+import { PIECE_BLOCKS } from './copy-image.ts';
+import { DamagedCopy, ROLLED_BACK } from './copy-layout.ts';
 import { CopyRunner } from './copy-runner.ts';
 import { FrameStream } from './frame-stream.ts';
+import { ACKNOWLEDGES_EARLY, SKIPS_CHECKS } from './planted-defects.ts';
 import { decodeFromCopy, encodeToCopy } from './wire.ts';
 
-declare const TEST_BUILD: boolean | undefined;
-/** Lets the power-cut campaign show that it can fail. Released builds do not contain it. */
-const ACKNOWLEDGES_EARLY =
-  typeof TEST_BUILD !== 'undefined' && TEST_BUILD && process.env.TASKORG_TEST_VOLUME_DEFECT === 'early-ack';
 const EARLY_ACK_DELAY_MS = 200;
+const HELD_READ_RETRY_MS = 500;
 
 export interface PrimaryHandlers {
   offer(node: NodeId): Promise<Offer>;
   propose(proposal: Proposal): void;
   /** `node` has the damaged copy. */
   onRepaired(node: NodeId, piece: number): void;
+  /** After a crash, so many blocks did not match their checksums, and no other copy could say whether they are right. */
+  onUnverified(blocks: number): void;
   onLinkDown(node: NodeId, error: string): void;
-  /** A sync of its own disk has failed. No flush will complete any more. */
-  onDiskFailed(): void;
+  /** Its own copy is damaged, or a sync of it has failed. No flush will complete any more. */
+  onDiskFailed(error: Error): void;
 }
 
 interface Connection {
   readonly end: AbortController;
   stream: FrameStream | undefined;
-  /** Of the pieces whose data has been requested. */
-  readonly digests: Map<number, Digest>;
+  /** Pieces that are uncertain here, and that match their checksums there. */
+  readonly verified: Set<number>;
 }
 
 /** Runs the primary core of one term on this machine's copy, a timer and the connections to the other copies. */
@@ -44,6 +47,11 @@ export class PrimaryRunner {
   /** Why its own disk takes no writes. Empty if it does. */
   diskError = '';
   state!: PrimaryState;
+  /** Counts the times that a piece of its own copy was found damaged. */
+  foundPieces = 0;
+  /** A read of a block that no copy has waits for one that does, instead of failing. */
+  holdsReads = false;
+  isHoldingRead = false;
   readonly #id: string;
   readonly #copy: CopyRunner;
   readonly #handlers: PrimaryHandlers;
@@ -57,9 +65,14 @@ export class PrimaryRunner {
   #timer: { readonly at: number; readonly handle: NodeJS.Timeout } | undefined;
   #isClosed = false;
   #hasFailed = false;
+  #unverifiedBlocks = 0;
 
   /** Owns the files. Nothing else may be called before `ready` has resolved. */
-  constructor(files: CopyFiles, { id, term, self, record, plan }: OpenRequest, handlers: PrimaryHandlers) {
+  constructor(
+    files: CopyFiles,
+    { id, term, self, record, plan, mode, damaged }: OpenRequest,
+    handlers: PrimaryHandlers,
+  ) {
     this.#id = id;
     this.#handlers = handlers;
     this.#copy = new CopyRunner(files, {
@@ -73,19 +86,21 @@ export class PrimaryRunner {
           record,
           plan,
           stamps: files.stamps,
-          checkpoint: message.checkpoint,
+          own: message,
+          hasCrashed: !files.wasClosed && mode !== 'resume',
+          damaged,
         };
         this.state = createPrimary(init, performance.now());
         this.#greeted.resolve();
       },
       onWritten: () => {
-        if (!this.#hasFailed) this.diskError = '';
+        if (!this.#hasFailed && !files.image.isFailing) this.diskError = '';
         this.post({ type: 'written' });
       },
       onError: (error, isRetried) => {
         this.diskError = describeDiskError(error);
         this.#hasFailed ||= !isRetried;
-        if (!isRetried) handlers.onDiskFailed();
+        if (!isRetried) handlers.onDiskFailed(error);
         this.#greeted.reject(error);
       },
     });
@@ -96,8 +111,75 @@ export class PrimaryRunner {
     return this.#greeted.promise;
   }
 
-  read(into: Buffer, offset: number): Promise<void> {
-    return this.#isClosed ? Promise.reject(new Error('closed')) : this.#copy.track(this.#copy.files.read(into, offset));
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  /** Rejects unless every block matches its checksum, if need be after a repair. */
+  async read(into: Buffer, offset: number): Promise<void> {
+    for (let isRetry = false; ; isRetry = true) {
+      const damaged = await this.readChecked(into, offset);
+      if (damaged.length === 0) return;
+      if (isRetry && !this.holdsReads) throw new Error('no copy has the block');
+      this.isHoldingRead ||= isRetry;
+      if (isRetry) await delay(HELD_READ_RETRY_MS);
+      const pieces = new Set(damaged.map((block) => Math.floor(block / PIECE_BLOCKS)));
+      await Promise.all([...pieces].map((piece) => this.repair(piece)));
+    }
+  }
+
+  /** Resolves with the damaged blocks. */
+  async readChecked(into: Buffer, offset: number): Promise<readonly number[]> {
+    if (this.#isClosed) throw new Error('closed');
+    return await this.#copy.track(this.#copy.files.image.read(into, offset)).catch((error: Error) => {
+      this.#copy.fail(error);
+      throw error;
+    });
+  }
+
+  /** Resolves when the piece is intact, or no copy can make it so. */
+  repair(piece: number): Promise<void> {
+    return new Promise((resolve) => {
+      // A block of zeros needs no other copy.
+      this.#withImage((image) => image.repair(piece) && this.#handlers.onRepaired(this.state.local.node, piece));
+      if (!this.state.lost.has(piece)) this.foundPieces++;
+      if (this.#damageIn(piece).length === 0) resolve();
+      else this.post({ type: 'checked', piece, isDamaged: true, request: this.#request(resolve) });
+    });
+  }
+
+  /** Reads a piece again, and returns its damaged blocks. */
+  check(piece: number): readonly number[] {
+    const damaged = this.#damageIn(piece);
+    if (!this.#hasFailed) this.post({ type: 'checked', piece, isDamaged: damaged.length > 0 });
+    return damaged;
+  }
+
+  #damageIn = (piece: number): readonly number[] => this.#withImage((image) => image.readPiece(piece).damaged) ?? [];
+
+  /** Undefined if the copy is closed, or fails. */
+  #withImage<T>(work: (image: CopyFiles['image']) => T): T | undefined {
+    const { image } = this.#copy.files;
+    try {
+      return this.#isClosed ? undefined : work(image);
+    } catch (error) {
+      this.#copy.fail(error as Error);
+      return undefined;
+    } finally {
+      if (image.isFailing) this.diskError ||= 'its disk fails: it does not keep blocks that were repaired';
+    }
+  }
+
+  async #acceptUncertain(): Promise<void> {
+    const { files } = this.#copy;
+    for (const piece of files.image.uncertainPieces()) {
+      this.#unverifiedBlocks += this.#withImage((image) => image.resolve(piece)) ?? 0;
+      await nextTurn();
+    }
+    if (this.#isClosed || this.#hasFailed) return;
+    await this.#copy.track(files.sync(undefined));
+    if (this.#unverifiedBlocks > 0) this.#handlers.onUnverified(this.#unverifiedBlocks);
+    this.post({ type: 'recovered' });
   }
 
   write(write: Write, done: () => void): void {
@@ -180,8 +262,21 @@ export class PrimaryRunner {
       case 'disconnect':
         this.#drop(effect.node, effect.error);
         break;
-      case 'propose':
-        this.#handlers.propose(effect.proposal);
+      case 'propose': {
+        // A damaged copy must not become the only one.
+        const { inSync } = effect.proposal;
+        if (inSync.length >= this.state.record.inSync.length || this.#copy.verify())
+          this.#handlers.propose(effect.proposal);
+        break;
+      }
+      case 'accept-uncertain':
+        void this.#acceptUncertain().catch((error: Error) => this.#copy.fail(error));
+        break;
+      case 'rolled-back':
+        if (!SKIPS_CHECKS) this.#copy.fail(new DamagedCopy(ROLLED_BACK));
+        break;
+      case 'repaired':
+        this.#handlers.onRepaired(effect.node, effect.piece);
         break;
       case 'answer': {
         const done = this.#answers.get(effect.request);
@@ -203,10 +298,8 @@ export class PrimaryRunner {
   }
 
   #sendPiece({ node, piece, period }: Extract<PrimaryEffect, { type: 'send-piece' }>): void {
-    // A resync's pieces have no period.
-    if (period > 0) this.#handlers.onRepaired(node, piece);
     try {
-      this.#send(node, { type: 'write', period, ...this.#copy.files.pieceAsWrite(piece) });
+      this.#send(node, { type: 'write', period, ...this.#copy.files.image.pieceAsWrite(piece) });
     } catch (error) {
       this.#fail(node, `the primary cannot read its own copy: ${(error as Error).message}`);
     }
@@ -225,7 +318,7 @@ export class PrimaryRunner {
   }
 
   async #connect(node: NodeId): Promise<void> {
-    const connection: Connection = { end: new AbortController(), stream: undefined, digests: new Map() };
+    const connection: Connection = { end: new AbortController(), stream: undefined, verified: new Set() };
     const { signal } = connection.end;
     this.#connections.set(node, connection);
     let error = 'it closed the connection';
@@ -251,24 +344,35 @@ export class PrimaryRunner {
     if (!signal.aborted) this.#fail(node, error);
   }
 
-  #onReply(node: NodeId, { digests }: Connection, message: FromCopy): void {
-    const { files } = this.#copy;
-    if (message.type === 'digest') {
-      const ours = files.digest(message.piece);
-      if (ours.isDamaged && ours.hash !== message.hash) digests.set(message.piece, message);
-      this.post({ type: 'compared', node, piece: message.piece, ours, theirs: message });
-    } else if (message.type === 'data') {
-      const { piece, data } = message;
-      const theirs = { hash: hashOf(data), isDamaged: digests.get(piece)?.isDamaged ?? false };
-      digests.delete(piece);
-      const hasHealed = files.heal(piece, data);
-      if (hasHealed) this.#handlers.onRepaired(this.state.local.node, piece);
-      this.post({ type: 'compared', node, piece, ours: files.digest(piece), theirs, hasHealed });
-    } else this.post({ type: 'reply', node, message });
+  #onReply(node: NodeId, { verified }: Connection, message: FromCopy): void {
+    if (message.type === 'state' || message.type === 'flushed') {
+      this.post({ type: 'reply', node, message });
+      return;
+    }
+    const { piece } = message;
+    // While any piece is uncertain, only members are connected. Any version that one of them has is one that this disk could have.
+    const event = this.#withImage((image): PrimaryEvent => {
+      if (message.type === 'digest') {
+        const ours = image.digest(piece);
+        const isUncertain = image.isUncertain(piece);
+        if (isUncertain && !message.isDamaged) verified.add(piece);
+        if (isUncertain && ours.hash === message.hash) image.resolve(piece);
+        return { type: 'compared', node, piece, ours: isUncertain ? image.digest(piece) : ours, theirs: message };
+      }
+      const wasUncertain = image.isUncertain(piece);
+      const isVerified = verified.delete(piece);
+      const hasRepaired = image.repair(piece, message.data) && !wasUncertain;
+      const accepted = image.resolve(piece, isVerified ? message.data : undefined);
+      if (!isVerified) this.#unverifiedBlocks += accepted;
+      if (hasRepaired && !this.state.lost.has(piece)) this.foundPieces++;
+      return { type: 'fetched', node, piece, hasRepaired, isDamaged: image.readPiece(piece).damaged.length > 0 };
+    });
+    if (event !== undefined) this.post(event);
   }
 }
 
 export function describeDiskError(error: Error): string {
+  if (error instanceof DamagedCopy) return `its copy is damaged: ${error.message}`;
   const { code } = error as NodeJS.ErrnoException;
   return code === 'ENOSPC' || code === 'EDQUOT' ? 'its disk is full' : `its disk fails: ${error.message}`.slice(0, 400);
 }

@@ -2,9 +2,20 @@ import type { CopyStatus, VolumeStatus } from '../../../model/volume-status.ts';
 import type { Link, PrimaryState } from '../core/primary-state.ts';
 import { waitingSince } from '../core/primary.ts';
 import { piecesOf } from '../core/scan.ts';
+import type { DamageView, FileSystemFault } from './control.ts';
 import type { Usage } from './file-system.ts';
 
 const NO_COUNTS = { writtenBytes: 0, flushes: 0, resyncedBytes: 0, comparedBytes: 0, repairedPieces: 0 };
+
+const FAULTS: Record<FileSystemFault, string> = {
+  errors: 'an error made its file system read-only',
+  'read-only': 'its file system was made read-only',
+  full: 'its file system is full; delete files, or raise the limit with task-org volume convert TASK --replication-size',
+  'no-inodes':
+    'its file system is full of files; delete some, or raise the limit with task-org volume convert TASK --replication-size',
+};
+
+export const describeFault = (fault: FileSystemFault | undefined): string => (fault ? FAULTS[fault] : '');
 
 function copyStatus({ config }: PrimaryState, { node, phase, scan, error }: Link): CopyStatus {
   const resync = scan?.kind === 'resync' ? scan : undefined;
@@ -28,6 +39,7 @@ export function statusOf(
   state: PrimaryState | undefined,
   usage: Usage,
   error: string,
+  damage: DamageView | undefined,
 ): Omit<VolumeStatus, 'stalledMs'> {
   const links = [...(state?.links.values() ?? [])];
   return {
@@ -36,6 +48,6 @@ export function statusOf(
     error,
     ...usage,
     ...(state?.counts ?? NO_COUNTS),
-    differingPieces: links.reduce((sum, { differing }) => sum + differing.size, 0),
+    differingPieces: links.reduce((sum, { differing }) => sum + differing.size, damage?.lost?.pieces ?? 0),
   };
 }

@@ -1,12 +1,15 @@
+import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { TLSSocket } from 'node:tls';
 import type { DataSetId } from '../../../model/backups.ts';
-import { EMPTY_HEADER, FIRST_HEADER, isPromotable } from '../core/copy.ts';
+import type { Range } from '../core/messages.ts';
 import { ReplicaListener, serveCopy } from './connections.ts';
 import type { AgentCalls, Grant, MountView, OpenRequest, ServerCalls } from './control.ts';
-import { CopyFiles } from './copy-files.ts';
-import { copyDir, createCopyDir, readHeader, removeCopyDir, renameCopyDir } from './copy-layout.ts';
+import { copyDir, damageOf, removeCopyDir } from './copy-layout.ts';
+import { CopyOpener } from './copy-opener.ts';
+import { DivergedCopy } from './copy-runner.ts';
+import type { CopyFiles } from './copy-files.ts';
 import { flush } from './file-system.ts';
 import { type MountDependencies, MountedVolume } from './mounted-volume.ts';
 import { describeDiskError } from './primary-runner.ts';
@@ -23,6 +26,7 @@ interface User {
 /** All copies on one machine: those that are mounted here, and those that follow a primary elsewhere. */
 export class VolumeServer {
   readonly #deps: MountDependencies;
+  readonly #opener: CopyOpener;
   readonly #mounts = new Map<DataSetId, MountedVolume>();
   readonly #users = new Map<string, User>();
   /** Why a copy's last connection failed here, until its primary has been told. */
@@ -30,9 +34,11 @@ export class VolumeServer {
   /** The connection of each copy that follows a primary. */
   readonly #followed = new Map<string, TLSSocket>();
   readonly #listener = new ReplicaListener((grant, socket) => this.#follow(grant, socket));
+  #working = 0;
 
   constructor(dataDir: string, agent: AgentCalls, onChange: () => void) {
     this.#deps = { dataDir, agent, onChange };
+    this.#opener = new CopyOpener(dataDir);
   }
 
   async adoptMounts(): Promise<void> {
@@ -49,7 +55,7 @@ export class VolumeServer {
 
   views = (): MountView[] => this.mounts().map((volume) => volume.view());
 
-  isIdle = (): boolean => this.mounts().length === 0 && this.#followed.size === 0;
+  isIdle = (): boolean => this.mounts().length === 0 && this.#followed.size + this.#working === 0;
 
   /** Makes `user` the only one of a copy. Resolves when the one before has closed it. */
   #take(id: string, user: User): Promise<void> {
@@ -67,7 +73,8 @@ export class VolumeServer {
   }
 
   #follow({ set, id, term }: Grant, socket: TLSSocket): void {
-    const dir = copyDir(this.#deps.dataDir, id);
+    const log = (fields: object, message: string): void =>
+      void this.#deps.agent.log({ level: 'error', fields: { set, ...fields }, message }).catch(() => {});
     const serve = async (): Promise<void> => {
       const end = (): Promise<void> => {
         socket.destroy();
@@ -75,15 +82,18 @@ export class VolumeServer {
       };
       await this.#take(id, { term, end });
       if (socket.destroyed) return;
-      if ((await readHeader(dir)) === undefined) await createCopyDir(dir, set, EMPTY_HEADER);
-      await serveCopy(socket, await CopyFiles.open(dir), term);
+      const onDamage = (damage: string): void => log({ damage }, 'a copy is damaged, and is resynced; check this disk');
+      await serveCopy(socket, await this.#opener.toFollow(set, id, onDamage), term).catch(async (error: unknown) => {
+        // The agent saves a copy of an unknown volume as a branch.
+        if (error instanceof DivergedCopy) await this.#opener.rename(id, randomBytes(16).toString('hex'));
+        throw error;
+      });
     };
     this.#followed.set(id, socket);
     const done: Promise<void> = serve()
       .catch((error: Error) => {
-        this.#errors.set(id, 'code' in error ? describeDiskError(error) : error.message);
-        const fields = { set, error: error.message };
-        this.#deps.agent.log({ level: 'error', fields, message: 'a copy cannot follow its primary' }).catch(() => {});
+        this.#errors.set(id, 'code' in error || damageOf(error) ? describeDiskError(error) : error.message);
+        log({ error: error.message }, 'a copy cannot follow its primary');
       })
       .finally(() => {
         if (this.#followed.get(id) === socket) this.#followed.delete(id);
@@ -91,17 +101,26 @@ export class VolumeServer {
       });
   }
 
-  async #openFiles({ set, id, mode, parent, record }: OpenRequest): Promise<CopyFiles> {
-    const dir = copyDir(this.#deps.dataDir, id);
-    if (mode === 'create') await createCopyDir(dir, set, FIRST_HEADER);
-    else if (parent !== undefined && !existsSync(dir)) {
+  async #openFiles(request: OpenRequest, unanswered?: Range): Promise<CopyFiles> {
+    const { id, mode, parent } = request;
+    if (mode !== 'create' && parent !== undefined && !existsSync(copyDir(this.#deps.dataDir, id))) {
       await this.#seize(parent);
-      await renameCopyDir(copyDir(this.#deps.dataDir, parent), dir);
+      await this.#opener.rename(parent, id);
     }
-    const header = await readHeader(dir);
-    if (header === undefined || !isPromotable(header, record.checkpoint))
-      throw new Error('the copy on this machine is incomplete');
-    return await CopyFiles.open(dir);
+    return await this.#opener.asPrimary(request, unanswered);
+  }
+
+  #isInUse = (id: string): boolean => this.#followed.has(id) || this.mounts().some((volume) => volume.id === id);
+
+  /** Runs `work` on a copy that is not in use. A primary that connects meanwhile waits. */
+  async #whileUnused<T>(id: string, work: () => Promise<T>): Promise<T> {
+    const { promise: ended, resolve } = Promise.withResolvers<void>();
+    const free = this.#take(id, { term: this.#users.get(id)?.term ?? 0, end: () => ended });
+    this.#working++;
+    return await free.then(work).finally(() => {
+      this.#working--;
+      resolve();
+    });
   }
 
   #mounted(set: DataSetId): MountedVolume {
@@ -117,7 +136,7 @@ export class VolumeServer {
       if (mode === 'resume') {
         if (before?.mountId !== mountId || before.phase !== 'orphaned') throw new Error('that mount is gone');
         this.#users.set(id, { term, end: () => before.abort() });
-        return await before.open(request, () => this.#openFiles(request));
+        return await before.open(request, (unanswered) => this.#openFiles(request, unanswered));
       }
       const volume = new MountedVolume(this.#deps, request);
       const free = Promise.all([this.#take(id, { term, end: () => volume.abort() }), before?.abort()]);
@@ -125,8 +144,12 @@ export class VolumeServer {
       this.#mounts.set(set, volume);
       const opened = volume.open(request, () => free.then(() => this.#openFiles(request)));
       this.#deps.onChange();
-      await opened;
+      return await opened;
     },
+    inspect: async (request) =>
+      this.#isInUse(request.id)
+        ? { isInUse: true }
+        : await this.#whileUnused(request.id, () => this.#opener.inspect(request)),
     update: async ({ set, term, ...settings }) => {
       const volume = this.#mounts.get(set);
       if (volume?.term === term) volume.update(settings);
@@ -150,11 +173,16 @@ export class VolumeServer {
       if (links.length === 0) throw new Error('no other copy is in sync, so there is nothing to compare');
       const isInterrupted = (): boolean =>
         volume.phase !== 'mounted' || links.some((link, i) => link.since !== since[i]);
-      while (!isInterrupted() && links.some(({ scan }) => scan !== undefined)) await delay(SCRUB_POLL_MS);
+      const isBusy = (): boolean =>
+        links.some(({ scan, toFetch, fetching }) => scan || toFetch.size + fetching.size > 0);
+      while (!isInterrupted() && isBusy()) await delay(SCRUB_POLL_MS);
       if (isInterrupted()) throw new Error('the comparison was interrupted; try again');
       const after = volume.view().status;
+      const { repairing, lost } = volume.runner?.state ?? {};
+      const differingPieces =
+        links.reduce((sum, link) => sum + link.differing.size, 0) + (repairing?.size ?? 0) + (lost?.size ?? 0);
       const comparedBytes = after.comparedBytes - before.comparedBytes;
-      return { ...after, comparedBytes, repairedPieces: after.repairedPieces - before.repairedPieces };
+      return { ...after, differingPieces, comparedBytes, repairedPieces: after.repairedPieces - before.repairedPieces };
     },
     grant: async ({ listen, ...grant }) => {
       const error = this.#errors.get(grant.id);
@@ -163,11 +191,9 @@ export class VolumeServer {
     },
     seize: ({ id }) => this.#seize(id),
     remove: async ({ id }) => {
-      if (this.#followed.has(id) || this.mounts().some((volume) => volume.id === id)) return;
-      const { promise: removed, resolve } = Promise.withResolvers<void>();
-      const free = this.#take(id, { term: this.#users.get(id)?.term ?? 0, end: () => removed });
+      if (this.#isInUse(id)) return;
       this.#listener.revoke(id);
-      await free.then(() => removeCopyDir(copyDir(this.#deps.dataDir, id))).finally(resolve);
+      await this.#whileUnused(id, () => removeCopyDir(copyDir(this.#deps.dataDir, id)));
     },
   };
 }

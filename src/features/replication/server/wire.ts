@@ -1,10 +1,10 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import { assertNever } from '../../../model/ids.ts';
 import { MAX_VOLUME_BYTES } from '../../../model/task-replication.ts';
-import { type ExtentStamp, type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
+import { BLOCK_BYTES, type ExtentStamp, type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
 
 // The replication stream, version 1. A frame (`model/framing.ts`) holds a type byte, three numbers as little-endian doubles, and a
-// payload. A list of stamps is pairs of such numbers.
+// payload. A list of stamps is pairs of such numbers. 0.3.0 ignores the numbers that it does not use, and is never sent `set-aside`.
 
 export const WIRE_VERSION = 1;
 export const LENGTH_BYTES = 4;
@@ -17,7 +17,17 @@ const PIECE_CHECKSUM_BYTES = GEOMETRY.pieceBytes / 1024;
 const MAX_HASH_BYTES = 64;
 export const MAX_BODY_BYTES = HEAD_BYTES + MAX_EXTENTS * STAMP_BYTES;
 
-const TO_COPY = { hello: 1, stamps: 2, write: 3, discard: 4, flush: 5, digest: 6, read: 7, piece: 8 } as const;
+const TO_COPY = {
+  hello: 1,
+  stamps: 2,
+  write: 3,
+  discard: 4,
+  flush: 5,
+  digest: 6,
+  read: 7,
+  piece: 8,
+  setAside: 9,
+} as const;
 const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68 } as const;
 
 function frameOf(type: number, numbers: readonly number[], payload?: Uint8Array, trailer?: Uint8Array): Buffer {
@@ -52,7 +62,9 @@ export function encodeToCopy(message: ToCopy): Buffer {
       return frameOf(data === undefined ? TO_COPY.discard : TO_COPY.write, [offset, length, period], data);
     }
     case 'flush':
-      return frameOf(TO_COPY.flush, [message.period, message.checkpoint]);
+      return frameOf(TO_COPY.flush, [message.period, message.checkpoint, message.confirmed]);
+    case 'set-aside':
+      return frameOf(TO_COPY.setAside, []);
     case 'digest':
     case 'read':
       return frameOf(TO_COPY[message.type], [message.piece]);
@@ -64,7 +76,11 @@ export function encodeToCopy(message: ToCopy): Buffer {
 export function encodeFromCopy(message: FromCopy): Buffer {
   switch (message.type) {
     case 'state':
-      return frameOf(FROM_COPY.state, [message.checkpoint], stampBytes(message.changed));
+      return frameOf(
+        FROM_COPY.state,
+        [message.checkpoint, message.period, message.confirmed],
+        stampBytes(message.changed),
+      );
     case 'flushed':
       return frameOf(FROM_COPY.flushed, [message.count]);
     case 'digest':
@@ -114,7 +130,7 @@ export function decodeToCopy(body: Uint8Array): ToCopy {
     case TO_COPY.write:
     case TO_COPY.discard: {
       const data = type === TO_COPY.write ? payload : undefined;
-      const isInside = b > 0 && a + b <= MAX_VOLUME_BYTES;
+      const isInside = b > 0 && a + b <= MAX_VOLUME_BYTES && a % BLOCK_BYTES === 0 && b % BLOCK_BYTES === 0;
       check(
         isInside && (data === undefined ? b <= GEOMETRY.extentBytes : data.length === b && b <= MAX_WRITE_BYTES),
         'range',
@@ -128,7 +144,9 @@ export function decodeToCopy(body: Uint8Array): ToCopy {
       return { type: 'write', offset: pieceOf(a) * length, length, period: b, data, checksums };
     }
     case TO_COPY.flush:
-      return { type: 'flush', period: a, checkpoint: b };
+      return { type: 'flush', period: a, checkpoint: b, confirmed: c };
+    case TO_COPY.setAside:
+      return { type: 'set-aside' };
     case TO_COPY.digest:
       return { type: 'digest', piece: pieceOf(a) };
     default:
@@ -139,10 +157,10 @@ export function decodeToCopy(body: Uint8Array): ToCopy {
 
 /** Throws invalid_input. */
 export function decodeFromCopy(body: Uint8Array): FromCopy {
-  const { type, a, b, payload } = split(body);
+  const { type, a, b, c, payload } = split(body);
   switch (type) {
     case FROM_COPY.state:
-      return { type: 'state', checkpoint: a, changed: stampsIn(payload) };
+      return { type: 'state', checkpoint: a, period: b, confirmed: c, changed: stampsIn(payload) };
     case FROM_COPY.flushed:
       return { type: 'flushed', count: a };
     case FROM_COPY.digest:

@@ -1,12 +1,20 @@
-import { mkdir, realpath, stat, truncate } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { mkdir, realpath, stat, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import { activeVolume, discardedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import {
+  activeVolume,
+  DAMAGE_VERSION,
+  discardedVolumes,
+  replicatedVolumes,
+  type VolumeRecord,
+} from '../../../core/state/replicated-volumes.ts';
 import type { DataSetId } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { TaskOrgError } from '../../../model/errors.ts';
 import { DEFAULT_REPLICATION } from '../../../model/task-replication.ts';
 import { DATA_NAME } from '../server/control.ts';
-import { copyDir, listCopies, readHeader } from '../server/copy-layout.ts';
+import { copyDir, DAMAGE_FILE, listCopies, readHeader } from '../server/copy-layout.ts';
 import * as ext4 from '../server/file-system.ts';
 import type { ReplicationContext } from './context.ts';
 
@@ -16,6 +24,7 @@ import type { ReplicationContext } from './context.ts';
 const SURPLUS_MS = 600_000;
 /** Delay after an attempt to save a copy has failed, because each one checks the whole file system. */
 const RETRY_MS = 600_000;
+const VERIFIED_FILE = 'verified';
 
 export class Leftovers {
   /** By copy: why it can be neither used nor deleted. */
@@ -57,10 +66,13 @@ export class Leftovers {
         await data.removeDirectories(set, closing);
   }
 
-  async #mayDelete(id: string, set: DataSetId | undefined): Promise<boolean> {
+  async #mayDelete(id: string, described: DataSetId | undefined): Promise<boolean> {
     const { driver, mounter, link, dataDir, clock } = this.#ctx;
     const state = driver.peer.state();
     if (discardedVolumes.get(state, id) !== undefined) return true;
+    const [set = described] = [...replicatedVolumes.all(state)].flatMap(([key, one]) =>
+      one.id === id ? [key as DataSetId] : [],
+    );
     if (set === undefined) throw new Error('its description cannot be read');
     const volume = mounter.recordOf(set);
     if (volume?.id === id) {
@@ -78,26 +90,35 @@ export class Leftovers {
     await link.call('seize', { id });
     const dir = copyDir(dataDir, id);
     // It never had all blocks, so it is no file system.
-    if (((await readHeader(dir))?.checkpoint ?? 0) === 0) return true;
-    await this.#saveAsBranch(set, await realpath(dir));
+    if ((await readHeader(dir))?.checkpoint === 0 && !existsSync(join(dir, DAMAGE_FILE))) return true;
+    if (!existsSync(join(dir, 'image'))) return true;
+    await this.#saveAsBranch(set, id, await realpath(dir));
     return true;
   }
 
-  /** Enough other copies are in sync, on machines that are alive. */
-  #isSurplus(set: DataSetId, { inSync, epochId, active }: VolumeRecord): boolean {
+  /** Enough other copies are in sync, on machines that are alive, and none of them needs a block of this one. */
+  #isSurplus(set: DataSetId, { inSync, epochId, active, damage }: VolumeRecord): boolean {
     const view = this.#ctx.driver.clusterView();
     const { copies } = ownerOf(view.state, set)?.task.spec.replication ?? DEFAULT_REPLICATION;
     if (active === undefined || epochId !== view.state.cluster?.epochId || inSync.includes(this.#ctx.driver.peer.self))
       return false;
+    if (damage !== undefined || !clusterSupports(view.state, DAMAGE_VERSION)) return false;
     return inSync.filter((node) => view.isAlive(node)).length >= copies;
   }
 
-  async #saveAsBranch(set: DataSetId, dir: string): Promise<void> {
+  async #saveAsBranch(set: DataSetId, id: string, dir: string): Promise<void> {
     const [image, mountPoint] = [join(dir, 'image'), join(dir, 'mount')];
     if (!ext4.mountsBelow(dir).has(mountPoint)) {
+      // e2fsck writes past the checksums, so they are checked only before its first run.
+      if (!existsSync(join(dir, VERIFIED_FILE))) {
+        const { damage, isInUse } = await this.#ctx.link.call('inspect', { set, id, checkpoint: 0, readsAll: true });
+        if (isInUse) throw new Error('it is in use');
+        if (damage !== undefined) throw new Error(`it is not saved as a branch, because it is damaged: ${damage}`);
+        await writeFile(join(dir, VERIFIED_FILE), '', { flush: true });
+      }
       // An image ends with its last written block, which e2fsck takes for damage.
       await truncate(image, Math.max((await stat(image)).size, (await ext4.usageOf(image)).sizeBytes));
-      await ext4.check(image, true);
+      await ext4.check(image, dir, true);
       await mkdir(mountPoint, { recursive: true });
       await ext4.run('mount', ['-t', 'ext4', '-o', 'loop,ro', image, mountPoint]);
     }

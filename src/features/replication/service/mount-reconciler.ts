@@ -1,14 +1,15 @@
 import { termsOf } from '../../../core/lease/terms.ts';
-import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { membersOf } from '../../../core/state/groups.ts';
-import { activeVolume, replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
-import { type DataSetId, partsOfDataSet } from '../../../model/backups.ts';
+import { activeVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { partsOfDataSet } from '../../../model/backups.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { assignedTo, markSaved } from '../core/commands.ts';
 import type { MountView } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
+import { DamageReports } from './damage-reports.ts';
+import { Restarts } from './restarts.ts';
 
 // Brings this machine's mounts in line with the records. Level-triggered, and only ever run on records that have been current.
 
@@ -33,11 +34,15 @@ interface Tracked {
 }
 
 export class MountReconciler {
+  readonly restarts: Restarts;
   readonly #ctx: ReplicationContext;
+  readonly #damage: DamageReports;
   readonly #tracked = new Map<string, Tracked>();
 
   constructor(ctx: ReplicationContext) {
     this.#ctx = ctx;
+    this.restarts = new Restarts(ctx);
+    this.#damage = new DamageReports(ctx);
   }
 
   run(): void {
@@ -47,7 +52,7 @@ export class MountReconciler {
     for (const mountId of this.#tracked.keys())
       if (!link.mounts.some((mount) => mount.mountId === mountId)) this.#tracked.delete(mountId);
     for (const mount of link.mounts) this.#reconcile(mount, this.#track(mount));
-    this.#killWithoutMount();
+    this.restarts.run();
   }
 
   /** Before the machine shuts down. Its own unmount would wait for copies that cannot be reached or dropped without the agent. */
@@ -116,11 +121,13 @@ export class MountReconciler {
     else if (isWanted && volume !== undefined) this.#leaveFailingDisk(mount, volume, tracked);
   }
 
-  #update({ set, term }: MountView, volume: VolumeRecord, tracked: Tracked): void {
+  #update(mount: MountView, volume: VolumeRecord, tracked: Tracked): void {
+    const { set, term } = mount;
     const { mounter, link, prepared } = this.#ctx;
     const update = { set, term, ...mounter.planner.settingsFor(set, volume, link.mounts, prepared.get(set)?.policy) };
     if (JSON.stringify(update) !== tracked.sent) link.call('update', update).catch(() => {});
     tracked.sent = JSON.stringify(update);
+    this.#damage.update(mount, volume);
   }
 
   /** A slot that is not about to run elsewhere gets a last backup, also if its replica failed or was killed. */
@@ -203,32 +210,5 @@ export class MountReconciler {
     if (!volume.inSync.some((node) => node !== volume.primary && view.isAlive(node))) return;
     log.error({ set: mount.set, error: mount.status.error }, 'a task moves to another copy of its volumes');
     this.#act(mount, tracked, 'move', driver.propose({ ...move, to: null, diskError: true }));
-  }
-
-  /** If the server and the holder are killed together, the mount is lost and the replica gets only errors until it is restarted. */
-  #killWithoutMount(): void {
-    const { driver, mounter, supervisor, starting, log } = this.#ctx;
-    const state = driver.peer.state();
-    for (const [key, { primary, active }] of replicatedVolumes.all(state)) {
-      const set = key as DataSetId;
-      if (
-        primary !== driver.peer.self ||
-        active === undefined ||
-        starting.has(set) ||
-        mounter.mountOf(set) !== undefined
-      )
-        continue;
-      const owner = ownerOf(state, set);
-      const isOwners = (replica: { taskId: TaskId; slot: number } | undefined): boolean =>
-        replica !== undefined && replica.taskId === owner?.task.id && replica.slot === owner.slot.slot;
-      if (
-        assignedTo(state, set) !== primary ||
-        !driver.peer.replicas().some((c) => isOwners(c) && c.state === 'running')
-      )
-        continue;
-      log.error({ set }, 'a replicated volume is no longer mounted; its task is killed so that it can start again');
-      for (const replicaId of supervisor.registered().keys())
-        if (isOwners(parseReplicaId(replicaId))) supervisor.deadline(replicaId, undefined);
-    }
   }
 }

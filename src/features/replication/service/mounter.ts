@@ -1,17 +1,24 @@
 import { randomBytes } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
-import { replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
+import {
+  DAMAGE_VERSION,
+  replicatedVolumes,
+  type VolumeDamage,
+  type VolumeRecord,
+} from '../../../core/state/replicated-volumes.ts';
 import type { DataSetId } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ReplicationPolicy } from '../../../model/task-replication.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { commit } from '../../../services/commit.ts';
 import type { FeatureContext } from '../../context.ts';
-import { createVolume, openVolume, withdrawCopy } from '../core/commands.ts';
-import { isPromotable } from '../core/copy.ts';
-import type { MountView, OpenRequest } from '../server/control.ts';
-import { copyDir, readHeader } from '../server/copy-layout.ts';
+import { createVolume, openVolume, reportDamage, withdrawCopy } from '../core/commands.ts';
+import type { MountView, OpenRequest, Verdict } from '../server/control.ts';
+import { copyDir } from '../server/copy-layout.ts';
 import { Planner } from './planner.ts';
 import type { ServerLink } from './server-link.ts';
 
@@ -74,9 +81,12 @@ export class Mounter {
   async mount(set: DataSetId, signal: AbortSignal): Promise<void> {
     const mount = await this.current(set, signal);
     const isOfThisEpoch = this.recordOf(set)?.epochId === this.#ctx.driver.peer.state().cluster?.epochId;
-    if (mount !== undefined && isOfThisEpoch && !mount.awaitsGrowth) return;
+    if (mount !== undefined && isOfThisEpoch && !mount.awaitsGrowth && mount.fault === undefined) return;
     if (mount !== undefined)
-      await unlessAborted(this.#link.call('close', { mountId: mount.mountId, force: !isOfThisEpoch }), signal);
+      await unlessAborted(
+        this.#link.call('close', { mountId: mount.mountId, force: !isOfThisEpoch || mount.fault === 'sync-failed' }),
+        signal,
+      );
     const mountId = randomId();
     for (let attempt = 1; ; attempt++)
       try {
@@ -106,6 +116,35 @@ export class Mounter {
     await this.#open(set, mountId, 'resume', signal);
   }
 
+  /** The last member stays one, because its disk may recover, and no other copy has all writes. */
+  async giveUpCopy(set: DataSetId, volume: VolumeRecord, reason: string): Promise<void> {
+    const { driver, log } = this.#ctx;
+    const { id, revision, inSync } = volume;
+    const { self } = driver.peer;
+    log.error({ set, id, damage: reason }, "this machine's copy of a replicated volume is damaged");
+    if (inSync.length > 1)
+      await this.commit(set, withdrawCopy, { set, id, revision, reason }, (now) => now?.revision !== revision);
+    else if (clusterSupports(driver.peer.state(), DAMAGE_VERSION)) {
+      const where = `its last copy, on ${peerName(driver.peer.state(), self)}, cannot be used`;
+      await this.reportDamage(set, volume, { reason: `${where}: ${reason}`.slice(0, 480) });
+    }
+  }
+
+  async reportDamage(
+    set: DataSetId,
+    { id, term, damage: before }: VolumeRecord,
+    damage: VolumeDamage | null,
+  ): Promise<void> {
+    const isSame = (other: VolumeDamage | undefined): boolean => other?.reason === damage?.reason;
+    if (!isSame(before)) await this.commit(set, reportDamage, { set, id, term, damage }, (now) => isSame(now?.damage));
+  }
+
+  async #requireIntact(set: DataSetId, { damage }: Verdict): Promise<void> {
+    if (damage === undefined) return;
+    await this.giveUpCopy(set, this.#require(set), damage);
+    throw new TaskOrgError('no_runtime', `this machine's copy of its volumes cannot be used: ${damage}`);
+  }
+
   #require(set: DataSetId): VolumeRecord {
     const volume = this.recordOf(set);
     if (volume === undefined) throw new TaskOrgError('not_found', `the replicated volume of ${set} has been removed`);
@@ -115,30 +154,22 @@ export class Mounter {
   async #beginTerm(set: DataSetId, mountId: string): Promise<void> {
     const { dataDir, driver } = this.#ctx;
     const volume = this.#require(set);
-    const { id, parent, revision } = volume;
+    const { id, parent = id, checkpoint } = volume;
     if (!volume.inSync.includes(driver.peer.self))
       throw new TaskOrgError('no_runtime', 'this machine has no in-sync copy of its volumes');
-    const own = await readHeader(copyDir(dataDir, id));
-    const header =
-      own ?? (parent === undefined || volume.checkpoint > 0 ? undefined : await readHeader(copyDir(dataDir, parent)));
-    if (header === undefined || !isPromotable(header, volume.checkpoint)) {
-      const reason = header === undefined ? 'it is missing from the disk' : 'the disk holds an older state of it';
-      await this.commit(set, withdrawCopy, { set, id, revision, reason }, (now) => now?.revision !== revision);
-      throw new TaskOrgError('no_runtime', `this machine's copy of its volumes cannot be used: ${reason}`);
-    }
     if (volume.epochId === driver.peer.state().cluster?.epochId) return await this.#commitTerm(set, volume, mountId);
+    // The other copies are about to be given up.
+    const onDisk = existsSync(copyDir(dataDir, id)) || checkpoint > 0 ? id : parent;
+    await this.#requireIntact(set, await this.#link.call('inspect', { set, id: onDisk, checkpoint }));
     const next = { set, id: randomId(), mountId, parent: id };
     await this.commit(set, createVolume, next, (now) => now?.id === next.id);
   }
 
   async #commitTerm(set: DataSetId, volume: VolumeRecord, mountId: string): Promise<void> {
-    const { id, revision, inSync, term } = volume;
-    const asPrimary = { ...volume, primary: this.#ctx.driver.peer.self };
-    const { lost, minCopies } = this.planner.settingsFor(set, asPrimary, this.#link.mounts).plan;
-    // The first flush would otherwise wait for them.
-    const drop = lost.filter((node) => inSync.includes(node)).slice(0, Math.max(0, inSync.length - minCopies));
-    if (drop.includes(volume.primary)) this.planner.failedOver(set);
-    await this.commit(set, openVolume, { set, id, revision, mountId, drop }, (now) => (now?.term ?? 0) > term);
+    const { id, revision, term, primary } = volume;
+    if (this.#ctx.driver.clusterView().condition(primary).kind === 'lost') this.planner.failedOver(set);
+    // Lost members are dropped only once this machine's copy has proved intact.
+    await this.commit(set, openVolume, { set, id, revision, mountId, drop: [] }, (now) => (now?.term ?? 0) > term);
   }
 
   async #open(
@@ -153,7 +184,8 @@ export class Mounter {
       throw new TaskOrgError('no_quorum', `another machine has taken over ${set}`, { retryable: true });
     const { id, term, parent } = volume;
     const settings = this.planner.settingsFor(set, volume, this.#link.mounts, policy);
-    const request = { set, id, term, parent, mountId, mode, self: this.#ctx.driver.peer.self, ...settings };
+    const damaged = volume.damage === undefined ? [] : (volume.damage.nodes ?? volume.inSync);
+    const request = { set, id, term, parent, mountId, mode, damaged, self: this.#ctx.driver.peer.self, ...settings };
     const begun = this.#ctx.clock.mono();
     const opened = this.#link.call('open', request).catch((cause: Error) => {
       throw new TaskOrgError('runtime_failed', `its replicated volume cannot be mounted: ${cause.message}`, {
@@ -161,7 +193,7 @@ export class Mounter {
         cause,
       });
     });
-    await unlessAborted(opened, signal);
+    await this.#requireIntact(set, await unlessAborted(opened, signal));
     this.#ctx.log.info(
       { set, id, term, mode, ms: Math.round(this.#ctx.clock.mono() - begun) },
       'replicated volume mounted',

@@ -69,7 +69,7 @@ export class Planner {
     };
     this.#memory.set(set, memory);
     memory.policy = owner?.task.spec.replication ?? fallback ?? { ...memory.policy, minCopies: 1 };
-    const status = mounts.find((mount) => mount.set === set)?.status;
+    const { status, damage } = mounts.find((mount) => mount.set === set) ?? {};
     for (const { node, state, error } of status?.copies ?? []) {
       if (error === '' || state === 'streaming') memory.errorSince.delete(node);
       else if (!memory.errorSince.has(node)) memory.errorSince.set(node, now);
@@ -98,6 +98,7 @@ export class Planner {
         memory.policy.minCopies > 1 ||
         status?.copies.some(({ node, state }) => state === 'streaming' && !volume.inSync.includes(node)) === true,
       usedBytes: status?.usedBytes ?? 0,
+      hasLostBlocks: damage?.lost !== undefined,
       canRun: (node) => {
         const fits = owner === undefined || couldGoOn(view, owner.task, owner.slot, node);
         if (fits) memory.fittedAt.set(node, now);

@@ -6,6 +6,7 @@ import type { BackupService } from '../../backup/service.ts';
 import type { FeatureContext } from '../../context.ts';
 import { changeMembers } from '../core/commands.ts';
 import type { ReplicationContext } from './context.ts';
+import { IdleCopies } from './idle-copies.ts';
 import { Leftovers } from './leftovers.ts';
 import { MountReconciler } from './mount-reconciler.ts';
 import { Mounter } from './mounter.ts';
@@ -34,6 +35,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
   };
   const reconciler = new MountReconciler(ctx);
   const leftovers = new Leftovers(ctx);
+  const idleCopies = new IdleCopies(ctx);
   /** The records that a restarted agent finds on its disk may be older than its mounts. */
   let records: 'stale' | 'reading' | 'current' = 'stale';
   let timer: { readonly at: number; readonly handle: NodeJS.Timeout } | undefined;
@@ -61,6 +63,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
   const proposing = new Set<DataSetId>();
   link.handlers = {
     onChange: () => reconcileIn(DEBOUNCE_MS),
+    explain: (status) => reconciler.restarts.explain(status),
     propose: async ({ set, id, proposal }) => {
       if (proposing.has(set)) return;
       proposing.add(set);
@@ -80,7 +83,10 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
   });
   const rounds = startRounds(
     { clock, pauseMs: LEFTOVERS_MS },
-    () => leftovers.run(),
+    async () => {
+      await leftovers.run();
+      if (records === 'current') await idleCopies.run();
+    },
     (error) => log.warn({ error: String(error) }, 'cleanup of replicated volumes failed; retrying later'),
   );
   reconcileIn(0);

@@ -28,11 +28,13 @@ export class ServerLink {
   /** As last reported. */
   mounts: readonly MountView[] = [];
   /** Answers the server's calls. */
-  handlers: Pick<AgentCalls, 'propose' | 'offer'> & { onChange(): void } = {
-    propose: async () => {},
-    offer: () => Promise.reject(new Error('the peer is starting')),
-    onChange: () => {},
-  };
+  handlers: Pick<AgentCalls, 'propose' | 'offer'> & { onChange(): void; explain(status: VolumeStatus): VolumeStatus } =
+    {
+      propose: async () => {},
+      offer: () => Promise.reject(new Error('the peer is starting')),
+      onChange: () => {},
+      explain: (status) => status,
+    };
   readonly #dataDir: string;
   readonly #log: Log;
   #build: string | undefined;
@@ -56,7 +58,7 @@ export class ServerLink {
   statuses(): VolumeStatus[] {
     const silentMs = Math.round(performance.now() - (this.#askedAt ?? Number.POSITIVE_INFINITY));
     const silence = silentMs >= STALL_MS && { stalledMs: silentMs, error: 'its volume server does not answer' };
-    return this.mounts.map(({ status }) => ({ ...status, ...silence }));
+    return this.mounts.map(({ status }) => ({ ...this.handlers.explain(status), ...silence }));
   }
 
   /** Takes over a running server, or starts one if an earlier one may have left mounts. */

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { createCopy, stepCopy } from '../../../../src/features/replication/core/copy.ts';
 import type { ToCopy } from '../../../../src/features/replication/core/messages.ts';
 
-const HEADER = { term: 2, period: 10, checkpoint: 10 };
+const HEADER = { term: 2, period: 10, checkpoint: 10, confirmed: 9 };
 
 function loadCopy() {
   const state = createCopy({ extentBytes: 16, pieceBytes: 8 }, HEADER, new Map());
@@ -13,7 +13,9 @@ function loadCopy() {
 test('a new term is durable before it is answered', () => {
   const { receive, synced } = loadCopy();
   expect(receive({ type: 'hello', term: 3 })).toEqual([{ type: 'sync', header: { ...HEADER, term: 3 } }]);
-  expect(synced()).toEqual([{ type: 'reply', message: { type: 'state', checkpoint: 10, changed: [] } }]);
+  expect(synced()).toEqual([
+    { type: 'reply', message: { type: 'state', period: 10, checkpoint: 10, confirmed: 9, changed: [] } },
+  ]);
 });
 
 test('nothing that follows a refused hello is applied', () => {
@@ -24,7 +26,7 @@ test('nothing that follows a refused hello is applied', () => {
 
 test('flushes that arrive during a sync share the next one, and an unchanged header is not written', () => {
   const { receive, synced } = loadCopy();
-  const flush = () => receive({ type: 'flush', period: 10, checkpoint: 10 });
+  const flush = () => receive({ type: 'flush', period: 10, checkpoint: 10, confirmed: 10 });
   const sync = { type: 'sync', header: undefined };
   expect([flush(), flush(), flush()]).toEqual([[sync], [], []]);
   expect(synced()).toEqual([{ type: 'reply', message: { type: 'flushed', count: 1 } }, sync]);

@@ -15,13 +15,24 @@ const [SELF, REPLICA] = ['self', 'replica'] as [NodeId, NodeId];
 const config = { ...PRIMARY_CONFIG, extentBytes: 64, pieceBytes: 8, windowBytes: 32, piecesInFlight: 1 };
 const WRITE = { offset: 0, length: 4, data: new Uint8Array(4) };
 const good = (hash: string): Digest => ({ hash, isDamaged: false });
+const report = (checkpoint: number) => ({ type: 'state', period: 0, checkpoint, confirmed: 0, changed: [] }) as const;
 
 /** An open primary with one replica in sync. One extent was written before its checkpoint. */
 function openPrimary(changes: Partial<CopyPlan> = {}) {
   const plan = { copies: 2, minCopies: 1, targets: [REPLICA], lost: [], ...changes };
   const record = { revision: 1, inSync: [SELF, REPLICA], checkpoint: Number.MAX_SAFE_INTEGER };
   const state = createPrimary(
-    { config, term: 1, self: SELF, record, plan, stamps: new Map([[0, 1]]), checkpoint: 2 },
+    {
+      config,
+      term: 1,
+      self: SELF,
+      record,
+      plan,
+      stamps: new Map([[0, 1]]),
+      own: report(2),
+      hasCrashed: false,
+      damaged: [],
+    },
     0,
   );
   const clock = { now: 0 };
@@ -29,7 +40,7 @@ function openPrimary(changes: Partial<CopyPlan> = {}) {
   const flushed = (node: NodeId) => post({ type: 'reply', node, message: { type: 'flushed', count: 100 } });
   const connect = (checkpoint: number): PrimaryEffect[] => {
     post({ type: 'connected', node: REPLICA });
-    return post({ type: 'reply', node: REPLICA, message: { type: 'state', checkpoint, changed: [] } });
+    return post({ type: 'reply', node: REPLICA, message: report(checkpoint) });
   };
   const advance = (ms: number): PrimaryEffect[] => {
     clock.now += ms;
@@ -85,16 +96,33 @@ describe('members', () => {
   });
 });
 
-test('a period does not end during a write', () => {
+test('a checkpoint does not begin during a write', () => {
   const { state, post, advance } = openPrimary();
   const { period } = state;
   post({ type: 'write', request: 1, write: WRITE });
   post({ type: 'written' });
   post({ type: 'write', request: 2, write: WRITE });
-  expect(advance(config.periodMs)).toEqual([]);
+  advance(config.checkpointMs);
+  expect(state.stamp).toBe(period);
   expect(post({ type: 'written' }).filter((one) => one.type === 'send' && one.node === REPLICA)).toMatchObject([
     { message: { type: 'write', period } },
-    { message: { type: 'flush', period: period + 1 } },
+    { message: { type: 'flush', period: period + 2 } },
+  ]);
+});
+
+test('the last writes before a pause get durable checksums, and are confirmed to the copies', () => {
+  const { state, flushed, advance, writeAndFlush } = openPrimary();
+  const { period } = state;
+  state.confirmed = 0;
+  writeAndFlush();
+  const later = () => {
+    [SELF, REPLICA].flatMap(flushed);
+    return sent(advance(config.periodMs), 'flush')[0];
+  };
+  expect([later(), later(), later()]).toMatchObject([
+    { message: { period: period + 1, confirmed: period } },
+    { message: { period: period + 2, confirmed: period + 1 } },
+    undefined,
   ]);
 });
 

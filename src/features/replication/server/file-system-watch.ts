@@ -1,0 +1,58 @@
+import { statfsSync } from 'node:fs';
+import { formatBytes } from '../../../model/human-units.ts';
+import type { FileSystemFault } from './control.ts';
+import * as ext4 from './file-system.ts';
+
+const GROW_RETRY_MS = 60_000;
+/** ext4 refuses writes a little before its last block is used. */
+const FULL_BYTES = 256 * 1024;
+
+/** A mounted file system: its usage, its growth, and whether it takes writes. */
+export class FileSystemWatch {
+  sizeBytes = 0;
+  readonly #dir: string;
+  readonly #dataDir: string;
+  #growth = { error: '', retryAt: 0, limit: null as number | null };
+
+  constructor(dir: string, dataDir: string) {
+    this.#dir = dir;
+    this.#dataDir = dataDir;
+  }
+
+  /** Why it is smaller than it should be. Empty if it is not. */
+  get growthError(): string {
+    return this.#growth.error;
+  }
+
+  usage(): ext4.Usage {
+    const { blocks, bfree, bsize } = statfsSync(this.#dir);
+    return { sizeBytes: this.sizeBytes, usedBytes: (blocks - bfree) * bsize };
+  }
+
+  fault(): FileSystemFault | undefined {
+    const stopped = ext4.whyStopped(this.#dir);
+    if (stopped !== undefined) return stopped;
+    const { bavail, bsize, ffree } = statfsSync(this.#dir);
+    if (ffree === 0) return 'no-inodes';
+    return bavail * bsize < FULL_BYTES ? 'full' : undefined;
+  }
+
+  /** Resolves with whether it has grown. */
+  async growIfDue(limit: number | null): Promise<boolean> {
+    if (limit !== this.#growth.limit) this.#growth = { error: '', retryAt: 0, limit };
+    const growth = this.#growth;
+    const wanted = ext4.wantedBytes(limit, this.#dataDir);
+    if (performance.now() < growth.retryAt || !ext4.shouldGrow(this.usage(), limit, wanted)) return false;
+    growth.retryAt = Number.POSITIVE_INFINITY;
+    try {
+      if (!ext4.canGrowMounted()) throw new Error('this machine cannot grow a mounted file system; restart the task');
+      await ext4.grow(ext4.deviceAt(this.#dir), wanted);
+      this.sizeBytes = wanted;
+      growth.error = '';
+    } catch (error) {
+      growth.error = `it has not grown to ${formatBytes(wanted)}: ${(error as Error).message}`.slice(0, 400);
+    }
+    growth.retryAt = performance.now() + GROW_RETRY_MS;
+    return growth.error === '';
+  }
+}

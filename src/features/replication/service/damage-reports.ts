@@ -1,0 +1,89 @@
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
+import { DAMAGE_VERSION, type VolumeDamage, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { DataSetId } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { printable } from '../../../model/file-names.ts';
+import { DATA_NAME, type DamageView, dataRootOf, type MountView } from '../server/control.ts';
+import type { ReplicationContext } from './context.ts';
+
+// Keeps the record of a volume's damage in line with what its primary has found.
+
+const LISTED_FILES = 2;
+const PATH_LENGTH = 70;
+const LOOKUP_MS = 10_000;
+
+const shortened = (path: string): string =>
+  (path.length > PATH_LENGTH ? `...${path.slice(-PATH_LENGTH)}` : path).replaceAll(/\p{Cc}/gu, '?').toWellFormed();
+
+/** `file` is a path in the file system, as a byte string. */
+async function describeFile(ctx: ReplicationContext, set: DataSetId, file: string): Promise<string> {
+  const signal = AbortSignal.any([ctx.closing, AbortSignal.timeout(LOOKUP_MS)]);
+  const path = printable(file);
+  const found = await ctx.data.findInBackups(
+    set,
+    dataRootOf(ctx.dataDir, set),
+    path.slice(DATA_NAME.length + 1),
+    signal,
+  );
+  if (found === undefined) return shortened(path);
+  const { volumes = [] } = ownerOf(ctx.driver.peer.state(), set)?.task.spec ?? {};
+  const mountPath = volumes.find(({ name }) => found.part === `volume/${name}`)?.path ?? found.part;
+  const source = found.backup ? `newest backup with it: ${found.backup}` : 'in no backup that can be read';
+  return `${shortened(`${mountPath}${found.path}`)} (${source})`;
+}
+
+async function describeLoss(
+  ctx: ReplicationContext,
+  set: DataSetId,
+  lost: NonNullable<DamageView['lost']>,
+): Promise<string> {
+  if (lost.preventsMount)
+    return `its file system is damaged on every reachable copy, so the task waits; task-org backup restore ${set} starts from a backup`;
+  const files = await Promise.all(lost.files.slice(0, LISTED_FILES).map((file) => describeFile(ctx, set, file)));
+  const more = lost.files.length > LISTED_FILES ? ', and more' : '';
+  return `no reachable copy has a good version of some blocks, and reads of them fail: ${files.join(', ') || 'the journal or other metadata'}${more}`;
+}
+
+async function damageOf(
+  ctx: ReplicationContext,
+  set: DataSetId,
+  { suspects, lost }: DamageView,
+): Promise<VolumeDamage | null> {
+  if (lost !== undefined) return { reason: (await describeLoss(ctx, set, lost)).slice(0, 480) };
+  if (suspects.length === 0) return null;
+  const names = suspects.map((node) => peerName(ctx.driver.peer.state(), node)).join(', ');
+  return {
+    nodes: [...suspects],
+    reason: `damaged blocks on ${names} are being repaired; check that disk`.slice(0, 480),
+  };
+}
+
+export class DamageReports {
+  readonly #ctx: ReplicationContext;
+  /** By data set: the finding that was reported last, or is being reported. */
+  readonly #reported = new Map<DataSetId, { readonly key: string; isBusy: boolean }>();
+
+  constructor(ctx: ReplicationContext) {
+    this.#ctx = ctx;
+  }
+
+  update({ set, term, damage: found }: MountView, volume: VolumeRecord): void {
+    const { driver, mounter, log } = this.#ctx;
+    const last = this.#reported.get(set);
+    if (found === undefined || last?.isBusy || !clusterSupports(driver.peer.state(), DAMAGE_VERSION)) return;
+    const isIntact = found.lost === undefined && found.suspects.length === 0;
+    const key = JSON.stringify([term, found]);
+    if (isIntact && volume.damage === undefined) this.#reported.delete(set);
+    if (isIntact ? volume.damage === undefined : last?.key === key) return;
+    const report = { key, isBusy: true };
+    this.#reported.set(set, report);
+    void damageOf(this.#ctx, set, found)
+      .then(async (damage) => {
+        if (found.lost !== undefined) log.error({ set, damage: damage?.reason }, 'a replicated volume has lost data');
+        await mounter.reportDamage(set, volume, damage);
+        report.isBusy = false;
+      })
+      .catch(() => this.#reported.delete(set));
+  }
+}

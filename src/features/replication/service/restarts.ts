@@ -1,0 +1,93 @@
+import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { DAMAGE_VERSION, replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { DataSetId } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import type { VolumeStatus } from '../../../model/volume-status.ts';
+import { assignedTo, noteRestart } from '../core/commands.ts';
+import type { MountView } from '../server/control.ts';
+import type { ReplicationContext } from './context.ts';
+
+// Restarts a task whose volume has stopped working, where a new mount cures that.
+
+/** No more restarts than this within the time. The latest is also reported for that long. */
+const LIMIT = { restarts: 3, withinMs: 600_000 };
+
+interface Restart {
+  readonly mountId: string;
+  readonly cause: string;
+  readonly at: number;
+}
+
+function isCuredByMounting({ fault, awaitsGrowth, damage }: MountView, { inSync }: VolumeRecord): boolean {
+  // e2fsck would wait for the lost blocks, with the task down.
+  if (fault === undefined || damage === undefined || damage.lost !== undefined) return false;
+  if (fault === 'full' || fault === 'no-inodes') return awaitsGrowth;
+  // With another copy, the task moves there.
+  return fault !== 'sync-failed' || inSync.length === 1;
+}
+
+export class Restarts {
+  readonly #ctx: ReplicationContext;
+  readonly #history = new Map<string, Restart[]>();
+
+  constructor(ctx: ReplicationContext) {
+    this.#ctx = ctx;
+  }
+
+  #recent(set: string): Restart[] {
+    const recent = this.#history.get(set)?.filter(({ at }) => this.#ctx.clock.mono() - at < LIMIT.withinMs) ?? [];
+    if (recent.length === 0) this.#history.delete(set);
+    return recent;
+  }
+
+  /** A fault lasts only seconds if the restart cures it, so the status goes on telling of it. */
+  explain(status: VolumeStatus): VolumeStatus {
+    const recent = this.#recent(status.set);
+    const last = recent.at(-1);
+    if (last === undefined) return status;
+    const limit = `the task has been restarted ${LIMIT.restarts} times in ${LIMIT.withinMs / 60_000} minutes, so the next restart waits`;
+    if (status.error === '') return { ...status, error: `the task was restarted because ${last.cause}` };
+    return recent.length < LIMIT.restarts ? status : { ...status, error: `${status.error}; ${limit}` };
+  }
+
+  run(): void {
+    const { driver, mounter, starting, clock, log } = this.#ctx;
+    const state = driver.peer.state();
+    const { self } = driver.peer;
+    for (const [key, volume] of replicatedVolumes.all(state)) {
+      const set = key as DataSetId;
+      if (volume.primary !== self || volume.active === undefined || starting.has(set)) continue;
+      const mount = mounter.mountOf(set);
+      // The server and the holder were killed together, and the replica gets only errors.
+      if (mount === undefined && this.#kill(set))
+        log.error({ set }, 'a replicated volume is no longer mounted; its task is killed so that it can start again');
+      if (mount?.phase !== 'mounted' || !isCuredByMounting(mount, volume)) continue;
+      const recent = this.#recent(set);
+      if (recent.length >= LIMIT.restarts || recent.at(-1)?.mountId === mount.mountId || !this.#kill(set)) continue;
+      const cause = mount.status.error;
+      this.#history.set(set, [...recent, { mountId: mount.mountId, cause, at: clock.mono() }]);
+      log.error({ set, cause }, 'a replicated volume has stopped working; its task is restarted');
+      // A process that waits for a flush cannot be killed.
+      if (mount.fault === 'sync-failed')
+        this.#ctx.link.call('close', { mountId: mount.mountId, force: true }).catch(() => {});
+      if (clusterSupports(state, DAMAGE_VERSION))
+        void driver.propose(noteRestart.create({ by: self, at: clock.wall() }, { set, cause }));
+    }
+  }
+
+  /** False if no replica of the slot runs here. */
+  #kill(set: DataSetId): boolean {
+    const { driver, supervisor } = this.#ctx;
+    const state = driver.peer.state();
+    const owner = ownerOf(state, set);
+    const isOwners = (replica: { taskId: TaskId; slot: number } | undefined): boolean =>
+      replica !== undefined && replica.taskId === owner?.task.id && replica.slot === owner.slot.slot;
+    if (assignedTo(state, set) !== driver.peer.self) return false;
+    if (!driver.peer.replicas().some((replica) => isOwners(replica) && replica.state === 'running')) return false;
+    for (const replicaId of supervisor.registered().keys())
+      if (isOwners(parseReplicaId(replicaId))) supervisor.deadline(replicaId, undefined);
+    return true;
+  }
+}
