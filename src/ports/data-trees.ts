@@ -49,9 +49,10 @@ export interface DataTrees {
   parts(root: ChunkId, signal: AbortSignal): Promise<readonly string[]>;
   /**
    * Yields a file or a whole directory in tree order: each entry, then its content in pieces that add up to `sizeBytes`. `path`
-   * is as in `list`; a part's name selects that part, and '' everything. Yields nothing for an unknown path.
+   * is as in `list`; a part's name selects that part, and '' everything. Yields nothing for an unknown path. With a null
+   * path it yields everything, and the entries have `hardLinkTo`, `extents` and `xattrs`.
    */
-  walk(root: ChunkId, path: string, signal: AbortSignal): AsyncIterable<TreeEntry | Uint8Array>;
+  walk(root: ChunkId, path: string | null, signal: AbortSignal): AsyncIterable<TreeEntry | Uint8Array>;
   /** The differences in name order. Contents and link targets count; owners, modes and times do not. */
   changes(older: ChunkId, newer: ChunkId, signal: AbortSignal): AsyncIterable<readonly TreeChange[]>;
   /** Compares the directories with a snapshot byte by byte. Returns a description of the first difference, or ''. */
@@ -137,6 +138,25 @@ export interface TreeEntry extends TreeFile {
   readonly gid: number;
   /** The target of a symbolic link. */
   readonly target: string;
+  /** The path of an earlier entry that is the same file. No content follows. */
+  readonly hardLinkTo?: string;
+  /** Only for a file with holes: the ranges whose content follows. They start and end at multiples of 512, or at the file's end. */
+  readonly extents?: readonly Extent[];
+  readonly xattrs?: readonly Xattr[];
+}
+
+/** Per file. Further holes count as zeros. */
+export const MAX_EXTENTS = 1_000_000;
+
+export interface Extent {
+  readonly offset: number;
+  readonly length: number;
+}
+
+export interface Xattr {
+  /** One character per byte. */
+  readonly name: string;
+  readonly value: Uint8Array;
 }
 
 export interface TreeChange {

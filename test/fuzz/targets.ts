@@ -1,5 +1,6 @@
 import type { FuzzTarget } from './target.ts';
 import { apiTargets } from './targets/api.ts';
+import { archiveTargets } from './targets/archive.ts';
 import { bootTargets } from './targets/boot.ts';
 import { chainTargets } from './targets/chains.ts';
 import { diskTargets } from './targets/disk.ts';
@@ -18,6 +19,7 @@ export const allTargets = (): FuzzTarget[] => [
   ...streamTargets(),
   ...diskTargets(),
   ...exportTargets(),
+  ...archiveTargets(),
   ...bootTargets(),
   ...serviceTargets(),
   ...apiTargets(),

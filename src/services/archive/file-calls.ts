@@ -10,7 +10,9 @@ export interface FileCalls {
   lstat(path: Buffer): Result<fs.Stats | undefined>;
   mkdir(path: Buffer, options: fs.MakeDirectoryOptions): Result;
   open(path: Buffer, flags: string, mode: number): Result<number>;
-  writeFile(fd: number, bytes: Uint8Array): Result;
+  /** Returns how many bytes were written. */
+  write(fd: number, bytes: Uint8Array, position: number): Result<number>;
+  ftruncate(fd: number, sizeBytes: number): Result;
   close(fd: number): Result;
   utimes(path: Buffer, atime: Date, mtime: Date): Result;
   rename(from: Buffer, to: Buffer): Result;
@@ -18,11 +20,14 @@ export interface FileCalls {
   chmod(path: Buffer, mode: number): Result;
 }
 
+const write = promisify(fs.write);
+
 export const ASYNC_CALLS: FileCalls = {
   lstat: (path) => fs.promises.lstat(path).catch(() => undefined),
   mkdir: fs.promises.mkdir,
   open: promisify(fs.open),
-  writeFile: promisify(fs.writeFile),
+  write: async (fd, bytes, position) => (await write(fd, bytes, 0, bytes.length, position)).bytesWritten,
+  ftruncate: promisify(fs.ftruncate),
   close: promisify(fs.close),
   utimes: fs.promises.utimes,
   rename: fs.promises.rename,
@@ -34,7 +39,8 @@ export const BLOCKING_CALLS: FileCalls = {
   lstat: (path) => fs.lstatSync(path, { throwIfNoEntry: false }),
   mkdir: fs.mkdirSync,
   open: fs.openSync,
-  writeFile: fs.writeFileSync,
+  write: (fd, bytes, position) => fs.writeSync(fd, bytes, 0, bytes.length, position),
+  ftruncate: fs.ftruncateSync,
   close: fs.closeSync,
   utimes: fs.utimesSync,
   rename: fs.renameSync,

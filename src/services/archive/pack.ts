@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { bytesOfName, printableOf } from '../../model/file-names.ts';
-import { END_BYTES, type Packable, paddingAfter, tarHeader } from './tar-header.ts';
+import { END_BYTES, type Packable, paddingAfter, storedBytesOf, tarHeader } from './tar-header.ts';
 
 // Streams files of a backup or of this machine's disk as a tar archive. Each entry is followed by its content, in pieces.
 
@@ -28,9 +28,10 @@ export function packFiles(items: AsyncIterable<Packable | Uint8Array>, nameOf: (
         }
         const padding = endOfFile();
         const path = nameOf(item.path);
-        const sizeBytes = item.kind === 'file' ? item.sizeBytes : 0;
+        const sizeBytes = storedBytesOf(item);
+        const link = item.hardLinkTo !== undefined && { hardLinkTo: nameOf(item.hardLinkTo) };
         file = path === '' ? undefined : { path, sizeBytes, left: sizeBytes };
-        yield file === undefined ? padding : Buffer.concat([padding, tarHeader({ ...item, path, sizeBytes })]);
+        yield file === undefined ? padding : Buffer.concat([padding, tarHeader({ ...item, path, ...link })]);
       }
       yield Buffer.concat([endOfFile(), new Uint8Array(END_BYTES)]);
     } catch (error) {

@@ -2,12 +2,12 @@ import { execFile } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { link, lstat, rm, symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { Readable } from 'node:stream';
 import { promisify } from 'node:util';
-import { extract, type Header } from 'tar-stream';
 import { TaskOrgError } from '../../model/errors.ts';
-import { bytesOfName as raw, printable, printableOf } from '../../model/file-names.ts';
+import { bytesOfName as raw, printableOf } from '../../model/file-names.ts';
+import type { Xattr } from '../../ports/data-trees.ts';
 import { ASYNC_CALLS, BLOCKING_CALLS, type FileCalls } from './file-calls.ts';
+import { readTar, type TarEntry } from './tar-reader.ts';
 
 // Unpacks a tar stream into a directory that nothing else writes to meanwhile. The archive is not trusted: nothing is created outside
 // the directory or written through a link. Paths are kept in printable form, and become bytes again at each system call.
@@ -19,6 +19,8 @@ export interface UnpackOptions {
   readonly owner?: 'kept' | 'self';
   /** Names that may be in it. */
   accepts?(name: string): boolean;
+  /** Without it, extended attributes are dropped. It must not follow a link at `path`. */
+  setXattr?(path: Buffer, xattr: Xattr): void | Promise<void>;
   /** Faster, for a command that has nothing else to do. Never in the agent. */
   readonly mayBlock?: boolean;
 }
@@ -46,6 +48,9 @@ export async function whatIsAt(dir: string, names: readonly string[]): Promise<'
 const isRoot = process.getuid?.() === 0;
 const SETUID = 0o4000;
 const SETGID = 0o2000;
+const DEFAULT_ACL = 'system.posix_acl_default';
+/** Default ACLs wait in memory until the end. Real ones have some dozens of bytes. */
+const MAX_DEFAULT_ACL_BYTES = 64 * 1024 * 1024;
 const partialIn = (dir: string): Buffer => raw(join(dir, `.task-org-${randomUUID().slice(-12)}.partial`));
 
 /** Returns how many files there were. Throws invalid_input for an archive that is none, or leads out. */
@@ -60,45 +65,48 @@ export async function unpackFiles(
   const top = options.top === undefined ? undefined : printableOf(options.top);
   const fs = options.mayBlock ? BLOCKING_CALLS : ASYNC_CALLS;
   const destination: Destination = { fs, dir, top };
-  const directories: { readonly path: string; readonly mode: number }[] = [];
-  const tar = extract({ filenameEncoding: 'latin1' } as Parameters<typeof extract>[0]);
-  const input = Readable.from(source, { objectMode: false });
-  input.on('error', (error) => tar.destroy(error));
-  input.pipe(tar as unknown as NodeJS.WritableStream);
-  let files = 0;
+  const directories: { readonly path: string; readonly mode: number; readonly acl: Xattr | undefined }[] = [];
+  let [files, aclBytes] = [0, 0];
   try {
-    for await (const entry of tar) {
+    for await (const entry of readTar(source)) {
       signal.throwIfAborted();
-      const header = decoded(entry.header);
-      const names = namesOf(header.name);
-      if (top !== undefined && names.length > 0) names[0] = top;
-      if (names.length > 0) {
-        if (options.accepts?.(names.join('/')) === false)
-          throw new TaskOrgError(
-            'invalid_input',
-            `the archive holds ${names.join('/')}, which is no part of this data`,
-          );
-        const path = await place(destination, names, header.type);
-        await make(destination, entry as AsyncIterable<Uint8Array>, header, path);
-        if (isRoot && options.owner !== 'self') {
-          const { uid, gid } = options.owner === 'kept' ? { uid: header.uid ?? 0, gid: header.gid ?? 0 } : owner;
-          await fs.lchown(raw(path), uid, gid);
-        }
-        const mode = (header.mode ?? 0o644) & 0o7777;
-        if (header.type === 'file' || header.type === 'fifo')
-          await fs.chmod(raw(path), await safeMode(path, mode, header));
-        if (header.type !== 'directory') files++;
-        else {
-          await fs.chmod(raw(path), mode | 0o700);
-          if ((mode & 0o700) !== 0o700) directories.push({ path, mode });
-        }
+      const { type, mode } = entry;
+      const names = namesOf(entry.name);
+      if (names.length === 0) continue;
+      if (top !== undefined) names[0] = top;
+      if (options.accepts?.(names.join('/')) === false)
+        throw new TaskOrgError('invalid_input', `the archive holds ${names.join('/')}, which is no part of this data`);
+      const path = await place(destination, names, type);
+      await make(destination, entry, path);
+      if (type !== 'directory') files++;
+      // The file has its metadata already, and a change of owner would clear its setuid bit and capabilities.
+      if (type === 'hard-link') continue;
+      if (isRoot && options.owner !== 'self') {
+        const { uid, gid } = options.owner === 'kept' ? entry : owner;
+        await fs.lchown(raw(path), uid, gid);
       }
-      entry.resume();
+      if (type === 'symlink') continue;
+      // `user.*` first, because it needs the write permission that an ACL may remove.
+      for (const xattr of entry.xattrs.toSorted((a, b) => (a.name < b.name ? 1 : -1)))
+        if (xattr.name !== DEFAULT_ACL) await options.setXattr?.(raw(path), xattr);
+      await fs.chmod(raw(path), type === 'directory' ? mode | 0o700 : await safeMode(path, entry));
+      const acl = options.setXattr && entry.xattrs.find(({ name }) => name === DEFAULT_ACL);
+      if (type === 'directory' && (acl || (mode & 0o700) !== 0o700)) directories.push({ path, mode, acl });
+      aclBytes += acl?.value.length ?? 0;
+      if (aclBytes > MAX_DEFAULT_ACL_BYTES)
+        throw new TaskOrgError('too_large', 'the archive has too many default ACLs', { hint: 'pack it without them' });
     }
-    // Last, and children first, because a directory's mode may forbid writing.
-    for (const { path, mode } of directories.reverse()) await fs.chmod(raw(path), mode);
+    // Last, and children first: a directory's mode may forbid writing, and new files would inherit its default ACL.
+    for (const { path, mode, acl } of directories.reverse()) {
+      if (acl) await options.setXattr?.(raw(path), acl);
+      await fs.chmod(raw(path), mode);
+    }
   } catch (cause) {
-    input.destroy();
+    if ((cause as NodeJS.ErrnoException).code === 'EFBIG')
+      throw new TaskOrgError('too_large', 'a file in the archive is larger than this file system allows', {
+        cause,
+        hint: 'tar -tvf FILE shows the sizes; pack it without that file',
+      });
     if (cause instanceof TaskOrgError || signal.aborted || (cause as NodeJS.ErrnoException).errno !== undefined)
       throw cause;
     throw new TaskOrgError('invalid_input', 'this is no tar archive, or not all of one', { cause });
@@ -106,20 +114,8 @@ export async function unpackFiles(
   return files;
 }
 
-/** With names in printable form. tar-stream decodes pax records as UTF-8, and reads a negative time as one second later. */
-function decoded(header: Header): Header {
-  const pax = (header as { readonly pax?: Readonly<Record<string, string>> | null }).pax;
-  const ms = header.mtime?.getTime() ?? 0;
-  return {
-    ...header,
-    name: pax?.path ? printableOf(pax.path) : printable(header.name),
-    linkname: pax?.linkpath ? printableOf(pax.linkpath) : printable(header.linkname ?? ''),
-    mtime: new Date(ms < 0 ? ms - 1000 : ms),
-  };
-}
-
 /** Drops setuid and setgid if the file has another owner than in the archive, because the program would run as that owner. */
-async function safeMode(path: string, mode: number, { uid, gid }: Header): Promise<number> {
+async function safeMode(path: string, { mode, uid, gid }: TarEntry): Promise<number> {
   if ((mode & (SETUID | SETGID)) === 0) return mode;
   const now = await lstat(raw(path));
   return mode & ~(now.uid === uid ? 0 : SETUID) & ~(now.gid === gid ? 0 : SETGID);
@@ -133,7 +129,7 @@ function namesOf(path: string): string[] {
 }
 
 /** Creates the entry's parents, and removes what is at its path. A directory stays, and so does what a file replaces once it is complete. */
-async function place(destination: Destination, names: readonly string[], type: Header['type']): Promise<string> {
+async function place(destination: Destination, names: readonly string[], type: TarEntry['type']): Promise<string> {
   const { fs, dir, checkedParent } = destination;
   const path = join(dir, names.join('/'));
   let at = dir;
@@ -148,15 +144,13 @@ async function place(destination: Destination, names: readonly string[], type: H
   const there = await fs.lstat(raw(path));
   if (there?.isDirectory() === true && type !== 'directory')
     throw new TaskOrgError('refused', `${names.join('/')} is a directory there, and a file in the archive`);
-  const isFile = type === 'file' || type === 'contiguous-file';
-  if (there !== undefined && !there.isDirectory() && !isFile) await rm(raw(path));
+  if (there !== undefined && !there.isDirectory() && type !== 'file') await rm(raw(path));
   return path;
 }
 
 async function make(
   { fs, dir, top }: Destination,
-  content: AsyncIterable<Uint8Array>,
-  { type, name, linkname, mtime }: Header,
+  { type, name, target, mtime, sizeBytes, content }: TarEntry,
   path: string,
 ): Promise<void> {
   switch (type) {
@@ -164,7 +158,7 @@ async function make(
       await fs.mkdir(raw(path), { recursive: true });
       return;
     case 'symlink':
-      await symlink(raw(linkname ?? ''), raw(path));
+      await symlink(raw(target), raw(path));
       return;
     case 'fifo': {
       // Node cannot create a pipe, and can pass only UTF-8 to a program.
@@ -173,24 +167,27 @@ async function make(
       await fs.rename(partial, raw(path));
       return;
     }
-    case 'link': {
-      const names = namesOf(linkname ?? '');
+    case 'hard-link': {
+      const names = namesOf(target);
       if (top !== undefined && names.length > 0) names[0] = top;
       await link(raw(await existing(dir, names)), raw(path));
       return;
     }
-    case 'file':
-    case 'contiguous-file': {
+    case 'file': {
       // An archive that breaks off leaves no truncated file under the real name.
       const partial = partialIn(dirname(path));
       const fd = await fs.open(partial, 'wx', 0o600);
       try {
         try {
-          for await (const piece of content) await fs.writeFile(fd, piece);
+          let end = 0;
+          for await (const { offset, bytes } of content)
+            for (end = offset; end < offset + bytes.length; )
+              end += await fs.write(fd, bytes.subarray(end - offset), end);
+          if (end < sizeBytes) await fs.ftruncate(fd, sizeBytes);
         } finally {
           await fs.close(fd);
         }
-        if (mtime != null) await fs.utimes(partial, mtime, mtime);
+        await fs.utimes(partial, mtime, mtime);
         await fs.rename(partial, raw(path));
       } catch (error) {
         await rm(partial, { force: true });

@@ -259,7 +259,7 @@ class DirectoryTrees implements DataTrees {
     return await this.#reader.call('partsOf', root, signal);
   }
 
-  walk(root: ChunkId, path: string, signal: AbortSignal): AsyncIterable<TreeEntry | Uint8Array> {
+  walk(root: ChunkId, path: string | null, signal: AbortSignal): AsyncIterable<TreeEntry | Uint8Array> {
     return this.#reader.stream('walk', { root, path }, signal);
   }
 

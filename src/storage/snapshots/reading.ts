@@ -1,7 +1,7 @@
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
-import type { TreeEntry, TreeFile } from '../../ports/data-trees.ts';
+import { type Extent, MAX_EXTENTS, type TreeEntry, type TreeFile, type Xattr } from '../../ports/data-trees.ts';
 import {
   type Entry,
   entriesOf,
@@ -13,12 +13,14 @@ import {
   targetOf,
 } from './index-reader.ts';
 import { decodeIndex, idsOf, type Part, type Root } from './snapshot-format.ts';
+import { textOf } from './system-calls.ts';
 import { printable } from '../../model/file-names.ts';
 
 // Queries that read a snapshot without restoring it. They are generators, so the worker produces each batch on demand.
 
 const IDS_PER_BATCH = 1024;
 const ZEROS_BYTES = 1024 * 1024;
+const SECTOR_BYTES = 512;
 
 /**
  * Yields the root, the index chunks level by level, and then the content chunks. Subtrees shared with `than` are skipped without
@@ -135,10 +137,10 @@ export const partsOf = (chunks: ChunkLoader, id: ChunkId): readonly string[] =>
 export function* walk(
   chunks: ChunkLoader,
   id: ChunkId,
-  path: string,
+  path: string | null,
 ): Generator<TreeEntry | Uint8Array, void, undefined> {
   const loaded = new LoadedChunks(chunks);
-  for (const item of walkIndex(chunks, id, path))
+  for (const item of path === null ? walkExactly(chunks, id) : walkIndex(chunks, id, path))
     if ('path' in item) yield item;
     else yield* bytesOf(item, loaded);
 }
@@ -166,6 +168,76 @@ export function* walkIndex(
         } else yield* piecesOf(entry);
       }
   }
+}
+
+/** Like `walkIndex` for the whole snapshot, but with hard links, holes and extended attributes. */
+function* walkExactly(chunks: ChunkLoader, id: ChunkId): Generator<TreeEntry | Piece, void, undefined> {
+  for (const part of readRoot(chunks, id).parts) {
+    let rows: Entry[] = [];
+    for (const leaf of entriesOf(chunks, part))
+      for (const entry of leaf) {
+        if (entry.kind === 'more') rows.push(entry);
+        else {
+          yield* exactEntry(part.name, rows);
+          rows = [entry];
+        }
+      }
+    yield* exactEntry(part.name, rows);
+  }
+}
+
+/** `rows`: an entry and its `more` rows. */
+function* exactEntry(part: string, rows: readonly Entry[]): Generator<TreeEntry | Piece, void, undefined> {
+  const [entry] = rows;
+  if (entry === undefined || entry.kind === 'whiteout') return;
+  if (entry.kind === 'same')
+    return yield { ...treeEntry(part, entry), hardLinkTo: displayPath(part, firstPathOf(entry)) };
+  const xattrs: Xattr[] = [];
+  for (let i = 0; i + 1 < entry.xattrs.length; i += 2)
+    xattrs.push({ name: textOf(entry.xattrs[i] as Uint8Array), value: Uint8Array.from(entry.xattrs[i + 1] ?? []) });
+  const extents = extentsOf(rows, entry.size);
+  const isSparse = entry.kind === 'file' && (extents[0]?.length ?? 0) < entry.size;
+  yield { ...treeEntry(part, entry), xattrs, ...(isSparse && { extents }) };
+  let next = 0;
+  for (const [offset, piece] of placedPieces(rows)) {
+    if (piece.chunk !== undefined) {
+      yield piece;
+      continue;
+    }
+    // Of a hole, only what lies within an extent.
+    for (let position = offset; position < offset + piece.length; ) {
+      const extent = extents[next];
+      if (extent === undefined) break;
+      const end = Math.min(offset + piece.length, extent.offset + extent.length);
+      const length = end - Math.max(position, extent.offset);
+      if (length > 0) yield { ...piece, length };
+      position = Math.max(position, end);
+      if (end === extent.offset + extent.length) next++;
+    }
+  }
+}
+
+function* placedPieces(rows: readonly Entry[]): Generator<readonly [offset: number, piece: Piece], void, undefined> {
+  let offset = 0;
+  for (const row of rows)
+    for (const piece of piecesOf(row)) {
+      yield [offset, piece];
+      offset += piece.length;
+    }
+}
+
+/** The ranges that hold data, widened to whole sectors. */
+function extentsOf(rows: readonly Entry[], sizeBytes: number): Extent[] {
+  const extents: { offset: number; length: number }[] = [];
+  for (const [offset, { chunk, length }] of placedPieces(rows)) {
+    if (chunk === undefined) continue;
+    const start = offset - (offset % SECTOR_BYTES);
+    const end = Math.min(sizeBytes, Math.ceil((offset + length) / SECTOR_BYTES) * SECTOR_BYTES);
+    const last = extents.at(-1);
+    if (last && (start <= last.offset + last.length || extents.length === MAX_EXTENTS)) last.length = end - last.offset;
+    else extents.push({ offset: start, length: end - start });
+  }
+  return extents;
 }
 
 const treeEntry = (part: string, entry: Entry): TreeEntry => ({

@@ -4,6 +4,7 @@ import { endianness } from 'node:os';
 import { getSystemErrorName } from 'node:util';
 import { printable } from '../../model/file-names.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import type { Xattr } from '../../ports/data-trees.ts';
 import { bindLibc } from './libc-symbols.ts';
 
 // Linux calls that node:fs lacks: nanosecond times, holes, extended attributes, fifos, syncfs, and calls relative to an open
@@ -334,12 +335,10 @@ export function trimHeap(): void {
   }
 }
 
-export interface Xattr {
-  readonly name: string;
-  readonly value: Uint8Array;
-}
+export type { Xattr };
 
-const within = (directory: number, name: string): string => `/proc/self/fd/${directory}/${name}`;
+const within = (directory: number | undefined, name: string): string =>
+  directory === undefined ? name : `/proc/self/fd/${directory}/${name}`;
 
 /** The attributes whose names `keep` accepts, up to XATTR_VALUE_BYTES per file. Empty if the file system has none. */
 export function xattrsOf(directory: number, name: string, keep: (name: string) => boolean): Xattr[] {
@@ -358,7 +357,7 @@ export function xattrsOf(directory: number, name: string, keep: (name: string) =
 }
 
 /** False if the file system or this process's privileges do not allow it. */
-export function setXattr(directory: number, name: string, xattr: Xattr): boolean {
+export function setXattr(directory: number | undefined, name: string, xattr: Xattr): boolean {
   result.buffer.set(xattr.value);
   return (
     libc.lsetxattr(put(first, within(directory, name)), put(second, xattr.name), result.at, xattr.value.length, 0) === 0

@@ -108,7 +108,7 @@ export class TreeWorkerMethods {
     return partsOf(this.#chunks, root);
   }
 
-  *walk({ root, path }: InTree): Generator<TreeEntry | Moved<Uint8Array<ArrayBuffer>>> {
+  *walk({ root, path }: InTree<string | null>): Generator<TreeEntry | Moved<Uint8Array<ArrayBuffer>>> {
     for (const item of walk(this.#chunks, root, path)) yield item instanceof Uint8Array ? moved(item) : item;
   }
 
@@ -162,9 +162,9 @@ interface Compared {
   readonly than: ChunkId | undefined;
 }
 
-interface InTree {
+interface InTree<Path = string> {
   readonly root: ChunkId;
-  readonly path: string;
+  readonly path: Path;
 }
 
 function moved(piece: Uint8Array): Moved<Uint8Array<ArrayBuffer>> {

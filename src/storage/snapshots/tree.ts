@@ -9,7 +9,9 @@ import {
   namesIn,
   openDirectory,
   PATH_BYTES,
+  setXattr,
   statAt,
+  textOf,
   type Xattr,
   xattrsOf,
 } from './system-calls.ts';
@@ -150,6 +152,11 @@ const OPAQUE = 'trusted.overlay.opaque';
 /** The attributes that belong to the data. Security labels and overlayfs's bookkeeping are specific to this machine. */
 export const isKeptXattr = (name: string): boolean =>
   name.startsWith('user.') || name.startsWith('system.posix_acl_') || name === 'security.capability' || name === OPAQUE;
+
+/** Like a restore, it skips what the file system or this process's privileges do not allow. Does not follow a link at `path`. */
+export function setKeptXattr(path: Uint8Array, xattr: Xattr): void {
+  if (isKeptXattr(xattr.name)) setXattr(undefined, textOf(path), xattr);
+}
 
 /** The open directories from a part's root down to the current one. Each is opened from its parent, never through a symbolic link. */
 export class OpenPath {

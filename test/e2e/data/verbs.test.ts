@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { request } from 'node:http';
@@ -8,6 +9,7 @@ import type { BackupView, VolumeView } from '../../../src/services/api/schemas-d
 import type { TaskView } from '../../../src/services/api/schemas.ts';
 import { decodeFrames, encodeFrame, FRAME } from '../../../src/services/remote/stream-frames.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // What people do with the data of a task, as they type it, on three real peers: each step goes on from the one before.
 
@@ -157,6 +159,27 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     expect(await ok('volume', 'import', '--yes', 'notes', archive)).toMatch(
       /^notes continues from \w{12}: .* 5\.7MiB\n$/,
     );
+  });
+
+  it.skipIf(lacks('program:tar'))(
+    'keeps hard links, holes and attributes through an import and an export',
+    async () => {
+      const home = join(cluster.dir, 'files');
+      const sh = (script: string): string => execFileSync('sh', ['-ec', script], { cwd: home, encoding: 'utf8' });
+      sh('mkdir -p volume/data; cd volume/data; truncate -s 1G disk; echo end >>disk; ln disk twin');
+      sh('tar -cSf in.tar --format=pax --pax-option=SCHILY.xattr.user.colour:=green volume/data/disk volume/data/twin');
+      await ok('volume', 'import', '--yes', 'notes', join(home, 'in.tar'));
+      const archive = await ok('volume', 'export', 'notes');
+      await ok('volume', 'import', '--yes', 'notes', join(home, 'notes.tar'));
+      expect(archive.length).toBeLessThan(20_000);
+      writeFileSync(join(home, 'out.tar'), archive);
+      expect(sh('tar -tvvf out.tar --xattrs')).toMatch(
+        / 1073741828 .*disk\n +x: 5 user\.colour\n.*twin link to volume\/data\/disk/,
+      );
+    },
+  );
+
+  it('starts with the imported files', async () => {
     await ok('start', 'notes');
     await ok('apply', '--wait', '-f', await documentOf('notes'));
     expect(await ok('exec', 'notes', 'sh', '-c', 'wc -c < data/deep/big; wc -c < data/list; ls data')).toMatch(

@@ -5,7 +5,7 @@ import { importFiles } from '../service/import-files.ts';
 import type { BackupRecord } from '../../../model/backups.ts';
 import { inBackup } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import type { DataPart } from '../../../ports/data-trees.ts';
+import type { DataPart, Xattr } from '../../../ports/data-trees.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
 import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
 import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
@@ -62,6 +62,7 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     {
       schema: {
         summary: 'Files of a backup (default: the newest) as a tar stream',
+        description: 'Without a path, the archive keeps hard links, holes and extended attributes.',
         params: VolumeParam,
         querystring: query({ path: Path, backup: Type.Optional(Type.String()) }),
         response: { 200: bytesOf(TAR_TYPE, 'the last component of the path, and all below it'), ...errors },
@@ -74,7 +75,9 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const path = request.query.path === undefined ? '' : inBackup(slot.task, request.query.path);
       const signal = whileWaited(reply);
       await data.blobs.get(backup, signal);
-      const items = data.trees.walk(backup.root, path, signal)[Symbol.asyncIterator]();
+      const items = data.trees
+        .walk(backup.root, request.query.path === undefined ? null : path, signal)
+        [Symbol.asyncIterator]();
       const first = await items.next();
       if (first.done === true && path !== '') throw noSuchFile(slot.id, path, backup);
       const above = path.slice(0, path.lastIndexOf('/') + 1).length;
@@ -165,5 +168,8 @@ async function replaceAll(
   const known = new Set(parts.map((p) => p.name));
   const isKnown = (name: string): boolean =>
     [...known].some((part) => name === part || name.startsWith(`${part}/`) || part.startsWith(`${name}/`));
-  await unpackFiles(source, dir, { owner: 'kept', accepts: isKnown }, signal);
+  // Loaded on demand, because it brings the native bindings into this thread.
+  const setXattr = async (path: Buffer, xattr: Xattr): Promise<void> =>
+    (await import('../../../storage/snapshots/tree.ts')).setKeptXattr(path, xattr);
+  await unpackFiles(source, dir, { owner: 'kept', accepts: isKnown, setXattr }, signal);
 }
