@@ -23,9 +23,9 @@ export interface ObjectStore {
   read(name: string, signal: AbortSignal, range?: ByteRange): Promise<Uint8Array>;
   /**
    * A failed or interrupted write may leave the start of the object under its name.
-   * If the root is missing, the first write must be of an object at the top.
+   * `anchor` names an object that the caller has just seen. If the location vanishes with it, the write fails instead of creating it anew.
    */
-  write(name: string, parts: readonly Uint8Array[], signal: AbortSignal): Promise<void>;
+  write(name: string, parts: readonly Uint8Array[], signal: AbortSignal, anchor?: string): Promise<void>;
   /** A missing object is no error. */
   remove(name: string, signal: AbortSignal): Promise<void>;
   close(): Promise<void>;

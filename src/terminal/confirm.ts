@@ -9,10 +9,14 @@ export async function confirm(question: string, yes: boolean | undefined, flag =
     throw new TaskOrgError('refused', 'nothing was changed: there is no terminal to ask for confirmation', {
       hint: `add ${flag}`,
     });
+  if (!/^y(es)?$/i.test(await ask(`${question} [y/N] `))) throw new TaskOrgError('refused', 'nothing was changed');
+}
+
+/** Reads one answer at the terminal. */
+export async function ask(question: string): Promise<string> {
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   try {
-    const answer = await terminal.question(`${escapeText(question)} [y/N] `);
-    if (!/^y(es)?$/i.test(answer.trim())) throw new TaskOrgError('refused', 'nothing was changed');
+    return (await terminal.question(escapeText(question))).trim();
   } finally {
     terminal.close();
   }

@@ -1,9 +1,8 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
-import { type FileHandle, open } from 'node:fs/promises';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, relative } from 'node:path';
+import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { openRclone } from '../../src/adapters/rclone/rclone-store.ts';
 import { directoryStore } from '../../src/features/export/repository/directory-store.ts';
@@ -19,10 +18,11 @@ const dir = mkdtempSync(join(tmpdir(), 'taskorg-stores-'));
 afterAll(() => rmSync(dir, { recursive: true, force: true }));
 afterEach(() => vi.unstubAllEnvs());
 
-const directory = (name: string): StoreConnection => ({
-  location: { kind: 'directory', path: join(dir, name) },
-  credentials: {},
-});
+/** For programs that stand in for rclone and connect nowhere. */
+const UNUSED: StoreConnection = {
+  location: { kind: 's3', bucket: 'unused', path: '', endpoint: 'http://127.0.0.1:1' },
+  credentials: { accessKeyId: 'id', secretAccessKey: 'not-a-secret' },
+};
 
 function commandLine(pid: string): string {
   try {
@@ -38,36 +38,13 @@ const commandLinesWith = (text: string): string[] =>
 
 describe('in memory', () => objectStoreContract(() => memoryStore()));
 
-describe('a directory', () => objectStoreContract(() => directoryStore(join(dir, 'plain'))));
+describe('a directory', () => objectStoreContract(() => directoryStore(mkdtempSync(join(dir, 'plain')))));
 
-describe.skipIf(lacks('linux', 'program:rclone'))('rclone on a directory', () => {
-  objectStoreContract(() => openRclone(directory('with space/and:colon')));
-
-  it("ignores the machine's rclone settings", async () => {
-    vi.stubEnv('RCLONE_DRY_RUN', 'true');
-    const store = await openRclone(directory('settings'));
-    onTestFinished(() => store.close());
-    await store.write('one', [Buffer.from('x')], NEVER);
-    expect(existsSync(join(dir, 'settings/one'))).toBe(true);
-  });
-
-  it('syncs a written file and the directories that lead to it', async () => {
-    const store = await openRclone(directory('synced'));
-    const handle = await open(dir);
-    const synced: string[] = [];
-    const spy = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'sync');
-    spy.mockImplementation(async function (this: FileHandle) {
-      synced.push(relative(dir, readlinkSync(`/proc/self/fd/${this.fd}`)));
-    });
-    onTestFinished(async () => void (await Promise.all([spy.mockRestore(), handle.close(), store.close()])));
-    await store.write('a/one', [Buffer.from('x')], NEVER);
-    expect(synced).toEqual(['synced/a/one', 'synced/a', 'synced', '']);
-  });
-
+describe.skipIf(lacks('linux'))('a failing rclone', () => {
   it('gives up on an rclone that hangs, as it does on a dead network mount', async () => {
     const program = join(dir, 'hanging');
     writeFileSync(program, '#!/bin/sh\nexec sleep 600\n', { mode: 0o755 });
-    const store = await openRclone(directory('hang'), { program, idleMs: 20, retryForMs: 0 });
+    const store = await openRclone(UNUSED, { program, idleMs: 20, retryForMs: 0 });
     onTestFinished(() => store.close());
     await expect(store.list('', NEVER)).rejects.toMatchObject({ code: 'unreachable' });
     await expect(store.read('one', NEVER)).rejects.toMatchObject({ code: 'unreachable' });
@@ -77,10 +54,27 @@ describe.skipIf(lacks('linux', 'program:rclone'))('rclone on a directory', () =>
     const program = join(dir, 'refused');
     writeFileSync(program, '#!/bin/sh\necho "dial tcp: connection refused" >&2; exit 1\n', { mode: 0o755 });
     const stop = new AbortController();
-    const store = await openRclone(directory('retry'), { program, onRetry: (error) => stop.abort(error) });
+    const store = await openRclone(UNUSED, { program, onRetry: (error) => stop.abort(error) });
     onTestFinished(() => store.close());
     await expect(store.list('', stop.signal)).rejects.toMatchObject({ code: 'aborted' });
     expect(stop.signal.reason.message).toContain('the server does not answer');
+  });
+});
+
+describe.skipIf(lacks('linux', 'program:rclone', 'file:/usr/sbin/sshd'))('rclone on SFTP', () => {
+  let server: StorageServer;
+  beforeAll(async () => {
+    server = await startSshd();
+    return server.stop;
+  });
+  objectStoreContract(() => openRclone(server.connection('with space/and:colon')));
+
+  it("ignores the machine's rclone settings", async () => {
+    vi.stubEnv('RCLONE_DRY_RUN', 'true');
+    const store = await openRclone(server.connection('settings'));
+    onTestFinished(() => store.close());
+    await store.write('one', [Buffer.from('x')], NEVER);
+    expect(existsSync(join(server.dataDir, 'settings/one'))).toBe(true);
   });
 
   it('ends when its parent is killed', async () => {
@@ -91,22 +85,23 @@ describe.skipIf(lacks('linux', 'program:rclone'))('rclone on a directory', () =>
       console.log('written');`;
     const module = new URL('../../src/adapters/rclone/rclone-store.ts', import.meta.url).href;
     const parent = spawn(process.execPath, ['--input-type=module', '-e', script, module], {
-      env: { ...process.env, CONNECTION: JSON.stringify(directory('orphan')) },
+      env: { ...process.env, CONNECTION: JSON.stringify(server.connection('orphan')) },
     });
     await once(parent.stdout, 'data');
-    expect(commandLinesWith(join(dir, 'orphan'))).toHaveLength(1);
+    expect(commandLinesWith(join(server.dataDir, 'orphan'))).toHaveLength(1);
     parent.kill('SIGKILL');
-    await expect.poll(() => commandLinesWith(join(dir, 'orphan')), { timeout: 30_000 }).toEqual([]);
+    await expect.poll(() => commandLinesWith(join(server.dataDir, 'orphan')), { timeout: 30_000 }).toEqual([]);
   });
-});
 
-describe.skipIf(lacks('linux', 'program:rclone', 'file:/usr/sbin/sshd'))('rclone on SFTP', () => {
-  let server: StorageServer;
-  beforeAll(async () => {
-    server = await startSshd();
-    return server.stop;
+  it('leaves no object where the anchor has vanished', async () => {
+    const store = await openRclone(server.connection('vanishing'));
+    onTestFinished(() => store.close());
+    await store.write('anchor', [], NEVER);
+    await store.write('a/one', [Buffer.from('x')], NEVER, 'anchor');
+    rmSync(join(server.dataDir, 'vanishing'), { recursive: true });
+    await expect(store.write('a/two', [Buffer.from('x')], NEVER, 'anchor')).rejects.toThrow('has no anchor any more');
+    expect(await store.list('', NEVER)).toEqual([]);
   });
-  objectStoreContract(() => openRclone(server.connection('contract')));
 
   it('has no credentials in its command line', async () => {
     const store = await openRclone(server.connection('public'));

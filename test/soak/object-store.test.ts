@@ -205,13 +205,6 @@ describe.skipIf(lacks('soak', 'root', 'program:rclone', 'file:/usr/sbin/sshd'))(
     writeFileSync(withSmallDisk, script, { mode: 0o755 });
   });
 
-  it('is reported for a directory', async () => {
-    const program = join(dir, 'rclone');
-    writeFileSync(program, `#!/bin/sh\nexec ${withSmallDisk} rclone "$@"\n`, { mode: 0o755 });
-    const store = await open({ location: { kind: 'directory', path: small }, credentials: {} }, { program });
-    await expect(store.write('one', [DATA], NEVER)).rejects.toMatchObject(failure('disk_full', 'the target is full'));
-  });
-
   it('is reported for SFTP', async () => {
     const server = await startSshd({ prefix: [withSmallDisk] });
     onTestFinished(server.stop);

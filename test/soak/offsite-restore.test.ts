@@ -231,7 +231,7 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
     expect([await user.sh('db', 'cat data/row'), ...(await readPool([0]))]).toEqual(['new', 'new0']);
   });
 
-  it.skipIf(lacks('program:rclone'))('restores from a target by name, as of a time', async () => {
+  it('restores from a target by name, as of a time', async () => {
     mkdirSync(join(home, 'target'));
     await submit(sleeper('notes', WITH_DATA));
     await user.sh('notes', 'echo new >data/row');

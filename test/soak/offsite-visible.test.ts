@@ -15,7 +15,7 @@ const RESOLVED_MS = 30_000 + WAIT_MS;
 /** The runner has the lowest priority, and a run may have to wait for a lost pruner. */
 const RUN_MS = 180_000;
 
-test.skipIf(lacks('soak', 'program:rclone'))(
+test.skipIf(lacks('soak'))(
   'a stale and damaged target shows in the commands, and alerts once across a change of master',
   { timeout: 900_000 },
   async () => {

@@ -1,5 +1,3 @@
-import { open } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { backoffMs } from '../../model/backoff.ts';
@@ -81,31 +79,34 @@ class RcloneStore implements ObjectStore {
     });
   }
 
-  async write(name: string, parts: readonly Uint8Array[], signal: AbortSignal): Promise<void> {
-    const { location } = this.#connection;
+  async write(name: string, parts: readonly Uint8Array[], signal: AbortSignal, anchor?: string): Promise<void> {
     const headers = { 'content-length': parts.reduce((sum, part) => sum + part.length, 0) };
-    await this.#retry(`cannot write ${name} to ${this.label}`, signal, async (signal) => {
+    const action = `cannot write ${name} to ${this.label}`;
+    // rclone creates missing directories and has no conditional write, so the anchor is checked before a retry and afterwards.
+    const checkAnchor = async (signal: AbortSignal): Promise<void> => {
+      if (anchor === undefined || anchor === name || (await this.#requestIfThere('HEAD', anchor, signal))) return;
+      await this.#requestIfThere('DELETE', name, signal).catch(() => {});
+      throw new TaskOrgError('not_found', `${action}: it has no ${anchor} any more`, {
+        hint: 'bring the location back',
+      });
+    };
+    let attempts = 0;
+    await this.#retry(action, signal, async (signal) => {
+      if (attempts++ > 0) await checkAnchor(signal);
       const post = () => this.#request({ method: 'POST', name, headers, body: parts }, signal);
       await post().catch(async (failure) => {
         if (!needsChecksum(failure)) throw failure;
         this.#useMultipart();
         await post();
       });
-      if (location.kind === 'directory') await this.#flush(join(location.path, name));
     });
+    await this.#retry(action, signal, checkAnchor);
   }
 
   async remove(name: string, signal: AbortSignal): Promise<void> {
-    const { location } = this.#connection;
-    await this.#retry(`cannot remove ${name} from ${this.label}`, signal, async (signal) => {
-      try {
-        await this.#request({ method: 'DELETE', name }, signal);
-      } catch (failure) {
-        if (isMissing(failure)) return;
-        throw failure;
-      }
-      if (location.kind === 'directory') await this.#flush(dirname(join(location.path, name)));
-    });
+    await this.#retry(`cannot remove ${name} from ${this.label}`, signal, (signal) =>
+      this.#requestIfThere('DELETE', name, signal),
+    );
   }
 
   async close(): Promise<void> {
@@ -118,6 +119,17 @@ class RcloneStore implements ObjectStore {
     if (this.#server === undefined || this.#server.hasEnded)
       this.#server = new RcloneServer(this.#launch, remotePath(this.#connection.location), this.#stallMs);
     return this.#server.request(request, signal);
+  }
+
+  /** False if the object is missing. */
+  async #requestIfThere(method: 'HEAD' | 'DELETE', name: string, signal: AbortSignal): Promise<boolean> {
+    try {
+      await this.#request({ method, name }, signal);
+      return true;
+    } catch (failure) {
+      if (isMissing(failure)) return false;
+      throw failure;
+    }
   }
 
   /** Buckets with Object Lock demand a checksum, which rclone sends only with the parts of a multipart upload. */
@@ -175,22 +187,6 @@ class RcloneStore implements ObjectStore {
     }
   }
 
-  /** rclone does not call fsync. Any of the directories above the path may be new. */
-  async #flush(path: string): Promise<void> {
-    const top = dirname(this.#connection.location.path);
-    const work = async (): Promise<void> => {
-      await fsync(path);
-      // Some network file systems cannot sync a directory, and the root's parent may be unreadable.
-      for (let above = path; above.length > top.length; above = dirname(above))
-        await fsync(dirname(above)).catch((error: NodeJS.ErrnoException) => {
-          if (!['EINVAL', 'ENOTSUP', 'EACCES'].includes(error.code ?? '')) throw error;
-        });
-    };
-    await unlessAborted(work(), AbortSignal.timeout(this.#stallMs)).catch((error: Error) => {
-      throw new RcloneFailure(error instanceof TaskOrgError ? 'timeout: fsync did not return' : error.message);
-    });
-  }
-
   async #retry<T>(action: string, given: AbortSignal, attempt: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const signal = AbortSignal.any([given, this.#closed.signal]);
     let deadline: number | undefined;
@@ -214,13 +210,4 @@ class RcloneStore implements ObjectStore {
 
 function checkName(name: string): void {
   if (!OBJECT_NAME.test(name)) throw new TaskOrgError('invalid_input', `'${name}' is not a valid name for an object`);
-}
-
-async function fsync(path: string): Promise<void> {
-  const file = await open(path, 'r');
-  try {
-    await file.sync();
-  } finally {
-    await file.close();
-  }
 }

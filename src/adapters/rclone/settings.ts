@@ -65,7 +65,7 @@ const S3_SETTINGS = {
 async function remoteSettings(program: string, { location, credentials }: StoreConnection): Promise<Settings> {
   switch (location.kind) {
     case 'directory':
-      return { type: 'local', no_set_modtime: 'true' };
+      throw new TaskOrgError('internal', 'a directory is not opened through rclone');
     case 's3':
       return {
         type: 's3',

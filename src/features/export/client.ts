@@ -1,10 +1,13 @@
+export { describeDamage, type Listed, listSnapshots, throwIfDamaged } from './cli/verify.ts';
 export type { ExportedData, Manifest } from './manifest.ts';
 export { parseRecoveryKey, recoveryKeyId } from './recovery-key.ts';
 export { directoryStore } from './repository/directory-store.ts';
 export { PACK_BYTES } from './repository/encoding.ts';
+export { ignoreDamaged } from './repository/header.ts';
+export { clusterOf } from './repository/manifests.ts';
 export { openRepository } from './repository/repository.ts';
-export type { Repository, Snapshots } from './repository/types.ts';
-export { checkPresent } from './restore-check.ts';
+export type { Repository } from './repository/types.ts';
+export { checkPresent, readOrExplain } from './restore-check.ts';
 export { isUnfinishedRestore, restoreExport } from './restore-export.ts';
 export { createTransfer } from './restore-transfer.ts';
 export { openLocation, openSource, type Source } from './source.ts';

@@ -8,7 +8,7 @@ import { type Exported, type ExportOptions, exportPath, writeExport } from './wr
 
 export interface DirectoryOptions extends ExportOptions {
   readonly dir: string;
-  /** The number of exports to keep, including this one. */
+  /** The number of this cluster's exports to keep, including this one. */
   readonly keep: number;
   /** A recovery key that the operator supplied. */
   readonly key: Uint8Array | undefined;
@@ -34,7 +34,7 @@ export async function exportToDirectory(client: ApiClient, options: DirectoryOpt
       await options.onKey(key, initialise !== undefined);
       await initialise?.();
       const exported = await writeExport(client, repository, { ...options, key });
-      await repository.prune({ keep: (snapshots) => snapshots.slice(0, keep) });
+      await repository.prune({ clusterId: view.clusterId, key, keep: (snapshots) => snapshots.slice(0, keep) });
       return exported;
     } finally {
       await release();

@@ -10,8 +10,8 @@ import type { ImageView } from '../images/client.ts';
 import type { Uploaded } from '../job-files/schemas.ts';
 import { scheduleRestore } from '../jobs/restore.ts';
 import type { FeatureRestore, FeatureRestores } from '../restore.ts';
+import { contentsOf } from './contents.ts';
 import type { ExportedTask, Manifest } from './manifest.ts';
-import { checkPresent, contentsOf } from './restore-check.ts';
 import { isEverything, type Selection, select } from './restore-selection.ts';
 import { createTransfer, type Transfer } from './restore-transfer.ts';
 import type { ExportView } from './routes.ts';
@@ -56,8 +56,6 @@ export async function restoreExport(
   featureRestores: FeatureRestores,
 ): Promise<Restored> {
   const selected = withoutImages(select(source.manifest, options), options.skipImages ?? []);
-  // An image is only needed if the cluster lacks it.
-  await checkPresent(source, contentsOf({ ...selected, images: [] }));
   const isFull = isEverything(options);
   const features = [...(await featureRestores(client, source.manifest, isFull ? undefined : selected.tasks))];
   if (isFull) features.push(scheduleRestore(client, selected, (name) => sendJobInputs(work, name)));
@@ -65,11 +63,8 @@ export async function restoreExport(
   const wanted = selected.tasks.filter((task) => actionFor(task) !== 'skip');
   await checkNames(client, selected.clusterId, wanted);
   const manifest = await remainingOf(client, { ...selected, tasks: wanted });
-  const contents = contentsOf(manifest);
-  const images = contents.filter(({ kind }) => kind === 'image');
-  await checkPresent(source, images);
   const transfer = createTransfer(client, source, options.stagingDir, progress);
-  await transfer.prepare(contents);
+  await transfer.prepare(contentsOf(manifest));
   await options.beforeChanges?.();
 
   const work: Work = { client, manifest, transfer, features, progress, lacking: new Set() };

@@ -4,11 +4,12 @@ import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { formatBytes } from '../../model/human-units.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 import type { ProgressReporter } from '../../terminal/progress.ts';
+import type { Content } from './contents.ts';
 import { downloadCache } from './download-cache.ts';
 import type { ImageHead } from './import-frames.ts';
 import { inParallel } from './repository/objects.ts';
 import { DamagedData } from './repository/reader.ts';
-import { type Content, damageError, idsOf } from './restore-check.ts';
+import { checkPresent, damageError, idsOf } from './restore-check.ts';
 import { missingOnPeer, sendChunks } from './send-chunks.ts';
 import type { ImportSpace, Staged } from './snapshot-routes.ts';
 import type { Source } from './source.ts';
@@ -95,6 +96,8 @@ export function createTransfer(
 
   return {
     prepare: async (contents) => {
+      await checkPresent(source, contents, progress.step);
+      const inDoubt = new Map<ChunkId, Set<ChunkId>>();
       space = await client.get<ImportSpace>('/v1/import/space').catch((error: unknown) => {
         if (toTaskOrgError(error).code !== 'not_found') throw error;
         return undefined;
@@ -107,6 +110,7 @@ export function createTransfer(
         // Asks again, because data sets share chunks.
         const ids = await unsent(content);
         const unread = new Set(ids);
+        inDoubt.set(content.list, unread);
         async function* chunks(): AsyncGenerator<StoredBytes> {
           for await (const chunk of (goesToPeer(content) ? reader : checked).chunks(ids)) {
             unread.delete(chunk.id);
@@ -117,8 +121,7 @@ export function createTransfer(
           if (goesToPeer(content)) await stage(content.list, chunks());
           else for await (const { stored } of chunks()) moved(stored.length);
         } catch (error) {
-          const [chunk] = unread;
-          if (error instanceof DamagedData && chunk) throw await damageError(source, contents, chunk, error);
+          if (error instanceof DamagedData) throw await damageError(source, contents, progress.step, inDoubt);
           const { code, message, hint = 'the same command again resumes' } = toTaskOrgError(error);
           throw new TaskOrgError(code, `nothing was changed: ${content.label}: ${message}`, { cause: error, hint });
         }

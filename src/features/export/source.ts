@@ -7,14 +7,16 @@ import { NAME_PATTERN } from '../../model/task-spec.ts';
 import type { ObjectStore } from '../../ports/object-store.ts';
 import { hasConnectionOptions, readConnection } from '../../terminal/connection-options.ts';
 import { parsePointInTime } from '../../terminal/point-in-time.ts';
+import { type ClusterChoice, chooseCluster, describeClusters } from './choose-cluster.ts';
 import { readKeyFile } from './cli/recovery-key-file.ts';
 import type { SourceFlags } from './cli/source-options.ts';
 import type { Manifest } from './manifest.ts';
 import { parseRecoveryKey, recoveryKeyId } from './recovery-key.ts';
 import { directoryStore } from './repository/directory-store.ts';
-import { timeOf as timeIn } from './repository/manifests.ts';
+import { ignoreDamaged } from './repository/header.ts';
+import { clusterOf, timeOf as timeIn } from './repository/manifests.ts';
 import { openRepository } from './repository/repository.ts';
-import type { Repository, RepositoryReader, Snapshots } from './repository/types.ts';
+import type { Repository, RepositoryReader, Snapshot } from './repository/types.ts';
 
 // Opens the exports that a user names by directory, URL or off-site target. Nothing here writes to them.
 
@@ -38,9 +40,9 @@ export interface OpenSnapshot {
 export interface Source extends OpenSnapshot {
   readonly kind: Location['kind'];
   readonly label: string;
-  /** The errors of unreadable snapshots that would have been chosen instead. */
-  readonly skipped: readonly string[];
-  /** The snapshots before this one, newest first. */
+  /** The unreadable snapshots that would have been chosen instead, and the other clusters that have snapshots here. */
+  readonly warnings: readonly string[];
+  /** The same cluster's snapshots before this one, newest first. */
   earlier(): AsyncIterable<OpenSnapshot>;
   close(): Promise<void>;
 }
@@ -76,29 +78,47 @@ export async function openLocation(
 
 const holdsExport = (dir: string): boolean => ['export.json', 'manifests'].some((name) => existsSync(`${dir}/${name}`));
 
-/** Chooses a snapshot and checks the key. Throws invalid_input, not_found, refused or wrong_version. */
+/**
+ * Chooses a snapshot and checks the key. Throws invalid_input, not_found, refused or wrong_version. The name of a target means the
+ * snapshots of the cluster that has it, unless `isForLostCluster`.
+ */
 export async function openSource(
   client: ApiClient,
   from: string,
   options: SourceFlags,
   openTarget: OpenTarget,
+  isForLostCluster = false,
 ): Promise<Source> {
   const at = options.at === undefined ? undefined : timeOf(options.at, Date.now());
   const location = await openLocation(client, from, options, openTarget);
   try {
-    return await openSnapshot(location, at);
+    const own = async (): Promise<string> => (await client.get<{ clusterId: string }>('/v1/version')).clusterId;
+    const meansOwn = location.kind === 'target' && !isForLostCluster;
+    return await openSnapshot(location, at, { cluster: options.cluster, own: meansOwn ? own : undefined });
   } catch (error) {
     await location.store.close();
     throw error;
   }
 }
 
-/** Opens the last snapshot at or before `at` (epoch ms), or the newest. Closing the result closes the store. */
-export async function openSnapshot({ kind, store, key }: Location, at: number | undefined): Promise<Source> {
+/** Opens one cluster's last snapshot at or before `at` (epoch ms), or the newest. Closing the result closes the store. */
+export async function openSnapshot(
+  { kind, store, key }: Location,
+  at: number | undefined,
+  choice: Omit<ClusterChoice, 'at'> = {},
+): Promise<Source> {
   if (key === undefined) throw noKey('the recovery key is required: --key-file FILE, or --key KEY');
   const closing = new AbortController();
   const repository = openRepository(store, closing.signal);
-  const { sound, broken } = await listChecked(repository, key);
+  const { sound: all, broken, header } = await listChecked(repository, key);
+  const owned = all.map((one) => ({
+    ...one.about,
+    clusterId: clusterOf(one, header, key) ?? 'unknown',
+    taskNames: () => taskNamesOf(one, key),
+  }));
+  const cluster = await chooseCluster(store.label, owned, { ...choice, at });
+  const isChosen = (clusterId: string | undefined): boolean => cluster === undefined || clusterId === cluster;
+  const sound = all.filter((_, i) => isChosen(owned[i]?.clusterId));
   const index = sound.findIndex(({ about }) => at === undefined || about.at <= at);
   const chosen = sound[index];
   const skipped = broken.filter(
@@ -108,9 +128,13 @@ export async function openSnapshot({ kind, store, key }: Location, at: number | 
   const wanted = skipped.find(({ name }) => at === undefined || chosen === undefined || timeIn(name) === at);
   if (wanted !== undefined) throw wanted.error;
   if (chosen === undefined)
-    throw new TaskOrgError('not_found', `${store.label} holds no export that old`, {
-      hint: `the oldest is of ${new Date(sound.at(-1)?.about.at ?? 0).toISOString()}`,
-    });
+    throw new TaskOrgError(
+      'not_found',
+      `${store.label} holds no export that old${cluster ? ` of cluster ${cluster}` : ''}`,
+      {
+        hint: `the oldest is of ${new Date(sound.at(-1)?.about.at ?? 0).toISOString()}`,
+      },
+    );
   const open = async (snapshot: typeof chosen): Promise<OpenSnapshot> => ({
     at: snapshot.about.at,
     manifest: snapshot.open(key),
@@ -120,7 +144,12 @@ export async function openSnapshot({ kind, store, key }: Location, at: number | 
     ...(await open(chosen)),
     kind,
     label: store.label,
-    skipped: skipped.map(({ error }) => error.message),
+    warnings: [
+      ...skipped.map(({ error }) => `a newer snapshot was skipped: ${error.message}`),
+      ...describeClusters(owned.filter(({ clusterId }) => !isChosen(clusterId))).map(
+        ({ path, message }) => `another cluster has ${message}; to use them, add --cluster ${path}`,
+      ),
+    ],
     earlier: async function* () {
       for (const snapshot of sound.slice(index + 1)) yield await open(snapshot);
     },
@@ -131,24 +160,31 @@ export async function openSnapshot({ kind, store, key }: Location, at: number | 
   };
 }
 
-async function listChecked(repository: Repository, key: Uint8Array): Promise<Snapshots> {
+/** One cluster's damaged manifest must not prevent the restore of another. */
+function taskNamesOf(snapshot: Snapshot, key: Uint8Array): string[] {
+  try {
+    return snapshot.open(key).tasks.map(({ name }) => name);
+  } catch {
+    return ['unreadable'];
+  }
+}
+
+async function listChecked(repository: Repository, key: Uint8Array) {
+  const header = await repository.header().catch(ignoreDamaged);
   const snapshots = await repository.snapshots();
   if (snapshots.sound.length + snapshots.broken.length === 0)
     throw new TaskOrgError('not_found', `${repository.label} holds no export`, {
       hint: 'check the path; task-org backup export and task-org offsite now make one',
     });
   // A damaged header does not block a restore, because opening a manifest checks the key too.
-  const header = await repository.header().catch((error: unknown) => {
-    if (toTaskOrgError(error).code !== 'invalid_input') throw error;
-  });
   if (header !== undefined && header.keyId !== recoveryKeyId(key))
     throw new TaskOrgError('refused', `this is not the recovery key of ${repository.label}`, {
       hint: 'it was shown at the first export or by offsite add; if that cluster still exists: task-org backup export ... --key-file FILE, or task-org offsite key',
     });
-  return snapshots;
+  return { ...snapshots, header };
 }
 
-async function keyOf({ key, keyFile }: SourceFlags): Promise<Uint8Array | undefined> {
+export async function keyOf({ key, keyFile }: SourceFlags): Promise<Uint8Array | undefined> {
   if (key !== undefined) return parseRecoveryKey(key);
   if (keyFile === undefined) return undefined;
   const found = await readKeyFile(keyFile === '-' ? '/dev/stdin' : keyFile);

@@ -9,7 +9,7 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { join } from 'node:path';
+import { join, relative } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { formatRecoveryKey, newRecoveryKey } from '../../../src/features/export/recovery-key.ts';
 import { directory, offsiteOf, RECOVERY_KEY, startLedger } from '../../features/offsite/site.ts';
@@ -67,7 +67,10 @@ describe('a directory as an off-site target', { timeout: 120_000 }, () => {
     const [pack = ''] = filesBelow(join(disk, 'packs')).sort((a, b) => statSync(b).size - statSync(a).size);
     writeFileSync(pack, readFileSync(pack).fill(0, 100_000, 100_100));
     const { check } = await offsite.run('vault', 'verify', { sample: 'all' });
-    expect(check?.problems).toEqual([expect.stringContaining('damaged')]);
+    expect(check?.problems).toEqual([
+      expect.stringMatching(`^${relative(disk, pack)}: damaged or missing; needed for ledger.0 in snapshot`),
+      expect.stringMatching(/^snapshot .* is damaged$/),
+    ]);
     const { results } = await offsite.when('vault', 'is repaired', ({ state }) => state === 'ok');
     expect(results[0]).toMatchObject({ kind: 'backup', removed: { snapshots: 1 }, check: { problems: [] } });
     expect(filesBelow(disk)).not.toContain(pack);

@@ -9,6 +9,7 @@ import { downloadCache } from '../../../src/features/export/download-cache.ts';
 import type { ExportedTask, Manifest } from '../../../src/features/export/manifest.ts';
 import { formatRecoveryKey, newRecoveryKey } from '../../../src/features/export/recovery-key.ts';
 import { openRepository } from '../../../src/features/export/repository/repository.ts';
+import { readOrExplain } from '../../../src/features/export/restore-check.ts';
 import { type RestoreOptions, restoreExport } from '../../../src/features/export/restore-export.ts';
 import { throughElections } from '../../../src/features/export/restore-retry.ts';
 import { select } from '../../../src/features/export/restore-selection.ts';
@@ -158,13 +159,34 @@ describe('a restore from a target', () => {
     const pack = packOf(tuesday);
     store.objects.delete(pack);
     await expect(restore()).rejects.toMatchObject({
-      message: 'nothing was changed: memory lacks data of db.0 (1 chunks)',
-      details: [{ path: 'db.0', message: expect.stringContaining(pack) }],
+      message: `nothing was changed: ${pack} in memory is damaged or missing; needed for db.0`,
       hint: expect.stringContaining('--at 2026-05-25T08:00:00.000Z'),
     });
     expect(changes).toEqual([]);
     expect((await restore({}, MONDAY)).at).toBe(MONDAY);
   });
+
+  it.each([flipBit, (pack: string) => store.objects.delete(pack)])(
+    'names all damaged objects at once',
+    async (spoil) => {
+      const [image, own, common] = [block, tuesday, shared].map(packOf) as [string, string, string];
+      flipBit(image);
+      spoil(own);
+      flipBit(common);
+      await expect(fakeCluster().restore()).rejects.toMatchObject({
+        message: expect.stringContaining('3 objects in memory are damaged or missing'),
+        details: [
+          { path: image, message: `needed for image ${IMAGE} of web` },
+          { path: own, message: 'needed for db.0' },
+          { path: common, message: 'needed for db.0, web.0' },
+        ],
+      });
+      const source = await openSnapshot({ kind: 'url', store, key }, undefined);
+      await expect(all(readOrExplain(source, tuesday.id, [tuesday.id, shared.id]))).rejects.toMatchObject({
+        details: [own, common].map((path) => ({ path, message: 'needed for db.0' })),
+      });
+    },
+  );
 
   it.each([flipBit, (pack: string) => store.objects.delete(pack)])(
     'goes on without a bad image if told',
@@ -265,8 +287,8 @@ describe('the source', () => {
     store.objects.set(name, new Uint8Array(3));
     const open = (at: string) => openSource(noClient, 'cloud', { at }, openTarget);
     await expect(open('2026-05-26T08:00:00.000Z')).rejects.toThrow(name);
-    expect(await open('2026-05-26')).toMatchObject({ at: MONDAY, skipped: [expect.stringContaining(name)] });
-    expect(await open('2026-05-25')).toMatchObject({ at: MONDAY, skipped: [] });
+    expect(await open('2026-05-26')).toMatchObject({ at: MONDAY, warnings: [expect.stringContaining(name)] });
+    expect(await open('2026-05-25')).toMatchObject({ at: MONDAY, warnings: [] });
   });
 
   it('takes an age, and reads a date as before', () => {

@@ -5,6 +5,8 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { layoutOf, pathOf } from '../../../src/storage/chunks/layout.ts';
 import { newRecoveryKey } from '../../../src/features/export/recovery-key.ts';
 import { featureRestores } from '../../../src/features/restores.ts';
+import { contentsOf } from '../../../src/features/export/contents.ts';
+import { checkPresent } from '../../../src/features/export/restore-check.ts';
 import { restoreExport } from '../../../src/features/export/restore-export.ts';
 import { directoryStore } from '../../../src/features/export/repository/directory-store.ts';
 import { openSnapshot } from '../../../src/features/export/source.ts';
@@ -82,15 +84,17 @@ describe('an export that is restored', () => {
     await expect(restore()).rejects.toThrow(/was changed, or sealed with another recovery key/);
   });
 
-  it('names the tasks whose data it lacks; the others can be had alone', async () => {
+  it('names the tasks whose data it lacks, and an earlier export that is whole', async () => {
+    const source = () => openSnapshot({ kind: 'directory', store: directoryStore(made.dir), key: made.key }, undefined);
+    const check = async () => source().then((one) => checkPresent(one, contentsOf(one.manifest), silent.step));
+    await check();
     rmSync(pathOf(layoutOf(chunksIn(made.dir)), roots.get('db') as ChunkId));
-    await expect(restore()).rejects.toMatchObject({
-      code: 'refused',
-      message: `nothing was changed: ${made.dir} lacks data of db.0 (1 chunks)`,
-    });
     rmSync(join(made.dir, 'whole', roots.get('web') as ChunkId));
-    await expect(restore()).rejects.toThrow(/web\.0 \(all chunks\), db\.0 \(1 chunks\)/);
-    await expect(restore({ at: MONDAY })).rejects.toThrow(ASKED);
+    await expect(check()).rejects.toMatchObject({
+      code: 'refused',
+      details: [{ path: `whole/${roots.get('web')}`, message: 'needed for web.0' }, { message: 'needed for db.0' }],
+      hint: expect.stringContaining(new Date(MONDAY).toISOString()),
+    });
   });
 
   it('has no task of that name, or none that old, or is none at all', async () => {

@@ -342,7 +342,7 @@ it('refuses a second target at one location, unless it is on another server or d
 });
 
 describe('retention', () => {
-  const own = (at: number) => ({ at, isOwn: true });
+  const own = (at: number) => ({ at });
   function history(times: readonly number[]): number[] {
     let kept: ReturnType<typeof own>[] = [];
     for (const at of times) kept = retainedSnapshots([own(at), ...kept], DEFAULT_KEEP);
@@ -364,9 +364,9 @@ describe('retention', () => {
     expect(before.filter((at) => !after.includes(at)).length).toBeLessThanOrEqual(4);
   });
 
-  it("keeps other clusters' snapshots and the newest complete one", () => {
-    const snapshots = [own(5), own(4), own(3), { at: 2, isOwn: false }, own(1)];
+  it('keeps the newest complete one', () => {
+    const snapshots = [own(5), own(4), own(3), own(1)];
     const keep = { last: 1, minutely: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0 };
-    expect(retainedSnapshots(snapshots, keep, 3).map(({ at }) => at)).toEqual([5, 3, 2]);
+    expect(retainedSnapshots(snapshots, keep, 3).map(({ at }) => at)).toEqual([5, 3]);
   });
 });

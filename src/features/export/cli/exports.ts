@@ -3,15 +3,15 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import { age, bytes, type ListOptions, printList } from '../../../terminal/output.ts';
-import { showProgress } from '../../../terminal/progress.ts';
 
-type Options = ListOptions & { readonly verify?: boolean };
+type Options = ListOptions & { readonly verify?: boolean; readonly keyFile?: string };
 
 interface ExportRow {
   readonly at: number;
   readonly tasks: number;
   readonly images: number;
   readonly sizeBytes: number;
+  readonly clusterId: string | null;
   /** Empty unless `--verify` has read the export. */
   readonly state: string;
 }
@@ -21,7 +21,8 @@ export function exportsCommand(backup: Command): void {
     backup
       .command('exports <dir>')
       .description('list the exports in a directory; no cluster and no key is needed')
-      .option('--verify', 'read all of them again; what is damaged is copied again by the next export'),
+      .option('--verify', 'read all of them again; what is damaged is copied again by the next export')
+      .option('--key-file <file>', 'the recovery key, so that --verify names the tasks that damage affects'),
   );
   command.addHelpText(
     'after',
@@ -31,29 +32,24 @@ export function exportsCommand(backup: Command): void {
 }
 
 async function listExports(dir: string, options: Options): Promise<void> {
-  const { directoryStore } = await import('../repository/directory-store.ts');
-  const { openRepository } = await import('../repository/repository.ts');
+  const { clusterOf, directoryStore, ignoreDamaged, listSnapshots, openRepository, throwIfDamaged } = await import(
+    '../client.ts'
+  );
+  const key = await (await import('../source.ts')).keyOf(options);
   const repository = openRepository(directoryStore(resolve(dir)), new AbortController().signal);
-  const progress = showProgress(options.format === 'json' || options.quiet === true);
-  if (options.verify) progress.step('reading');
-  const verified = options.verify
-    ? await repository.verify({ sampleBytes: Number.POSITIVE_INFINITY, onRead: progress.moved }).finally(progress.end)
-    : undefined;
-  const { sound, broken } = verified ?? (await repository.snapshots());
+  const header = await repository.header().catch(ignoreDamaged);
+  const listed = await listSnapshots(repository, key, options);
+  const { sound, broken } = listed;
   if (sound.length + broken.length === 0) throw new TaskOrgError('not_found', `${dir} holds no export`);
   const stateOf = (name: string): string => {
-    const lacking = verified?.lacking.get(name);
-    return lacking === undefined ? (verified === undefined ? '' : 'sound') : `DAMAGED: ${lacking} not whole`;
+    const lacking = listed.lacking?.get(name);
+    return lacking === undefined ? (options.verify ? 'sound' : '') : `DAMAGED: ${lacking} not whole`;
   };
-  const items = sound.map(
-    ({ name, about: { at, tasks, images, sizeBytes } }): ExportRow => ({
-      at,
-      tasks,
-      images,
-      sizeBytes,
-      state: stateOf(name),
-    }),
-  );
+  const items = sound.map((snapshot): ExportRow => {
+    const { at, tasks, images, sizeBytes } = snapshot.about;
+    const clusterId = clusterOf(snapshot, header, key) ?? null;
+    return { at, tasks, images, sizeBytes, clusterId, state: stateOf(snapshot.name) };
+  });
   printList(
     { items },
     [
@@ -62,14 +58,15 @@ async function listExports(dir: string, options: Options): Promise<void> {
       { title: 'TASKS', value: (row) => String(row.tasks) },
       { title: 'IMAGES', value: (row) => String(row.images) },
       { title: 'SIZE', value: (row) => bytes(row.sizeBytes) },
+      { title: 'CLUSTER', value: (row) => row.clusterId ?? '', width: 13 },
       { title: 'STATE', value: (row) => row.state },
     ],
     (row) => new Date(row.at).toISOString(),
     options,
   );
-  if (broken.length === 0 && (verified?.lacking.size ?? 0) === 0) return;
-  throw new TaskOrgError('refused', `not all of ${dir} can be restored`, {
-    details: broken.map(({ name, error }) => ({ path: resolve(dir, name), message: error.message })),
-    hint: 'the next export copies what the cluster still has; older ones stay as they are',
-  });
+  throwIfDamaged(
+    listed,
+    `not all of ${dir} can be restored`,
+    'the next export copies what the cluster still has; older ones stay as they are',
+  );
 }

@@ -45,7 +45,7 @@ export function restoreCommand(
   );
   clientAction(command, async (client, options: Options) => {
     const { openSource } = await import('../source.ts');
-    const source = await openSource(client, options.from, options, openTarget);
+    const source = await openSource(client, options.from, options, openTarget, true);
     await restore(client, source, options, loadRestores).finally(source.close);
   });
 }
@@ -61,7 +61,7 @@ async function restore(
   const { clusterId, lacks = [] } = source.manifest;
   const time = new Date(source.at).toISOString();
   if (format !== 'json') note(`snapshot ${time} of cluster ${clusterId}, from ${source.label}`);
-  printWarnings(source.skipped.map((reason) => `a newer snapshot was skipped: ${reason}`));
+  printWarnings(source.warnings);
   const features = await loadRestores();
   const progress = showProgress(format === 'json');
   const wanted = { only, stack, skipImages, stagingDir };

@@ -5,6 +5,7 @@ export interface SourceFlags extends ConnectionOptions {
   readonly key?: string;
   readonly keyFile?: string;
   readonly at?: string;
+  readonly cluster?: string;
 }
 
 /** The flags that `openSource` reads. */
@@ -15,6 +16,7 @@ export function addSourceOptions(command: Command): Command {
     .option(
       '--at <time>',
       "a snapshot's id, or the last one at or before an age (2h) or a time (2026-05-31T08:00Z) (default: the newest)",
-    );
+    )
+    .option('--cluster <id>', 'whose snapshots to use, if the location holds those of several clusters');
   return addConnectionOptions(command);
 }

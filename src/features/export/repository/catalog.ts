@@ -81,9 +81,11 @@ export class Catalog {
       .sort((a, b) => Number(isSafe(b.pack)) - Number(isSafe(a.pack)));
   }
 
-  /** The packs that should hold an entry, whether they exist or not. */
+  /** The packs that should hold an entry. Missing ones only if none exists, because an index may still name a pruned pack. */
   namesOf(key: Key): string[] {
-    return this.#rows.find(key).map((row) => this.#placeAt(row, key).pack.name);
+    const names = this.#rows.find(key).map((row) => this.#placeAt(row, key).pack.name);
+    const existing = names.filter((name) => this.exists(name));
+    return existing.length > 0 ? existing : names.length > 0 ? names : ['an object that no index names'];
   }
 
   hasSafe(key: Key): boolean {

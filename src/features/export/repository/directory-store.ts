@@ -1,5 +1,7 @@
-import { lstat, mkdir, open, readdir, rename, rm, unlink } from 'node:fs/promises';
+import { constants } from 'node:fs';
+import { access, lstat, mkdir, open, readdir, rename, rm, unlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { syncDirectory } from '../../../adapters/data-dir/data-dir.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ByteRange, ObjectStore, StoredObject } from '../../../ports/object-store.ts';
@@ -25,8 +27,15 @@ export function directoryError(dir: string, cause: unknown): unknown {
   );
 }
 
-/** Objects as files. A write is atomic, and writes and removals are durable when they return. */
-export function directoryStore(dir: string): ObjectStore {
+/** Objects as files. A write is atomic, and writes and removals are durable when they return. It never creates `dir`. */
+export function directoryStore(dir: string, bytesPerSecond?: number): ObjectStore {
+  let busyUntil = 0;
+  /** Waits until these bytes and all before them fit the limit. */
+  async function pace(bytes: number, signal: AbortSignal): Promise<void> {
+    if (bytesPerSecond === undefined) return;
+    busyUntil = Math.max(busyUntil, performance.now()) + (1000 * bytes) / bytesPerSecond;
+    await delay(Math.max(0, busyUntil - performance.now()), undefined, { signal });
+  }
   async function attempt<T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> {
     signal.throwIfAborted();
     try {
@@ -38,8 +47,15 @@ export function directoryStore(dir: string): ObjectStore {
   return {
     label: dir,
     list: (directory, signal) => attempt(signal, () => listBelow(dir, directory, [])),
-    read: (name, signal, range) => attempt(signal, () => read(join(dir, name), range)),
-    write: (name, parts, signal) => attempt(signal, () => write(dir, name, parts)),
+    read: async (name, signal, range) => {
+      const bytes = await attempt(signal, () => read(join(dir, name), range));
+      await pace(bytes.length, signal);
+      return bytes;
+    },
+    write: async (name, parts, signal, anchor = '') => {
+      await pace(sizeOf(parts), signal);
+      await attempt(signal, () => inOpenDirectory(dir, anchor, (root) => write(root, name, parts)));
+    },
     remove: (name, signal) => attempt(signal, () => remove(join(dir, name))),
     close: async () => {},
   };
@@ -88,20 +104,34 @@ async function read(path: string, range: ByteRange | undefined): Promise<Uint8Ar
   }
 }
 
+const sizeOf = (parts: readonly Uint8Array[]): number => parts.reduce((sum, part) => sum + part.length, 0);
+
+/** On Linux, `root` leads to the directory that has `anchor`, even if its disk is detached meanwhile, and never to the mount point. */
+async function inOpenDirectory(dir: string, anchor: string, work: (root: string) => Promise<void>): Promise<void> {
+  const handle = process.platform === 'linux' ? await open(dir, constants.O_RDONLY | constants.O_DIRECTORY) : undefined;
+  const root = handle === undefined ? dir : `/proc/self/fd/${handle.fd}`;
+  try {
+    await access(join(root, anchor));
+    await work(root);
+  } catch (cause) {
+    if (cause instanceof Error) cause.message = cause.message.replaceAll(root, dir);
+    throw cause;
+  } finally {
+    await handle?.close();
+  }
+}
+
 async function write(root: string, name: string, parts: readonly Uint8Array[]): Promise<void> {
   const path = join(root, name);
   const temporary = `${path}.tmp`;
-  // Only an object at the top creates the root, and nothing creates its parent: the disk may not be mounted.
   const levels = name.split('/').slice(0, -1);
-  const parents = levels.length === 0 ? [root] : levels.map((_, i) => join(root, ...levels.slice(0, i + 1)));
-  for (const parent of parents) await makeDirectory(parent);
+  for (const i of levels.keys()) await makeDirectory(join(root, ...levels.slice(0, i + 1)));
   const file = await open(temporary, 'w', 0o600);
   try {
     try {
       const { bytesWritten } = await file.writev(parts);
       // A short write reports no error. Writing the rest does.
-      if (bytesWritten < parts.reduce((sum, part) => sum + part.length, 0))
-        await file.writeFile(Buffer.concat(parts).subarray(bytesWritten));
+      if (bytesWritten < sizeOf(parts)) await file.writeFile(Buffer.concat(parts).subarray(bytesWritten));
       await file.sync();
     } finally {
       await file.close();

@@ -4,12 +4,11 @@ import { checker, Str, Whole } from '../../../model/record-schemas.ts';
 import { damaged, FORMAT_VERSION, laterVersion } from '../manifest.ts';
 import { newRecoveryKey, recoveryKeyId, seal, unseal } from '../recovery-key.ts';
 import { readSnapshots } from './manifests.ts';
-import type { Objects } from './objects.ts';
+import { HEADER, type Objects } from './objects.ts';
 import type { FoundKey, Header, KeyRequest } from './types.ts';
 
 // The header holds the recovery key sealed with the cluster's data key, so that later exports have it.
 
-const HEADER = 'export.json';
 const HINT = 'restore with: task-org cluster restore --from LOCATION --key-file FILE';
 /** Names that do not make a location non-empty. `exporting` is the lock of `backup export`. */
 const IGNORED_NAME = /^(exporting|\.DS_Store|export\.json\..*|lost\+found\/.*)$/;
@@ -34,13 +33,18 @@ export async function readHeader(objects: Objects): Promise<Header | undefined> 
   return checked.value;
 }
 
+/** For `catch`, where a damaged header counts as none. */
+export function ignoreDamaged(error: unknown): undefined {
+  if (!hasCode(error, 'invalid_input')) throw error;
+}
+
 function writeHeader(objects: Objects, { clusterId, keyId, sealedKey }: Omit<Header, 'version'>): Promise<void> {
   const header = { version: FORMAT_VERSION, clusterId, keyId, sealedKey, hint: HINT };
   return objects.write(HEADER, [Buffer.from(`${JSON.stringify(header, null, 2)}\n`)]);
 }
 
 /** Call before changing a repository. Raises an older version, so that earlier releases refuse it from then on. */
-export async function prepareToWrite(objects: Objects, key?: Uint8Array): Promise<void> {
+export async function prepareToWrite(objects: Objects, key?: Uint8Array): Promise<Header> {
   const header = await readHeader(objects);
   if (header === undefined)
     throw new TaskOrgError('not_found', `${objects.label} has no ${HEADER}, so nothing was written there`, {
@@ -48,10 +52,13 @@ export async function prepareToWrite(objects: Objects, key?: Uint8Array): Promis
     });
   if (key !== undefined && recoveryKeyId(key) !== header.keyId) throw otherKey(objects);
   if (header.version < FORMAT_VERSION) await writeHeader(objects, header);
+  return header;
 }
 
-const otherKey = ({ label }: Objects, hint = 'give the key that was saved when it was first used'): TaskOrgError =>
-  new TaskOrgError('refused', `${label} has another recovery key than the one given`, { hint });
+export const otherKey = (
+  { label }: Objects,
+  hint = 'give the key that was saved when it was first used',
+): TaskOrgError => new TaskOrgError('refused', `${label} has another recovery key than the one given`, { hint });
 
 export async function keyFor(objects: Objects, request: KeyRequest): Promise<FoundKey> {
   const { clusterId, dataKeys, given } = request;

@@ -98,6 +98,19 @@ export async function readLists(catalog: Catalog, refs: readonly ListRef[]): Pro
 
 export const chunkKeysIn = (chunks: Buffer): Generator<Key> => keysIn(chunks, DIGEST_BYTES);
 
+/** Reads entries to the end, and returns those without an intact copy. */
+export async function findLosses(
+  catalog: Catalog,
+  keys: Iterable<Key>,
+  onRead?: (bytes: number) => void,
+): Promise<Map<string, string[]>> {
+  const losses = new Map<string, string[]>();
+  for await (const { key, entry } of readEntries(catalog, keys))
+    if (entry === undefined) losses.set(nameOf(key), catalog.namesOf(key));
+    else onRead?.(entry.bytes.length);
+  return losses;
+}
+
 /** Every entry that a list needs. */
 export function* keysOf({ chunks, parts }: ChunkList): Generator<Key> {
   yield* chunkKeysIn(chunks);

@@ -2,7 +2,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { damaged, decodeManifest } from '../manifest.ts';
 import { randomName } from './encoding.ts';
 import { inParallel, type Objects } from './objects.ts';
-import type { BrokenSnapshot, Snapshot, Snapshots } from './types.ts';
+import type { BrokenSnapshot, Header, Snapshot, Snapshots } from './types.ts';
 
 // manifests/TIME-RANDOM            a manifest
 // manifests/TIME-RANDOM.committed  empty; written last, and makes it a snapshot
@@ -21,6 +21,16 @@ export const newManifestName = (at: number): string =>
 export function timeOf(name: string): number {
   const [, day, hour, minute, second] = /^manifests\/([\d-]{10})T(\d\d)-(\d\d)-([\d.]{6})Z/.exec(name) ?? [];
   return Date.parse(`${day}T${hour}:${minute}:${second}Z`) || 0;
+}
+
+/** Who wrote it. Version 1 says so only in the sealed part. Without that, it is the cluster that initialised the repository. */
+export function clusterOf(snapshot: Snapshot, header: Header | undefined, key?: Uint8Array): string | undefined {
+  try {
+    return snapshot.about.clusterId ?? (key ? snapshot.open(key) : header)?.clusterId;
+  } catch (error) {
+    if (!(error instanceof TaskOrgError)) throw error;
+    return header?.clusterId;
+  }
 }
 
 export const hasMarker = (name: string): boolean => NAME.test(name);

@@ -6,11 +6,20 @@ import { encodeCondemnation, randomName } from './encoding.ts';
 import { prepareToWrite } from './header.ts';
 import { KeyTable } from './key-table.ts';
 import { keysOf, listsOf, nameOf, readLists } from './lists.ts';
-import { ABANDONED, COMMITTED, hasMarker, listManifests, readCommitted, readManifest } from './manifests.ts';
+import {
+  ABANDONED,
+  COMMITTED,
+  clusterOf,
+  hasMarker,
+  listManifests,
+  readCommitted,
+  readManifest,
+  timeOf,
+} from './manifests.ts';
 import { inParallel, type Objects } from './objects.ts';
 import { PackWriter } from './pack-writer.ts';
 import { readEntries } from './read-entries.ts';
-import type { Pruned, PruneOptions, Snapshot } from './types.ts';
+import type { Header, Pruned, PruneOptions, Snapshot } from './types.ts';
 
 // README.md explains why the order of these steps is safe without locks.
 
@@ -19,6 +28,8 @@ const MAX_WASTE = 1 / 3;
 /** The most that one run copies and deletes. The next run goes on. */
 const REPACK_BYTES = 4 * 1024 ** 3;
 const DELETED_PACKS = 100_000;
+/** How much older than the newest snapshot another cluster's unfinished manifest must be to count as given up. */
+const FOREIGN_UPLOAD_MS = 24 * 3600 * 1000;
 const PROBE = 'condemned/probe';
 
 type Stopped = NonNullable<Pruned['stopped']>;
@@ -37,7 +48,7 @@ const unknownNeeds = (manifest: string, why: string): Stop =>
   new Stop('unreadable', `no data is deleted, because ${why}; to give that export up, delete ${manifest}*`);
 
 export async function prune(store: Objects, options: PruneOptions, packBytes: number): Promise<Pruned> {
-  await prepareToWrite(store);
+  const header = await prepareToWrite(store, options.key);
   const objects: Objects = {
     ...store,
     remove: (name) =>
@@ -48,8 +59,10 @@ export async function prune(store: Objects, options: PruneOptions, packBytes: nu
   };
   const tally: Tally = { removedSnapshots: 0, freedBytes: 0, repackedBytes: 0 };
   try {
-    const kept = await removeSnapshots(objects, options, tally);
+    const kept = await removeSnapshots(objects, header, options, tally);
     await removeChunks(objects, kept, options, packBytes, tally);
+    // Removals succeed in a location that has vanished.
+    await store.checkStillThere();
     return tally;
   } catch (error) {
     if (!(error instanceof Stop)) throw error;
@@ -64,16 +77,33 @@ async function probe(objects: Objects): Promise<void> {
 }
 
 /** Returns the snapshots that stay. */
-async function removeSnapshots(objects: Objects, options: PruneOptions, tally: Tally): Promise<readonly Snapshot[]> {
+async function removeSnapshots(
+  objects: Objects,
+  header: Header,
+  options: PruneOptions,
+  tally: Tally,
+): Promise<readonly Snapshot[]> {
   const { committed, unfinished, leftovers } = await listManifests(objects);
   const { sound, broken } = await readCommitted(objects, committed);
-  const chosen = new Set([...sound.slice(0, 1), ...options.keep(sound)].map(({ name }) => name));
-  const kept = sound.filter(({ name }) => chosen.has(name));
+  const { clusterId, key, forget = [] } = options;
+  const isOwn = (snapshot: Snapshot): boolean => clusterOf(snapshot, header, key) === clusterId;
+  const own = sound.filter(isOwn);
+  const chosen = new Set([...own.slice(0, 1), ...options.keep(own)]);
+  const kept = sound.filter((one) => !forget.includes(one.name) && (chosen.has(one) || !own.includes(one)));
+  // An unreadable manifest does not say whose it is, so it expires only if no other cluster is known to have been here.
+  const isAlone = header.clusterId === clusterId && own.length === sound.length;
   const expired = [
-    ...sound.filter(({ name }) => !chosen.has(name)),
-    ...broken.filter(({ name }) => name < (kept.at(-1)?.name ?? '') || options.dropBroken?.includes(name)),
+    ...sound.filter((one) => !kept.includes(one)),
+    ...broken.filter(({ name }) => (isAlone && name < (kept.at(-1)?.name ?? '')) || forget.includes(name)),
   ];
-  const superseded = unfinished.filter((name) => name < (kept[0]?.name ?? ''));
+  const newest = kept[0]?.name ?? '';
+  const superseded: string[] = [];
+  for (const name of unfinished.filter((one) => one < newest)) {
+    // Another cluster may be committing it right now.
+    const manifest = await readManifest(objects, name);
+    const isOurs = manifest !== undefined && 'about' in manifest ? isOwn(manifest) : isAlone;
+    if (isOurs || timeOf(newest) - timeOf(name) > FOREIGN_UPLOAD_MS) superseded.push(name);
+  }
   if (expired.length + superseded.length + leftovers.length > 0) await options.beforeDelete?.();
   await inParallel(expired, async ({ name }) => {
     if (hasMarker(name)) await objects.remove(name + COMMITTED);

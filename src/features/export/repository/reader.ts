@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { StoredBytes } from '../../../ports/chunk-store.ts';
 import { loadCatalog } from './catalog.ts';
 import { EntryCipher, type Key, plainKey } from './entries.ts';
-import { chunkKeysIn, listFinder, readList } from './lists.ts';
+import { type ChunkList, chunkKeysIn, findLosses, keysOf, listFinder, nameOf, readList } from './lists.ts';
 import type { Objects } from './objects.ts';
 import { readEntries } from './read-entries.ts';
 import type { RepositoryReader, Snapshot } from './types.ts';
@@ -32,20 +32,16 @@ export async function openReader(
     return catalog.places(hidden).length > 0 ? hidden : plainKey(id);
   }
 
-  async function findChunks(id: ChunkId): Promise<{ digests: Buffer; missing: number } | undefined> {
+  async function intactList(id: ChunkId): Promise<ChunkList | undefined> {
     const ref = findList(id);
     const list = ref && (await readList(catalog, ref));
-    if (!list?.isIntact) return undefined;
-    const count = (): number => chunkKeysIn(list.chunks).reduce((sum, key) => sum + Number(!catalog.places(key)[0]), 0);
-    if (count() === 0) return { digests: list.chunks, missing: 0 };
-    await catalog.searchFurther();
-    return { digests: list.chunks, missing: count() };
+    return list?.isIntact ? list : undefined;
   }
 
   async function digestsOf(id: ChunkId): Promise<Buffer> {
-    const found = await findChunks(id);
-    if (found === undefined) throw new DamagedData('a chunk list', objects.label);
-    return found.digests;
+    const list = await intactList(id);
+    if (list === undefined) throw new DamagedData('a chunk list', objects.label);
+    return list.chunks;
   }
 
   async function* read(keys: Iterable<Key>): AsyncGenerator<StoredBytes> {
@@ -57,7 +53,21 @@ export async function openReader(
   }
 
   return {
-    missing: async (id) => (await findChunks(id))?.missing,
+    isPresent: async (id, losses) => {
+      const list = await intactList(id);
+      if (list === undefined) return false;
+      const hasAll = (): boolean =>
+        chunkKeysIn(list.chunks).every((key) => catalog.places(key).length > 0 && !losses?.has(nameOf(key)));
+      if (!hasAll()) await catalog.searchFurther();
+      return hasAll();
+    },
+    findLosses: async (id, ids) => {
+      if (ids !== undefined) return await findLosses(catalog, Iterator.from(ids).map(keyOf));
+      const ref = findList(id) ?? id;
+      const list = await readList(catalog, ref);
+      if (typeof ref === 'string' && !list.isIntact) return new Map([[ref, [`whole/${ref}`]]]);
+      return await findLosses(catalog, keysOf(list));
+    },
     ids: async (id) => {
       const digests = await digestsOf(id);
       return Array.from({ length: digests.length / DIGEST_BYTES }, (_, i) =>

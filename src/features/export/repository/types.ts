@@ -4,7 +4,7 @@ import type { WallMs } from '../../../model/ids.ts';
 import type { StoredBytes } from '../../../ports/chunk-store.ts';
 import type { Manifest, SealedManifest } from '../manifest.ts';
 
-/** The exports in an object store. Every method also throws the store's errors. */
+/** The exports in an object store. Every method also throws the store's errors, and not_found once the location has vanished. */
 export interface Repository {
   readonly label: string;
   /** Undefined if there is none. Throws invalid_input if it is damaged, or wrong_version. */
@@ -21,7 +21,7 @@ export interface Repository {
   reader(snapshot: Snapshot, key: Uint8Array): Promise<RepositoryReader>;
   /** Throws not_found if there is no header. */
   prune(options: PruneOptions): Promise<Pruned>;
-  /** Needs no key. Records the damage that it finds, so that the next upload sends that data again. */
+  /** Records the damage that it finds, so that the next upload sends that data again. */
   verify(options: VerifyOptions): Promise<Verified>;
 }
 
@@ -96,8 +96,10 @@ export interface Committed {
 
 /** Checks every chunk that it returns, and throws refused (`DamagedData`) for one that is damaged or missing. */
 export interface RepositoryReader {
-  /** How many chunks of a list are missing, without reading them. Undefined if the list itself is. */
-  missing(list: ChunkId): Promise<number | undefined>;
+  /** Whether a list and all its chunks are there, and none is among `losses`. Does not read the chunks. */
+  isPresent(list: ChunkId, losses?: Losses): Promise<boolean>;
+  /** Reads a list and its chunks, or only those of `ids`, to the end. */
+  findLosses(list: ChunkId, ids?: Iterable<ChunkId>): Promise<Losses>;
   /** The ids of a data set's chunks. Those of an image are in the manifest. */
   ids(list: ChunkId): Promise<readonly ChunkId[]>;
   /** The size of these chunks in the repository, without those that are missing. */
@@ -109,10 +111,13 @@ export interface RepositoryReader {
 }
 
 export interface PruneOptions {
-  /** Chooses the snapshots to keep, from the sound ones, newest first. The newest is kept in any case. */
+  /** The cluster that prunes, and the recovery key. */
+  readonly clusterId: string;
+  readonly key: Uint8Array;
+  /** Chooses what to keep of that cluster's sound snapshots, newest first. Its newest and all of other clusters are kept in any case. */
   keep(snapshots: readonly Snapshot[]): readonly Snapshot[];
-  /** Broken snapshots to remove, by name. Others stay until they are older than every kept one. */
-  readonly dropBroken?: readonly string[];
+  /** Snapshots to remove, by name, also broken ones and those of other clusters. */
+  readonly forget?: readonly string[];
   /** Called before snapshots are deleted, and again before packs are. Throw to stop. */
   beforeDelete?(): Promise<void>;
 }
@@ -129,13 +134,26 @@ export interface Pruned {
 export interface VerifyOptions {
   /** How much to read back, chosen at random: 0 checks only the structure, Infinity reads everything. */
   readonly sampleBytes: number;
+  /** With it, the manifests' sealed parts are checked too, and `Damage` has contents. Throws refused for a wrong one. */
+  readonly key?: Uint8Array | undefined;
   onRead?(totalBytes: number): void;
 }
 
+/** An object that is missing or damaged, and what cannot be restored without it. */
+export interface Damage {
+  readonly object: string;
+  /** Their times, newest first. */
+  readonly snapshots: readonly number[];
+  /** The labels of data sets, images and files. */
+  readonly contents: readonly string[];
+}
+
+/** The entries that could not be read, by key in hex, each with the objects that should hold it. */
+export type Losses = ReadonlyMap<string, readonly string[]>;
+
 export interface Verified extends Snapshots {
   readonly readBytes: number;
-  /** The number of chunks and lists that are missing or damaged. */
-  readonly damaged: number;
+  readonly damage: readonly Damage[];
   /** For each damaged snapshot, by name: how many of its data sets and images are incomplete. */
   readonly lacking: ReadonlyMap<string, number>;
 }

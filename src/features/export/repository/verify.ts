@@ -1,50 +1,99 @@
-import { hasCode } from '../../../model/errors.ts';
+import { hasCode, toTaskOrgError } from '../../../model/errors.ts';
+import { contentsOf } from '../contents.ts';
+import { recoveryKeyId } from '../recovery-key.ts';
 import { type Catalog, isSafe, loadCatalog } from './catalog.ts';
 import { encodeCondemnation, randomName } from './encoding.ts';
-import type { Key } from './entries.ts';
-import { readHeader } from './header.ts';
+import { EntryCipher, type Key, keysIn } from './entries.ts';
+import { ignoreDamaged, otherKey, readHeader } from './header.ts';
 import { KeyTable } from './key-table.ts';
-import { keysOf, listsOf, nameOf, readLists } from './lists.ts';
+import { findLosses, keysOf, listFinder, listsOf, nameOf, readLists } from './lists.ts';
 import { listManifests, readSnapshots } from './manifests.ts';
 import type { Objects } from './objects.ts';
-import { readEntries } from './read-entries.ts';
-import type { Verified, VerifyOptions } from './types.ts';
+import type { Damage, Snapshot, Snapshots, Verified, VerifyOptions } from './types.ts';
 
 /** The most packs that one run records as damaged. */
 const MAX_CONDEMNED = 100_000;
 
-export async function verify(objects: Objects, { sampleBytes, onRead }: VerifyOptions): Promise<Verified> {
-  const { sound, broken } = await readSnapshots(objects);
+export async function verify(objects: Objects, { sampleBytes, key, onRead }: VerifyOptions): Promise<Verified> {
+  // A restore needs no header, so a check does not either.
+  const header = await readHeader(objects).catch(ignoreDamaged);
+  if (key && header && header.keyId !== recoveryKeyId(key)) throw otherKey(objects);
+  const { sound, broken } = opened(await readSnapshots(objects), key);
   const catalog = await loadCatalog(objects);
   const refs = new Map(sound.flatMap(({ about }) => listsOf(about)).map((ref) => [nameOf(ref), ref]));
   const listOf = await readLists(catalog, [...refs.values()]);
   const live = new KeyTable();
   for (const ref of refs.values()) for (const key of keysOf(listOf(ref))) if (!live.has(key)) live.add(key);
 
-  const lost = new KeyTable();
   let readBytes = 0;
-  for await (const { key, entry } of readEntries(catalog, keysToRead(catalog, live, sampleBytes)))
-    if (entry === undefined) lost.add(key);
-    else {
-      readBytes += entry.bytes.length;
-      onRead?.(readBytes);
-    }
+  const losses = await findLosses(catalog, keysToRead(catalog, live, sampleBytes), (bytes) => {
+    readBytes += bytes;
+    onRead?.(readBytes);
+  });
   await condemn(catalog);
 
-  const incomplete = new Set<string>();
+  /** The damaged objects of each list that has any. */
+  const objectsOf = new Map<string, ReadonlySet<string>>();
   for (const [name, ref] of refs) {
     const list = listOf(ref);
-    if (!list.isIntact || (lost.size > 0 && keysOf(list).some((key) => lost.has(key)))) incomplete.add(name);
+    const names = new Set(losses.size === 0 ? [] : keysOf(list).flatMap((one) => losses.get(nameOf(one)) ?? []));
+    if (!list.isIntact && names.size === 0) {
+      const unread =
+        typeof ref === 'string' ? [[`whole/${ref}`]] : (await findLosses(catalog, keysIn(list.parts))).values();
+      for (const object of [...unread].flat()) names.add(object);
+    }
+    if (names.size > 0) objectsOf.set(name, names);
   }
   // A snapshot that was pruned meanwhile is not damaged.
-  const still = incomplete.size === 0 ? undefined : new Set((await listManifests(objects)).committed);
+  const still = objectsOf.size === 0 ? undefined : new Set((await listManifests(objects)).committed);
   const listed = sound.filter(({ name }) => still?.has(name) ?? true);
   const counts = listed.map(({ name, about }): [string, number] => [
     name,
-    listsOf(about).filter((ref) => incomplete.has(nameOf(ref))).length,
+    listsOf(about).filter((ref) => objectsOf.has(nameOf(ref))).length,
   ]);
   const lacking = new Map(counts.filter(([, count]) => count > 0));
-  return { sound: listed, broken, readBytes, damaged: lacking.size === 0 ? 0 : Math.max(1, lost.size), lacking };
+  await objects.checkStillThere();
+  const damage = damageOf(
+    listed.filter(({ name }) => lacking.has(name)),
+    objectsOf,
+    key,
+  );
+  return { sound: listed, broken, readBytes, damage, lacking };
+}
+
+/** A manifest whose sealed part does not open is broken too. */
+function opened(snapshots: Snapshots, key: Uint8Array | undefined): Snapshots {
+  const broken = [...snapshots.broken];
+  const sound = snapshots.sound.filter(({ name, open }) => {
+    try {
+      if (key) open(key);
+      return true;
+    } catch (error) {
+      broken.push({ name, error: toTaskOrgError(error) });
+      return false;
+    }
+  });
+  return { sound, broken };
+}
+
+function damageOf(
+  snapshots: readonly Snapshot[],
+  objectsOf: ReadonlyMap<string, ReadonlySet<string>>,
+  key: Uint8Array | undefined,
+): Damage[] {
+  const found = new Map<string, { readonly snapshots: Set<number>; readonly contents: Set<string> }>();
+  for (const { about, open } of snapshots) {
+    const findList = key && listFinder([about], new EntryCipher(key));
+    const contents = Map.groupBy(key ? contentsOf(open(key)) : [], ({ list }) => nameOf(findList?.(list) ?? list));
+    for (const list of listsOf(about).map(nameOf))
+      for (const object of objectsOf.get(list) ?? []) {
+        const uses = found.get(object) ?? { snapshots: new Set(), contents: new Set() };
+        found.set(object, uses);
+        uses.snapshots.add(about.at);
+        for (const { label } of contents.get(list) ?? []) uses.contents.add(label);
+      }
+  }
+  return [...found].map(([object, uses]) => ({ object, snapshots: [...uses.snapshots], contents: [...uses.contents] }));
 }
 
 /** Every entry without a safe copy, so that known damage shows in each run; then the entries of random packs. */

@@ -1,20 +1,24 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import { age, bytes, type Column, type ListOptions, note, printList, printWarnings } from '../../../terminal/output.ts';
 import { addSourceOptions, type SourceFlags } from '../../export/cli.ts';
-import type { Manifest, Snapshots } from '../../export/client.ts';
+import type { Listed, Manifest } from '../../export/client.ts';
 import { chooseTarget } from './targets.ts';
 
 interface Options extends ListOptions, SourceFlags {
   readonly contents?: boolean;
+  readonly verify?: boolean;
 }
 
 export function snapshotsCommand(offsite: Command): void {
   const command = offsite
     .command('snapshots [target]')
     .description("list a target's snapshots, by its name, or by its URL without a cluster or a key")
-    .option('--contents', 'list what the newest snapshot holds, or the one that --at chooses');
+    .option('--contents', 'list what the newest snapshot holds, or the one that --at chooses')
+    .addOption(
+      new Option('--verify', 'read all data from this machine, and name every damaged object').conflicts('contents'),
+    );
   addSourceOptions(listOptions(command)).addHelpText(
     'after',
     examples(
@@ -24,43 +28,61 @@ export function snapshotsCommand(offsite: Command): void {
     ),
   );
   clientAction(command, async (client, target: string | undefined, options: Options) => {
-    if (options.at !== undefined && !options.contents)
-      throw new TaskOrgError('invalid_input', '--at chooses the snapshot for --contents', { hint: 'add --contents' });
+    if ((options.at ?? options.cluster) !== undefined && !options.contents)
+      throw new TaskOrgError(
+        'invalid_input',
+        `${options.at ? '--at' : '--cluster'} chooses the snapshot for --contents`,
+        { hint: 'add --contents' },
+      );
     const from = await chooseTarget(client, target);
-    const { openLocation, openRepository, openSource } = await import('../../export/client.ts');
+    const { clusterOf, ignoreDamaged, listSnapshots, openLocation, openRepository, openSource, throwIfDamaged } =
+      await import('../../export/client.ts');
     const { openTarget } = await import('../client.ts');
     if (options.contents) {
       const source = await openSource(client, from, options, openTarget);
       await source.close();
-      note(`Snapshot ${new Date(source.at).toISOString()}`);
-      printWarnings(source.manifest.lacks ?? []);
+      note(`Snapshot ${new Date(source.at).toISOString()} of cluster ${source.manifest.clusterId}`);
+      printWarnings([...source.warnings, ...(source.manifest.lacks ?? [])]);
       return printList({ items: contentsOf(source.manifest) }, CONTENT_COLUMNS, ({ name }) => name, options);
     }
-    const { store } = await openLocation(client, from, options, openTarget);
+    const { store, key } = await openLocation(client, from, options, openTarget);
     try {
       const repository = openRepository(store, new AbortController().signal);
-      const found = await repository.snapshots();
-      if (found.sound.length + found.broken.length === 0 && (await repository.header()) === undefined)
+      const header = await repository.header().catch(ignoreDamaged);
+      const found = await listSnapshots(repository, key, options);
+      if (found.sound.length + found.broken.length === 0 && header === undefined)
         throw new TaskOrgError('not_found', `${store.label} holds no backups`, {
           hint: 'check the path, and that a disk is mounted on this machine',
         });
-      printSnapshots(found, options);
+      printSnapshots(found, (snapshot) => clusterOf(snapshot, header, key), options);
+      throwIfDamaged(
+        found,
+        'some snapshots cannot be read',
+        'task-org offsite now sends again what the cluster still has, and offsite forget removes a damaged snapshot',
+      );
     } finally {
       await store.close();
     }
   });
 }
 
-function printSnapshots({ sound, broken }: Snapshots, options: ListOptions): void {
-  const items = sound.map(({ about: { at, tasks, images, sizeBytes, clusterId, isIncomplete = false } }) => ({
-    id: new Date(at).toISOString(),
-    at,
-    tasks,
-    images,
-    sizeBytes,
-    clusterId: clusterId ?? null,
-    isIncomplete,
-  }));
+function printSnapshots(
+  { sound, lacking }: Listed,
+  clusterOf: (snapshot: Listed['sound'][number]) => string | undefined,
+  options: ListOptions,
+): void {
+  const items = sound.map((snapshot) => {
+    const { at, tasks, images, sizeBytes, isIncomplete = false } = snapshot.about;
+    const row = {
+      id: new Date(at).toISOString(),
+      at,
+      tasks,
+      images,
+      sizeBytes,
+      clusterId: clusterOf(snapshot) ?? null,
+    };
+    return { ...row, isIncomplete, ...(lacking && { isDamaged: lacking.has(snapshot.name) }) };
+  });
   const columns: Column<(typeof items)[number]>[] = [
     { title: 'SNAPSHOT', value: ({ id }) => id },
     { title: 'AGE', value: ({ at }) => age(at) },
@@ -68,14 +90,12 @@ function printSnapshots({ sound, broken }: Snapshots, options: ListOptions): voi
     { title: 'IMAGES', value: ({ images }) => String(images) },
     { title: 'SIZE', value: ({ sizeBytes }) => bytes(sizeBytes) },
     { title: 'CLUSTER', value: ({ clusterId }) => clusterId ?? '', width: 13 },
-    { title: 'NOTE', value: ({ isIncomplete }) => (isIncomplete ? 'incomplete' : '') },
+    {
+      title: 'NOTE',
+      value: ({ isIncomplete, isDamaged }) => (isDamaged ? 'DAMAGED' : isIncomplete ? 'incomplete' : ''),
+    },
   ];
   printList({ items }, columns, ({ id }) => id, options);
-  if (broken.length > 0)
-    throw new TaskOrgError('refused', 'some snapshots cannot be read', {
-      details: broken.map(({ name, error }) => ({ path: name, message: error.message })),
-      hint: 'the listed ones do not depend on them; task-org offsite forget removes a damaged one',
-    });
 }
 
 interface ContentRow {

@@ -4,7 +4,13 @@ import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { VolumeView } from '../../../services/api/schemas-data.ts';
 import { age, note, printWarnings, time } from '../../../terminal/output.ts';
-import { type ExportedData, type ExportView, isUnfinishedRestore, type Source } from '../../export/client.ts';
+import {
+  type ExportedData,
+  type ExportView,
+  isUnfinishedRestore,
+  readOrExplain,
+  type Source,
+} from '../../export/client.ts';
 import { openEnv } from '../../secrets/restore.ts';
 import type { LivingTask, SavedTask } from './plan.ts';
 import { openStoredTree, type StoredTree } from './stored-tree.ts';
@@ -39,12 +45,12 @@ export async function livingTasks(client: ApiClient, source: Source): Promise<Li
     }));
 }
 
-export const treeOf = ({ reader, manifest }: Source, { root }: ExportedData): Promise<StoredTree> =>
-  openStoredTree((ids) => reader.chunks(ids), manifest.dataKeys, root);
+export const treeOf = (source: Source, { root }: ExportedData): Promise<StoredTree> =>
+  openStoredTree((ids) => readOrExplain(source, root, [...ids]), source.manifest.dataKeys, root);
 
 export const moment = (at: number): string => `${time(at)} UTC (${age(at)})`;
 
-export function noteSnapshot({ label, at, skipped }: Source): void {
-  note(`From the snapshot of ${moment(at)} in ${label}:`);
-  printWarnings(skipped.map((reason) => `a newer snapshot was skipped: ${reason}`));
+export function noteSnapshot({ label, at, manifest, warnings }: Source): void {
+  note(`From the snapshot of ${moment(at)} of cluster ${manifest.clusterId} in ${label}:`);
+  printWarnings(warnings);
 }

@@ -68,7 +68,7 @@ async function confirmedPlan(client: ApiClient, source: Source, { names, stack, 
   const selected = stack === undefined ? selectTasks(saved, names) : selectStack(saved, stack);
   const living = await livingTasks(client, source);
   const wanted = setsOf(selected);
-  await checkPresent(source, contentsOf(wanted));
+  await checkPresent(source, contentsOf(wanted), note);
   const parts = new Map<string, readonly string[]>();
   for (const data of wanted) parts.set(data.root, (await treeOf(source, data)).parts);
   const plan = planRestore(selected, living, ({ root }) => parts.get(root) ?? [], stack);

@@ -5,7 +5,6 @@ import type { Agent } from './protocol.ts';
 
 export interface Guards {
   readonly mayDelete: boolean;
-  beforeWrite?(): Promise<void>;
   /** Monotonic. */
   now(): number;
 }
@@ -25,10 +24,7 @@ export function guardedStore(store: ObjectStore, agent: Agent, guards: Guards): 
     label: store.label,
     list: (directory, signal) => counted(store.list(directory, signal)),
     read: (name, signal, range) => counted(store.read(name, signal, range)),
-    write: async (name, parts, signal) => {
-      await guards.beforeWrite?.();
-      await counted(store.write(name, parts, signal));
-    },
+    write: (name, parts, signal, anchor) => counted(store.write(name, parts, signal, anchor)),
     remove: async (name, signal) => {
       if (!guards.mayDelete) throw new TaskOrgError('refused', `${store.label} is append-only`);
       await (announced ??= agent.call({ type: 'prune' }));

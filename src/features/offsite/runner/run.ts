@@ -5,13 +5,13 @@ import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { allowAdvice, bindGrants } from '../../../model/host-access.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { ObjectStore } from '../../../ports/object-store.ts';
-import { openRepository, PACK_BYTES, parseRecoveryKey, recoveryKeyId } from '../../export/client.ts';
+import { openRepository, PACK_BYTES, parseRecoveryKey, type Repository, recoveryKeyId } from '../../export/client.ts';
 import { allowsTarget } from '../../host-access/service.ts';
 import type { Outcome } from '../core/commands.ts';
 import { openStore } from '../open-store.ts';
 import { guardedStore } from './guarded-store.ts';
 import { type Agent, clip, failureOf, type Job, NEVER, type RunJob, type Tested } from './protocol.ts';
-import { runSteps } from './steps.ts';
+import { runSteps, type Work } from './steps.ts';
 import { testTarget } from './test-target.ts';
 
 /** How long one request is retried: briefly while a user waits for a test. */
@@ -29,13 +29,14 @@ async function checkDirectory(source: string, allow: readonly string[]): Promise
     throw new TaskOrgError('not_found', `there is no directory ${source}`, { hint: 'mount its disk, or create it' });
 }
 
-async function checkHeader(store: ObjectStore, { recoveryKey }: RunJob): Promise<void> {
-  const header = await openRepository(store, NEVER).header();
+/** From then on, the repository itself notices if the location vanishes. */
+async function checkHeader(repository: Repository, { recoveryKey }: RunJob): Promise<void> {
+  const header = await repository.header();
   if (header?.keyId === recoveryKeyId(parseRecoveryKey(recoveryKey))) return;
   // A listing tells a missing bucket or wrong credentials from a missing object.
-  if (header === undefined) await store.list('manifests', NEVER);
+  if (header === undefined) await repository.snapshots(0);
   const found = header === undefined ? 'has no export.json' : 'holds backups with another recovery key';
-  throw new TaskOrgError('not_found', `${store.label} ${found}`, {
+  throw new TaskOrgError('not_found', `${repository.label} ${found}`, {
     hint: 'is the right disk mounted? If the location was emptied on purpose, remove the target and add it again',
   });
 }
@@ -53,23 +54,10 @@ const answering = (store: ObjectStore, firstRequest: Promise<void>): Promise<voi
 const packBytesAt = (bytesPerSecond = Infinity): number =>
   Math.min(PACK_BYTES, Math.max(MIN_PACK_BYTES, Math.round(10 * bytesPerSecond)));
 
-async function run(job: RunJob, store: ObjectStore, agent: Agent): Promise<Outcome> {
-  const guarded = guardedStore(store, agent, {
-    mayDelete: job.mayDelete,
-    now: () => performance.now(),
-    // A disk can be unmounted at any time, and its mount point must not be filled instead.
-    ...(job.connection.location.kind === 'directory' && { beforeWrite: () => checkHeader(store, job) }),
-  });
+function workOf(job: RunJob, store: ObjectStore, agent: Agent): Work {
+  const guarded = guardedStore(store, agent, { mayDelete: job.mayDelete, now: () => performance.now() });
   const client = new ApiClient({ host: `unix:${join(job.dataDir, 'api.sock')}` });
-  return {
-    kind: 'done',
-    findings: await runSteps({
-      job,
-      agent,
-      client,
-      repository: openRepository(guarded, NEVER, packBytesAt(job.settings.bytesPerSecond)),
-    }),
-  };
+  return { job, agent, client, repository: openRepository(guarded, NEVER, packBytesAt(job.settings.bytesPerSecond)) };
 }
 
 /** The agent ends this process afterwards, and rclone with it. */
@@ -77,17 +65,24 @@ export async function runJob(job: Job, agent: Agent): Promise<Outcome | Tested> 
   const { connection, settings } = job;
   const { location } = connection;
   let store: ObjectStore | undefined;
+  let start: () => Promise<Outcome | Tested>;
   try {
     if (location.kind === 'directory') await checkDirectory(location.path, job.allow);
     const retryForMs = RETRY_FOR_MS[job.kind === 'test' ? 'test' : 'run'];
     const onRetry = ({ message }: Error): void => agent.advance({ retrying: clip(message) });
     store = await openStore(connection, { bytesPerSecond: settings.bytesPerSecond, retryForMs, onRetry });
-    if (job.kind === 'test') await store.list('manifests', NEVER);
-    else await answering(store, checkHeader(store, job));
+    if (job.kind === 'test') {
+      await store.list('manifests', NEVER);
+      start = testTarget.bind(undefined, job, store);
+    } else {
+      const work = workOf(job, store, agent);
+      await answering(store, checkHeader(work.repository, job));
+      start = async () => ({ kind: 'done', findings: await runSteps(work) });
+    }
   } catch (error) {
     // What a server has answered, it will answer to every machine.
     const isAnswer = store !== undefined && location.kind !== 'directory' && !hasCode(error, 'unreachable');
     return { kind: isAnswer ? 'failed' : 'unable', error: failureOf(error) };
   }
-  return job.kind === 'test' ? await testTarget(job, store) : await run(job, store, agent);
+  return await start();
 }

@@ -1,6 +1,14 @@
 import type { ApiClient } from '../../../client/api-client.ts';
 import { hasCode, TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import { type Exported, type ExportView, parseRecoveryKey, type Repository, writeExport } from '../../export/client.ts';
+import {
+  clusterOf,
+  describeDamage,
+  type Exported,
+  type ExportView,
+  parseRecoveryKey,
+  type Repository,
+  writeExport,
+} from '../../export/client.ts';
 import { retainedSnapshots } from '../core/retention.ts';
 import { type Check, type Findings, OFFSITE_LIMITS, type Snapshot } from '../model.ts';
 import { type Agent, clip, type RunJob } from './protocol.ts';
@@ -16,9 +24,9 @@ type Listed = Awaited<ReturnType<Repository['snapshots']>>['sound'][number];
 
 const idOf = ({ about }: Listed): string => new Date(about.at).toISOString();
 
-function bounded(problems: readonly string[]): string[] {
+function bounded(problems: readonly string[], whereElse = ''): string[] {
   const shown = problems.length > OFFSITE_LIMITS.problems ? OFFSITE_LIMITS.problems - 1 : problems.length;
-  const more = problems.length > shown ? [`and ${problems.length - shown} more`] : [];
+  const more = problems.length > shown ? [`and ${problems.length - shown} more${whereElse}`] : [];
   return [...problems.slice(0, shown).map((text) => clip(text)), ...more];
 }
 
@@ -35,15 +43,11 @@ function recordOf({ at, dataAt, tasks, sizeBytes, copiedBytes, gaps, problems }:
   };
 }
 
-/** Snapshots of earlier releases do not name their cluster. */
-async function ownership({ job, repository }: Work): Promise<(snapshot: Listed) => boolean> {
-  const header = await repository.header();
-  return ({ about }) => (about.clusterId ?? header?.clusterId) === job.clusterId;
-}
-
-/** A restore takes the newest snapshot, which an empty one must not replace. */
+/** Earlier releases restore the newest snapshot of any cluster, and an empty cluster has nothing to save. */
 async function refuseIfEmpty(work: Work, newest: Listed | undefined): Promise<void> {
-  if (newest === undefined || (await ownership(work))(newest)) return;
+  const { job, repository } = work;
+  if (!newest || clusterOf(newest, await repository.header(), parseRecoveryKey(job.recoveryKey)) === job.clusterId)
+    return;
   const { tasks, records = [] } = await work.client.get<ExportView>('/v1/export');
   if (tasks.length + records.length === 0)
     throw new TaskOrgError('refused', "this cluster is empty, and the newest snapshot is another cluster's", {
@@ -119,12 +123,13 @@ async function prune(work: Work, completeAt: number | undefined): Promise<Findin
   const { job, agent, repository } = work;
   agent.advance({ step: 'pruning' });
   const named = job.remove && (await namesToRemove(work, job.remove));
-  const isOwn = await ownership(work);
   const { removedSnapshots, freedBytes, stopped } = await repository.prune({
-    ...(named && { dropBroken: named }),
+    clusterId: job.clusterId,
+    key: parseRecoveryKey(job.recoveryKey),
+    ...(named && { forget: named }),
     keep: (snapshots) => {
-      if (named) return snapshots.filter(({ name }) => !named.includes(name));
-      const dated = snapshots.map((snapshot) => ({ snapshot, at: snapshot.about.at, isOwn: isOwn(snapshot) }));
+      if (named) return snapshots;
+      const dated = snapshots.map((snapshot) => ({ snapshot, at: snapshot.about.at }));
       return retainedSnapshots(dated, job.settings.keep, completeAt).map(({ snapshot }) => snapshot);
     },
   });
@@ -137,20 +142,26 @@ async function prune(work: Work, completeAt: number | undefined): Promise<Findin
   });
 }
 
-async function check({ agent, repository }: Work, sampleBytes: number, newestAt: number | undefined): Promise<Check> {
+async function check(
+  { job, agent, repository }: Work,
+  sampleBytes: number,
+  newestAt: number | undefined,
+): Promise<Check> {
   agent.advance({ step: 'reading back', bytes: 0 });
-  const { sound, broken, lacking, readBytes } = await repository.verify({
+  const { sound, broken, lacking, damage, readBytes } = await repository.verify({
     sampleBytes,
+    key: parseRecoveryKey(job.recoveryKey),
     onRead: (bytes) => agent.advance({ bytes }),
   });
-  const incomplete = sound.flatMap((one) => {
-    const count = lacking.get(one.name);
-    return count === undefined ? [] : `snapshot ${idOf(one)}: ${count} of its data sets and images are damaged`;
-  });
+  const incomplete = sound.filter(({ name }) => lacking.has(name)).map((one) => `snapshot ${idOf(one)} is damaged`);
+  const objects = damage.map(describeDamage).map(({ path, message }) => `${path}: ${message}`);
   const newest = sound.find(({ about }) => about.at === newestAt);
   // Without this, a target whose snapshots were all deleted would pass.
   const missing = newestAt === undefined || newest ? [] : [`snapshot ${new Date(newestAt).toISOString()} is missing`];
-  const problems = bounded([...missing, ...incomplete, ...broken.map(({ error }) => error.message)]);
+  const problems = bounded(
+    [...missing, ...broken.map(({ error }) => error.message), ...objects, ...incomplete],
+    '; task-org offsite snapshots --verify names them all',
+  );
   const isNewestIntact = problems.length > 0 && newest !== undefined && !lacking.has(newest.name);
   return { at: Date.now(), readBytes, problems, ...(isNewestIntact && { isNewestIntact }) };
 }

@@ -5,11 +5,11 @@ import { openRepository, parseRecoveryKey } from '../../export/client.ts';
 import type { Outcome } from '../core/commands.ts';
 import { NEVER, type TestJob, type Tested } from './protocol.ts';
 
-async function writeAndReadBack(store: ObjectStore, mayDelete: boolean): Promise<void> {
+async function writeAndReadBack(store: ObjectStore, mayDelete: boolean, anchor: string | undefined): Promise<void> {
   // The repository ignores this name, so the object does no harm where it cannot be deleted.
   const name = `export.json.test-${randomBytes(8).toString('hex')}`;
   const bytes = randomBytes(1024);
-  await store.write(name, [bytes], NEVER);
+  await store.write(name, [bytes], NEVER, anchor);
   const isIntact = bytes.equals(await store.read(name, NEVER));
   const isListed = (await store.list('', NEVER)).some((object) => object.name === name);
   if (mayDelete)
@@ -41,7 +41,7 @@ export async function testTarget(job: TestJob, store: ObjectStore): Promise<Test
   // Without a key, this refuses a location that holds other files.
   if (isNew) await repository.keyFor({ ...request, given: undefined });
   const found = given && (await repository.keyFor({ ...request, given }));
-  await writeAndReadBack(store, !job.settings.appendOnly);
+  await writeAndReadBack(store, !job.settings.appendOnly, header && 'export.json');
   if (purpose === 'add') await found?.initialise?.();
   return { kind: 'tested', isNew, snapshots };
 }

@@ -117,6 +117,7 @@ describe('uploading', () => {
 describe('the header', () => {
   it('is needed for every write, because the disk may not be mounted', async () => {
     store.objects.clear();
+    repository = open(store);
     await expect(repository.writer(KEY)).rejects.toMatchObject({ code: 'not_found' });
     await expect(repository.prune(keepNewest(1))).rejects.toMatchObject({ code: 'not_found' });
     await repository.keyFor({ ...CLUSTER, given: undefined });
@@ -145,6 +146,7 @@ describe('the header', () => {
   it('is written again only with the key of the snapshots, and not among other files', async () => {
     await upload(repository, 'a');
     truncate('export.json');
+    repository = open(store);
     await expect(repository.keyFor({ ...CLUSTER, given: undefined })).rejects.toThrow(/export\.json is damaged/);
     await expect(repository.keyFor({ ...CLUSTER, given: newRecoveryKey() })).rejects.toThrow(/another recovery key/);
     await upload(await initialised(store), 'b');
@@ -234,7 +236,7 @@ describe('pruning', () => {
     await upload(repository, 'a');
     const { name } = (await upload(repository, 'b')).snapshot;
     truncate(name);
-    await repository.prune({ ...keepNewest(9), dropBroken: [name] });
+    await repository.prune({ ...keepNewest(9), forget: [name] });
     expect([await restoreAll(store), packsWith('b')]).toEqual([['a'], []]);
   });
 });
@@ -247,8 +249,8 @@ describe('damage', () => {
 
   it('to an index loses nothing', async () => {
     for (const name of namesIn('index/')) truncate(name);
-    expect(await (await repository.reader(snapshot, KEY)).missing(rootOf('a b c d e F'))).toBe(0);
-    expect((await repository.verify(STRUCTURE)).damaged).toBe(0);
+    expect(await (await repository.reader(snapshot, KEY)).isPresent(rootOf('a b c d e F'))).toBe(true);
+    expect((await repository.verify(STRUCTURE)).damage).toHaveLength(0);
     await repository.prune(keepNewest(1));
     expect([await restoreAll(store), namesIn('index/').length]).toEqual([['a b c d e F'], 1]);
     expect((await upload(repository, 'a b c d e F')).sent).toBe(0);
@@ -260,8 +262,11 @@ describe('damage', () => {
   ])('shows without reading data if a pack is %s, and the next upload repairs it', async (_, damage) => {
     const pack = packWith('a');
     damage(pack);
-    expect(await repository.verify(STRUCTURE)).toMatchObject({ damaged: 3, lacking: new Map([[snapshot.name, 1]]) });
-    expect(await (await repository.reader(snapshot, KEY)).missing(rootOf('a b c d e F'))).toBe(3);
+    expect(await repository.verify(STRUCTURE)).toMatchObject({
+      damage: [{ object: pack }],
+      lacking: new Map([[snapshot.name, 1]]),
+    });
+    expect(await (await repository.reader(snapshot, KEY)).isPresent(rootOf('a b c d e F'))).toBe(false);
     await expect(restoreAll(store)).rejects.toThrow(`${pack} in memory is damaged or missing`);
     expect((await upload(repository, 'a b c d e F')).sent).toBe(3);
     expect(await restoreAll(store)).toHaveLength(2);
@@ -270,11 +275,11 @@ describe('damage', () => {
   it('to a chunk is remembered until it is sent again, also without deletes', async () => {
     flip('b');
     await expect(restoreAll(store)).rejects.toBeInstanceOf(DamagedData);
-    expect((await appendOnly().verify(STRUCTURE)).damaged).toBe(0);
-    expect((await appendOnly().verify(EVERYTHING)).damaged).toBe(1);
-    expect((await appendOnly().verify(STRUCTURE)).damaged).toBe(1);
+    expect((await appendOnly().verify(STRUCTURE)).damage).toHaveLength(0);
+    expect((await appendOnly().verify(EVERYTHING)).damage).toHaveLength(1);
+    expect((await appendOnly().verify(STRUCTURE)).damage).toHaveLength(1);
     expect((await upload(appendOnly(), 'a b c d e F')).sent).toBe(3);
-    expect((await appendOnly().verify(EVERYTHING)).damaged).toBe(0);
+    expect((await appendOnly().verify(EVERYTHING)).damage).toHaveLength(0);
     await repository.prune(keepNewest(2));
     expect([(await restoreAll(store)).length, packsWith('a').length, namesIn('condemned/')]).toEqual([2, 1, []]);
   });

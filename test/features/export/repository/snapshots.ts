@@ -84,4 +84,8 @@ export async function restoreAll(store: ObjectStore): Promise<string[]> {
   return await Promise.all(sound.map((snapshot) => restore(repository, snapshot)));
 }
 
-export const keepNewest = (count: number) => ({ keep: (all: readonly Snapshot[]) => all.slice(0, count) });
+export const keepNewest = (count: number, clusterId = 'c1') => ({
+  clusterId,
+  key: KEY,
+  keep: (all: readonly Snapshot[]) => all.slice(0, count),
+});

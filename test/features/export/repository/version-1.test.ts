@@ -43,9 +43,9 @@ it('is continued without copying, and loses its old files as their exports expir
   const stored = readFileSync(fileOf(db));
   expect(await exportAgain(stored)).toBe(0);
   expect((await repository.header())?.version).toBe(2);
-  await repository.prune(keepNewest(2));
+  await repository.prune({ ...keepNewest(2), key: made.key });
   expect([existsSync(fileOf(old)), readdirSync(join(made.dir, 'whole'))]).toEqual([false, [db]]);
-  await repository.prune(keepNewest(1));
+  await repository.prune({ ...keepNewest(1), key: made.key });
   expect(readdirSync(join(made.dir, 'whole'))).toEqual([]);
   const reader = await repository.reader(await newest(), made.key);
   expect((await reader.list(db)[Symbol.asyncIterator]().next()).value).toEqual({ id: db, stored });
@@ -57,13 +57,13 @@ it('stays at version 1 while it is only read, and has a damaged chunk replaced b
   expect((await repository.verify(EVERYTHING)).lacking).toEqual(new Map([[(await newest()).name, 1]]));
   expect((await repository.header())?.version).toBe(1);
   expect(await exportAgain(stored)).toBe(stored.length);
-  await repository.prune(keepNewest(9));
-  expect([(await repository.verify(EVERYTHING)).damaged, existsSync(fileOf(db))]).toEqual([0, false]);
+  await repository.prune({ ...keepNewest(9), key: made.key });
+  expect([(await repository.verify(EVERYTHING)).damage, existsSync(fileOf(db))]).toEqual([[], false]);
 });
 
 it('keeps every chunk while a list is missing', async () => {
   rmSync(join(made.dir, 'whole', db));
-  expect((await repository.prune(keepNewest(1))).stopped).toMatchObject({ reason: 'unreadable' });
+  expect((await repository.prune({ ...keepNewest(1), key: made.key })).stopped).toMatchObject({ reason: 'unreadable' });
   expect(existsSync(fileOf(db))).toBe(true);
 });
 

@@ -1,0 +1,46 @@
+import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
+import type { ListOptions } from '../../../terminal/output.ts';
+import { showProgress } from '../../../terminal/progress.ts';
+import type { Damage, Repository, Snapshots, Verified } from '../repository/types.ts';
+
+// What `backup exports` and `offsite snapshots` share.
+
+export type Listed = Snapshots & Partial<Verified>;
+
+/** With `--verify` it reads all data. The key then adds which tasks the damage affects. */
+export async function listSnapshots(
+  repository: Repository,
+  key: Uint8Array | undefined,
+  options: ListOptions & { readonly verify?: boolean },
+): Promise<Listed> {
+  if (!options.verify) return await repository.snapshots();
+  const progress = showProgress(options.format === 'json' || options.quiet === true);
+  progress.step('reading');
+  return await repository
+    .verify({ sampleBytes: Number.POSITIVE_INFINITY, key, onRead: progress.moved })
+    .finally(progress.end);
+}
+
+export function describeDamage({ object, contents, snapshots }: Damage): FieldIssue {
+  const [newest] = snapshots.map((at) => new Date(at).toISOString());
+  const where =
+    snapshots.length === 1 ? `snapshot ${newest}` : `${snapshots.length} snapshots, the newest of ${newest}`;
+  return {
+    path: object,
+    message: `damaged or missing; needed for ${[contents.join(', '), where].filter(Boolean).join(' in ')}`,
+  };
+}
+
+/** Names every damaged object. */
+export function throwIfDamaged({ broken, damage = [] }: Listed, message: string, hint: string): void {
+  const details = [
+    ...broken.map(({ name, error }) => ({ path: name, message: error.message })),
+    ...damage.map(describeDamage),
+  ];
+  const lacksKey = damage.some(({ contents }) => contents.length === 0);
+  if (details.length > 0)
+    throw new TaskOrgError('refused', message, {
+      details,
+      hint: `${hint}${lacksKey ? '. Add --key-file to see which tasks are affected' : ''}`,
+    });
+}
