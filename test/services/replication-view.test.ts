@@ -49,6 +49,24 @@ describe("a slot's replication", () => {
     }
   });
 
+  it('never counts a damaged copy', () => {
+    const repairing = shown({ damage: { nodes: [N2], reason: 'n2 is being repaired' } });
+    expect(repairing).toMatchObject({ state: 'degraded', inSync: ['n1'], reason: 'n2 is being repaired' });
+    expect(repairing).not.toHaveProperty('hasLostData');
+    const lost = shown({ damage: { reason: '/d/ledger is damaged' }, status: { differingPieces: 1 } });
+    expect(lost).toMatchObject({ inSync: [], hasLostData: true, writesWaiting: '' });
+    expect(replicationProblems(lost)).toEqual(['degraded: /d/ledger is damaged']);
+  });
+
+  it('says that the disks of the spare machines are full', () => {
+    const cluster = replicatedCluster({ inSync: [N1], dead: [N3] });
+    const faults = [{ kind: 'disk-full', affects: ['storage'], cause: 'its disk is full', remedy: '' }];
+    Object.assign(cluster.facts.get(N2) ?? {}, { faults });
+    expect(cluster.taskView().slots[0]?.replication?.reason).toBe(
+      'n2: its disk is full; no spare machine can hold a copy',
+    );
+  });
+
   it("ignores a dead primary's last status", () => {
     const view = shown({ dead: [N1], status: { copies: [copyStatus(N3)], stalledMs: 5000 } });
     expect(view).toMatchObject({ state: 'degraded', inSync: ['n2'], catchingUp: [], writesWaiting: '' });

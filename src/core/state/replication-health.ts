@@ -16,6 +16,8 @@ export interface ReplicationSources {
   readonly state: ClusterState;
   readonly isAlive: (node: NodeId) => boolean;
   readonly canReplicate: (node: NodeId) => boolean;
+  /** Why the machine's disk takes no copy. Undefined if it does. */
+  readonly diskFault: (node: NodeId) => string | undefined;
   /** By data set. A volume that is not mounted, or whose primary did not answer, has none. */
   readonly statuses: ReadonlyMap<string, VolumeStatus>;
 }
@@ -94,7 +96,7 @@ function whyWritesWait(inSync: number, minCopies: number, stalledMs: number): st
 }
 
 function whyDegraded(
-  { state, isAlive, canReplicate }: ReplicationSources,
+  { state, isAlive, canReplicate, diskFault }: ReplicationSources,
   volume: VolumeRecord,
   connecting: ReplicationHealth['connecting'],
   isMounted: boolean,
@@ -107,9 +109,11 @@ function whyDegraded(
     error === '' ? `connecting to ${name(node)}` : `${name(node)}: ${error}`,
   );
   if (attempts.length > 0) return [...lost, ...attempts].join('; ');
-  const hasSpare = [...state.peers.values()].some(
+  const spares = [...state.peers.values()].filter(
     ({ nodeId, availability }) =>
       availability === 'active' && isAlive(nodeId) && canReplicate(nodeId) && !volume.inSync.includes(nodeId),
   );
-  return [...lost, hasSpare ? 'no resync has been reported yet' : 'no spare machine can hold a copy'].join('; ');
+  const faults = spares.flatMap(({ nodeId }) => (diskFault(nodeId) ? [`${name(nodeId)}: ${diskFault(nodeId)}`] : []));
+  const next = spares.length > faults.length ? 'no resync has been reported yet' : 'no spare machine can hold a copy';
+  return [...lost, ...faults.slice(0, 3), next].join('; ');
 }

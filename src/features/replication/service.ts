@@ -99,7 +99,11 @@ export function createReplicationService(
       method.startsWith('volumes.') ? running().then(({ answer }) => answer(method, ...rest)) : undefined,
     problems: () => loaded?.problems() ?? [],
     start: async () => {
-      if (volumes.link !== undefined) await running();
+      const { peer } = ctx.driver;
+      const isMember = [...replicatedVolumes.all(peer.state()).values()].some(({ inSync }) =>
+        inSync.includes(peer.self),
+      );
+      if (volumes.link !== undefined || isMember) await running();
     },
     onRemoved: async () => {
       for (const { mountId } of volumes.link?.mounts ?? []) await volumes.link?.call('close', { mountId, force: true });

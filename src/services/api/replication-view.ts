@@ -15,6 +15,10 @@ import { isThere } from './task-data.ts';
 export type StatusesBySet = ReplicationSources['statuses'];
 type Sight = Pick<Peer, 'self' | 'state' | 'facts' | 'members'>;
 
+/** `why` lists the latest of these, because damage and restarts are soon over. */
+const EXPLAINING_EVENTS = new Set(['dropped', 'damaged', 'repaired', 'restarted'].map((type) => `replication.${type}`));
+const EXPLAINED_EVENTS = 4;
+
 /** Asks the live primaries, and nobody if no volume is replicated. */
 export async function askPrimaries({
   driver,
@@ -29,6 +33,11 @@ export const replicationSources = (peer: Sight, statuses: StatusesBySet): Replic
   state: peer.state(),
   isAlive: isThere(peer),
   canReplicate: (node) => peer.facts().get(node)?.resources.canReplicate === true,
+  diskFault: (node) =>
+    peer
+      .facts()
+      .get(node)
+      ?.faults?.find(({ affects }) => affects.includes('storage'))?.cause,
   statuses,
 });
 
@@ -85,6 +94,9 @@ export function explainReplication(
           : `its data is on ${holders.join(', ')}, and the task waits until it can run there`,
         `task-org backup restore ${owner.slots.length > 1 ? set : owner.spec.name} starts from the last backup instead, without later writes`,
       );
+    const events = state.events.filter(({ type, subject }) => subject === set && EXPLAINING_EVENTS.has(type));
+    for (const { at, message } of events.slice(-EXPLAINED_EVENTS))
+      lines.push(`${new Date(at).toISOString().replace(/\.\d+/, '')} ${message.replace(`${set}: `, '')}`);
     return lines.map((line) => `volume ${set}: ${line}`);
   });
 }

@@ -11,7 +11,7 @@ test('a replicated task goes to its in-sync copy, not to its backup, and restore
 });
 
 test('it would wait without another live in-sync copy', () => {
-  for (const options of [{ inSync: [N1] }, { dead: [N2] }])
+  for (const options of [{ inSync: [N1] }, { dead: [N2] }, { damage: { nodes: [N2], reason: 'damaged' } }])
     expect(whatIf(replicatedCluster(options).view, N1).losses).toMatchObject([
       { to: null, data: 'backup-only', expectedMs: null, reason: expect.stringContaining('in-sync copy') },
     ]);

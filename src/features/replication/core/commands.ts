@@ -172,7 +172,12 @@ export const noteRestart = defineCommand({
   schema: Type.Object({ set: SetSchema, cause: Str(512) }, CLOSED),
   apply: (c, { set, cause }) => {
     if (replicatedVolumes.get(c.state, set)?.primary !== c.by) return changed(set);
-    addEvent(c, 'replication.restarted', set, `${set} is restarted on ${peerName(c.state, c.by)} because ${cause}`);
+    addEvent(
+      c,
+      'replication.restarted',
+      set,
+      `${set}: the task is restarted on ${peerName(c.state, c.by)} because ${cause}`,
+    );
     return OK;
   },
 });

@@ -79,6 +79,8 @@ export interface MountView {
   readonly hasDiskError: boolean;
   /** It has to be mounted again to reach the size that it should have. */
   readonly awaitsGrowth: boolean;
+  /** 0.3.0 has mounted it, with sectors of 4 KiB. */
+  readonly hasLargeSectors: boolean;
   /** `status.error` describes it. */
   readonly fault: FileSystemFault | 'sync-failed' | undefined;
   /** Undefined while it is not known. */

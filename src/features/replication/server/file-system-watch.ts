@@ -4,8 +4,8 @@ import type { FileSystemFault } from './control.ts';
 import * as ext4 from './file-system.ts';
 
 const GROW_RETRY_MS = 60_000;
-/** ext4 refuses writes a little before its last block is used. */
-const FULL_BYTES = 256 * 1024;
+/** ext4 refuses a write that does not fit as a whole, and the kernel writes up to this much at once. */
+const FULL_BYTES = 2 * 1024 ** 2;
 
 /** A mounted file system: its usage, its growth, and whether it takes writes. */
 export class FileSystemWatch {

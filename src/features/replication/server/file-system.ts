@@ -12,6 +12,7 @@ import { hasCapability, SYSTEM_PATH } from '../requirements.ts';
 // waits for its own server could not be killed, and would keep the FUSE connection open for ever.
 
 const BLOCK_BYTES = 4096;
+export const SECTOR_BYTES = 512;
 const KEPT_UNDO_FILES = 5;
 /** Limit on the blocks that are looked up at once. */
 const LOCATED_BLOCKS = 512;
@@ -27,7 +28,7 @@ const JOURNAL_MIB = 128;
  * do not ask for the file's size, and make a device of size zero.
  */
 const ATTACH = `stat "$0" >/dev/null || exit
-d=$(losetup --find --show --sector-size 512 --direct-io=on "$0") || exit
+d=$(losetup --find --show --sector-size ${SECTOR_BYTES} --direct-io=on "$0") || exit
 exec 3<"$d"; losetup --detach "$d"; echo "$d"; read _`;
 
 /** Resolves with the program's output as a byte string. Rejects with its error output if it exits with more than `highestCode`. */
@@ -98,9 +99,9 @@ export async function check(device: string, dir: string, isFull = false): Promis
   const undo = join(dir, `e2fsck-${new Date().toISOString().replaceAll(/[-:.]/g, '')}.e2undo`);
   let isKept = true;
   try {
-    // Exit codes 1 and 2 mean "repaired".
-    const [, code] = await runForCode('e2fsck', [isFull ? '-fp' : '-p', '-z', undo, device], 2);
-    isKept = code > 0;
+    // Exit codes 1 and 2 mean "repaired". A forced check also makes small repairs that it does not count.
+    const [output, code] = await runForCode('e2fsck', [isFull ? '-fp' : '-p', '-z', undo, device], 2);
+    isKept = code > 0 || output.includes('check forced');
     return isKept ? undo : undefined;
   } catch (error) {
     isKept = await run('e2undo', [undo, device]).then(

@@ -1,9 +1,8 @@
-import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
-import { readdir, readFile, rm, rmdir } from 'node:fs/promises';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { bootId } from '../../../adapters/process/proc-fs.ts';
-import type { ProcessName } from '../../../adapters/process/process-file.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { Range } from '../core/messages.ts';
@@ -24,9 +23,10 @@ import {
 import * as ext4 from './file-system.ts';
 import { FileSystemWatch } from './file-system-watch.ts';
 import { FuseDevice, REQUEST_MEMORY_BYTES, unansweredWrite } from './fuse-device.ts';
-import { FuseHolder, killHolder } from './fuse-holder.ts';
+import { FuseHolder } from './fuse-holder.ts';
 import { detachMount, mountFuseFile } from './libc.ts';
 import { PrimaryRunner } from './primary-runner.ts';
+import { adoptMounts, forgetMount, type SavedMount, savedDir, saveMount } from './saved-mount.ts';
 import { describeFault, stalledMs, statusOf } from './status.ts';
 import { inWholeBlocks } from './whole-blocks.ts';
 
@@ -37,14 +37,6 @@ const BUSY_MS = 1000;
 const BUSY_RETRY_MS = 50;
 const LAST_CHECKPOINT_MS = 3000;
 const REPAIR_LOG_MS = 10_000;
-
-/** What a successor needs, in `DATA-DIR/run/mounts/SET.json`. It is written once the volume is mounted, and void after a reboot. */
-interface SavedMount extends Pick<MountView, 'set' | 'id' | 'mountId'> {
-  readonly holder: ProcessName;
-  readonly sizeBytes: number;
-}
-
-const savedDir = (dataDir: string): string => join(dataDir, 'run', 'mounts');
 
 export interface MountDependencies {
   readonly dataDir: string;
@@ -71,6 +63,7 @@ export class MountedVolume {
   #setUp: Promise<unknown> = Promise.resolve();
   #ended: Promise<void> | undefined;
   readonly #fileSystem: FileSystemWatch;
+  #sectorBytes = ext4.SECTOR_BYTES;
   #damage: DamageWatch | undefined;
   /** Why its own copy completes no more flushes. */
   #failure: Error | undefined;
@@ -87,27 +80,11 @@ export class MountedVolume {
     this.#fileSystem = new FileSystemWatch(this.dir, deps.dataDir);
   }
 
-  /** Takes over the mounts of an earlier server, and removes what is left of those that cannot continue. */
-  static async adoptAll(deps: MountDependencies): Promise<MountedVolume[]> {
-    const dir = savedDir(deps.dataDir);
-    const mounted = ext4.mountsBelow(mountsDir(deps.dataDir));
-    const adopted: MountedVolume[] = [];
-    for (const path of ext4.mountsBelow(dir)) detachMount(path);
-    for (const name of await readdir(dir).catch(() => [])) {
-      const saved = (await readFile(join(dir, name), 'utf8')
-        .then(JSON.parse)
-        .catch(() => undefined)) as SavedMount | undefined;
-      const volume = saved && new MountedVolume(deps, saved);
-      if (saved && volume && saved.sizeBytes > 0 && mounted.has(volume.dir) && volume.#adopt(saved))
-        adopted.push(volume);
-      else {
-        killHolder(saved?.holder);
-        await rm(join(dir, name), { force: true });
-      }
-    }
-    for (const path of mounted)
-      if (!adopted.some((volume) => volume.dir === path)) await ext4.unmount(path, true).catch(() => {});
-    return adopted;
+  static adoptAll(deps: MountDependencies): Promise<MountedVolume[]> {
+    return adoptMounts(deps.dataDir, (saved) => {
+      const volume = new MountedVolume(deps, saved);
+      return volume.#adopt(saved) ? volume : undefined;
+    });
   }
 
   #adopt(saved: SavedMount): boolean {
@@ -117,6 +94,7 @@ export class MountedVolume {
       return false;
     }
     this.#fileSystem.sizeBytes = saved.sizeBytes;
+    this.#sectorBytes = saved.sectorBytes ?? 4096;
     this.phase = 'orphaned';
     this.#adoptedAt = performance.now();
     return this.#holder !== undefined;
@@ -127,19 +105,13 @@ export class MountedVolume {
     if (holder !== undefined) holder.onReplaced = () => this.#save();
   }
 
-  /** `sizeBytes` is saved as 0 while the mount must not be continued: before it is complete, and after a failed sync. */
   #save(): void {
     if (this.#holder === undefined) return;
     const { set, id, mountId } = this;
     const sizeBytes = this.#failure ? 0 : this.#fileSystem.sizeBytes;
-    const saved: SavedMount = { set, id, mountId, holder: { ...this.#holder.name, boot: bootId() }, sizeBytes };
-    const path = this.#savedFile();
-    mkdirSync(savedDir(this.#deps.dataDir), { recursive: true, mode: 0o700 });
-    writeFileSync(`${path}.tmp`, JSON.stringify(saved));
-    renameSync(`${path}.tmp`, path);
+    const holder = { ...this.#holder.name, boot: bootId() };
+    saveMount(this.#deps.dataDir, { set, id, mountId, holder, sizeBytes, sectorBytes: this.#sectorBytes });
   }
-
-  #savedFile = (): string => join(savedDir(this.#deps.dataDir), `${this.set}.json`);
 
   /** Begins a term. The mount is aborted if that fails. */
   async open(request: OpenRequest, openFiles: (unanswered: Range | undefined) => Promise<CopyFiles>): Promise<Verdict> {
@@ -191,11 +163,7 @@ export class MountedVolume {
       onDiskFailed: (error) => {
         this.#failure = error;
         if (this.phase === 'opening') void this.abort();
-        try {
-          rmSync(this.#savedFile(), { force: true });
-        } catch {
-          // The disk is read-only. No other server can start on it, and this one must live to report the error.
-        }
+        forgetMount(this.#deps.dataDir, set);
       },
     });
     try {
@@ -307,6 +275,7 @@ export class MountedVolume {
       term,
       phase,
       hasDiskError: diskError !== '',
+      hasLargeSectors: this.#sectorBytes > ext4.SECTOR_BYTES,
       awaitsGrowth: growthError !== '',
       fault: this.#failure && !(this.#failure instanceof DamagedCopy) ? 'sync-failed' : fault,
       damage,
@@ -385,8 +354,7 @@ export class MountedVolume {
     await this.#setUp.catch(() => {});
     await closed;
     if (this.#isMounted()) await ext4.unmount(this.dir, true).catch(() => {});
-    // A file that stays is void, because its mount is gone.
-    await rm(this.#savedFile(), { force: true }).catch(() => {});
+    forgetMount(this.#deps.dataDir, this.set);
     if (!this.#isMounted())
       await rm(join(this.dir, DATA_NAME), { force: true })
         .then(() => rmdir(this.dir))

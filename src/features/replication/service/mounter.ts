@@ -81,7 +81,8 @@ export class Mounter {
   async mount(set: DataSetId, signal: AbortSignal): Promise<void> {
     const mount = await this.current(set, signal);
     const isOfThisEpoch = this.recordOf(set)?.epochId === this.#ctx.driver.peer.state().cluster?.epochId;
-    if (mount !== undefined && isOfThisEpoch && !mount.awaitsGrowth && mount.fault === undefined) return;
+    const isOutdated = mount?.awaitsGrowth || mount?.hasLargeSectors || mount?.fault !== undefined;
+    if (mount !== undefined && isOfThisEpoch && !isOutdated) return;
     if (mount !== undefined)
       await unlessAborted(
         this.#link.call('close', { mountId: mount.mountId, force: !isOfThisEpoch || mount.fault === 'sync-failed' }),

@@ -15,6 +15,8 @@ import type { ReplicationContext } from './context.ts';
 const LIMIT = { restarts: 3, withinMs: 600_000 };
 
 interface Restart {
+  /** Of the volume. */
+  readonly id: string;
   readonly mountId: string;
   readonly cause: string;
   readonly at: number;
@@ -37,7 +39,10 @@ export class Restarts {
   }
 
   #recent(set: string): Restart[] {
-    const recent = this.#history.get(set)?.filter(({ at }) => this.#ctx.clock.mono() - at < LIMIT.withinMs) ?? [];
+    const { clock, mounter } = this.#ctx;
+    const current = mounter.recordOf(set as DataSetId)?.id;
+    const recent =
+      this.#history.get(set)?.filter(({ id, at }) => id === current && clock.mono() - at < LIMIT.withinMs) ?? [];
     if (recent.length === 0) this.#history.delete(set);
     return recent;
   }
@@ -58,16 +63,18 @@ export class Restarts {
     const { self } = driver.peer;
     for (const [key, volume] of replicatedVolumes.all(state)) {
       const set = key as DataSetId;
-      if (volume.primary !== self || volume.active === undefined || starting.has(set)) continue;
+      if (volume.primary !== self || volume.active === undefined || assignedTo(state, set) !== self) continue;
       const mount = mounter.mountOf(set);
       // The server and the holder were killed together, and the replica gets only errors.
-      if (mount === undefined && this.#kill(set))
+      if (mount === undefined && !starting.has(set) && this.#kill(set))
         log.error({ set }, 'a replicated volume is no longer mounted; its task is killed so that it can start again');
       if (mount?.phase !== 'mounted' || !isCuredByMounting(mount, volume)) continue;
       const recent = this.#recent(set);
-      if (recent.length >= LIMIT.restarts || recent.at(-1)?.mountId === mount.mountId || !this.#kill(set)) continue;
+      if (recent.length >= LIMIT.restarts || recent.at(-1)?.mountId === mount.mountId) continue;
+      // A task that has failed by itself gets a new mount with its next start too.
+      this.#kill(set);
       const cause = mount.status.error;
-      this.#history.set(set, [...recent, { mountId: mount.mountId, cause, at: clock.mono() }]);
+      this.#history.set(set, [...recent, { id: volume.id, mountId: mount.mountId, cause, at: clock.mono() }]);
       log.error({ set, cause }, 'a replicated volume has stopped working; its task is restarted');
       // A process that waits for a flush cannot be killed.
       if (mount.fault === 'sync-failed')
@@ -80,11 +87,9 @@ export class Restarts {
   /** False if no replica of the slot runs here. */
   #kill(set: DataSetId): boolean {
     const { driver, supervisor } = this.#ctx;
-    const state = driver.peer.state();
-    const owner = ownerOf(state, set);
+    const owner = ownerOf(driver.peer.state(), set);
     const isOwners = (replica: { taskId: TaskId; slot: number } | undefined): boolean =>
       replica !== undefined && replica.taskId === owner?.task.id && replica.slot === owner.slot.slot;
-    if (assignedTo(state, set) !== driver.peer.self) return false;
     if (!driver.peer.replicas().some((replica) => isOwners(replica) && replica.state === 'running')) return false;
     for (const replicaId of supervisor.registered().keys())
       if (isOwners(parseReplicaId(replicaId))) supervisor.deadline(replicaId, undefined);

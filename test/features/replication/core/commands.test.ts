@@ -53,7 +53,18 @@ test('the recorded checkpoint never falls', () => {
   expect(records.volume.checkpoint).toBe(7);
 });
 
-test("only the slot's holder withdraws its copy", () => {
+test('damage is recorded by a member of the current term, and outlasts a failover', () => {
+  const { records, open, moveTo } = volumeOnTwo();
+  const report = (by: NodeId, term: number, damage: object | null) =>
+    records.run(by, 'replication.damage', { id: records.volume.id, term, damage });
+  expect([report(C, 1, { reason: 'x' }), report(A, 1, { reason: 'x' })]).toEqual([false, true]);
+  moveTo(B);
+  open(B, NEW_MOUNT);
+  expect([report(A, 1, null), records.volume.damage]).toEqual([false, { reason: 'x' }]);
+  expect([report(B, 2, null), records.volume.damage]).toEqual([true, undefined]);
+});
+
+test("before version 10, only the slot's holder withdraws its copy", () => {
   const { records, current, moveTo } = volumeOnTwo();
   const withdraw = () => records.run(B, 'replication.withdraw', { ...current(), reason: 'wiped' });
   expect(withdraw()).toBe(false);
