@@ -51,6 +51,7 @@ async function startVolume() {
   const on = (node: NodeId) => machines.get(node) as ReturnType<typeof machineOf>;
   const record = { revision: 1, inSync: [A] as readonly NodeId[], checkpoint: 0 };
   let term = 0;
+  let failed = Promise.withResolvers<void>();
   let runner: PrimaryRunner | undefined;
   const planOf = (targets: NodeId[]) => ({
     copies: 2,
@@ -76,7 +77,8 @@ async function startVolume() {
       await volume.stop();
       const grant = { set: SET, id: ID, term: ++term };
       const request = { ...grant, self, mode, damaged: [], record: { ...record }, plan: planOf(targets) };
-      const failed = Promise.withResolvers<void>();
+      failed = Promise.withResolvers<void>();
+      failed.promise.catch(() => {});
       const unanswered = mode === 'resume' ? { offset: 3 * BLOCK, length: BLOCK } : undefined;
       const opened: PrimaryRunner = new Runner(await on(self).opener.asPrimary(request, unanswered), request, {
         offer: async (node: NodeId) => {
@@ -98,6 +100,7 @@ async function startVolume() {
       await opened.ready;
       await Promise.race([opened.checkpoint(), failed.promise]);
     },
+    failure: () => failed.promise,
     checkpoint: () => runner?.checkpoint(),
     async write(offset: number, data: Uint8Array | undefined, length = data?.length ?? 0) {
       if (await new Promise((done) => inWholeBlocks(runner).write({ offset, length, data }, done)))
@@ -112,6 +115,9 @@ async function startVolume() {
     setPower(node: NodeId, isOn: boolean) {
       on(node).isOn = isOn;
     },
+    restartServer(node: NodeId) {
+      on(node).opener = new CopyOpener(join(root, node));
+    },
     /** The files as they are now, without what closing them adds. */
     snapshot(node: NodeId) {
       const saved = mkdtempSync(join(root, 'snapshot-'));
@@ -120,7 +126,7 @@ async function startVolume() {
         await volume.stop();
         rmSync(on(node).dir, { recursive: true });
         cpSync(saved, on(node).dir, { recursive: true });
-        on(node).opener = new CopyOpener(join(root, node));
+        volume.restartServer(node);
       };
     },
     crash: async (...nodes: NodeId[]) => {
@@ -236,12 +242,30 @@ describe.skipIf(lacks('linux'))('a damaged copy', () => {
     expect([await volume.read(), volume.holds(B, volume.data)]).toEqual([volume.data, true]);
   });
 
-  test('does not drop the other one', async () => {
+  test.each([
+    ['a side file', (path: (name: string) => string) => rmSync(path('stamps')), 'has been deleted'],
+    ['its latest write', (path: (name: string) => string) => overwrite(path('image'), 0, 'damage'), 'written last'],
+  ])('does not drop the other one when %s is damaged', async (_, damage, cause) => {
     const volume = await startVolume();
-    rmSync(volume.path(A, 'stamps'));
+    damage((name) => volume.path(A, name));
     volume.setPower(B, false);
     volume.target();
+    await expect(volume.failure()).rejects.toThrow(cause);
     expect(volume.record.inSync).toEqual([A, B]);
+  });
+
+  test("does not overwrite a member's block with a later one that it has lost", async () => {
+    const volume = await startVolume();
+    // The write below then stands for one that was never acknowledged.
+    const losePower = volume.snapshot(B);
+    volume.state().periodEndsAt = Number.POSITIVE_INFINITY;
+    await volume.write(0, randomBytes(BLOCK));
+    await losePower();
+    volume.restartServer(A);
+    overwrite(volume.path(A), 0, 'damage');
+    await expect(volume.open(A, [B])).rejects.toThrow('written last');
+    await volume.open(B, [A]);
+    expect(await volume.read()).toEqual(volume.data);
   });
 
   /** A's disk goes back by two periods, to a state that the recorded checkpoint does not expose. */

@@ -1,4 +1,4 @@
-import { type CopyPlan, isPromotable } from '../../../features/replication/model.ts';
+import { type CopyPlan, EMPTY_HEADER, isPromotable } from '../../../features/replication/model.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { Copy, type CopyClient } from './copy.ts';
 import { blocksOf, Disk } from './disk.ts';
@@ -94,6 +94,17 @@ export class Machine {
     this.mount = undefined;
     this.isOn = false;
     this.disk.cutPower(this.world.rng);
+  }
+
+  /** Stands for the reset of a damaged copy. */
+  discardCopy(): void {
+    const { term } = this.disk.header.read(0);
+    this.unmount();
+    this.killServer();
+    this.disk = new Disk();
+    this.disk.header.write(0, { ...EMPTY_HEADER, term });
+    this.disk.header.sync();
+    this.disk.isReplaced = true;
   }
 
   plan(): CopyPlan {

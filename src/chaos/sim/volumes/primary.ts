@@ -132,8 +132,13 @@ export class Primary {
       }
       case 'accept-uncertain':
         return machine.onDisk(() => this.post({ type: 'recovered' }));
-      case 'rolled-back':
-        return check(false, 'diverged', () => `${machine.id} takes its copy for one that was rolled back`);
+      case 'give-up':
+        check(
+          effect.cause === 'damaged',
+          'diverged',
+          () => `${machine.id} takes its copy for one that was rolled back`,
+        );
+        return machine.discardCopy();
       case 'repaired':
         return;
       case 'answer':

@@ -233,8 +233,8 @@ export type PrimaryEffect =
   | { readonly type: 'propose'; readonly proposal: Proposal }
   /** Accept the blocks of its own copy that are still uncertain, make that durable, and post `recovered`. */
   | { readonly type: 'accept-uncertain' }
-  /** A member has acknowledged writes that its own copy lacks. The volume must not be opened here. */
-  | { readonly type: 'rolled-back' }
+  /** Its own copy must not be used, and a member has every acknowledged write. */
+  | { readonly type: 'give-up'; readonly cause: 'rolled-back' | 'damaged' }
   /** For the log: `node` had the damaged copy. */
   | { readonly type: 'repaired'; readonly node: NodeId; readonly piece: number }
   | { readonly type: 'answer'; readonly request: number };

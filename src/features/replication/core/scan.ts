@@ -1,6 +1,6 @@
 import { disconnect, hasRoom, sendFlush, sendPiece } from './links.ts';
 import { type CopyReport, type ExtentStamp, firstPeriodOf, stampsSince, type Write } from './messages.ts';
-import type { Comparison, Link, PrimaryConfig, Scan, Step } from './primary-state.ts';
+import type { Comparison, Link, PrimaryConfig, PrimaryState, Scan, Step } from './primary-state.ts';
 import { fetchPiece, onChecked } from './repair.ts';
 
 // Compares a copy with the primary's while writes continue: a resync, or a scrub of a copy that is in sync.
@@ -20,13 +20,16 @@ function scanOf(kind: Scan['kind'], extents: Iterable<number>, resumeAt: number 
   return { kind, extents: sorted, asked: 0, inFlight: new Map(), fetched: new Set(), resumeAt };
 }
 
+const staysMember = ({ record, proposal }: PrimaryState, { node }: Link): boolean =>
+  record.inSync.includes(node) && proposal?.inSync.includes(node) !== false;
+
 /** A copy has answered `hello`. If either of the two lacks writes that the other has seen confirmed, it was rolled back. */
 export function onGreeted(step: Step, link: Link, theirs: CopyReport): void {
   const { state, effects } = step;
   const { node } = link;
   if (theirs.confirmed > state.openedIn && theirs.confirmed < firstPeriodOf(state.term)) {
-    const staysMember = state.record.inSync.includes(node) && state.proposal?.inSync.includes(node) !== false;
-    effects.push(staysMember ? { type: 'rolled-back' } : { type: 'send', node, message: { type: 'set-aside' } });
+    if (staysMember(state, link)) effects.push({ type: 'give-up', cause: 'rolled-back' });
+    else effects.push({ type: 'send', node, message: { type: 'set-aside' } });
     return;
   }
   link.isBehind = theirs.checkpoint === 0 || (theirs.period > 0 && theirs.period < state.confirmed);
@@ -118,6 +121,11 @@ export function onCompared(step: Step, link: Link, { piece, ours, theirs }: Comp
     scan.fetched.add(piece);
     fetchPiece(step, link, piece);
     effects.push({ type: 'send', node, message: { type: 'digest', piece } });
+    return;
+  }
+  // The version that is lost was never acknowledged, and the member's older one is as good as any after a power cut.
+  if (scan.kind === 'resync' && ours.isDamaged && !theirs.isDamaged && !link.isBehind && staysMember(state, link)) {
+    effects.push({ type: 'give-up', cause: 'damaged' });
     return;
   }
   scan.inFlight.delete(piece);

@@ -36,6 +36,7 @@ const SUMMARY_ROW_BYTES = 16;
 export class DamagedCopy extends Error {}
 
 export const ROLLED_BACK = 'the disk holds an older state of it';
+export const LATEST_DAMAGED = 'blocks that were written last are damaged';
 
 const DISK_DAMAGE = new Set(['EIO', 'ENOENT', 'EISDIR', 'EUCLEAN', 'EBADMSG']);
 

@@ -12,6 +12,7 @@ import {
   DamagedCopy,
   damageOf,
   describeCopy,
+  LATEST_DAMAGED,
   ROLLED_BACK,
   renameCopyDir,
 } from './copy-layout.ts';
@@ -46,15 +47,13 @@ export class CopyOpener {
     return await this.#open(set, id, async (files) => {
       requireComplete(files, record.checkpoint);
       // The old primary may lack these versions, so that it could not repair them later. It is still a member, and has all that counts.
-      if (record.inSync.length > 1 && !(await areIntact(files)))
-        throw new DamagedCopy('blocks that were written last are damaged');
+      if (record.inSync.length > 1 && !(await areIntact(files))) throw new DamagedCopy(LATEST_DAMAGED);
       await files.beginWriting();
       if (unanswered === undefined) return;
       const uncertain = files.image.uncertainPieces();
       files.image.resolveInterrupted(unanswered);
       // Their checksums are not proved. If those were the damaged part, a resync would ruin the other copies.
-      if (record.inSync.length > 1 && (await hasDamageIn(files, uncertain)))
-        throw new DamagedCopy('blocks that were written last are damaged');
+      if (record.inSync.length > 1 && (await hasDamageIn(files, uncertain))) throw new DamagedCopy(LATEST_DAMAGED);
     });
   }
 

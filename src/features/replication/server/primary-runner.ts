@@ -12,9 +12,10 @@ import {
 import { createPrimary, nextTick, stepPrimary } from '../core/primary.ts';
 import { dial } from './connections.ts';
 import type { Offer, OpenRequest } from './control.ts';
+import { areIntact } from './copy-checks.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { PIECE_BLOCKS } from './copy-image.ts';
-import { DamagedCopy, ROLLED_BACK } from './copy-layout.ts';
+import { DamagedCopy, LATEST_DAMAGED, ROLLED_BACK } from './copy-layout.ts';
 import { CopyRunner } from './copy-runner.ts';
 import { FrameStream } from './frame-stream.ts';
 import { ACKNOWLEDGES_EARLY, SKIPS_CHECKS } from './planted-defects.ts';
@@ -65,6 +66,7 @@ export class PrimaryRunner {
   #timer: { readonly at: number; readonly handle: NodeJS.Timeout } | undefined;
   #isClosed = false;
   #hasFailed = false;
+  #isProving = false;
   #unverifiedBlocks = 0;
 
   /** Owns the files. Nothing else may be called before `ready` has resolved. */
@@ -262,18 +264,14 @@ export class PrimaryRunner {
       case 'disconnect':
         this.#drop(effect.node, effect.error);
         break;
-      case 'propose': {
-        // A damaged copy must not become the only one.
-        const { inSync } = effect.proposal;
-        if (inSync.length >= this.state.record.inSync.length || this.#copy.verify())
-          this.#handlers.propose(effect.proposal);
+      case 'propose':
+        void this.#propose(effect.proposal).catch((error: Error) => this.#copy.fail(error));
         break;
-      }
       case 'accept-uncertain':
         void this.#acceptUncertain().catch((error: Error) => this.#copy.fail(error));
         break;
-      case 'rolled-back':
-        if (!SKIPS_CHECKS) this.#copy.fail(new DamagedCopy(ROLLED_BACK));
+      case 'give-up':
+        if (!SKIPS_CHECKS) this.#copy.fail(new DamagedCopy(effect.cause === 'damaged' ? LATEST_DAMAGED : ROLLED_BACK));
         break;
       case 'repaired':
         this.#handlers.onRepaired(effect.node, effect.piece);
@@ -287,6 +285,20 @@ export class PrimaryRunner {
       default:
         assertNever(effect, 'primary effect');
     }
+  }
+
+  /** A good member is dropped only by a copy that is intact, down to the writes that the member may lack. */
+  async #propose(proposal: Proposal): Promise<void> {
+    const { record, links, isOpen } = this.state;
+    const isGood = (node: NodeId): boolean => links.get(node)?.isBehind === false;
+    if (record.inSync.some((node) => isGood(node) && !proposal.inSync.includes(node))) {
+      if (this.#isProving || !this.#copy.verify()) return;
+      this.#isProving = true;
+      // They have just been read if the volume is still being opened.
+      if (isOpen && !(await this.#copy.track(areIntact(this.#copy.files)))) throw new DamagedCopy(LATEST_DAMAGED);
+      this.#isProving = false;
+    }
+    this.#handlers.propose(proposal);
   }
 
   #send(node: NodeId, message: ToCopy): void {
