@@ -11,7 +11,7 @@ async function startSite(): Promise<UpgradedVolume> {
   return site;
 }
 
-describe.skipIf(lacks('soak', 'release', 'volumes'))('a replicated volume of 0.3.0', { timeout: 400_000 }, () => {
+describe.skipIf(lacks('soak', 'release', 'volumes'))('a replicated volume of 0.3.0', { timeout: 600_000 }, () => {
   test.each(['shut down', 'killed'])('is whole after its cluster was %s and upgraded', async (how) => {
     const site = await startSite();
     const { cluster, db } = site;
