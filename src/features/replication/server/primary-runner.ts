@@ -143,7 +143,7 @@ export class PrimaryRunner {
   repair(piece: number): Promise<void> {
     return new Promise((resolve) => {
       // A block of zeros needs no other copy.
-      this.#withImage((image) => image.repair(piece) && this.#handlers.onRepaired(this.state.local.node, piece));
+      if (this.#withImage((image) => image.repair(piece))) this.#handlers.onRepaired(this.state.local.node, piece);
       if (!this.state.lost.has(piece)) this.foundPieces++;
       if (this.#damageIn(piece).length === 0) resolve();
       else this.post({ type: 'checked', piece, isDamaged: true, request: this.#request(resolve) });

@@ -173,14 +173,13 @@ export class VolumeServer {
       if (links.length === 0) throw new Error('no other copy is in sync, so there is nothing to compare');
       const isInterrupted = (): boolean =>
         volume.phase !== 'mounted' || links.some((link, i) => link.since !== since[i]);
-      const isBusy = (): boolean =>
-        links.some(({ scan, toFetch, fetching }) => scan || toFetch.size + fetching.size > 0);
+      const { repairing, lost } = volume.runner?.state ?? {};
+      const isBusy = (): boolean => links.some(({ scan }) => scan !== undefined) || (repairing?.size ?? 0) > 0;
       while (!isInterrupted() && isBusy()) await delay(SCRUB_POLL_MS);
       if (isInterrupted()) throw new Error('the comparison was interrupted; try again');
-      const after = volume.view().status;
-      const { repairing, lost } = volume.runner?.state ?? {};
-      const differingPieces =
-        links.reduce((sum, link) => sum + link.differing.size, 0) + (repairing?.size ?? 0) + (lost?.size ?? 0);
+      const { status: after, hasDiskError } = volume.view();
+      if (hasDiskError) throw new Error(`the primary cannot use its copy: ${after.error}`);
+      const differingPieces = links.reduce((sum, link) => sum + link.differing.size, lost?.size ?? 0);
       const comparedBytes = after.comparedBytes - before.comparedBytes;
       return { ...after, differingPieces, comparedBytes, repairedPieces: after.repairedPieces - before.repairedPieces };
     },
