@@ -1,10 +1,11 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
 import { interruptible } from '../power-cuts/campaign.ts';
-import type { ClusterOptions } from '../replication/cluster.ts';
+import { type ClusterOptions, WAIT_MS } from '../replication/cluster.ts';
 import { Leftovers } from '../replication/inspection.ts';
 import { seconds } from '../replication/report.ts';
-import { Cluster } from './cluster.ts';
+import { Cluster, TASK } from './cluster.ts';
 import { filesIn, type Snapshot } from './files.ts';
 import { type DamageReport, damagePassed, describeRound, type RoundResult } from './report.ts';
 import { RoundPlayer } from './round.ts';
@@ -61,8 +62,12 @@ async function playRounds(cluster: Cluster, leftovers: Leftovers, options: Damag
   const startedAt = Date.now();
   await cluster.startTask();
   await cluster.untilWritten(FIRST_WRITES);
+  // A copy has all of its files only after several checkpoints.
+  await cluster.site.peer().moveTask(TASK, nodeName((await cluster.roles()).replica), WAIT_MS);
+  await cluster.until(`${TASK} has moved`, () => client.instances > 1);
   await cluster.untilVerified();
   const files = filesIn(cluster.copyDir((await cluster.roles()).primary));
+  options.log(`the files of a copy: ${files.join(', ')}`);
   const rounds: RoundResult[] = [];
   let failure: string | undefined;
   let snapshots = new Map<number, Snapshot>();

@@ -1,6 +1,16 @@
 import { createHash } from 'node:crypto';
-import { existsSync, ftruncateSync, mkdirSync, readdirSync, rmSync, statSync, truncateSync, writeSync } from 'node:fs';
-import { join } from 'node:path';
+import {
+  existsSync,
+  fsyncSync,
+  ftruncateSync,
+  mkdirSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeSync,
+} from 'node:fs';
+import { dirname, join } from 'node:path';
 import type { Rng } from '../../../src/model/random.ts';
 import { PIECE_BYTES, piecesOf, withFile } from '../replication/images.ts';
 import { OLD } from './client.ts';
@@ -15,8 +25,8 @@ export type Snapshot = ReadonlyMap<string, Content>;
 
 const NEWEST_BLOCKS = 24;
 const JOURNAL_MAGIC = 0xc03b3998;
-/** Offsets in the image of the superblock's copy of the journal's first extent, and of the first group's descriptor. */
-const JOURNAL_EXTENT = 1024 + 0x10c + 12;
+/** Offsets in the image of the superblock's copy of the journal's extents, and of the first group's descriptor. */
+const JOURNAL_EXTENTS = 1024 + 0x10c;
 const GROUP_DESCRIPTOR = BLOCK_BYTES;
 const ZEROS = Buffer.alloc(PIECE_BYTES);
 
@@ -76,18 +86,22 @@ function blocksIn(
     return where((block) => labels.has(block.toString('latin1', 0, LABEL_BYTES).trimEnd()));
   }
   const start = Buffer.concat([0, 1].map((number) => image.get(number) ?? ZEROS));
-  const [length, first] = [start.readUInt16LE(JOURNAL_EXTENT + 4), start.readUInt32LE(JOURNAL_EXTENT + 8)];
-  const isJournal = (number: number): boolean => number >= first && number < first + length;
+  const journal = Array.from({ length: start.readUInt16LE(JOURNAL_EXTENTS + 2) }, (_, i) => {
+    const at = JOURNAL_EXTENTS + 12 * (i + 1);
+    return Array.from({ length: start.readUInt16LE(at + 4) }, (_, block) => start.readUInt32LE(at + 8) + block);
+  }).flat();
+  const isJournal = (number: number): boolean => journal.includes(number);
   if (region === 'metadata') {
     const bitmapsAndInodes = [0, 4, 8].map((field) => start.readUInt32LE(GROUP_DESCRIPTOR + field));
-    const directories = where((block, number) => !isJournal(number) && block.toString('latin1', 8, 10) === '.\0');
+    const directories = where((block, number) => block.toString('latin1', 8, 10) === '.\0' && !isJournal(number));
     return [0, 1, ...bitmapsAndInodes, (bitmapsAndInodes[2] as number) + 1, ...directories];
   }
   // Its superblock, and the blocks up to the end of its last transaction.
   const sequenceOf = (number: number): number => image.get(number)?.readUInt32BE(8) ?? 0;
   const headers = where((block, number) => isJournal(number) && block.readUInt32BE(0) === JOURNAL_MAGIC);
   const last = headers.reduce((a, b) => (sequenceOf(b) >= sequenceOf(a) ? b : a));
-  return [first, ...where((_, number) => number > Math.max(first, last - NEWEST_BLOCKS) && number <= last)];
+  const end = journal.indexOf(last) + 1;
+  return [...journal.slice(0, 1), ...journal.slice(Math.max(1, end - NEWEST_BLOCKS), end)];
 }
 
 const noise = (rng: Rng, bytes: number): Buffer =>
@@ -125,6 +139,8 @@ export interface Materials {
 /** Does any damage but `eio` to the copy in `dir`, and says what it has changed. */
 export function damageCopy(dir: string, round: Round, { rng, written, snapshot }: Materials): string {
   const path = round.file === DIRECTORY ? dir : join(dir, round.file);
+  // A new copy may not have every file yet.
+  if (round.damage !== 'roll-back' && !existsSync(path)) return 'it has no such file';
   if (round.damage === 'delete') {
     rmSync(path, { recursive: true });
     return 'deleted';
@@ -142,4 +158,15 @@ export function damageCopy(dir: string, round: Round, { rng, written, snapshot }
   mkdirSync(dir, { recursive: true });
   const names = round.file === DIRECTORY ? [...new Set([...snapshot.keys(), ...filesIn(dir)])] : [round.file];
   return `changed ${names.filter((name) => restore(join(dir, name), snapshot.get(name))).join(',') || 'nothing'}`;
+}
+
+/** So that a power cut does not undo the damage, and still loses the unflushed writes of the other files. */
+export function flushDamage(dir: string, { file }: Round): void {
+  const names = file === DIRECTORY && existsSync(dir) ? filesIn(dir) : [file];
+  for (const path of [...names.map((name) => join(dir, name)), dir, dirname(dir)])
+    try {
+      withFile(path, fsyncSync);
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error;
+    }
 }

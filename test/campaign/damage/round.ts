@@ -7,7 +7,7 @@ import { signalPeer, volumeServerPids } from '../fault-injector.ts';
 import { type Roles, WAIT_MS } from '../replication/cluster.ts';
 import { seconds } from '../replication/report.ts';
 import { type Cluster, TASK } from './cluster.ts';
-import { damageCopy, type Snapshot } from './files.ts';
+import { damageCopy, flushDamage, type Snapshot } from './files.ts';
 import { DIRECTORY, IMAGE, type Round } from './schedule.ts';
 
 /** How long a machine stays off, or a file fails, if the task cannot be read meanwhile. Longer than a failover takes. */
@@ -45,7 +45,7 @@ export class RoundPlayer {
     const cluster = this.#cluster;
     const { client, failingFile, site } = cluster;
     await this.#prepare(snapshots);
-    if (this.#round.power === 'on') await this.#damage();
+    if (this.#round.power === 'on') this.#damage();
     await this.#fault();
     failingFile.recover();
     if (this.#round.damage === 'eio') this.notes.push(`${failingFile.failures} calls failed`);
@@ -84,7 +84,7 @@ export class RoundPlayer {
     await delay(BOTH_CUT.quietMs);
   }
 
-  async #damage(): Promise<void> {
+  #damage(): void {
     const { client, failingFile, site } = this.#cluster;
     const { lab } = site;
     if (this.#round.damage === 'eio') {
@@ -96,8 +96,7 @@ export class RoundPlayer {
     this.notes.push(
       this.#cluster.whileServerIsStopped(this.#damaged, () => damageCopy(this.#dir, this.#round, materials)),
     );
-    // A power cut must not undo it.
-    await lab.flush(this.#damaged);
+    flushDamage(this.#dir, this.#round);
   }
 
   async #cut(hosts: readonly number[]): Promise<void> {
@@ -123,7 +122,7 @@ export class RoundPlayer {
     if (fault === 'cut-both' || fault === 'cut-damaged' || power === 'off') {
       const hosts = fault === 'cut-both' ? [damaged, this.#good] : [damaged];
       await this.#cut(hosts);
-      if (power === 'off') await this.#damage();
+      if (power === 'off') this.#damage();
       // The others return at once, before the cluster has given up their copies.
       if (fault === 'cut-good' || (fault === 'cut-damaged' && this.#rng.next() < 0.5)) await this.#read();
       await site.boot(hosts);
