@@ -14,8 +14,6 @@ describe.skipIf(lacks('soak', 'volumes'))('the disks of a replicated volume', { 
   const copiesOf = (node: number) => join(cluster.dataDir(node), 'replicated');
   const filler = (node: number) => join(copiesOf(node), 'filler');
   const fill = (node: number) => expect(() => writeFileSync(filler(node), Buffer.alloc(300e6, 1))).toThrow('ENOSPC');
-  const dataOf = ({ name }: Counter, node: number) =>
-    join(cluster.dataDir(node), `mounts/${name}.0/data/volumes/${name}.0/data`);
   let task: Counter;
   const run = async (name: string, more: object = {}, env = {}) =>
     (task = await new Counter(cluster, name).run(more, env));
@@ -68,7 +66,7 @@ describe.skipIf(lacks('soak', 'volumes'))('the disks of a replicated volume', { 
   test('size is a limit, and can be raised', async () => {
     await run('capped', { replication: { size: '64MiB' } });
     const sizeMiB = async () => {
-      const { blocks, bsize } = statfsSync(dataOf(task, (await task.inSync()).primary));
+      const { blocks, bsize } = statfsSync(task.dataOn((await task.inSync()).primary));
       return (blocks * bsize) / 2 ** 20;
     };
     expect(await sizeMiB()).toBeLessThan(64);
@@ -90,8 +88,8 @@ describe.skipIf(lacks('soak', 'volumes'))('the disks of a replicated volume', { 
     await task.inSync();
     const stop = async () => {
       await task.cli('stop', 'undone');
-      await until('it is unmounted', WAIT_MS, () => !cluster.mounts().some((path) => path.endsWith('undone.0')));
-      // The last checkpoint follows the unmount, and would write a current header over the old data.
+      await until('it is unmounted', WAIT_MS, () => !task.isMounted());
+      // replication-disk-errors.test.ts rolls back a copy that is still open.
       await until('its copies are closed', WAIT_MS, () => ![2, 3].some((node) => task.hasOpenCopyOn(node)));
     };
     const saved = join(cluster.dir, 'saved');
@@ -114,7 +112,7 @@ describe.skipIf(lacks('soak', 'volumes'))('the disks of a replicated volume', { 
     await cluster.kill(replica);
     await task.untilState('degraded');
     await task.counts();
-    writeFileSync(join(dataOf(task, primary), 'late'), 'only here', { flush: true });
+    writeFileSync(join(task.dataOn(primary), 'late'), 'only here', { flush: true });
     await cluster.kill(primary);
     await cluster.launch(replica);
     await until(
