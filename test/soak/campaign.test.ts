@@ -1,5 +1,6 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { beforeAll, describe, expect, it } from 'vitest';
+import type { DamageReport } from '../campaign/damage/report.ts';
 import type { PowerCutReport } from '../campaign/power-cuts/report.ts';
 import type { ReplicationReport } from '../campaign/replication/report.ts';
 import { KINDS } from '../campaign/replication/schedule.ts';
@@ -106,6 +107,29 @@ describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
         report.tasks.some(({ lost }) => lost > 0),
         said,
       ).toBe(true);
+    });
+  });
+
+  describe.skipIf(lacks('volumes', 'program:cc'))('with one damaged copy', () => {
+    it('12 rounds lose no write and read no wrong byte', { timeout: 620_000 }, async () => {
+      const { code, report, said } = await campaign<DamageReport>(
+        ['damage', '--rounds', '12', '--seed', 'ci'],
+        600_000,
+      );
+      expect(code, said).toBe(0);
+      expect(report.rounds).toHaveLength(12);
+      expect(report.readings).toBeGreaterThanOrEqual(24);
+    });
+
+    it('a build without checks serves wrong bytes', { timeout: 400_000 }, async () => {
+      const only = ['--only', 'damage=overwrite,region=old-data,copy=idle,power=on,fault=cut-good'];
+      const args = ['damage', '--defect', 'no-checks', '--rounds', '2', '--seed', 'ci', ...only];
+      const { code, report, said } = await campaign<DamageReport>(args);
+      expect(code, said).toBe(1);
+      expect(
+        report.problems.map(({ kind }) => kind),
+        said,
+      ).toContain('wrong');
     });
   });
 });
