@@ -21,6 +21,10 @@ export interface ChunkFiles {
    * `internal` if it is damaged, in which case it is quarantined.
    */
   load(id: ChunkId): Uint8Array;
+  /** Caches a keyed hash of `bytes`, which must have been loaded from the chunk at offset `from`. */
+  rememberPiece(id: ChunkId, from: number, bytes: Uint8Array): void;
+  /** Whether `bytes` equal the chunk's at offset `from`, by the cached hash and without loading it. Undefined if none is cached. */
+  matchesPiece(id: ChunkId, from: number, bytes: Uint8Array): boolean | undefined;
   /** Stores a chunk from a peer, in stored form. Throws invalid_input if the bytes do not match the id. Durable after `flush`. */
   accept(id: ChunkId, stored: Uint8Array): void;
   /** The verified stored form in a new buffer, or undefined if the chunk is missing or damaged. */

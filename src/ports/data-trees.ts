@@ -30,8 +30,6 @@ export interface DataTrees {
    * the directories hold neither. An abort counts only until the first change, and is then reported as `refused`.
    */
   update(request: UpdateRequest, signal: AbortSignal): Promise<UpdateResult>;
-  /** A number that changes with any change to the directories through the file system. It reads every inode, but no content. */
-  fingerprint(parts: readonly DataPart[], background: boolean, signal: AbortSignal): Promise<number>;
   /**
    * Yields the root and the ids below it level by level, so a fetching peer can store one batch before it needs the next. Throws
    * not_found with the first missing index chunk. Chunks shared with the earlier snapshot `than` are omitted; only the indexes
@@ -74,22 +72,19 @@ export interface UpdateRequest {
   readonly parts: readonly DataPart[];
   /** As in `RestoreOptions`. */
   readonly background?: boolean;
-  /** The fingerprint that the directories should have. */
-  readonly fingerprint?: number | undefined;
 }
 
-/**
- * `refused`: why nothing was changed. `fingerprint`: the one that the directories should have now. They have it only if they had
- * the one in the request.
- */
-export type UpdateResult = { readonly refused: string } | { readonly fingerprint: number | undefined };
+export interface UpdateResult {
+  /** Why nothing was changed. */
+  readonly refused?: string;
+}
 
 export interface RepairOptions {
   /** Accepts changes that may be deliberate: files with a new modification time, extra files, modes and owners. */
   readonly keepEdits: boolean;
-  /** One thread at low priority, reading from the disk instead of the page cache. */
+  /** One thread at low priority. */
   readonly background: boolean;
-  /** Content whose chunk cannot be loaded counts as unchecked; otherwise that is an error. */
+  /** Content whose chunk cannot be loaded counts as unchecked, unless its hash shows it to be damaged. Otherwise either is an error. */
   readonly skipLostChunks?: boolean;
 }
 
@@ -101,6 +96,8 @@ export interface RepairResult {
   /** A part whose index is lost counts as one. */
   readonly uncheckedFiles: number;
   readonly bytes: number;
+  /** Spent reading the pieces of large files from the disk, summed over the threads. */
+  readonly readMs: number;
 }
 
 export interface LiveRequest {

@@ -21,5 +21,5 @@ export interface TaskBackups {
   /** Asks that the replica's memory be saved when it is stopped, which must follow shortly. */
   keepMemory(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
   /** Restores the newest backup on that machine in advance of a replica's start. Throws if the restore fails. */
-  prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal, isFailover?: boolean): Promise<void>;
+  prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
 }

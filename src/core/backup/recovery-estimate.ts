@@ -44,9 +44,8 @@ const DETECTION_MS = 1_000;
 /** Defaults for when nothing has been measured: two cores with an SSD, and a gigabit network. */
 const RESTORE = { bytesPerMs: 250_000, filesPerMs: 16 } as const;
 const NETWORK_BYTES_PER_MS = 50_000;
-/** The checks of a standby, per core. */
-const COMPARE = { bytesPerMs: 400_000, filesPerMs: 20 } as const;
-const INODES_PER_MS = 150;
+/** The check of a standby, per core: against its chunks, or against the hashes that a scrub has cached. */
+const COMPARE = { bytesPerMs: 400_000, hashedBytesPerMs: 1_500_000, filesPerMs: 10 } as const;
 const USEFUL_CORES = 4;
 /** A smaller restore is dominated by fixed costs and says nothing about throughput. */
 export const MEASURABLE_BYTES = 16 * 1024 * 1024;
@@ -70,10 +69,21 @@ function restoreMs(sizeBytes: number, files: number, { verified, drilled }: Meas
   return (sizeBytes / trial.sizeBytes) * trial.ms;
 }
 
-/** The check of a standby before its use: of its inodes if it `isChecked` by content already, otherwise of everything. */
-export const standbyCheckMs = ({ sizeBytes, files }: DataSize, isChecked: boolean, cores: number): number =>
-  (isChecked ? files / INODES_PER_MS : sizeBytes / COMPARE.bytesPerMs + files / COMPARE.filesPerMs) /
-  Math.min(cores, USEFUL_CORES);
+/** What the scrub of a standby of `sizeBytes` read, which excludes holes, and how long the disk took for it. */
+export interface Scrub {
+  readonly sizeBytes: number;
+  readonly readBytes: number;
+  readonly readMs: number;
+}
+
+/** The check of a standby before its use, which reads all of it. */
+export function standbyCheckMs({ sizeBytes, files }: DataSize, scrub: Scrub | undefined, cores: number): number {
+  const onAllCores = (bytesMs: number): number =>
+    (bytesMs + files / COMPARE.filesPerMs) / Math.min(cores, USEFUL_CORES);
+  if (scrub === undefined) return onAllCores(sizeBytes / COMPARE.bytesPerMs);
+  const growth = sizeBytes / Math.max(1, scrub.sizeBytes);
+  return growth * scrub.readMs + onAllCores((growth * scrub.readBytes) / COMPARE.hashedBytesPerMs);
+}
 
 /**
  * Time until the replica runs elsewhere. Includes the task's own start-up time only if a drill has measured it. `standbyMs` is

@@ -85,7 +85,7 @@ export function refetchingTrees(deps: Deps): DataTrees {
     repair: (root, parts, options, signal) =>
       retrying(root, signal, () => trees.repair(root, parts, options, signal))
         .catch(ifLost(() => trees.repair(root, parts, { ...options, skipLostChunks: true }, signal)))
-        .catch(ifLost(async () => ({ repaired: [], mismatch: '', uncheckedFiles: parts.length, bytes: 0 }))),
+        .catch(ifLost(async () => ({ repaired: [], mismatch: '', uncheckedFiles: parts.length, bytes: 0, readMs: 0 }))),
     restore: async (root, parts, signal, options) => {
       // The restore of a replica's data is repeated by `withRefetch`.
       if (options !== undefined) return await trees.restore(root, parts, signal, options);

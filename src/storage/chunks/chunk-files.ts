@@ -179,6 +179,14 @@ class ThreadChunkFiles implements OpenChunkFiles {
     return this.#open(stored);
   }
 
+  rememberPiece(id: ChunkId, from: number, bytes: Uint8Array): void {
+    this.#known.rememberPiece(id, from, bytes);
+  }
+
+  matchesPiece(id: ChunkId, from: number, bytes: Uint8Array): boolean | undefined {
+    return this.#known.matchesPiece(id, from, bytes);
+  }
+
   #open(stored: Uint8Array): Buffer {
     return this.#isUnencrypted ? unframed(stored) : this.#sealing.open(stored);
   }

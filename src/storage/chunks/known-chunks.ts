@@ -1,5 +1,6 @@
 import { createHmac, createSecretKey, hash, type KeyObject } from 'node:crypto';
 import { constants } from 'node:fs';
+import type { ChunkId } from '../../model/backups.ts';
 import { chunkDigest, chunkIdOf, DIGEST_BYTES } from '../../model/chunk-id.ts';
 import type { StoredChunk } from '../../ports/chunks.ts';
 import { gmac } from './gmac.ts';
@@ -10,6 +11,8 @@ import { storeError } from './layout.ts';
 // large file with a small change would be compressed and encrypted in full only to find that most chunks exist. All threads share
 // one file of hash tables, keyed by a GMAC under a key derived from the data key; the last writer of a slot wins. An entry is
 // only a hint: a checksum binds it to its bytes and the data key, and the caller checks that the chunk exists.
+//
+// The same tables map a range of a chunk to the GMAC of its bytes, so that a restored file can be checked without its chunks.
 
 /**
  * Slots per table, 24 MiB in all. The file is sparse and each scattered entry allocates a disk block, so the large table (enough
@@ -45,21 +48,41 @@ export class KnownChunks {
   }
 
   find(fingerprint: Buffer): Omit<StoredChunk, 'isNew'> | undefined {
-    const entry = this.#entry;
-    for (const offset of offsetsOf(fingerprint))
-      if (this.#read(offset) && this.#checkOf(fingerprint, entry).equals(entry.subarray(AT.check)))
-        return { id: chunkIdOf(entry.subarray(0, DIGEST_BYTES)), storedBytes: entry.readUInt32BE(AT.size) };
-    return undefined;
+    const entry = this.#get(fingerprint);
+    return entry && { id: chunkIdOf(entry.subarray(0, DIGEST_BYTES)), storedBytes: entry.readUInt32BE(AT.size) };
   }
 
   remember(fingerprint: Buffer, { id, storedBytes }: Omit<StoredChunk, 'isNew'>): void {
+    this.#set(fingerprint, chunkDigest(id), storedBytes);
+  }
+
+  matchesPiece(id: ChunkId, from: number, bytes: Uint8Array): boolean | undefined {
+    const entry = this.#get(pieceKey(id, from, bytes.length));
+    if (entry === undefined) return undefined;
+    const fingerprint = this.fingerprintOf(bytes);
+    return fingerprint.equals(entry.subarray(0, fingerprint.length));
+  }
+
+  rememberPiece(id: ChunkId, from: number, bytes: Uint8Array): void {
+    this.#set(pieceKey(id, from, bytes.length), this.fingerprintOf(bytes), 0);
+  }
+
+  /** The result is valid until the next call. */
+  #get(key: Buffer): Buffer | undefined {
+    const entry = this.#entry;
+    for (const offset of offsetsOf(key))
+      if (this.#read(offset) && this.#checkOf(key, entry).equals(entry.subarray(AT.check))) return entry;
+    return undefined;
+  }
+
+  #set(key: Buffer, digest: Uint8Array, size: number): void {
     const entry = this.#entry;
     if (this.#fd === undefined) return;
-    const [small, large] = offsetsOf(fingerprint);
+    const [small, large] = offsetsOf(key);
     const isFree = !this.#read(small) || entry.every((byte) => byte === 0);
-    entry.set(chunkDigest(id));
-    entry.writeUInt32BE(storedBytes, AT.size);
-    this.#checkOf(fingerprint, entry).copy(entry, AT.check);
+    entry.fill(0).set(digest);
+    entry.writeUInt32BE(size, AT.size);
+    this.#checkOf(key, entry).copy(entry, AT.check);
     try {
       this.#host.writeSync(this.#fd, entry, 0, ENTRY_BYTES, isFree ? small : large);
     } catch {
@@ -82,13 +105,17 @@ export class KnownChunks {
     return this.#fd !== undefined && this.#host.readSync(this.#fd, this.#entry, 0, ENTRY_BYTES, offset) === ENTRY_BYTES;
   }
 
-  #checkOf(fingerprint: Buffer, entry: Buffer): Buffer {
-    const bound = Buffer.concat([this.#secret, fingerprint, entry.subarray(0, AT.check)]);
+  #checkOf(key: Buffer, entry: Buffer): Buffer {
+    const bound = Buffer.concat([this.#secret, key, entry.subarray(0, AT.check)]);
     return hash('sha256', bound, 'buffer').subarray(0, ENTRY_BYTES - AT.check);
   }
 }
 
-function offsetsOf(fingerprint: Buffer): readonly [number, number] {
-  const number = fingerprint.readUInt32BE(0);
+/** Longer than a fingerprint, so that the two kinds of entry are never confused. */
+const pieceKey = (id: ChunkId, from: number, length: number): Buffer =>
+  hash('sha256', `${id} ${from} ${length}`, 'buffer');
+
+function offsetsOf(key: Buffer): readonly [number, number] {
+  const number = key.readUInt32BE(0);
   return [(number % TABLES[0]) * ENTRY_BYTES, (TABLES[0] + (number % TABLES[1])) * ENTRY_BYTES];
 }

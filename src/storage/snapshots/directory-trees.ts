@@ -21,7 +21,6 @@ import type {
 } from '../../ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture.ts';
-import { addTerms } from './fingerprint-terms.ts';
 import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { RestoredTree, RestoreJob } from './restore.ts';
 import { Pause } from './pause.ts';
@@ -41,10 +40,8 @@ export interface DirectoryTreesOptions {
 
 /** Each costs 10 MB, and starting one takes as long as restoring 50 MB. */
 const PREWARMED_THREADS = 2;
-/** Each thread lists every directory, so more gain little. */
-const FINGERPRINT_THREADS = 4;
-/** One large standby and one small. */
-const BACKGROUND_JOBS = 2;
+/** The refresh of one large standby and one small, and the updates that failovers wait for. */
+const STANDBY_THREADS = 6;
 /** Below this size, one thread finishes before a second one has started. */
 const SMALL = { files: 256, bytes: 8 * 1024 * 1024 } as const;
 
@@ -69,7 +66,7 @@ class DirectoryTrees implements DataTrees {
     this.#captures = new Threads(options.chunks, options.captures);
     this.#restores = new Threads(options.chunks, options.restorers);
     this.#downloadRestores = new Threads(options.chunks, options.restorers);
-    this.#standbys = new Threads(options.chunks, BACKGROUND_JOBS + FINGERPRINT_THREADS);
+    this.#standbys = new Threads(options.chunks, STANDBY_THREADS);
     this.#comparisons = new Threads(options.chunks, 2);
     this.#reader = newThread(options.chunks, IDLE_MS);
   }
@@ -172,25 +169,11 @@ class DirectoryTrees implements DataTrees {
     return restored;
   }
 
-  async update({ set, fingerprint, ...job }: UpdateRequest, signal: AbortSignal): Promise<UpdateResult> {
+  update({ set, ...job }: UpdateRequest, signal: AbortSignal): Promise<UpdateResult> {
     const cachePath = this.#cachePath(set);
-    const done = await flagged(signal, (flag) =>
+    return flagged(signal, (flag) =>
       this.#standbys.run(NEVER, (thread) => thread.call('update', { job, cachePath, flag }, NEVER)),
     );
-    if ('refused' in done) return done;
-    return { fingerprint: fingerprint === undefined ? undefined : addTerms(fingerprint, done.added) };
-  }
-
-  fingerprint(parts: readonly DataPart[], background: boolean, signal: AbortSignal): Promise<number> {
-    const shares = background ? 1 : Math.min(this.#options.restorers, FINGERPRINT_THREADS);
-    return flagged(signal, async (flag) => {
-      const sums = Array.from({ length: shares }, (_, share) =>
-        this.#standbys.run(signal, (thread) =>
-          thread.call('fingerprint', { parts, background, share, shares, flag }, NEVER),
-        ),
-      );
-      return (await Promise.all(sums)).reduce(addTerms);
-    });
   }
 
   async repair(
@@ -200,7 +183,7 @@ class DirectoryTrees implements DataTrees {
     signal: AbortSignal,
   ): Promise<RepairResult> {
     const { keepEdits, background, skipLostChunks = false } = options;
-    const job = { root, parts, keepEdits, fromDisk: background, skipLostChunks };
+    const job = { root, parts, keepEdits, background, skipLostChunks };
     const threads = background ? this.#standbys : this.#restores;
     const { files, sizeBytes } = await threads.run(signal, (thread) => thread.call('sizeOf', root, signal));
     const worthwhile = 1 + Math.floor(files / SMALL.files + sizeBytes / SMALL.bytes);
@@ -227,6 +210,7 @@ class DirectoryTrees implements DataTrees {
         mismatch: found.find((one) => one.mismatch !== '')?.mismatch ?? '',
         uncheckedFiles: found.reduce((sum, one) => sum + one.uncheckedFiles, 0),
         bytes: found.reduce((sum, one) => sum + one.bytes, 0),
+        readMs: found.reduce((sum, one) => sum + one.readMs, 0),
       };
     });
   }

@@ -1,32 +1,19 @@
 import { ftruncateSync } from 'node:fs';
 import { printable } from '../../model/file-names.ts';
-import type { ChunkLoader } from '../../ports/chunks.ts';
+import type { ChunkFiles } from '../../ports/chunks.ts';
 import { codeOf } from '../chunks/layout.ts';
 import { type FileRows, fileRowsOf } from './comparing.ts';
-import { digestOf, PACKED_BYTES } from './contents.ts';
+import { ContentCheck, type ContentCounts, openUncached } from './content-check.ts';
 import { Directories } from './directories.ts';
-import {
-  type Entry,
-  firstPathOf,
-  LoadedChunks,
-  type Piece,
-  piecesOf,
-  readRoot,
-  splitPath,
-  targetOf,
-} from './index-reader.ts';
-import { readerOf } from './read-at.ts';
+import { type Entry, firstPathOf, readRoot, splitPath, targetOf } from './index-reader.ts';
 import { applyMetadata, type RestoreJob, writeAll } from './restore.ts';
 import {
   close,
-  dataAfter,
-  dropCache,
   type FileStat,
   flushFilesystem,
   linkTarget,
   namesIn,
   openDirectory,
-  openFile,
   openForWriting,
   punchHole,
   removeXattr,
@@ -41,27 +28,24 @@ import { isKeptXattr } from './tree.ts';
 // Compares directories with the snapshot that they are supposed to equal, by content, and repairs damaged files in place.
 // Unchanged timestamps prove nothing here: a disk that rots changes none.
 
-const READ_BYTES = 1024 * 1024;
 /** Threads take turns on a large file in stripes of this size. */
 const STRIPE_BYTES = 16 * 1024 * 1024;
-const ZEROS = Buffer.alloc(READ_BYTES);
+/** Files that are opened before their comparison, so that the disk reads many small ones at once. */
+const OPEN_AHEAD = 64;
 const isRoot = process.getuid?.() === 0;
 
 export interface IntegrityJob extends Pick<RestoreJob, 'root' | 'parts'> {
   /** See `RepairOptions`. */
   readonly keepEdits: boolean;
-  readonly fromDisk: boolean;
-  /** Content whose chunk cannot be loaded is counted as unchecked instead of failing the check. */
+  readonly background: boolean;
   readonly skipLostChunks: boolean;
 }
 
-export interface Findings {
+export interface Findings extends ContentCounts {
   /** Entries that `repair` can correct, as `PART/path` byte strings. */
   readonly damaged: string[];
   /** The first difference that needs a new restore; empty if there is none. */
   mismatch: string;
-  uncheckedFiles: number;
-  bytes: number;
 }
 
 const hasMtimeOf = (stat: FileStat, entry: Entry): boolean =>
@@ -71,13 +55,13 @@ const nameOf = (entry: Entry): string => (entry.path === '' ? '.' : entry.name);
 /** Does one of `shares` threads' share of the comparison. Changes nothing. */
 export function inspect(
   job: IntegrityJob,
-  chunks: ChunkLoader,
+  chunks: ChunkFiles,
   share: number,
   shares: number,
   guard: () => void,
 ): Findings {
-  const found: Findings = { damaged: [], mismatch: '', uncheckedFiles: 0, bytes: 0 };
-  const contents = new ContentCheck(job, chunks, found, guard);
+  const found: Findings = { damaged: [], mismatch: '', uncheckedFiles: 0, bytes: 0, readMs: 0 };
+  const contents = new ContentCheck(chunks, job.skipLostChunks, found, guard);
   for (const part of readRoot(chunks, job.root).parts) {
     const path = job.parts.find(({ name }) => name === part.name)?.path;
     if (path === undefined) continue;
@@ -96,6 +80,7 @@ export function inspect(
         check.visit(file, (offset) => (turn + Math.floor(offset / STRIPE_BYTES)) % shares === share);
       }
       check.leaveUntil(undefined);
+      check.compareOpened(0);
     } finally {
       check.close();
     }
@@ -112,6 +97,12 @@ interface OpenDirectory {
   readonly isEdited: boolean;
 }
 
+interface OpenFile {
+  readonly file: FileRows;
+  readonly fd: number;
+  readonly isMine: (offset: number) => boolean;
+}
+
 class PartCheck {
   readonly #job: IntegrityJob;
   readonly #part: string;
@@ -120,6 +111,7 @@ class PartCheck {
   readonly #contents: ContentCheck;
   readonly #found: Findings;
   readonly #open: OpenDirectory[] = [];
+  readonly #opened: OpenFile[] = [];
 
   constructor(job: IntegrityJob, part: string, path: string, contents: ContentCheck, found: Findings) {
     this.#job = job;
@@ -143,10 +135,30 @@ class PartCheck {
     try {
       this.#compare(file, isMine);
     } catch (error) {
-      if (codeOf(error) === 'EACCES') this.#found.uncheckedFiles += Number(isMine(0));
-      else if (['EIO', 'EUCLEAN', 'EBADMSG'].includes(codeOf(error))) this.#mismatch(entry.path, 'is unreadable');
-      else throw error;
+      this.#onUnreadable(entry, error, isMine);
     }
+    this.compareOpened(OPEN_AHEAD);
+  }
+
+  /** Compares the content of all opened files but the last `keep`. */
+  compareOpened(keep: number): void {
+    while (this.#opened.length > keep) {
+      const { file, fd, isMine } = this.#opened.shift() as OpenFile;
+      try {
+        const [first] = this.#contents.damagedPieces(file, fd, isMine);
+        if (first !== undefined) this.#found.damaged.push(`${this.#part}/${file.entry.path}`);
+      } catch (error) {
+        this.#onUnreadable(file.entry, error, isMine);
+      } finally {
+        close(fd);
+      }
+    }
+  }
+
+  #onUnreadable(entry: Entry, error: unknown, isMine: (offset: number) => boolean): void {
+    if (codeOf(error) === 'EACCES') this.#found.uncheckedFiles += Number(isMine(0));
+    else if (['EIO', 'EUCLEAN', 'EBADMSG'].includes(codeOf(error))) this.#mismatch(entry.path, 'is unreadable');
+    else throw error;
   }
 
   /** Finishes the directories that do not contain `directory`; all of them for undefined. */
@@ -181,8 +193,10 @@ class PartCheck {
     }
     const isDamaged =
       (!keepEdits && isMine(0) && !hasAttributes(entry, directory, stat)) ||
-      (entry.kind === 'file' && (stat.size !== entry.size || !this.#contents.matches(file, directory, isMine)));
+      (entry.kind === 'file' && stat.size !== entry.size);
     if (isDamaged) this.#found.damaged.push(`${this.#part}/${entry.path}`);
+    const fd = entry.kind === 'file' && !isDamaged ? openUncached(directory, file) : undefined;
+    if (fd !== undefined) this.#opened.push({ file, fd, isMine });
     if (entry.kind !== 'directory') return;
     const unseen = new Set(keepEdits ? [] : namesIn(this.#at.fd(entry.path)));
     this.#open.push({ path: entry.path, unseen, device: stat.device, isEdited });
@@ -212,6 +226,7 @@ class PartCheck {
   }
 
   close(): void {
+    for (const { fd } of this.#opened) close(fd);
     this.#at.close();
     this.#linked.close();
   }
@@ -227,110 +242,13 @@ function hasAttributes(entry: Entry, directory: number, stat: FileStat): boolean
   return xattrs.length === wanted.length && wanted.every((bytes, i) => textOf(bytes) === xattrs[i]);
 }
 
-class ContentCheck {
-  readonly #job: IntegrityJob;
-  readonly #loaded: LoadedChunks;
-  readonly #found: Pick<Findings, 'bytes' | 'uncheckedFiles'>;
-  readonly #guard: () => void;
-  readonly #buffer = Buffer.allocUnsafeSlow(READ_BYTES);
-
-  constructor(
-    job: IntegrityJob,
-    chunks: ChunkLoader,
-    found: Pick<Findings, 'bytes' | 'uncheckedFiles'>,
-    guard: () => void,
-  ) {
-    this.#job = job;
-    this.#loaded = new LoadedChunks(chunks);
-    this.#found = found;
-    this.#guard = guard;
-  }
-
-  matches(file: FileRows, directory: number, isMine: (offset: number) => boolean): boolean {
-    const [first] = this.damagedPieces(file, directory, isMine);
-    return first === undefined;
-  }
-
-  /** `bytes` is the correct content: undefined for a hole, and valid until the next piece. */
-  *damagedPieces(
-    { entry, rows }: FileRows,
-    directory: number,
-    isMine: (offset: number) => boolean,
-  ): Generator<{ readonly offset: number; readonly length: number; readonly bytes: Uint8Array | undefined }> {
-    const fd = openFile(directory, entry.name);
-    if (fd === undefined) return;
-    let isUnchecked = false;
-    try {
-      if (this.#job.fromDisk) dropCache(fd);
-      const { size, digestOrTarget: digest } = entry;
-      // A small file has a digest of its own, so its chunk is not needed.
-      const whole = size <= PACKED_BYTES ? this.#read(fd, 0, size) : undefined;
-      if (whole !== undefined && Buffer.compare(digestOf(whole), digest) === 0) return;
-      let end = 0;
-      for (const piece of rows.flatMap((row) => [...piecesOf(row)])) {
-        const offset = end;
-        end += piece.length;
-        if (!isMine(offset)) continue;
-        this.#guard();
-        const bytes = this.#expected(piece);
-        if (bytes === null) isUnchecked = true;
-        else if (!this.#holds(fd, offset, piece.length, bytes)) yield { offset, length: piece.length, bytes };
-      }
-    } finally {
-      this.#found.uncheckedFiles += Number(isUnchecked);
-      close(fd);
-    }
-  }
-
-  /** Undefined for a hole, null for a lost chunk. */
-  #expected({ chunk, from, length }: Piece): Uint8Array | undefined | null {
-    try {
-      return chunk === undefined ? undefined : this.#loaded.piece(chunk, from, length);
-    } catch (error) {
-      if (this.#job.skipLostChunks) return null;
-      throw error;
-    }
-  }
-
-  #holds(fd: number, offset: number, length: number, bytes: Uint8Array | undefined): boolean {
-    for (let done = 0; done < length; done += READ_BYTES) {
-      if (bytes === undefined) {
-        this.#guard();
-        done = (dataAfter(fd, offset + done)?.start ?? Number.POSITIVE_INFINITY) - offset;
-        if (done >= length) break;
-      }
-      const size = Math.min(READ_BYTES, length - done);
-      const expected = bytes === undefined ? ZEROS.subarray(0, size) : bytes.subarray(done, done + size);
-      if (this.#read(fd, offset + done, size)?.equals(expected) !== true) return false;
-    }
-    return true;
-  }
-
-  /** Undefined if the file ends before that, or the disk cannot read it. */
-  #read(fd: number, offset: number, length: number): Buffer | undefined {
-    const into = this.#buffer.subarray(0, length);
-    this.#found.bytes += length;
-    try {
-      return readerOf(fd)(into, offset) === length ? into : undefined;
-    } catch (error) {
-      if (codeOf(error) === 'EIO') return undefined;
-      throw error;
-    }
-  }
-}
-
 /**
  * Corrects the entries that `inspect` found damaged, durably, and returns those that changed. One that the filesystem cannot
  * represent (it has no extended attributes, or coarser times) is not among them.
  */
-export function repair(
-  job: IntegrityJob,
-  damaged: readonly string[],
-  chunks: ChunkLoader,
-  guard: () => void,
-): string[] {
+export function repair(job: IntegrityJob, damaged: readonly string[], chunks: ChunkFiles, guard: () => void): string[] {
   const wanted = new Set(damaged);
-  const contents = new ContentCheck(job, chunks, { bytes: 0, uncheckedFiles: 0 }, guard);
+  const contents = new ContentCheck(chunks, job.skipLostChunks, { bytes: 0, readMs: 0, uncheckedFiles: 0 }, guard);
   const repaired: string[] = [];
   for (const part of readRoot(chunks, job.root).parts) {
     const path = job.parts.find(({ name }) => name === part.name)?.path;
@@ -375,16 +293,21 @@ function repairEntry(job: IntegrityJob, file: FileRows, directory: number, conte
 
 function rewrite(file: FileRows, directory: number, { size }: FileStat, contents: ContentCheck): boolean {
   const fd = openForWriting(directory, file.entry.name);
+  let reading: number | undefined;
   try {
     let isChanged = size !== file.entry.size;
     if (isChanged) ftruncateSync(fd, file.entry.size);
-    for (const { offset, length, bytes } of contents.damagedPieces(file, directory, () => true)) {
+    reading = openUncached(directory, file);
+    for (const { offset, length, bytes } of reading === undefined
+      ? []
+      : contents.damagedPieces(file, reading, () => true)) {
       if (bytes === undefined) punchHole(fd, offset, length);
       else writeAll(fd, bytes, offset);
       isChanged = true;
     }
     return isChanged;
   } finally {
+    if (reading !== undefined) close(reading);
     close(fd);
   }
 }

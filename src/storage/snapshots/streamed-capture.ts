@@ -90,6 +90,8 @@ function postedChunks({ port, unsent }: StreamedJob, sealing: Sealing, guard: ()
     exists: () => false,
     load: unavailable,
     raw: unavailable,
+    rememberPiece: unavailable,
+    matchesPiece: unavailable,
     accept: unavailable,
     settle: () => {},
     abandon: () => {},

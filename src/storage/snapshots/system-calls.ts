@@ -31,6 +31,7 @@ const SEEK_HOLE = 4;
 const SYNC_FILE_RANGE_WRITE = 2;
 const SYNC_FILE_RANGE_WRITE_AND_WAIT = 7;
 const FALLOC_FL_PUNCH_HOLE_KEEP_SIZE = 3;
+const POSIX_FADV_WILLNEED = 3;
 const POSIX_FADV_DONTNEED = 4;
 const UTIME_OMIT = 0x3ffffffe;
 /** Byte offsets in `struct statx`. */
@@ -320,6 +321,8 @@ export const beginWriting = (fd: number): number => libc.sync_file_range(fd, 0, 
 
 /** The next read of the file comes from the disk, except for pages that are dirty or mapped. */
 export const dropCache = (fd: number): number => libc.posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
+/** Starts to read the whole file into the page cache, and does not wait. */
+export const readAhead = (fd: number): number => libc.posix_fadvise(fd, 0, 0, POSIX_FADV_WILLNEED);
 
 /** Makes everything on the directory's file system durable, including names. */
 export function flushFilesystem(directory: number): void {

@@ -2,7 +2,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { LiveFindings } from '../../model/backup-checks.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { DataPart, LiveRequest, TreeChange, TreeEntry, TreeFile } from '../../ports/data-trees.ts';
+import type { LiveRequest, TreeChange, TreeEntry, TreeFile, UpdateResult } from '../../ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
 import { Chunker } from '../chunks/chunker.ts';
 import { Moved, serve } from '../../adapters/worker/serve.ts';
@@ -10,7 +10,6 @@ import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
 import { ChangeTrackers } from './change-tracker.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
-import { fingerprint } from './fingerprint.ts';
 import { compareLive } from './live-comparison.ts';
 import { readRoot } from './index-reader.ts';
 import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
@@ -74,8 +73,7 @@ export class TreeWorkerMethods {
     if (cachePath !== undefined) recordRestored(cachePath, job, touchedAt);
   }
 
-  /** Returns what the fingerprint has gained, or why nothing was changed. */
-  update({ job, cachePath, flag }: UpdateCall): { readonly added: number } | { readonly refused: string } {
+  update({ job, cachePath, flag }: UpdateCall): UpdateResult {
     let plan: UpdatePlan;
     try {
       plan = prioritized(job.background, () => planUpdate(job, this.#chunks, guardOf(flag)));
@@ -83,13 +81,9 @@ export class TreeWorkerMethods {
       return { refused: String(error) };
     }
     const isSlow = job.background && plan.bytes > QUICK_UPDATE_BYTES;
-    const { touchedAt, added } = prioritized(isSlow, () => applyUpdate(plan, this.#chunks));
+    const touchedAt = prioritized(isSlow, () => applyUpdate(plan, this.#chunks));
     recordRestored(cachePath, job, touchedAt);
-    return { added };
-  }
-
-  fingerprint({ parts, background, share, shares, flag }: FingerprintShare): number {
-    return prioritized(background, () => fingerprint(parts, share, shares, guardOf(flag)));
+    return {};
   }
 
   chunksOf({ root, than }: Compared): Generator<readonly ChunkId[], void, undefined> {
@@ -127,7 +121,7 @@ export class TreeWorkerMethods {
   }
 
   inspect({ job, share, shares, flag }: IntegrityShare): Findings {
-    return prioritized(job.fromDisk, () => inspect(job, this.#chunks, share, shares, guardOf(flag)));
+    return prioritized(job.background, () => inspect(job, this.#chunks, share, shares, guardOf(flag)));
   }
 
   repair({ job, damaged, flag }: Pick<IntegrityShare, 'job' | 'flag'> & Pick<Findings, 'damaged'>): string[] {
@@ -145,11 +139,6 @@ export class TreeWorkerMethods {
 }
 
 type IntegrityShare = Pick<Share, 'share' | 'shares' | 'flag'> & { readonly job: IntegrityJob };
-
-interface FingerprintShare extends Pick<Share, 'share' | 'shares' | 'flag'> {
-  readonly parts: readonly DataPart[];
-  readonly background: boolean;
-}
 
 interface UpdateCall {
   readonly job: UpdateJob;

@@ -5,7 +5,6 @@ import type { ChunkFiles } from '../../ports/chunks.ts';
 import { type ChangedEntry, changedEntries, hasSameContent } from './changed-entries.ts';
 import { compareNames, type FileRows } from './comparing.ts';
 import { Directories } from './directories.ts';
-import { addTerms, negated, termOf } from './fingerprint-terms.ts';
 import { LoadedChunks, partNamed, type Piece, piecesOf, readRoot, splitPath, targetOf } from './index-reader.ts';
 import { applyMetadata, checkFreeSpace, type RestoreJob, writeAll } from './restore.ts';
 import {
@@ -51,6 +50,8 @@ export interface UpdatePlan {
   readonly parts: readonly { readonly path: string; readonly steps: readonly Step[] }[];
   readonly bytes: number;
 }
+
+type Load = LoadedChunks['piece'];
 
 const refused = (why: string): TaskOrgError => new TaskOrgError('refused', why);
 /** Whether the entry keeps its inode. */
@@ -136,10 +137,14 @@ function piecesByOffset({ entry, rows }: FileRows): Map<number, Piece> {
   return pieces;
 }
 
-/** Durable when it returns. `touchedAt` is as in `finish`; `added` is what the fingerprint of the directories has gained. */
-export function applyUpdate(plan: UpdatePlan, chunks: ChunkFiles): { touchedAt: number; added: number } {
+/** Durable when it returns. Returns `touchedAt`, as `finish` does. */
+export function applyUpdate(plan: UpdatePlan, chunks: ChunkFiles): number {
   const loaded = new LoadedChunks(chunks);
-  let added = 0;
+  const load: Load = (chunk, from, length) => {
+    const bytes = loaded.piece(chunk, from, length);
+    chunks.rememberPiece(chunk, from, bytes);
+    return bytes;
+  };
   let touchedAt = Date.now();
   for (const { path, steps } of plan.parts) {
     if (steps.length === 0) continue;
@@ -153,24 +158,20 @@ export function applyUpdate(plan: UpdatePlan, chunks: ChunkFiles): { touchedAt: 
     try {
       const existing = steps.filter(({ stat }) => stat !== undefined);
       each(existing, ({ stat }, directory, name) => {
-        added = addTerms(added, negated(termOf(name, stat as FileStat)));
         if (stat?.kind !== 'link') setMode(directory, name || '.', (stat as FileStat).mode | OWNER_BITS);
       });
       each(existing.filter((step) => !isKept(step)).reverse(), remove);
       const remaining = steps.filter(({ was, is }) => was === undefined || is !== undefined);
-      each(remaining, (step, directory, name) => write(step, directory, name, loaded));
+      each(remaining, (step, directory, name) => write(step, directory, name, load));
       // Children first, because a directory's mode may forbid access to them.
-      each(remaining.reverse(), (step, directory, name) => {
-        setMetadata(step, directory, name || '.');
-        added = addTerms(added, termOf(name, statAt(directory, name) as FileStat));
-      });
+      each(remaining.reverse(), (step, directory, name) => setMetadata(step, directory, name || '.'));
       touchedAt = Date.now();
       flushFilesystem(at.fd(''));
     } finally {
       at.close();
     }
   }
-  return { touchedAt, added };
+  return touchedAt;
 }
 
 function remove({ stat }: Step, directory: number, name: string): void {
@@ -179,7 +180,7 @@ function remove({ stat }: Step, directory: number, name: string): void {
   else unlinkSync(path);
 }
 
-function write(step: Step, directory: number, name: string, loaded: LoadedChunks): void {
+function write(step: Step, directory: number, name: string, load: Load): void {
   const entry = step.is?.entry;
   if (entry === undefined) return;
   if (!isKept(step)) {
@@ -194,7 +195,7 @@ function write(step: Step, directory: number, name: string, loaded: LoadedChunks
     ftruncateSync(fd, entry.size);
     for (const [offset, { chunk, from, length }] of step.writes)
       if (chunk === undefined) punchHole(fd, offset, length);
-      else writeAll(fd, loaded.piece(chunk, from, length), offset);
+      else writeAll(fd, load(chunk, from, length), offset);
   } finally {
     close(fd);
   }

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { expectedRecoveryMs, recoveryMs } from '../../../src/core/backup/recovery-estimate.ts';
+import { expectedRecoveryMs, recoveryMs, standbyCheckMs } from '../../../src/core/backup/recovery-estimate.ts';
 import { nextTrial } from '../../../src/core/backup/trials.ts';
 import { type DataSetRecord, dataSetOf, type Drill, type VerifiedRestore } from '../../../src/model/backups.ts';
 import { nodeId, type WallMs, wallMs } from '../../../src/model/ids.ts';
@@ -54,6 +54,13 @@ describe('the expected time to be back', () => {
     const expected = (...times: (number | null)[]) =>
       expectedRecoveryMs(set, LEASE_MS, new Map(times.map((ms, i) => [nodeId(`n${i}`), ms])));
     expect([expected(100), expected(100, 4000), expected(100, null), expected()]).toEqual([5000, 6000, 22_000, 22_000]);
+  });
+  it('includes reading all of a standby, at the pace of its disk in the last scrub', () => {
+    const scrub = { sizeBytes: 5 * GIB, readBytes: 5 * GIB, readMs: 40_000 };
+    const size = { sizeBytes: 10 * GIB, files: 1 };
+    expect(standbyCheckMs(size, scrub, 64)).toBeGreaterThan(80_000);
+    expect(standbyCheckMs(size, { ...scrub, readMs: 0 }, 2)).toBeGreaterThan(3000);
+    expect(standbyCheckMs(size, { ...scrub, readBytes: 0, readMs: 0 }, 2)).toBeLessThan(1);
   });
   it('is not known without a backup', () => expect(expectedRecoveryMs(undefined, LEASE_MS)).toBeNull());
 });

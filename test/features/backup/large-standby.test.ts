@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
@@ -7,8 +8,10 @@ import { prefetchData } from '../../../src/features/backup/service/restore.ts';
 import { createStandbys, freeStandbySpace, standbyTimes } from '../../../src/features/backup/service/standbys.ts';
 import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+import { bytesOf } from '../../fixtures/random-trees.ts';
 import { rot } from '../../fixtures/rot.ts';
-import { never, untilTimesAreOld } from '../../fixtures/trees.ts';
+import { all, never } from '../../fixtures/trees.ts';
 
 // The task runs on `a`, and `b` keeps a standby, which a sparse file makes large.
 
@@ -19,6 +22,7 @@ let cluster: DataCluster;
 let now: number;
 let freeBytes: number;
 let source: BackupContext;
+let holder: BackupContext;
 let ctx: BackupContext;
 let pass: () => Promise<void>;
 
@@ -47,14 +51,14 @@ beforeEach(async () => {
   cluster = new DataCluster(['a', 'b'], 1);
   [now, freeBytes] = [0, 50 * GIB];
   source = await cluster.ctx(cluster.machines.add('a'));
-  const b = await cluster.ctx(cluster.machines.add('b'));
+  holder = await cluster.ctx(cluster.machines.add('b'));
   const statfs = async () => ({ bsize: 1, blocks: 100 * GIB, bavail: freeBytes, files: 0, ffree: 0 });
   ctx = {
-    ...b,
+    ...holder,
     standbyBytes: 10 * GIB,
     disk: { keepFreeBytes: 0, statfs },
-    peer: { ...b.peer, replicas: () => [] },
-    clock: { ...b.clock, mono: () => now as MonoMs },
+    peer: { ...holder.peer, replicas: () => [] },
+    clock: { ...holder.clock, mono: () => now as MonoMs },
   };
   pass = createStandbys(ctx, never);
   fs.mkdirSync(cluster.volume('a'), { recursive: true });
@@ -68,34 +72,25 @@ afterEach(() => cluster.machines.end());
 describe('a large standby', () => {
   beforeEach(() => refresh());
 
-  it('follows backups and takes over without touching or reading what has not changed', async () => {
+  it('follows backups and takes over without rewriting what has not changed, but reads it', async () => {
     const changedAt = (): number => fs.statSync(at('b', 'kept')).ctimeMs;
-    const [before, { checked_bytes }] = [changedAt(), ctx.reuse.counts];
+    const before = changedAt();
     await append();
     await refresh();
     expect(textsOn('b')).toEqual(textsOn('a'));
-    expect(standbyTimes(ctx)).toEqual([{ set: SET, ms: 0 }]);
+    expect(standbyTimes(ctx)[0]?.ms).toBeLessThan(1000);
     await append();
-    await failOver();
-    expect([changedAt(), ctx.reuse.counts.checked_bytes]).toEqual([before, checked_bytes]);
+    expect(await failOver()).toBeGreaterThan(0);
+    expect(changedAt()).toBe(before);
   });
 
-  it('is repaired before the start if it was altered, even before a refresh', async () => {
-    await untilTimesAreOld();
+  it('is repaired while the lease expires if it was altered, even before a refresh', async () => {
     rot(at('b', 'kept'), 0);
     await append();
     await refresh();
-    await prefetchData(ctx, SET, never, 'failover');
+    await prefetchData(ctx, SET, never, 'soon');
     expect(ctx.reuse.counts.repaired_files).toBe(1);
     expect(await failOver()).toBe(0);
-  });
-
-  it('is compared by content for a move, and when its last scrub is a day old', async () => {
-    const { checked_bytes } = ctx.reuse.counts;
-    await prefetchData(ctx, SET, never, 'soon');
-    expect(ctx.reuse.counts.checked_bytes).toBeGreaterThan(checked_bytes);
-    now += 24 * 3_600_000;
-    expect(await failOver()).toBeGreaterThan(0);
   });
 
   it('is not used after an update that failed midway', async () => {
@@ -138,10 +133,30 @@ describe('a large standby', () => {
   });
 });
 
-it('compares a small standby by content before each use, as damage by the disk changes no inode', async () => {
-  fs.rmSync(at('a', 'sparse'));
-  await append();
-  await refresh();
-  await refresh(300_000);
-  expect(await failOver()).toBeGreaterThan(0);
-});
+it.skipIf(lacks('root', 'program:mkfs.ext4', 'file:/dev/loop-control'))(
+  'repairs blocks that the disk damaged after the scrub, behind unchanged inodes and cached pages',
+  async () => {
+    const image = join(cluster.machines.dir, 'disk.img');
+    const mountPoint = cluster.volume('b');
+    const files = { table: bytesOf(300_000, 1), note: bytesOf(2000, 2) };
+    for (const [name, bytes] of Object.entries(files)) fs.writeFileSync(at('a', name), bytes);
+    await append();
+    fs.mkdirSync(mountPoint, { recursive: true });
+    execFileSync('mkfs.ext4', ['-q', '-b', '4096', image, '32M']);
+    execFileSync('mount', ['-o', 'loop', image, mountPoint]);
+    try {
+      fs.rmdirSync(join(mountPoint, 'lost+found'));
+      await refresh();
+      const disk = fs.readFileSync(image);
+      for (const bytes of Object.values(files)) rot(image, disk.indexOf(bytes.subarray(0, 64)));
+      await failOver();
+      expect(ctx.reuse.counts.repaired_files).toBe(2);
+      fs.appendFileSync(at('b', 'table'), 'row');
+      const { root } = await cluster.scheduler({ ...ctx, peer: holder.peer }).backUpNow(SET);
+      const saved = Buffer.concat(await all(source.trees.read(root, 'volume/data/table', never)));
+      expect(saved.equals(Buffer.concat([files.table, Buffer.from('row')]))).toBe(true);
+    } finally {
+      execFileSync('umount', ['--lazy', mountPoint]);
+    }
+  },
+);

@@ -112,6 +112,23 @@ describe('a rotten standby', () => {
     expect(contexts.b.reuse.counts).toMatchObject({ repaired_files: 1, unchecked_files: 1 });
   });
 
+  it('is checked by cached hashes after a scrub, without its chunks', async () => {
+    await prefetchData(idle('b'), SET, never, 'scrub');
+    const lost = largestChunk();
+    for (const name of ['a', 'b', 'c'] as const) rotChunks(name, lost);
+    await startOn('b');
+    expect(contexts.b.reuse.counts.unchecked_files).toBe(0);
+  });
+
+  it('is not used when a file is known to be damaged and no machine has its chunk', async () => {
+    await prefetchData(idle('b'), SET, never, 'scrub');
+    const lost = largestChunk();
+    for (const name of ['a', 'b', 'c'] as const) rotChunks(name, lost);
+    for (const file of ['medium', 'large'] as const)
+      unnoticed(at('b', file), () => fs.writeFileSync(at('b', file), Buffer.alloc(FILES[file].length)));
+    await expect(startOn('b')).rejects.toMatchObject({ code: 'refused', retryable: true });
+  });
+
   it('is still used when no machine has its index', async () => {
     for (const name of ['a', 'b', 'c'] as const) rotChunks(name, cluster.newest?.root);
     await startOn('b');

@@ -8,7 +8,7 @@ import { close, openDirectory, removeXattr, setXattr } from '../../../src/storag
 import { planUpdate } from '../../../src/storage/snapshots/update.ts';
 import { anyTree, bytesOf, makeTree } from '../../fixtures/random-trees.ts';
 import { rot, unnoticed } from '../../fixtures/rot.ts';
-import { chunksIn, describeTree, never, treesForTest, untilTimesAreOld } from '../../fixtures/trees.ts';
+import { chunksIn, describeTree, never, treesForTest } from '../../fixtures/trees.ts';
 
 const { trees, dir, end } = treesForTest();
 afterAll(end);
@@ -24,11 +24,8 @@ async function restored(fill: (source: string) => void) {
   const from = await capture(source);
   const parts = partsAt(copy);
   await trees.restore(from, parts, never);
-  const fingerprint = () => trees.fingerprint(parts, false, never);
-  const before = await trees.fingerprint(parts, true, never);
-  const update = (root: ChunkId, signal = never) =>
-    trees.update({ set: copy, from, root, parts, fingerprint: before }, signal);
-  return { source, copy, from, before, fingerprint, update };
+  const update = (root: ChunkId, signal = never) => trees.update({ set: copy, from, root, parts }, signal);
+  return { source, copy, from, update };
 }
 
 function sample(source: string): void {
@@ -36,17 +33,17 @@ function sample(source: string): void {
   for (const name of ['dir/a', 'dir/b', 'c']) fs.writeFileSync(join(source, name), name);
 }
 
-it('turns any tree without hard links into any other, and predicts its fingerprint', async () => {
+it('turns any tree without hard links into any other', async () => {
   await fc.assert(
     fc.asyncProperty(anyTree, anyTree, fc.nat(100), async (some, others, share) => {
       const [before, added] = [some, others].map((tree) => tree.filter(({ kind }) => kind !== 'hard')) as [
         typeof some,
         typeof some,
       ];
-      const { copy, update, fingerprint } = await restored((source) => makeTree(source, before));
+      const { copy, update } = await restored((source) => makeTree(source, before));
       const next = fs.mkdtempSync(join(dir, 'source-'));
       makeTree(next, [...before.filter((_, i) => (i * 37) % 100 < share), ...added.slice(0, 10)]);
-      expect(await update(await capture(next))).toEqual({ fingerprint: await fingerprint() });
+      expect(await update(await capture(next))).toEqual({});
       expect(describeTree(copy)).toEqual(describeTree(next));
     }),
     { numRuns: Number(process.env.TASKORG_TEST_RESTORES ?? 5) },
@@ -54,7 +51,7 @@ it('turns any tree without hard links into any other, and predicts its fingerpri
 }, 600_000);
 
 it('patches files, changes kinds, drops attributes, and keeps the time of a directory that gains a name', async () => {
-  const { source, copy, from, update, fingerprint } = await restored((path) => {
+  const { source, copy, from, update } = await restored((path) => {
     sample(path);
     for (const name of ['pages', 'sparse']) fs.writeFileSync(join(path, name), bytesOf(2 * MIB, 1));
     fs.mkdirSync(join(path, 'was-directory/below'), { recursive: true });
@@ -74,7 +71,7 @@ it('patches files, changes kinds, drops attributes, and keeps the time of a dire
   const fd = openDirectory(undefined, source) as number;
   removeXattr(fd, 'c', 'user.gone');
   close(fd);
-  expect(await update(await capture(source, from))).toEqual({ fingerprint: await fingerprint() });
+  expect(await update(await capture(source, from))).toEqual({});
   expect(describeTree(copy)).toEqual(describeTree(source));
 });
 
@@ -106,21 +103,4 @@ it.each<[string, (source: string, copy: string) => AbortSignal | undefined]>([
   const before = describeTree(copy);
   expect(await update(await capture(source, from), signal)).toEqual({ refused: expect.stringContaining(why) });
   expect(describeTree(copy)).toEqual(before);
-});
-
-it.each<[string, (at: (name: string) => string) => void]>([
-  ['content', (at) => rot(at('dir/b'), 0)],
-  ['content of a file that the update patches', (at) => rot(at('c'), 0)],
-  ['a mode', (at) => fs.chmodSync(at('dir/b'), 0o777)],
-  ['a new file', (at) => unnoticed(at('dir'), () => fs.writeFileSync(at('dir/new'), ''))],
-  ['a removed file', (at) => unnoticed(at('dir'), () => fs.rmSync(at('dir/b')))],
-])('keeps an alteration with unchanged times visible in the fingerprint: %s', async (_, alter) => {
-  const { source, copy, from, before, update, fingerprint } = await restored(sample);
-  await untilTimesAreOld();
-  alter((name) => join(copy, name));
-  expect(await fingerprint()).not.toBe(before);
-  for (const name of ['dir/other', 'c']) fs.appendFileSync(join(source, name), 'more');
-  const updated = await update(await capture(source, from));
-  expect(updated).toEqual({ fingerprint: expect.any(Number) });
-  expect(updated).not.toEqual({ fingerprint: await fingerprint() });
 });

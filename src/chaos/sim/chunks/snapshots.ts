@@ -128,13 +128,13 @@ export class SimTrees implements Needed {
       const [was, onDisk] = [filesOf(from), this.#data.files.get(path) ?? []];
       const updated = filesOf(root).map((file, i) => (file === was[i] ? (onDisk[i] ?? '') : file));
       this.#data.files.set(path, updated);
-      return { fingerprint: undefined };
+      return {};
     });
   }
 
   /** Only chunks get corrupted in the simulation, never files. */
   async repair(): Promise<RepairResult> {
-    return { repaired: [], mismatch: '', uncheckedFiles: 0, bytes: 0 };
+    return { repaired: [], mismatch: '', uncheckedFiles: 0, bytes: 0, readMs: 0 };
   }
 
   /** Simulated snapshots hold no volumes besides their task's own, but the root must be readable. */

@@ -37,7 +37,7 @@ const LAST_CHARACTERS = 400;
 export interface DrillTools {
   readonly sandboxes: Sandboxes;
   readonly checkHealth: (sandbox: Sandbox) => HealthChecker;
-  /** Gives the replica its secrets and host paths while `work` runs. */
+  /** Gives the replica its secrets, host paths and host name while `work` runs. */
   readonly withAccess?: (
     replica: DesiredReplica,
     work: (replica: DesiredReplica) => Promise<number>,

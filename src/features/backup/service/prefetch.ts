@@ -14,7 +14,7 @@ export function runPrefetches({ driver, notices, log }: FeatureContext, backups:
     if (task === undefined) return;
     const set = dataSetOf(task.spec.name, slot.slot);
     const done = (queues.get(node) ?? Promise.resolve())
-      .then(() => backups.prefetchData(set, node, AbortSignal.timeout(LIMITS.dataWorkMs), true))
+      .then(() => backups.prefetchData(set, node, AbortSignal.timeout(LIMITS.dataWorkMs)))
       .then(() => log.info({ set, on: node }, 'data prefetched while a lease expires'))
       .catch((error: unknown) => {
         log.debug({ set, on: node, error: String(error) }, 'prefetch failed');

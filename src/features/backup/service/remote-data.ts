@@ -51,7 +51,6 @@ const STATUS_TIMEOUT_MS = 400;
 const MAX_STATUSES = 5000;
 
 const SetQuestion = checker(Type.Object({ set: DataSetIdSchema }));
-const PrefetchQuestion = checker(Type.Object({ set: DataSetIdSchema, isFailover: Type.Optional(Type.Boolean()) }));
 const StandbysAnswer = checker(
   Type.Array(Type.Object({ set: DataSetIdSchema, ms: Null(Whole()) }), { maxItems: MAX_STATUSES }),
 );
@@ -166,11 +165,10 @@ export function createRemoteData(deps: {
     set: DataSetId,
     check: (value: unknown) => Checked<T>,
     signal: AbortSignal,
-    more: { readonly isFailover?: boolean } = {},
   ): Promise<T> {
     // Large data takes long. A dead machine is detected sooner, when its connection closes.
     const options = { timeoutMs: LIMITS.dataWorkMs, signal };
-    const bytes = await transport.request(to, method, encode({ set, ...more }), options);
+    const bytes = await transport.request(to, method, encode({ set }), options);
     const decoded = decodeCbor(bytes, LIMITS.rpcFrameBytes);
     const checked = decoded.ok ? check(decoded.value) : decoded;
     if (!checked.ok) throw new TaskOrgError('internal', `another machine's answer is not understood: ${checked.error}`);
@@ -223,9 +221,9 @@ export function createRemoteData(deps: {
       if (on === peer.self) await scheduler.keepMemory(set);
       else await ask(on, METHOD_KEEP_MEMORY, set, DoneAnswer, signal);
     },
-    prefetchData: async (set, on, signal, isFailover = false) => {
-      if (on === peer.self) await prefetchData(ctx, set, signal, isFailover ? 'failover' : 'soon');
-      else await ask(on, METHOD_PREFETCH, set, DoneAnswer, signal, { isFailover });
+    prefetchData: async (set, on, signal) => {
+      if (on === peer.self) await prefetchData(ctx, set, signal, 'soon');
+      else await ask(on, METHOD_PREFETCH, set, DoneAnswer, signal);
     },
     tryRestore: async (set, signal) => {
       const runner = runsOn(peer.state(), set);
@@ -248,10 +246,7 @@ export function createRemoteData(deps: {
         return scheduler.backUpNow(setIn(payload), method === METHOD_CHECKPOINT).then(({ root }) => encode({ root }));
       if (method === METHOD_KEEP_MEMORY) return scheduler.keepMemory(setIn(payload)).then(() => encode({}));
       if (method === METHOD_STANDBYS) return Promise.resolve(encode(ownStandbys()));
-      if (method === METHOD_PREFETCH) {
-        const { set, isFailover } = readMessage(payload, PrefetchQuestion, 'a prefetch request', LIMITS.rpcFrameBytes);
-        return prefetchData(ctx, set, signal, isFailover ? 'failover' : 'soon').then(() => encode({}));
-      }
+      if (method === METHOD_PREFETCH) return prefetchData(ctx, setIn(payload), signal, 'soon').then(() => encode({}));
       if (method === METHOD_TRY) return tryHere(setIn(payload), signal).then((verified) => encode({ ...verified }));
       if (method === METHOD_COMPARE) return checkLive(ctx, scheduler, setIn(payload), signal).then(encode);
       if (method === METHOD_DRILL) return drills.run(setIn(payload)).then((drilled) => encode({ ...drilled }));

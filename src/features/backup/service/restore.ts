@@ -127,7 +127,7 @@ export async function hasAllVolumes(
  * Restores a slot's newest backup here while its replica runs elsewhere. If the replica moves here, only later changes
  * remain to be fetched. Throws if that is not possible; no data is lost then, and a later start is not blocked.
  *
- * With `soon` or `failover`, a move or failover is waiting, so other work on the data set is cancelled. That work could be stuck
+ * With `soon`, a move or failover is waiting, so other work on the data set is cancelled. That work could be stuck
  * sending an older replica's last writes to a machine that has just died.
  */
 export async function prefetchData(

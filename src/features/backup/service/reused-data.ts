@@ -1,10 +1,10 @@
+import type { Scrub } from '../../../core/backup/recovery-estimate.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { backupOf, type ChunkId, type DataPart, type DataSetId, LAYER_PARTS } from '../../../model/backups.ts';
 import type { RepairOptions, RepairResult } from '../../../ports/data-trees.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
 import type { BackupContext } from './context.ts';
-import { isLarge } from './standby-policy.ts';
 
 // Local data whose stamp says that it equals a backup is compared with that backup before a replica uses it.
 
@@ -13,16 +13,9 @@ const VALID_MS = 60_000;
 /** Larger data is not checked when its replica restarts within VALID_MS: that would lengthen every update. */
 const RESTART_CHECK_BYTES = 256 * 1024 * 1024;
 
-/** A large standby whose scrubs keep failing is compared by content again before its use after this time. */
-const SCRUB_VALID_MS = 24 * 3_600_000;
-
-/**
- * A replica is starting (`start`), or about to after a lease has expired (`failover`) or for a move (`soon`). Or a standby is
- * being refreshed (`run`) or scrubbed.
- */
-export type Purpose = 'start' | 'failover' | 'soon' | 'run' | 'scrub';
+/** A replica is starting (`start`), or about to in a failover or a move (`soon`). Or a standby is refreshed (`run`) or scrubbed. */
+export type Purpose = 'start' | 'soon' | 'run' | 'scrub';
 export const isBackground = (purpose: Purpose): boolean => purpose === 'run' || purpose === 'scrub';
-const isAboutToStart = (purpose: Purpose): boolean => purpose === 'failover' || purpose === 'soon';
 
 /** A standby's last refresh: the size that it reached, and its duration. */
 export interface Refresh {
@@ -38,8 +31,8 @@ interface Validity {
 export class ReuseChecks {
   /** Data that was checked or written moments ago, until a monotonic time. */
   readonly valid = new Map<DataSetId, Validity>();
-  /** Large standbys whose last scrub found nothing, with the fingerprint that they have unless something else touched them. */
-  readonly checked = new Map<DataSetId, Validity & { readonly fingerprint: number }>();
+  /** What the last scrub of each standby measured. */
+  readonly scrubs = new Map<DataSetId, Scrub>();
   /** The data sets that this machine could take over. `refreshed` is undefined without a standby. */
   readonly candidates = new Map<DataSetId, { readonly until: number; refreshed: Refresh | undefined }>();
   /** The work on a large standby that is in progress. */
@@ -99,7 +92,7 @@ export async function confirmLocalData(
     const keepEdits = !isStandby && steps <= 1;
     // The engine moves and rewrites the layer of a container that has run.
     const parts = stamp.parts.filter(({ name }) => isStandby || !(LAYER_PARTS as readonly string[]).includes(name));
-    const mismatch = await findMismatch(ctx, { set, root, parts }, keepEdits, purpose, signal);
+    const { mismatch } = await check(ctx, { set, root, parts }, { keepEdits, background: purpose === 'scrub' }, signal);
     if (mismatch !== '') {
       ctx.reuse.counts.replaced_data_sets++;
       ctx.log.error({ set, root, mismatch }, 'local data differs from its backup, which is restored again');
@@ -110,46 +103,8 @@ export async function confirmLocalData(
     }
     until = validUntil(ctx, begun);
   }
-  if (isAboutToStart(purpose)) ctx.reuse.valid.set(set, { root, until });
+  if (purpose === 'soon') ctx.reuse.valid.set(set, { root, until });
   return true;
-}
-
-/** Compares by content, unless a replica is waiting for a large standby that nothing has touched since its last scrub. */
-async function findMismatch(
-  ctx: BackupContext,
-  restored: Restored,
-  keepEdits: boolean,
-  purpose: Purpose,
-  signal: AbortSignal,
-): Promise<string> {
-  const { peer, trees, reuse, clock, log } = ctx;
-  const { set, root, parts } = restored;
-  const background = purpose === 'scrub';
-  const begun = clock.mono();
-  const before = reuse.checked.get(set);
-  const isWaiting = purpose === 'start' || purpose === 'failover';
-  const mayTrust = isWaiting && before?.root === root && begun < before.until;
-  const usesFingerprint =
-    (background || mayTrust) && !keepEdits && isLarge(backupOf(peer.state().dataSets.get(set), root));
-  // Taken before the comparison, so that a change shows in one or the other.
-  const fingerprint = usesFingerprint
-    ? await trees.fingerprint(parts, background, signal).catch(() => signal.throwIfAborted())
-    : undefined;
-  if (mayTrust && fingerprint === before.fingerprint) {
-    log.info({ set, ms: Math.round(clock.mono() - begun) }, 'standby is untouched since it was last compared');
-    return '';
-  }
-  const { mismatch, repaired, uncheckedFiles } = await check(ctx, restored, { keepEdits, background }, signal).catch(
-    (error: unknown) => {
-      // A failover cancels a scrub, and still needs the previous one's result.
-      if (!signal.aborted) reuse.checked.delete(set);
-      throw error;
-    },
-  );
-  if (mismatch !== '' || repaired.length + uncheckedFiles > 0) reuse.checked.delete(set);
-  else if (typeof fingerprint === 'number')
-    reuse.checked.set(set, { root, fingerprint, until: begun + SCRUB_VALID_MS });
-  return mismatch;
 }
 
 /** Runs a restore, and then checks the files that it took from `former`. A standby is checked when it is scrubbed or needed. */
@@ -168,20 +123,23 @@ export async function restoreAndConfirm<T>(
   // contents but cannot find a mismatch to act on.
   if (former !== undefined && inherited === undefined && purpose !== 'run')
     await check(ctx, restored, { keepEdits: false, background: purpose === 'scrub' }, signal);
-  const until = inherited ?? (isAboutToStart(purpose) ? validUntil(ctx, begun) : undefined);
+  const until = inherited ?? (purpose === 'soon' ? validUntil(ctx, begun) : undefined);
   if (until !== undefined && purpose !== 'start') ctx.reuse.valid.set(restored.set, { root: restored.root, until });
   return result;
 }
 
 async function check(
-  { trees, reuse, clock, log }: BackupContext,
+  { peer, trees, reuse, clock, log }: BackupContext,
   { set, root, parts }: Restored,
   options: RepairOptions,
   signal: AbortSignal,
 ): Promise<RepairResult> {
   const begun = clock.mono();
   const result = await trees.repair(root, parts, options, signal);
-  const { bytes, repaired, uncheckedFiles } = result;
+  const { bytes, readMs, repaired, uncheckedFiles, mismatch } = result;
+  const backup = backupOf(peer.state().dataSets.get(set), root);
+  if (options.background && mismatch === '' && backup !== undefined)
+    reuse.scrubs.set(set, { sizeBytes: backup.sizeBytes, readBytes: bytes, readMs });
   reuse.counts.checked_bytes += bytes;
   reuse.counts.repaired_files += repaired.length;
   reuse.counts.unchecked_files += uncheckedFiles;

@@ -3,7 +3,7 @@ import { ownerOf } from '../../../core/state/state.ts';
 import { type DataSetId, type DataSize, newestBackup } from '../../../model/backups.ts';
 import type { BackupContext } from './context.ts';
 
-/** Up to this size, a standby is compared by content before each use. That would delay the failover of a larger one. */
+/** A larger standby is restored and scrubbed beside the other maintenance, which it would delay. */
 const LARGE_BYTES = 1024 ** 3;
 export const isLarge = (backup: Pick<DataSize, 'sizeBytes'> | undefined): boolean =>
   (backup?.sizeBytes ?? 0) > LARGE_BYTES;

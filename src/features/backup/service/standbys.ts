@@ -33,8 +33,8 @@ export const standbyTimes = (ctx: BackupContext): { set: DataSetId; ms: number |
   [...ctx.reuse.candidates].map(([set, { refreshed }]) => {
     const backup = newestOf(ctx, set);
     if (backup === undefined || !isCloseTo(refreshed, backup.sizeBytes)) return { set, ms: null };
-    const isChecked = isLarge(backup) && ctx.clock.mono() < (ctx.reuse.checked.get(set)?.until ?? 0);
-    return { set, ms: Math.round(refreshed.ms + standbyCheckMs(backup, isChecked, availableParallelism())) };
+    const checkMs = standbyCheckMs(backup, ctx.reuse.scrubs.get(set), availableParallelism());
+    return { set, ms: Math.round(refreshed.ms + checkMs) };
   });
 
 /** Returns a function that refreshes the standbys that are due. Work on a large one continues after it has returned. */
@@ -64,9 +64,9 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
     idleUntil.set(set, now + Math.max(REFRESH_MS, IDLE_FACTOR * (refreshed?.ms ?? now - begun)));
     if (!scrubsAt.has(set)) scrubsAt.set(set, begun + FIRST_SCRUB_MS);
     if (refreshed === undefined) return;
-    // A large standby is quick to take over only once it has been compared.
-    const isUnchecked = isLarge(backup) && reuse.checked.get(set)?.root !== (await ctx.local.stamp(set))?.root;
-    if (isUnchecked) reuse.checked.delete(set);
+    // A scrub caches the hashes that make the check before a failover cheap, and measures the disk for its estimate.
+    if (isNew) reuse.scrubs.delete(set);
+    const isUnchecked = isLarge(backup) && !reuse.scrubs.has(set);
     const scrubAt = isUnchecked ? 0 : (scrubsAt.get(set) ?? 0);
     if ((isUnchecked && isNew) || now >= Math.max(scrubAt, scrubsIdleUntil)) await scrub(set, s);
   }
@@ -96,7 +96,7 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
   return async () => {
     const { dataSets } = peer.state();
     for (const [set, { until }] of reuse.candidates) if (clock.mono() >= until) reuse.candidates.delete(set);
-    for (const bySet of [idleUntil, scrubsAt, reuse.valid, reuse.checked])
+    for (const bySet of [idleUntil, scrubsAt, reuse.valid, reuse.scrubs])
       for (const set of bySet.keys()) if (!dataSets.has(set)) bySet.delete(set);
     const sets = [...dataSets.keys()].filter((set) => couldTakeOver(ctx, set));
     for (const set of sets) {

@@ -33,17 +33,16 @@ export async function updateStandby(
   const begun = clock.mono();
   // This asks about every chunk of the backup. If a holder lacks one after all, the update is refused.
   if (!base.holders.includes(peer.self)) await ctx.blobs.get(base, signal);
-  const [checked, valid] = [reuse.checked.get(set), reuse.valid.get(set)];
-  const fingerprint = checked?.root === from ? checked.fingerprint : undefined;
+  const valid = reuse.valid.get(set);
   // Written first, or a crash could leave a mixture of two backups with a stamp that claims one of them.
   const incomplete = { ...stamp, settled: false };
   await local.write(incomplete);
-  const request = { set, from, root, parts, fingerprint, background: isBackground(purpose) };
+  const request = { set, from, root, parts, background: isBackground(purpose) };
   const result = await ctx.trees
     .update(request, signal)
     .catch((error: unknown) => log.warn({ set, error: String(error) }, 'a standby could not be updated'));
   if (result === undefined) return incomplete;
-  if ('refused' in result) {
+  if (result.refused !== undefined) {
     await local.write(stamp);
     signal.throwIfAborted();
     log.debug({ set, why: result.refused }, 'a standby is not updated in place');
@@ -53,8 +52,6 @@ export async function updateStandby(
   const updated = { ...stamp, generation, epochId, root, parent: root };
   await local.write(updated);
   if (valid?.root === from) reuse.valid.set(set, { ...valid, root });
-  if (checked !== undefined && result.fingerprint !== undefined)
-    reuse.checked.set(set, { ...checked, root, fingerprint: result.fingerprint });
   log[isBackground(purpose) ? 'debug' : 'info']({ set, ms: Math.round(clock.mono() - begun) }, 'standby updated');
   return updated;
 }
