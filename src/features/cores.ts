@@ -3,6 +3,7 @@ import { accessCore } from './access/core.ts';
 import { backupCore } from './backup/core.ts';
 import { codeCore } from './code/core.ts';
 import { bindImportsCore, composeCore, oneOffCore, stackSecretsCore } from './compose/core.ts';
+import { containersCore } from './containers/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
 import { offsiteCore } from './offsite/core.ts';
@@ -40,4 +41,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   bindImportsCore,
   jobFilesCore,
   offsiteCore,
+  containersCore,
 ];

@@ -1,4 +1,5 @@
 import { chainRestore } from './chains/restore.ts';
+import { hostnameRestore } from './containers/restore.ts';
 import { clusterSettingsRestore } from './export/restore.ts';
 import type { FeatureRestores } from './restore.ts';
 import { secretRestore } from './secrets/restore.ts';
@@ -7,8 +8,9 @@ import { strategyRestore } from './strategies/restore.ts';
 /** Every feature's part in `cluster restore`. Each step runs in this order, and the first action for a task applies. */
 export const featureRestores: FeatureRestores = async (client, exported, only) => {
   const secrets = secretRestore(client, exported, only);
-  if (only !== undefined) return [secrets];
+  const hostnames = hostnameRestore(client, exported);
+  if (only !== undefined) return [secrets, hostnames];
   const strategies = await strategyRestore(client, exported);
   const chains = chainRestore(client, exported, strategies.hasInstance);
-  return [strategies, chains, secrets, clusterSettingsRestore(client, exported)];
+  return [strategies, chains, secrets, hostnames, clusterSettingsRestore(client, exported)];
 };

@@ -16,6 +16,7 @@ import { createReplicationService, openMountedVolumes, type ReplicationService }
 import { createRolloutService } from './rollout/service.ts';
 import { dataOwnersOf, movedVolumes } from './compose/model.ts';
 import { createComposeService, createOneOffService } from './compose/service.ts';
+import { withSlotHostname } from './containers/core.ts';
 import { createContainerService } from './containers/service.ts';
 import { createHostAccessService, enforceAllowList, type HostAccessService } from './host-access/service.ts';
 import { hasSecret } from './secrets/model.ts';
@@ -60,8 +61,10 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     blobs,
     {
       bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
-      withAccess: async (replica, work) =>
-        secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, ctx.allowList.entries()) }, work),
+      withAccess: async (replica, work) => {
+        const spec = await enforceAllowList(replica.spec, ctx.allowList.entries());
+        return await secrets.withSecrets(withSlotHostname(driver.peer.state(), { ...replica, spec }), work);
+      },
     },
     volumes,
     movedVolumes,

@@ -33,7 +33,7 @@ export interface InheritanceDependencies {
 }
 
 export interface Inheritance {
-  /** Adds the earlier host name to a create request, unless that sets or shares one. */
+  /** Adds the earlier host name to a create request, unless the task sets or shares one. */
   withHostname(body: ContainerBody): ContainerBody;
   /** Into a container that has never started. Returns a note for the user if it starts without the files. */
   moveInto(id: string): Promise<string | undefined>;
@@ -62,7 +62,11 @@ export async function findInheritance(
   if (oldest === undefined) return undefined;
   const { Hostname } = (await dockerClient(api, { signal }).getContainer(oldest).inspect()).Config;
   return {
-    withHostname: (body) => (sharesHostname(body) ? body : { Hostname, ...body }),
+    withHostname: (body) => {
+      if (sharesHostname(body) || replica.spec.hostname !== undefined || replica.hostname === Hostname) return body;
+      // Its slot may not have recorded this name yet.
+      return { ...body, Hostname, Labels: { ...(body.Labels as object), [LABEL.hostname]: '' } };
+    },
     moveInto: async (id) => {
       const note = await moveFromOldest(api, earlier, id);
       stopped.register(id, replicaId);

@@ -33,6 +33,8 @@ export const LABEL = {
   gpus: `${PREFIX}gpus`,
   /** Volume to which its writable layer goes when it is removed. */
   layer: `${PREFIX}layer`,
+  /** Its slot's host name, if it was created with that. */
+  hostname: `${PREFIX}hostname`,
 } as const;
 
 const LOG_MAX_SIZE = '10m';
@@ -106,6 +108,7 @@ export function containerBody(
     ...(spec.command.length > 0 ? { Entrypoint: spec.command } : {}),
     ...(spec.args.length > 0 ? { Cmd: spec.args } : {}),
     Env: Object.entries({ ...spec.env, ...replicaEnv(replica) }).map(([name, value]) => `${name}=${value}`),
+    ...(replica.hostname === undefined ? {} : { Hostname: replica.hostname }),
     ...(spec.workdir ? { WorkingDir: spec.workdir } : {}),
     ...(spec.user ? { User: spec.user } : {}),
     ...(usesImageStopSignal(spec) ? {} : { StopSignal: spec.stopSignal }),
@@ -127,6 +130,7 @@ export function containerBody(
       [LABEL.generation]: formatGeneration(replica.generation),
       [LABEL.specVersion]: String(replica.specVersion),
       [LABEL.replica]: formatReplicaId(replica),
+      [LABEL.hostname]: replica.hostname ?? '',
       [LABEL.gpus]: replica.gpuIds?.join(',') ?? '',
       ...(pins === undefined ? {} : { [LABEL.cpuset]: pins }),
       ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, replica, LAYER_VOLUME) } : {}),

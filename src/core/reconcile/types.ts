@@ -37,6 +37,8 @@ export interface DesiredReplica {
   readonly memberRoot?: string;
   /** For `spec.namespaces`: the handles of the containers that it joins. Set just before the start. */
   readonly joined?: TaskSpec['namespaces'];
+  /** The host name of its slot. Absent: `spec.hostname`, or the engine's choice. Set just before the start. */
+  readonly hostname?: string;
   /** The file of this machine that is its standard input. Set just before the start. */
   readonly stdinFile?: string;
   /** Variables that were decrypted for this start. A runtime must not store their values. */

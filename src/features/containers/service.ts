@@ -1,13 +1,16 @@
 import { branchContainers } from '../../adapters/docker/branch-containers.ts';
+import { unnamedContainers } from '../../adapters/docker/container-hostnames.ts';
 import { EngineApi } from '../../adapters/docker/engine-api.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { branchExpiry } from './branch-expiry.ts';
+import { withSlotHostname } from './core.ts';
+import { hostnameKeeper } from './hostname-keeper.ts';
 import { containerRoutes } from './routes.ts';
 import { METHOD_ACCESS } from './schemas.ts';
 import { type BetweenBackups, createAccessServer } from './server.ts';
 
-/** The files and processes of running containers, from any machine. */
+/** The files and processes of running containers, from any machine, and their host names. */
 export function createContainerService(ctx: FeatureContext, betweenBackups: BetweenBackups): FeatureService {
   const serve = createAccessServer({
     peer: ctx.driver.peer,
@@ -16,14 +19,23 @@ export function createContainerService(ctx: FeatureContext, betweenBackups: Betw
     betweenBackups,
   });
   const { peer } = ctx.driver;
+  const api = new EngineApi();
+  const owner = { clusterId: ctx.clusterId, nodeId: peer.self };
+  const hostnames = hostnameKeeper({ ...ctx, unnamed: (signal) => unnamedContainers(api, owner, signal) });
   const expiry = branchExpiry({
-    containers: branchContainers(new EngineApi(), { clusterId: ctx.clusterId, nodeId: peer.self }),
+    containers: branchContainers(api, owner),
     hasEngine: () => peer.facts().get(peer.self)?.runtimes.includes('docker') === true,
     clock: ctx.clock,
     log: ctx.log,
   });
   return {
     checks: [expiry],
+    preStart: async (replica) => withSlotHostname(peer.state(), replica),
+    start: () => {
+      ctx.notices.subscribe(hostnames.check);
+      hostnames.check();
+    },
+    stop: hostnames.stop,
     routes: containerRoutes,
     onStream: (_from, method, payload, stream, signal) =>
       method === METHOD_ACCESS ? serve(payload, stream, signal) : undefined,

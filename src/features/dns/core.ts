@@ -23,6 +23,8 @@ export interface ReplicaEntry {
   readonly address?: string | undefined;
   /** Of its container. */
   readonly shortId?: string | undefined;
+  /** Of its slot. */
+  readonly hostname?: string | undefined;
   /** As bound on its machine. */
   readonly ports: readonly Port[];
 }
@@ -180,9 +182,9 @@ function impliedRecords(task: TaskEntry): ZoneRecord[] {
   // The name of an only replica is as good as the service's, so it too survives a failover.
   const isSingle = composeReplicas === 1 && task.replicas.every(({ slot }) => slot === 0);
   if (isSingle) records.push(address(numberedName(task, 0), [vip]));
-  for (const { slot, shortId, address: ip } of task.replicas) {
+  for (const { slot, shortId, hostname: own, address: ip } of task.replicas) {
     if (ip === undefined) continue;
-    if (shortId) records.push(address(shortId, [ip]));
+    for (const name of new Set([shortId, own])) if (name) records.push(address(name, [ip]));
     if (composeReplicas !== undefined && !isSingle) records.push(address(numberedName(task, slot), [ip]));
   }
   return records;

@@ -1,3 +1,5 @@
+import type { ClusterState } from '../../core/state/types.ts';
+import { slotHostname } from '../containers/core.ts';
 import { isIP, isIPv4, isIPv6 } from 'node:net';
 import type { Peer } from '../../core/peer/peer.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
@@ -100,7 +102,7 @@ export class ClusterWatch {
     }
     const tasks = services
       .filter(({ spec }) => networkMode(spec) !== 'none')
-      .map((service) => taskEntry(service, nodes));
+      .map((service) => taskEntry(state, service, nodes));
     const clients = this.#clients(services);
     const strategies = this.#strategies(services, nodes);
     const machine = nodes.get(peer.self) ?? { name: '', addresses: [] };
@@ -182,7 +184,7 @@ export class ClusterWatch {
   }
 }
 
-function taskEntry(service: Service, nodes: ReadonlyMap<NodeId, MachineEntry>): TaskEntry {
+function taskEntry(state: ClusterState, service: Service, nodes: ReadonlyMap<NodeId, MachineEntry>): TaskEntry {
   const { spec, vip, networks, replicas } = service;
   const ready = new Set(service.ready);
   const targets = new Set(service.targets);
@@ -196,7 +198,10 @@ function taskEntry(service: Service, nodes: ReadonlyMap<NodeId, MachineEntry>): 
     ingress: spec.ports.filter(isIngress),
     replicas: replicas.flatMap((replica) => {
       const machine = nodes.get(replica.node);
-      return machine ? [{ ...replica, machine, healthy: ready.has(replica), isTarget: targets.has(replica) }] : [];
+      const hostname = slotHostname(state, spec, replica.slot);
+      return machine
+        ? [{ ...replica, machine, hostname, healthy: ready.has(replica), isTarget: targets.has(replica) }]
+        : [];
     }),
   };
 }

@@ -28,6 +28,8 @@ export interface Metadata {
 export interface ViewContainer extends Metadata {
   /** The engine's id. */
   readonly id: string;
+  /** Of its slot. It counts as a short id, because programs look up their own container by their host name. */
+  readonly hostname?: string;
   readonly taskId: string;
   readonly name: string;
   readonly image: string;
@@ -58,6 +60,8 @@ export interface ViewStatus {
   readonly id: number;
   /** Differs for every start of the server. */
   readonly instance: string;
+  /** Absent from a server of 0.3.0, which ignores `ViewContainer.hostname`. */
+  readonly findsHostnames?: true;
   /** Why a socket could not be opened, by its name. */
   readonly errors: Readonly<Record<string, string>>;
 }

@@ -64,6 +64,8 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads through power cuts', 
     client.host = (victim % HOSTS.length) + 1;
     await app.untilProtected(client.host);
     await client.more(10);
+    const hostname = () => taskOrg('compose', 'exec', service, 'cat', '/etc/hostname');
+    const nameBefore = await hostname();
     cluster.fleet.setReachable([victim], false);
     const cutAt = await lab.kill(victim);
     await client.more(5);
@@ -72,6 +74,7 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads through power cuts', 
     await expect.poll(runningServices, WAIT).toEqual(SERVICES);
     await expectEveryUpload();
     expect(await taskOrg('compose', 'ps')).toContain('in-sync copy, nothing missing');
+    expect(await hostname()).toBe(nameBefore);
 
     const startedAt = await sql('select pg_postmaster_start_time()');
     await cluster.restore(victim);

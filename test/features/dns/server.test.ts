@@ -168,7 +168,12 @@ describe('names of Compose services', () => {
           hostname: 'db',
           networks: [on('p_Back', 'web', 'any'), on('p_front', 'web', 'www')],
           replicas: [
-            replica(0, '10.9.2.2', { healthy: false, isTarget: true, shortId: '0123456789ab' }),
+            replica(0, '10.9.2.2', {
+              healthy: false,
+              isTarget: true,
+              shortId: '0123456789ab',
+              hostname: 'ba9876543210',
+            }),
             replica(1, '10.9.2.3', { healthy: false }),
           ],
         }),
@@ -197,9 +202,10 @@ describe('names of Compose services', () => {
     [DB, 'tasks.web', ['10.9.2.2']],
     [DB, 'p-web-2', ['10.9.2.3']],
     [DB, '0123456789ab', ['10.9.2.2']],
+    [DB, 'ba9876543210', ['10.9.2.2']],
     [DB, 'www', RCODE.REFUSED],
     [DB, 'web.p_front', RCODE.REFUSED],
-    ...['primary', 'p-db-1', 'db.p_back', '0123456789ab'].map((name): [string, string, unknown] => [
+    ...['primary', 'p-db-1', 'db.p_back', '0123456789ab', 'ba9876543210'].map((name): [string, string, unknown] => [
       OTHER,
       name,
       RCODE.REFUSED,

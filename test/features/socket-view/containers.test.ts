@@ -2,19 +2,26 @@ import { expect, it } from 'vitest';
 import type { MemberStatus } from '../../../src/core/membership/types.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { apply, createState } from '../../../src/core/state/state.ts';
-import { type Listing, listContainers, publicLabels } from '../../../src/features/socket-view/core/containers.ts';
+import {
+  type Listing,
+  listContainers,
+  namedByHostname,
+  publicLabels,
+} from '../../../src/features/socket-view/core/containers.ts';
+import { dataSetOf } from '../../../src/model/backups.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import type { NodeFacts, ReplicaFact } from '../../../src/model/facts.ts';
 import { logIndex, nodeId } from '../../../src/model/ids.ts';
+import { derivedHostname } from '../../../src/model/slot-hostname.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { admit, assign, type Draft, init, START, submit } from '../../core/state/fixtures.ts';
 
 const METADATA = { labels: { 'traefik.enable': 'true' }, exposed: ['80/tcp'] };
 
 /** Each call is n1's listing of `web`, which is assigned to n2: from what each machine reports, and the status of n2. */
-function observer(fields: Partial<TaskSpec> = {}, network = 'default') {
+function observer(fields: Partial<TaskSpec> = {}, network = 'default', version = '9') {
   const state = createState(createCatalog([]));
-  const upgrade: Draft = { type: 'setting.set', key: 'cluster.version', value: '9' };
+  const upgrade: Draft = { type: 'setting.set', key: 'cluster.version', value: version };
   const web = submit('web', { runtime: 'docker', image: 'x', env: { KEY: 'hidden' }, args: ['hidden'], ...fields });
   for (const draft of [init, admit('n2'), admit('n3'), upgrade, web, assign('web', 0, 1, 'n2')])
     expect(apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command).result.ok).toBe(
@@ -52,6 +59,13 @@ it("lists a replica of another machine with its image's ports and Compose's labe
 it('adds the ports of expose, which a running container may lack', () => {
   const { containers } = observer({ expose: ['80', '53-54/udp', '9-1'] })({ n2: {} });
   expect(containers[0]?.exposed).toEqual(['80/tcp', '53/udp', '54/udp']);
+});
+
+it("gives a container its slot's host name, which is a reader's name for a server of 0.3.0", () => {
+  const { containers } = observer({}, 'default', '10')({ n2: {} });
+  const hostname = derivedHostname(dataSetOf('web', 0));
+  const namesFor = (taskId: string) => namedByHostname(containers, [{ socket: '', taskId, networks: [] }]);
+  expect([...namesFor('proxy'), ...namesFor('web')]).toMatchObject([{ hostname, name: 'web-1' }, { name: hostname }]);
 });
 
 it('follows a failover at once', () => {

@@ -82,6 +82,13 @@ describe("a reader's socket", () => {
   });
   afterEach(() => server.close());
 
+  it("finds a container by its slot's host name, within the reader's networks", async () => {
+    show({ ...web, hostname: 'c0ffee' }, api, { ...db, hostname: 'decade' });
+    expect(await get('/containers/c0ffee/json')).toMatchObject({ Id: web.id, Config: { Hostname: 'c0ffee' } });
+    expect(await names(filtered('/containers/json', { id: ['c0ffee', 'decade'] }))).toEqual(['/web-1']);
+    expect((await open('/containers/decade/json')).statusCode).toBe(404);
+  });
+
   it('shows only the containers and networks that the reader shares, to any user', async () => {
     expect(statSync(socketPath).mode & 0o777).toBe(0o666);
     expect(await names()).toEqual(['/web-1', '/api-1']);

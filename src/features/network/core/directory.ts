@@ -20,7 +20,7 @@ export interface ServiceReplica {
   readonly address?: string;
   /** Tells one start from the next where there is no address. */
   readonly startId?: string;
-  /** The first 12 characters of its container's id, which is its host name unless the task sets one. */
+  /** The first 12 characters of its container's id. */
   readonly shortId?: string;
   readonly ports: ReplicaFact['ports'];
   /** Running and passing its health check, by its machine's last report. */

@@ -6,6 +6,7 @@ import { taskNamed } from '../../../core/state/task-named.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { exposedPorts } from '../../../model/task-container.ts';
 import { networkMode, networksOf } from '../../../model/task-network.ts';
+import { slotHostname } from '../../containers/core.ts';
 import {
   type DirectoryInput,
   isReachable,
@@ -72,8 +73,10 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
       if (!sources.has(key) || node === input.self) sources.set(key, { node, id: fact.handle });
       const metadata = input.metadata.get(key);
       if (metadata === undefined) continue;
+      const hostname = slotHostname(input.state, spec, slot);
       containers.push({
         id: fact.handle,
+        ...(hostname !== undefined && { hostname }),
         taskId,
         name: spec.oneOff ? spec.name : `${spec.name}-${slot + 1}`,
         image: spec.image,
@@ -88,6 +91,19 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
   }
   return { containers, sources, facts, replicas: services.flatMap(({ replicas }) => replicas) };
 }
+
+/**
+ * For a server that finds containers only by id and name, and cannot be replaced while its readers run: a reader is listed under its
+ * host name, so that it still finds itself.
+ */
+export const namedByHostname = (containers: readonly ViewContainer[], readers: readonly Reader[]): ViewContainer[] =>
+  containers.map((one) =>
+    one.hostname === undefined ||
+    one.id.startsWith(one.hostname) ||
+    !readers.some(({ taskId }) => taskId === one.taskId)
+      ? one
+      : { ...one, name: one.hostname },
+  );
 
 /** The replicas to which a proxy on this machine may send requests: the newest of each slot. */
 function serving({ replicas, targets }: Service, networkOwner: TaskSpec, input: Omit<ListingInput, 'previous'>) {

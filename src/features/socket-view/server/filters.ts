@@ -63,13 +63,14 @@ const label = (value: string) => {
     Object.hasOwn(labels, name) && (rest.length === 0 || labels[name] === rest.join('='));
 };
 const image = (value: string) => (one: ViewContainer) => one.image === value || one.image.startsWith(`${value}:`);
+const hasId = (one: ViewContainer, value: string): boolean => one.id.startsWith(value) || one.hostname === value;
 const isNetwork = (value: string, name: string): boolean => name === value || networkId(name).startsWith(value);
 
 export const CONTAINER_FILTERS: Filters<ViewContainer> = {
   ancestor: image,
   expose: (value) => (one) => one.exposed.includes(value.includes('/') ? value : `${value}/tcp`),
   health: (value) => (one) => one.health === value,
-  id: (value) => (one) => one.id.startsWith(value),
+  id: (value) => (one) => hasId(one, value),
   label,
   name: (value) => {
     const pattern = namePattern(value);
@@ -83,7 +84,7 @@ const never = () => () => false;
 const scope = (value: string) => () => value === 'local';
 
 export const EVENT_FILTERS: Filters<Change> = {
-  container: (value) => (one) => one.container.id.startsWith(value) || one.container.name === value.replace(/^\//, ''),
+  container: (value) => (one) => hasId(one.container, value) || one.container.name === value.replace(/^\//, ''),
   event: (value) => (one) => one.action === value || one.action.startsWith(`${value}:`),
   image: (value) => (one) => image(value)(one.container),
   label: (value) => (one) => label(value)(one.container),

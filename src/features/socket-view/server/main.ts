@@ -32,7 +32,7 @@ async function apply({ id, ...config }: ViewConfig & { readonly id: number }): P
       (error: Error) => (errors[reader.socket] = error.message),
     );
   }
-  agent.send({ id, instance, errors });
+  agent.send({ id, instance, errors, findsHostnames: true });
 }
 
 // A socket's path has at most 107 bytes, so the names are relative.

@@ -114,7 +114,8 @@ export class ReaderSocket {
         .map((name) => networkDocument(name, []));
     const container = /^\/containers\/\/?([^/]+)\/json$/.exec(path)?.[1];
     if (container !== undefined) {
-      const found = find(containers, container, (one) => one);
+      const found =
+        containers.find(({ hostname }) => hostname === container) ?? find(containers, container, (one) => one);
       if (found === undefined) throw new Refusal(404, `No such container: ${container}`);
       return containerDetails(found);
     }

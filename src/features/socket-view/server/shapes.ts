@@ -97,7 +97,15 @@ export function containerDetails(container: ViewContainer): object {
     },
     HostConfig: hostConfig(container),
     Mounts: [],
-    Config: { Image: image, Labels: labels, ExposedPorts: ports({}), Env: [], Cmd: null, Entrypoint: null },
+    Config: {
+      Hostname: container.hostname,
+      Image: image,
+      Labels: labels,
+      ExposedPorts: ports({}),
+      Env: [],
+      Cmd: null,
+      Entrypoint: null,
+    },
     NetworkSettings: { Ports: ports(null), Networks: endpoints(container) },
   };
 }

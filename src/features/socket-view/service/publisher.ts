@@ -10,7 +10,7 @@ import { ClusterChanges, hasCaughtUp } from '../../../services/cluster-changes.t
 import { commit } from '../../../services/commit.ts';
 import { HelperLink } from '../../../services/helper-link.ts';
 import type { FeatureContext } from '../../context.ts';
-import { type Listing, listContainers, networkOwner } from '../core/containers.ts';
+import { type Listing, listContainers, namedByHostname, networkOwner } from '../core/containers.ts';
 import { type Reader, VIEW_DIRECTORY, type ViewConfig, type ViewStatus } from '../model.ts';
 import { MetadataCache } from './metadata.ts';
 import { loadMounts, type Mount, saveMounts, socketName } from './readers.ts';
@@ -43,6 +43,7 @@ export class Publisher {
   #mounts: readonly LiveMount[] = [];
   #link: Link | undefined;
   #status: ViewStatus | undefined;
+  #isServerOlder = false;
   #listing: Listing | undefined;
   #sent = '';
   #catchUpUntil = 0;
@@ -105,7 +106,12 @@ export class Publisher {
 
   #newLink(): Link {
     const helper = { name: 'view server', program: PROGRAM, socketPath: this.#controlPath };
-    return new HelperLink(helper, this.#ctx.log, (status) => (this.#status = status));
+    return new HelperLink(helper, this.#ctx.log, (status) => {
+      this.#status = status;
+      const isOlder = status.findsHostnames !== true;
+      if (isOlder !== this.#isServerOlder) this.#changes.invalidate();
+      this.#isServerOlder = isOlder;
+    });
   }
 
   #activate(link: Link): Link {
@@ -158,7 +164,9 @@ export class Publisher {
       previous: this.#listing,
     });
     this.#fetchMetadata();
-    return { machine: this.#ctx.name, readers, containers: this.#listing.containers };
+    const listed = this.#listing.containers;
+    const containers = this.#isServerOlder ? namedByHostname(listed, readers) : listed;
+    return { machine: this.#ctx.name, readers, containers };
   }
 
   #fetchMetadata(): void {
