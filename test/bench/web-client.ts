@@ -3,8 +3,8 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 
-/** Serves the container's host name, which tells one replica from the next. */
-export const WEB_SERVER = ['httpd', '-f', '-p', '80', '-h', '/etc'];
+/** Serves a random id, which tells one replica from the next. */
+export const WEB_SERVER = ['sh', '-c', 'cat /proc/sys/kernel/random/uuid >/etc/id; exec httpd -f -p 80 -h /etc'];
 
 const EVERY_MS = 10;
 const TIMEOUT_MS = 180_000;
@@ -20,12 +20,12 @@ function ask(address) {
   let answer = '';
   socket.on('error', () => {}).on('timeout', () => socket.destroy()).on('data', (text) => (answer += text));
   socket.on('end', () => {
-    const name = /^HTTP.1.. 200 .*?\\r\\n\\r\\n(\\w+)\\n$/s.exec(answer)?.[1];
+    const name = /^HTTP.1.. 200 .*?\\r\\n\\r\\n([\\w-]+)\\n$/s.exec(answer)?.[1];
     if (name === undefined || seen.has(name)) return;
     seen.add(name);
     console.log(Date.now());
   });
-  socket.write('GET /hostname HTTP/1.0\\r\\n\\r\\n');
+  socket.write('GET /id HTTP/1.0\\r\\n\\r\\n');
 }
 setInterval(() => process.argv.slice(1).forEach(ask), ${EVERY_MS});`;
 
