@@ -22,8 +22,11 @@ import { postSwitch, printSwitched } from './tasks.ts';
 
 const NEVER = new AbortController().signal;
 
-const find = (source: Source, wanted: TaskPath): Promise<SavedPath> =>
-  findSavedPath(savedTasks(source), wanted, (data) => treeOf(source, data));
+/** Names the snapshot first, because another cluster's may have what this one lacks. */
+function find(source: Source, wanted: TaskPath): Promise<SavedPath> {
+  noteSnapshot(source);
+  return findSavedPath(savedTasks(source), wanted, (data) => treeOf(source, data));
+}
 
 /** Gives `work` the path as a tar archive, and shows the progress. */
 async function withArchive<T>(
@@ -52,7 +55,6 @@ export async function copyOut(source: Source, wanted: TaskPath, to: string): Pro
   const saved = await find(source, wanted);
   const top = dir === target ? basename(resolve('/', wanted.path)) || saved.name : basename(target);
   const nameOf = (path: string): string => (isBelow(path, saved.path) ? `top${path.slice(saved.path.length)}` : '');
-  noteSnapshot(source);
   const files = await withArchive(saved, nameOf, (archive) =>
     unpackFiles(archive, dir, { top, mayBlock: true }, NEVER),
   );
@@ -78,7 +80,6 @@ export async function restorePath(
     );
   const { set, path } = locate(task, slot, wanted.path);
   await postSwitch(client, { sets: [{ set, root: data.root, at: data.at }], dryRun: true });
-  noteSnapshot(source);
   note(`${wanted.path} in ${set} is replaced by that of ${moment(data.at)}; a directory loses its newer files.`);
   note('Everything else stays; the current data is kept as a branch.');
   note('Tasks that use the data are stopped for this, and started again.');

@@ -64,6 +64,7 @@ export const postSwitch = (client: ApiClient, body: SwitchRequest): Promise<Stac
   client.json('POST', '/v1/import/switch', body);
 
 async function confirmedPlan(client: ApiClient, source: Source, { names, stack, yes }: TasksRequest): Promise<Plan> {
+  noteSnapshot(source);
   const saved = savedTasks(source);
   const selected = stack === undefined ? selectTasks(saved, names) : selectStack(saved, stack);
   const living = await livingTasks(client, source);
@@ -74,7 +75,6 @@ async function confirmedPlan(client: ApiClient, source: Source, { names, stack, 
   const plan = planRestore(selected, living, ({ root }) => parts.get(root) ?? [], stack);
   const sets = plan.sets.map(({ set, root, at }) => ({ set, root, at }));
   if (sets.length > 0) await postSwitch(client, { sets, dryRun: true, ...(stack !== undefined && { stack }) });
-  noteSnapshot(source);
   for (const { set, at, files, sizeBytes } of plan.sets)
     note(`${set} continues from its data of ${moment(at)}: ${files} files, ${bytes(sizeBytes)}.`);
   if (plan.missing.length > 0) note(`${plan.missing.join(', ')}: not in the cluster; created as in the snapshot.`);
