@@ -64,7 +64,8 @@ async function startVolume() {
     record,
     data: randomBytes(4 * BLOCK),
     path: (node: NodeId, name = 'image') => join(on(node).dir, name),
-    state: () => (runner as PrimaryRunner).state,
+    runner: () => runner as PrimaryRunner,
+    state: () => volume.runner().state,
     inSync: (...nodes: NodeId[]) =>
       eventually(`in sync on ${nodes}`, () => record.inSync.toSorted().join() === nodes.join()),
     target: (...targets: NodeId[]) => runner?.post({ type: 'plan', plan: planOf(targets) }),
@@ -168,6 +169,22 @@ describe.skipIf(lacks('linux'))('a damaged block', () => {
     volume.target(B, A);
     await eventually('every copy is repaired', () => [A, B, C].every((node) => volume.holds(node, volume.data)));
     expect([await volume.read(), volume.state().lost.size]).toEqual([volume.data, 0]);
+  });
+
+  test('fails readahead during a file system check, and holds the read that follows until a copy returns', async () => {
+    const volume = await startVolume();
+    await volume.checkpoint();
+    overwrite(volume.path(B), BLOCK, 'damage');
+    volume.setPower(A, false);
+    await volume.open(B, []);
+    volume.runner().holdsReads = true;
+    await expect(volume.read()).rejects.toThrow('no copy has the block');
+    expect(volume.runner().isHoldingRead).toBe(false);
+    const held = volume.read();
+    await eventually('the read is held', () => volume.runner().isHoldingRead);
+    volume.setPower(A, true);
+    volume.target(A);
+    expect(await held).toEqual(volume.data);
   });
 
   test('is not replaced by an older version from a copy that is out of date', async () => {
