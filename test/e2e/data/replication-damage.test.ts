@@ -1,6 +1,6 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { closeSync, openSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
@@ -86,6 +86,11 @@ describe.skipIf(lacks('volumes'))('a replicated volume on bad disks', { timeout:
   test('restarts its task after an error of the file system, and keeps an undo of the repair', async () => {
     const { primary } = await db.inSync();
     const starts = db.reported('start').length;
+    // This puts the superblock into the journal, whose replay then erases the record of the error.
+    const orphan = openSync(fileOn(primary, 'orphan'), 'w');
+    rmSync(fileOn(primary, 'orphan'));
+    closeSync(orphan);
+    await db.counts();
     writeFileSync(`/sys/fs/ext4/${basename(deviceOn(primary))}/trigger_fs_error`, 'test');
     await untilSaid(alerts, 'the task was restarted because an error made its file system read-only');
     await until('it starts again', WAIT_MS, () => db.reported('start').length > starts);

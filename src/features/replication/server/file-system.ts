@@ -13,9 +13,11 @@ import { hasCapability, SYSTEM_PATH } from '../requirements.ts';
 
 const BLOCK_BYTES = 4096;
 export const SECTOR_BYTES = 512;
+/** `s_state` of the superblock, and EXT4_ERROR_FS. */
+const [STATE_OFFSET, STATE_ERRORS] = [1024 + 0x3a, 2];
 const KEPT_UNDO_FILES = 5;
 /** Limit on the blocks that are looked up at once. */
-const LOCATED_BLOCKS = 512;
+const LOCATED_BLOCKS = 2048;
 const ENV = { PATH: SYSTEM_PATH, LC_ALL: 'C' };
 const CAP_SYS_RESOURCE = 24;
 /** Named one by one, so that every supported kernel and e2fsprogs can use what any other made. */
@@ -88,6 +90,9 @@ export async function format(device: string, bytes: number): Promise<void> {
   await run('mkfs.ext4', ['-q', '-F', ...layout, ...lazy, device, blocksOf(bytes)]);
 }
 
+/** Takes the first block. Replaying the journal can restore a superblock from before the error, and e2fsck then checks nothing. */
+export const hasRecordedErrors = (block: Buffer): boolean => (block.readUInt16LE(STATE_OFFSET) & STATE_ERRORS) !== 0;
+
 const undoFilesIn = async (dir: string): Promise<string[]> =>
   (await readdir(dir)).filter((name) => name.endsWith('.e2undo')).sort();
 
@@ -101,7 +106,7 @@ export async function check(device: string, dir: string, isFull = false): Promis
   try {
     // Exit codes 1 and 2 mean "repaired". A forced check also makes small repairs that it does not count.
     const [output, code] = await runForCode('e2fsck', [isFull ? '-fp' : '-p', '-z', undo, device], 2);
-    isKept = code > 0 || output.includes('check forced');
+    isKept = code > 0 || isFull || output.includes('check forced');
     return isKept ? undo : undefined;
   } catch (error) {
     isKept = await run('e2undo', [undo, device]).then(

@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { bootId } from '../../../adapters/process/proc-fs.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
-import type { Range } from '../core/messages.ts';
+import { BLOCK_BYTES, type Range } from '../core/messages.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { copyDir, DamagedCopy, damageOf } from './copy-layout.ts';
 import { DamageWatch } from './damage-watch.ts';
@@ -205,7 +205,7 @@ export class MountedVolume {
     writeFileSync(file, '');
     const check = async (device: string, isFull: boolean): Promise<void> => {
       const undo = await ext4.check(device, copyDir(dataDir, this.id), isFull);
-      if (undo !== undefined) this.#log('warn', { undo }, 'the file system of a replicated volume was repaired');
+      if (undo !== undefined) this.#log('warn', { undo }, 'e2fsck has checked a replicated volume in full');
     };
     // e2fsck would take a block that cannot be read for garbage, and repair the file system on every copy to match.
     runner.holdsReads = true;
@@ -216,8 +216,10 @@ export class MountedVolume {
         // The loop device keeps the file system alive, and nothing else should open it.
         detachMount(file);
         const wanted = ext4.wantedBytes(limit, dataDir);
+        const first = Buffer.alloc(BLOCK_BYTES);
+        await runner.read(first, 0);
         if (mode === 'create') await ext4.format(device, wanted);
-        else await check(device, false);
+        else await check(device, ext4.hasRecordedErrors(first));
         let usage = await ext4.usageOf(device);
         if (ext4.shouldGrow(usage, limit, wanted) && !ext4.canGrowMounted()) {
           await check(device, true);
