@@ -76,8 +76,8 @@ export function planCopies(input: PlanInput): CopyPlan {
     candidates.delete(best);
     zones.add(zoneOf(best));
   }
-  // A copy that is out of date may still have them.
-  for (const node of input.hasLostBlocks ? volume.stale : [])
+  // A copy that is out of date may still have them. Members stay too, or each would be dropped only to be asked again.
+  for (const node of input.hasLostBlocks ? [...volume.inSync, ...volume.stale] : [])
     if (node !== volume.primary && view.isAlive(node) && !targets.includes(node)) targets.push(node);
   const lost = [...new Set([...volume.inSync, ...current])].filter((node) => node !== volume.primary && isLost(node));
   return { copies: policy.copies, minCopies: policy.minCopies, targets, lost };

@@ -59,6 +59,7 @@ test.each<[string, Machines, object, string]>([
   ['another zone is preferred', { zones: { a: 'x', b: 'x', c: 'x', d: 'y', e: 'x' } }, {}, 'd'],
   ['a copy where the task cannot run is better than none', { unfit: 'bcde', unable: 'bcd' }, {}, 'e'],
   ['former members are asked for lost blocks', { inSync: 'ab', stale: 'cd', lost: 'd' }, { hasLostBlocks: true }, 'bc'],
+  ['no member is surplus then', { inSync: 'abc', unfit: 'c' }, { hasLostBlocks: true }, 'bc'],
   ['no resync begins while too many are under way', {}, { mayAdd: false }, ''],
 ])('%s', (_, machines, more, targets) => {
   expect(plan(machines, more).targets).toEqual([...targets]);
