@@ -1,7 +1,7 @@
 import { hash, randomUUID } from 'node:crypto';
 import { read } from 'node:fs';
 import { promisify } from 'node:util';
-import { punchHole } from '../../../storage/snapshots/system-calls.ts';
+import { dataAfter, punchHole } from '../../../storage/snapshots/system-calls.ts';
 import { BLOCK_BYTES, type Digest, GEOMETRY, type Range, type Write } from '../core/messages.ts';
 import { CHECKSUM_BYTES, type ChecksumTables, checksumOf, checksumsOf, readAll, writeAll } from './checksum-tables.ts';
 import { UNKNOWN } from './copy-layout.ts';
@@ -31,6 +31,8 @@ interface Reading {
   readonly damaged: readonly number[];
   readonly unreadable: readonly number[];
 }
+
+const HOLE: Reading = { data: ZEROS, damaged: [], unreadable: [] };
 
 export class CopyImage {
   readonly #fd: number;
@@ -68,6 +70,10 @@ export class CopyImage {
   /** Resolves with the blocks that are damaged. Their bytes in `into` must not be used. */
   async read(into: Buffer, offset: number): Promise<readonly number[]> {
     const first = offset / BLOCK_BYTES;
+    if (into.length === pieceBytes && offset % pieceBytes === 0 && this.#isHole(offset / pieceBytes)) {
+      into.fill(0);
+      return [];
+    }
     try {
       let done = 0;
       for (let last = 1; last > 0 && done < into.length; done += last)
@@ -79,6 +85,12 @@ export class CopyImage {
     }
     // A write may have come between the read and the check. None can during this attempt.
     return this.#readNow(into, first).damaged;
+  }
+
+  /** Most of the extents that a large, new file system has written are holes. */
+  #isHole(piece: number): boolean {
+    for (let i = 0; i < PIECE_BLOCKS; i++) if (this.#tables.get(piece * PIECE_BLOCKS + i) !== 0) return false;
+    return (dataAfter(this.#fd, piece * pieceBytes)?.start ?? Number.POSITIVE_INFINITY) >= (piece + 1) * pieceBytes;
   }
 
   #mismatches(data: Buffer, first: number): number[] {
@@ -125,7 +137,7 @@ export class CopyImage {
 
   /** The data is valid until the next call on any copy. */
   readPiece(piece: number): Reading {
-    const reading = this.#readNow(scratch, piece * PIECE_BLOCKS);
+    const reading = this.#isHole(piece) ? HOLE : this.#readNow(scratch, piece * PIECE_BLOCKS);
     if (reading.damaged.length === 0) this.#clear(piece);
     return reading;
   }
@@ -133,7 +145,10 @@ export class CopyImage {
   digest(piece: number): Digest {
     const { data, damaged, unreadable } = this.readPiece(piece);
     if (unreadable.length > 0) return { hash: `unreadable ${randomUUID()}`, isDamaged: true };
-    return { hash: ZEROS.equals(data) ? '' : hash('sha256', data, 'base64'), isDamaged: damaged.length > 0 };
+    return {
+      hash: data === ZEROS || ZEROS.equals(data) ? '' : hash('sha256', data, 'base64'),
+      isDamaged: damaged.length > 0,
+    };
   }
 
   /** A piece as a write to another copy, with the stored checksums. Valid until the next call on any copy. */
