@@ -235,7 +235,9 @@ function onlyThere(state: ClusterState, node: NodeId, isLeft: (id: NodeId) => bo
   const replicated = [...replicatedVolumes.all(state).keys()] as DataSetId[];
   return [...new Set([...(state.heldData.get(node) ?? []), ...replicated])].filter((id) => {
     const volume = activeVolume(state, id);
-    if (running.has(id) || (volume !== undefined && intactCopies(volume).some(isLeft))) return false;
+    const intact = volume === undefined ? [] : intactCopies(volume);
+    // A damaged copy is no better than the other members.
+    if (running.has(id) || (intact.includes(node) ? intact : volume?.inSync)?.some(isLeft)) return false;
     if (volume?.inSync.includes(node)) return true;
     const newest = newestBackup(state.dataSets.get(id));
     return newest?.holders.includes(node) === true && copiesHeld(newest, isLeft, null) === 0;

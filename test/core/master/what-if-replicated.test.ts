@@ -27,6 +27,8 @@ test('the last in-sync copy of a volume that is not in use is named', () => {
     return whatIf(cluster.view, N1).onlyThere;
   };
   expect([onlyThere({ dead: [N2] }), onlyThere({ dead: [N3] })]).toEqual([['db.0'], []]);
+  const damages = [{ nodes: [N2], reason: 'one' }, { reason: 'both' }];
+  expect(damages.map((damage) => onlyThere({ damage }))).toEqual([['db.0'], []]);
 });
 
 test('drills and standbys need no in-sync copy', () => {
