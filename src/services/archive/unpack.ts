@@ -75,7 +75,9 @@ export async function unpackFiles(
       if (names.length === 0) continue;
       if (top !== undefined) names[0] = top;
       if (options.accepts?.(names.join('/')) === false)
-        throw new TaskOrgError('invalid_input', `the archive holds ${names.join('/')}, which is no part of this data`);
+        throw new TaskOrgError('invalid_input', `the archive holds ${names.join('/')}, which is no part of this data`, {
+          hint: "put a volume's files below volume/NAME, and a process's below work",
+        });
       const path = await place(destination, names, type);
       await make(destination, entry, path);
       if (type !== 'directory') files++;

@@ -18,8 +18,12 @@ export function verifyCommand(volume: Command): void {
         `${set} ${differingPieces === 0 ? 'ok' : 'FAILED'}: ${bytes(comparedBytes)} compared, ${repairedPieces} pieces repaired, ${differingPieces} still differ`,
       );
     if (items.some(({ differingPieces }) => differingPieces > 0))
-      throw new TaskOrgError('refused', 'some blocks are damaged on every copy, or differ although no copy is known to be wrong', {
-        hint: `task-org why ${task} names damaged files; task-org backup verify ${task} compares the files with the last backup`,
-      });
+      throw new TaskOrgError(
+        'refused',
+        'some blocks are damaged on every copy, or differ although no copy is known to be wrong',
+        {
+          hint: `task-org why ${task} names damaged files; task-org backup verify ${task} compares the files with the last backup`,
+        },
+      );
   });
 }

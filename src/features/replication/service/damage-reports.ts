@@ -9,8 +9,10 @@ import type { ReplicationContext } from './context.ts';
 
 // Keeps the record of a volume's damage in line with what its primary has found.
 
-const LISTED_FILES = 2;
-const PATH_LENGTH = 70;
+const LISTED_FILES = 3;
+const PATH_LENGTH = 60;
+/** As in listings. */
+const SHORT_ID_LENGTH = 12;
 const LOOKUP_MS = 10_000;
 
 const shortened = (path: string): string =>
@@ -29,7 +31,9 @@ async function describeFile(ctx: ReplicationContext, set: DataSetId, file: strin
   if (found === undefined) return shortened(path);
   const { volumes = [] } = ownerOf(ctx.driver.peer.state(), set)?.task.spec ?? {};
   const mountPath = volumes.find(({ name }) => found.part === `volume/${name}`)?.path ?? found.part;
-  const source = found.backup ? `newest backup with it: ${found.backup}` : 'in no backup that can be read';
+  const source = found.backup
+    ? `newest backup with it: ${found.backup.slice(-SHORT_ID_LENGTH)}`
+    : 'in no backup that can be read';
   return `${shortened(`${mountPath}${found.path}`)} (${source})`;
 }
 
@@ -39,10 +43,13 @@ async function describeLoss(
   lost: NonNullable<DamageView['lost']>,
 ): Promise<string> {
   if (lost.preventsMount)
-    return `its file system is damaged on every reachable copy, so the task waits; task-org backup restore ${set} starts from a backup`;
+    return `its file system is damaged on every reachable copy, so the task waits for a machine that had a copy to return; only if none can, task-org backup restore ${set} starts from a backup`;
   const files = await Promise.all(lost.files.slice(0, LISTED_FILES).map((file) => describeFile(ctx, set, file)));
-  const more = lost.files.length > LISTED_FILES ? ', and more' : '';
-  return `no reachable copy has a good version of some blocks, and reads of them fail: ${files.join(', ') || 'the journal or other metadata'}${more}`;
+  const more =
+    lost.files.length > LISTED_FILES
+      ? `, and more, which the log of ${peerName(ctx.driver.peer.state(), ctx.driver.peer.self)} lists`
+      : '';
+  return `no reachable copy has a good version of some blocks, and reads of them fail: ${files.join(', ') || 'free space, the journal or other metadata'}${more}`;
 }
 
 async function damageOf(
@@ -80,7 +87,11 @@ export class DamageReports {
     this.#reported.set(set, report);
     void damageOf(this.#ctx, set, found)
       .then(async (damage) => {
-        if (found.lost !== undefined) log.error({ set, damage: damage?.reason }, 'a replicated volume has lost data');
+        if (found.lost !== undefined)
+          log.error(
+            { set, files: found.lost.files.map(printable), damage: damage?.reason },
+            'a replicated volume has lost data',
+          );
         await mounter.reportDamage(set, volume, damage);
         report.isBusy = false;
       })

@@ -21,7 +21,10 @@ export async function restoreFrom(
   const { id, node } = volume;
   const chosen = typeof backup === 'object' ? backupAt(volume, backup.atMs) : backupById(volume, backup);
   note(`${id} continues from ${chosen.kind} ${shortId(chosen.id)} of ${time(chosen.at)} UTC (${age(chosen.at)}).`);
-  note('Later writes are not in it; the current data is kept as a branch.');
+  const kept = volume.replication?.hasLostData
+    ? 'the damaged copies stay on their disks, and are not saved as a branch'
+    : 'the current data is kept as a branch';
+  note(`Later writes are not in it; ${kept}.`);
   if (node !== null) note(`It runs on ${node}: it is stopped for this, and started again.`);
   await confirm('Go on?', yes);
   const done = await client.json<RestoreView>('POST', `${path}/restore`, { backup: chosen.id, stop: true });
