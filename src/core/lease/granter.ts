@@ -1,6 +1,7 @@
 import { compareGeneration, sameGeneration } from '../../model/generation.ts';
 import { type MonoMs, monoMs, type NodeId, type Term } from '../../model/ids.ts';
 import type { LeaseTerms } from '../../model/records.ts';
+import { hasGroupMovedFrom } from '../state/groups.ts';
 import type { ClusterState } from '../state/types.ts';
 import { granterWaitMs, LEASES_PER_RENEWAL, leaseText, shortLeaseMsOf, slotRecord, slotText } from './keys.ts';
 import { asGranter, shortened } from './terms.ts';
@@ -176,6 +177,7 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     if (deps.pendingAssign(key)) return false;
     if (slot === undefined) return wasScaledDown(state, key, from);
     if (!sameGeneration(slot.generation, key.generation)) return false;
+    if (slot.state.kind !== 'assigned' && hasGroupMovedFrom(state, key.taskId, key.slot, from)) return false;
     if (slot.state.kind === 'closed') return slot.state.node === from && slot.state.released !== true;
     // `pending` or `closed` at this very generation: it was stopped or is moved. No master grants the slot again without closing the
     // generation and waiting, so its replica may keep its lease while it stops gracefully.

@@ -44,6 +44,19 @@ export function groupMachine(state: ClusterState, member: TaskSpec): { node?: No
   return { reason: `${its} has no machine; see task-org why ${member.group}` };
 }
 
+/**
+ * Whether a member's owner has been given another machine since the member's slot was closed on `node`. A task that was closed
+ * only afterwards has just joined the group.
+ */
+export function hasGroupMovedFrom(state: ClusterState, taskId: TaskId, slot: number, node: NodeId): boolean {
+  const member = state.tasks.get(taskId);
+  const owner = member && groupOwner(state, member.spec);
+  if (member === undefined || owner === undefined) return false;
+  const assigned = owner.decisions.findLast((d) => d.what === 'assigned');
+  const closed = member.decisions.findLast((d) => d.slot === slot && d.what === 'closed');
+  return assigned !== undefined && assigned.node !== node && assigned.index > (closed?.index ?? 0);
+}
+
 export function splitsGroup(state: ClusterState, { spec }: TaskRecord, node: NodeId): string | undefined {
   if (spec.group !== undefined) {
     const machine = groupMachine(state, spec);

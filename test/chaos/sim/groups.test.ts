@@ -9,7 +9,8 @@ import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 const NAMES = ['owner', 'app', 'worker'];
-const SEEDS = Array.from({ length: lacks('soak') ? 3 : 40 }, (_, i) => `groups-${i}`);
+/** With 7, a new master commits the owner's assignment that the master before it had proposed. */
+const SEEDS = (lacks('soak') ? [0, 1, 7] : [...Array(40).keys()]).map((i) => `groups-${i}`);
 
 const move = (name: string) => ({ type: 'slot.move', taskId: taskId(`t-${name}`), slot: 0, to: null });
 const desire = (name: string, desired: string, restart = false) => ({
@@ -31,6 +32,7 @@ function started(seed: string, machines = 3, worker: Partial<TaskSpec> = {}) {
   world.observers.add({
     onReplicaRuns: (_m, { spec }) => {
       log.push(`+${spec.name}`);
+      if (spec.group === undefined && spec.name !== 'owner') return;
       expect(world.machines.filter(isActive).length, `machines that run the group at ${world.now}`).toBeLessThan(2);
     },
     onReplicaGone: (_m, { spec }) => void log.push(`-${spec.name}`),
@@ -72,6 +74,20 @@ test.each([
   wait(10_000);
   expect(log.slice(3, 5)).toEqual(['-owner', '+owner']);
   expect(home() !== before).toBe(moves);
+});
+
+test('a task that joins the group from another machine stops with its grace', () => {
+  const { world, first, home, wait, log } = started('joining');
+  const spec = { ...makeSpec('late', true), constraints: [`node.id!=${home().id}`] };
+  world.submit(first, spec, taskId('t-late'));
+  wait(3000);
+  for (const m of world.machines) m.engine.stopMs = 8000;
+  const joined = { ...spec, constraints: [], group: 'owner' };
+  world.propose(first, { type: 'task.update', taskId: taskId('t-late'), spec: joined });
+  wait(7900);
+  expect(log).toEqual(['+late']);
+  wait(3000);
+  expect(log).toEqual(['+late', '-late', '+late']);
 });
 
 test('restarting a member or the agent disturbs nothing else', () => {
