@@ -43,12 +43,13 @@ describe('messages of idle peers', () => {
     expect(Math.max(...few.others, few.master)).toBeLessThan(15);
   });
   it.skipIf(lacks('soak')).each([20, 50])(
-    '%i: a peer sends at most 1.5 times as many; the master, to its voters, three times',
+    '%i: a peer sends at most 1.5 times as many; the master twice as many, and 20 a minute for each machine',
     (machines) => {
       const many = idleRates(machines);
       expect(median(many.others) / median(few.others)).toBeLessThan(1.5);
       expect(Math.max(...many.others) / median(few.others)).toBeLessThan(2);
-      expect(many.master / few.master).toBeLessThan(3);
+      // It has twice as many other voters. Its probes, and its answers to digests of facts, grow with the cluster.
+      expect(many.master).toBeLessThan(2 * few.master + machines / 3);
     },
   );
 });
