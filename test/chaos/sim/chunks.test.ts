@@ -50,7 +50,7 @@ test.skipIf(lacks('soak'))(
 );
 
 /** Where the rare ones were found last, so that nobody waits for them; when the simulation changes, the hunt goes on from there. */
-const FOUND_AT: Partial<Record<ChunkDefect, number>> = { 'no-grace': 190, 'ages-with-the-clock': 900 };
+const FOUND_AT: Partial<Record<ChunkDefect, number>> = { 'no-grace': 190, 'ages-with-the-clock': 2720 };
 
 /** The first few interleavings find these; the soak looks for all. */
 const QUICK: readonly ChunkDefect[] = ['half-marks', 'fsync-lies', 'record-first', 'has-everything'];
