@@ -4,7 +4,7 @@ const SLOWEST = 15;
 
 const clock = (ms: number): string => new Date(ms).toISOString().slice(11, 19);
 
-/** For long runs: a line when each file starts and ends, and the slowest files at the end. */
+/** For long runs: a line when each file starts and ends, its errors at once, and the slowest files at the end. */
 export default class ProgressReporter implements Reporter {
   readonly #startedAt = Date.now();
   readonly #finished: { readonly file: string; readonly seconds: number }[] = [];
@@ -26,6 +26,12 @@ export default class ProgressReporter implements Reporter {
     const seconds = Math.round(module.diagnostic().duration / 1000);
     this.#finished.push({ file: module.relativeModuleId, seconds });
     this.#print(`${module.state()} ${module.relativeModuleId} (${seconds} s)`);
+    const errors = [
+      ...[module, ...module.children.allSuites()].flatMap((suite) => suite.errors()),
+      ...[...module.children.allTests('failed')].flatMap((test) => test.result().errors ?? []),
+    ];
+    for (const { message, stacks = [] } of errors)
+      this.#print([message, ...stacks.map(({ file, line }) => `  at ${file}:${line}`)].join('\n'));
   }
 
   onTestRunEnd(): void {
