@@ -134,6 +134,7 @@ describe.skipIf(lacks('soak', 'program:rclone', 'file:/usr/sbin/sshd'))(
       await offsite.add('vault', { ...directory(disk), keep: 1 });
       await offsite.when('vault', 'is checked', ({ check, runs }) => check && runs.length === 0);
 
+      const packs = [...'0123456789abcdef'].map((digit) => `packs/${digit}`);
       let killsWhilePruning = 0;
       for (let killAt = 1, isKilled = true; isKilled; killAt++) {
         write();
@@ -141,11 +142,13 @@ describe.skipIf(lacks('soak', 'program:rclone', 'file:/usr/sbin/sshd'))(
         const runner = await childOf(cluster.agentPid(1), /offsite-runner/);
         const changed = new Set<string>();
         isKilled = false;
-        const watchers = ['manifests', 'index', 'condemned', 'packs'].map((name) => {
+        const watchers = ['manifests', 'index', 'condemned', ...packs].map((name) => {
           directory(join(disk, name));
           return watch(join(disk, name), (type, entry) => {
             if (type !== 'rename' || entry?.endsWith('.tmp') || isKilled || !isLive(runner)) return;
-            if (changed.add(`${entry} ${existsSync(join(disk, name, String(entry)))}`).size < killAt) return;
+            changed.add(`${entry} ${existsSync(join(disk, name, String(entry)))}`);
+            // Runs differ in their number of changes, and a kill can come late, so counting alone may miss the pruner.
+            if (changed.size < killAt && !(name === 'condemned' && killsWhilePruning === 0)) return;
             isKilled = true;
             process.kill(-runner, 'SIGKILL');
             // Before the next attempt repairs it.
