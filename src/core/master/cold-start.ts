@@ -12,6 +12,7 @@ import type { MasterContext } from './types.ts';
 // running peer, which tells a cold start from an ordinary failure. Waiting only delays a placement: it cannot affect exclusivity.
 
 export const DEFAULT_POWER_CUT_WAIT_MS = 120_000;
+const RECHECK_MS = 250;
 
 /** At the start of a term. */
 export function findUnseenNodes(m: MasterState, ctx: MasterContext): void {
@@ -30,6 +31,21 @@ export function updateUnseenNodes(m: MasterState, ctx: MasterContext, now: MonoM
   }
 }
 
+/** A task that is started again gives a machine that does not answer as much time as if it still ran there. */
+function awaitLastMachine(
+  m: MasterState,
+  ctx: MasterContext,
+  task: TaskRecord,
+  slot: SlotRecord,
+  now: MonoMs,
+): boolean {
+  const node = dataOf(ctx.state, task, slot).data?.ranLast;
+  if (node === undefined || m.condition(ctx, node, now).kind !== 'unsure') return false;
+  m.wait(task, slot, `waits for ${nameOf(ctx, node)}, which has its newest data and does not answer`, []);
+  m.wakes.setEarlier(`t${task.id}`, now + RECHECK_MS);
+  return true;
+}
+
 /** Whether a slot waits for the machine with its newest data. If so, the reason is recorded and a wake-up is set. */
 export function awaitNewestData(
   m: MasterState,
@@ -40,9 +56,11 @@ export function awaitNewestData(
 ): boolean {
   const { backup, name, onNodeLoss } = task.spec;
   const { state } = slot;
-  if (m.unseenNodes.size === 0 || backup === undefined || task.desired !== 'running') return false;
+  if (backup === undefined || task.desired !== 'running') return false;
   // Any copy that is in sync will do, and placement accepts no other.
   if (activeVolume(ctx.state, dataSetOf(name, slot.slot)) !== undefined) return false;
+  if (state.kind === 'pending') return awaitLastMachine(m, ctx, task, slot, now);
+  if (m.unseenNodes.size === 0) return false;
   // A released slot was backed up in full, and `onNodeLoss: wait` waits without a limit anyway.
   const mayFailOver = state.kind === 'assigned' ? onNodeLoss !== 'wait' : state.kind === 'closed' && !state.released;
   // With a forced recovery the operator has decided to continue without the missing machines.

@@ -32,6 +32,22 @@ function started(machines: number, spec: Partial<TaskSpec> = {}, backup = 'off')
   return { world, first, db, holder, starts, ends, wait };
 }
 
+test.each([
+  ['waits for an agent that restarts', 4500, true],
+  ['goes elsewhere if the agent stays away', 60_000, false],
+])('a task with data that is started again %s', (_name, downMs, stays) => {
+  const { world, holder, starts, wait } = started(3, {}, '1h');
+  const other = world.machines.find((m) => m !== holder) as Machine;
+  holder.engine.stopMs = 100;
+  world.propose(other, { type: 'task.desire', taskId: DB, desired: 'stopped', restart: false });
+  wait(10_000);
+  holder.killAgent(downMs);
+  wait(2000);
+  world.propose(other, { type: 'task.desire', taskId: DB, desired: 'running', restart: false });
+  wait(15_000);
+  expect(starts.map((m) => m === holder)).toEqual([stays]);
+});
+
 describe('an exclusive replica gets its whole stop grace', () => {
   const move = { type: 'slot.move', taskId: DB, slot: 0, to: null };
   const desire = (desired: string, restart = false) => ({ type: 'task.desire', taskId: DB, desired, restart });
