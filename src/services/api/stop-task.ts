@@ -1,4 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises';
+import type { MemberStatus } from '../../core/membership/types.ts';
 import { longestGraceMs } from '../../core/state/restarts.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { TaskRecord } from '../../model/records.ts';
@@ -21,10 +22,12 @@ export async function stopInOrder(ctx: ApiContext, task: TaskRecord): Promise<vo
 export async function untilGone({ driver, clock }: ApiContext, task: TaskRecord): Promise<void> {
   const { peer } = driver;
   const until = clock.mono() + longestGraceMs(peer.state().tasks.get(task.id) ?? task) + LAST_BACKUP_MS;
+  // A busy machine is often suspected, and soon counts as alive or as dead.
+  const mayAnswer = (status: MemberStatus | undefined): boolean => status === 'alive' || status === 'suspect';
   const isLeft = (): boolean =>
     [...peer.facts()].some(
       ([node, { copies }]) =>
-        (node === peer.self || peer.members().get(node)?.status === 'alive') &&
+        (node === peer.self || mayAnswer(peer.members().get(node)?.status)) &&
         copies.some((c) => c.taskId === task.id && c.state !== 'finished' && c.state !== 'failed'),
     );
   while (isLeft()) {
