@@ -93,7 +93,7 @@ describe.skipIf(lacks('program:rclone', 'program:weed'))('cluster restore from S
     await bucket.write(name, [Buffer.from(pack).fill(0, 3_000_000, 3_000_016)], never);
     await expectRefused(restore(), new RegExp(`nothing was changed: ${name} in .* needed for shop-db\\.0`));
     await bucket.remove(name, never);
-    await expectRefused(restore(), /nothing was changed: .* lacks data of .*shop-db\.0/);
+    await expectRefused(restore(), new RegExp(`nothing was changed: ${name} in .* missing; needed for shop-db\\.0`));
     await bucket.write(name, [pack], never);
   });
 

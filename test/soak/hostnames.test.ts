@@ -100,6 +100,7 @@ describe.skipIf(lacks('soak', 'release', 'lab', 'program:nft'))('host names', { 
     await until('all run', WAIT.timeout, async () => (await containers()).length === 4);
     expected = await names();
     await taskOrg('compose', 'stop', 'paused');
+    await until('it has stopped', WAIT.timeout, async () => (await containers()).length === 3);
   }, 400_000);
   afterAll(async () => {
     fleet.close();
