@@ -4,7 +4,7 @@ import { DIMENSIONS, type Round } from './schedule.ts';
 
 export interface RoundResult extends Round {
   readonly elapsedMs: number;
-  /** Readings and writes that failed between the cut of the good copy's machine and the recovery. */
+  /** Readings and writes that failed between the cut of the good copy's machine, or the loss of the mount, and the recovery. */
   readonly allowedErrors: number;
   readonly notes: readonly string[];
 }
@@ -43,7 +43,7 @@ export function formatDamage(report: DamageReport, replay: string): string {
     `${rounds.length} rounds passed in ${seconds(report.elapsedMs)}; seed ${report.seed}`,
     ...counts,
     `${report.acknowledged} writes acknowledged, ${count('lost')} lost; ${report.readings} readings, ${count('wrong')} wrong blocks`,
-    `${allowed.reduce((a, b) => a + b, 0)} I/O errors in ${allowed.length} rounds with the good copy's machine off, ${count('io-error')} otherwise`,
+    `${allowed.reduce((a, b) => a + b, 0)} I/O errors in ${allowed.length} rounds with the good copy's machine off or the mount lost, ${count('io-error')} otherwise`,
     ...some(problems.map(({ kind, text }) => `${kind}: ${text}`)),
     `${leftovers.length} mounts, loop devices or processes were left`,
     ...some(leftovers),

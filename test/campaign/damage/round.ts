@@ -159,6 +159,8 @@ export class RoundPlayer {
         await site.fleet.restart(damaged);
         return await this.#read();
       default:
+        // A new server cannot continue a mount on a copy that it cannot open, so requests fail until the task is killed.
+        client.allowsErrors ||= client.hostname === site.lab.hostname(damaged) && this.#round.region === undefined;
         for (const pid of volumeServerPids(site.lab, damaged)) signalPid(pid, 'SIGKILL');
         return await this.#read();
     }
