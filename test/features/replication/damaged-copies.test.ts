@@ -248,6 +248,14 @@ describe.skipIf(lacks('linux'))('a damaged copy', () => {
     expect(await volume.read()).toEqual(volume.data);
   });
 
+  test('is noticed before a write gives its emptied image its length back', async () => {
+    const volume = await startVolume();
+    truncateSync(volume.path(B));
+    await volume.write(3 * BLOCK, volume.data.subarray(3 * BLOCK));
+    await eventually('it is resynced', () => volume.holds(B, volume.data));
+    expect(volume.log.join()).toContain('cut short');
+  });
+
   test('keeps its image, which may have the only good version of a block', async () => {
     const volume = await startVolume();
     await volume.stop();

@@ -224,6 +224,8 @@ export class CopyFiles {
   write(write: Write & { readonly period: Period }): void {
     const { offset, length, period, data } = write;
     if (data !== undefined) this.#requireSpace(offset, length);
+    // This write would give an image that was cut short its length back.
+    if (offset + length >= this.#length.image) this.#requireWhole('image');
     this.#isWriting = true;
     this.image.write(write);
     this.#isWriting = false;
