@@ -15,6 +15,7 @@ const PROGRAMS = {
   mount: 'mount',
   umount: 'mount',
   losetup: 'mount',
+  blockdev: 'util-linux',
   stat: 'coreutils',
   sync: 'coreutils',
   sleep: 'coreutils',

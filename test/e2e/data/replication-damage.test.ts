@@ -68,11 +68,17 @@ describe.skipIf(lacks('volumes'))('a replicated volume on bad disks', { timeout:
     const block = Number(/^ +0: +0\.\. +1: +(\d+)/m.exec(String(run('filefrag', '-e', ledger)))?.[1]);
     await db.cli('backup', 'now', 'db');
     const { primary, replica } = await move();
-    overwrite(copyOn(replica, 'image'), block * 4096, 'damage');
+    // The mount does not need these either, but the kernel reads them ahead of the superblock.
+    const unused = String(run('debugfs', '-R', 'blocks lost+found', deviceOn(primary)))
+      .trim()
+      .split(' ')
+      .map(Number);
+    for (const lost of [block, ...unused]) overwrite(copyOn(replica, 'image'), lost * 4096, 'damage');
     await cluster.kill(primary);
     await db.counts();
     expect(() => readUncached(fileOn(replica, 'ledger'))).toThrow('Input/output error');
-    const said = await untilSaid(alerts, 'replication.mismatch volume db.0: no reachable copy');
+    const said = await untilSaid(alerts, '/data/ledger (newest');
+    expect(said).toContain('replication.mismatch volume db.0: no reachable copy');
     const backup = /\/data\/ledger \(newest backup with it: (\w+)\)/.exec(said)?.[1] ?? said;
     await db.cli('volume', 'cp', '--backup', backup, 'db:/data/ledger', join(cluster.dir, 'ledger'));
     expect(readFileSync(join(cluster.dir, 'ledger'))).toEqual(content);

@@ -171,15 +171,17 @@ describe.skipIf(lacks('linux'))('a damaged block', () => {
     expect([await volume.read(), volume.state().lost.size]).toEqual([volume.data, 0]);
   });
 
-  test('fails readahead during a file system check, and holds the read that follows until a copy returns', async () => {
+  test('announces a read that will fail, or holds it until a copy returns', async () => {
     const volume = await startVolume();
     await volume.checkpoint();
     overwrite(volume.path(B), BLOCK, 'damage');
     volume.setPower(A, false);
     await volume.open(B, []);
+    const events = [];
+    volume.runner().onLostRead = () => events.push('announced');
+    await volume.read().catch(({ message }) => events.push(message));
+    expect(events).toEqual(['announced', 'no copy has the block']);
     volume.runner().holdsReads = true;
-    await expect(volume.read()).rejects.toThrow('no copy has the block');
-    expect(volume.runner().isHoldingRead).toBe(false);
     const held = volume.read();
     await eventually('the read is held', () => volume.runner().isHoldingRead);
     volume.setPower(A, true);

@@ -4,6 +4,7 @@ import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
+import { setTimeout as delay } from 'node:timers/promises';
 import { readText } from '../../../adapters/host/sysfs.ts';
 import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import { hasCapability, SYSTEM_PATH } from '../requirements.ts';
@@ -16,6 +17,7 @@ export const SECTOR_BYTES = 512;
 /** `s_state` of the superblock, and EXT4_ERROR_FS. */
 const [STATE_OFFSET, STATE_ERRORS] = [1024 + 0x3a, 2];
 const KEPT_UNDO_FILES = 5;
+const IDLE_POLL_MS = 10;
 /** Limit on the blocks that are looked up at once. */
 const LOCATED_BLOCKS = 2048;
 const ENV = { PATH: SYSTEM_PATH, LC_ALL: 'C' };
@@ -34,14 +36,21 @@ d=$(losetup --find --show --sector-size ${SECTOR_BYTES} --direct-io=on "$0") || 
 exec 3<"$d"; losetup --detach "$d"; echo "$d"; read _`;
 
 /** Resolves with the program's output as a byte string. Rejects with its error output if it exits with more than `highestCode`. */
-function runForCode(program: string, args: readonly string[], highestCode: number): Promise<[string, number]> {
+function runForCode(
+  program: string,
+  args: readonly string[],
+  highestCode: number,
+  kill?: AbortSignal,
+): Promise<[string, number]> {
   return new Promise((resolve, reject) => {
-    execFile(program, args, { env: ENV, cwd: '/', encoding: 'latin1' }, (error, stdout, stderr) => {
+    const child = execFile(program, args, { env: ENV, cwd: '/', encoding: 'latin1' }, (error, stdout, stderr) => {
       const code = error === null ? 0 : error.code;
       const output = `${stderr} ${stdout}`.replaceAll(/\s+/g, ' ').trim().slice(0, 300);
       if (typeof code === 'number' && code <= highestCode) resolve([stdout, code]);
       else reject(new Error(`${program} failed: ${output || error?.message}`));
     });
+    // The `signal` option would call back before the program has ended.
+    kill?.addEventListener('abort', () => child.kill('SIGKILL'));
   });
 }
 
@@ -59,6 +68,19 @@ export async function withLoopDevice(file: string, work: (device: string) => Pro
     await work(device);
   } finally {
     child.stdin.end();
+  }
+}
+
+/** During `work`, the kernel reads only the pages that a program asks for. */
+export async function withoutReadahead(device: string, work: () => Promise<void>): Promise<void> {
+  const sectors = (await run('blockdev', ['--getra', device])).trim();
+  // Earlier readahead leaves groups of pages in the cache that are only read together. They cannot be dropped while they are being read.
+  while (/[1-9]/.test(readText(`/sys/block/${basename(device)}/inflight`) ?? '')) await delay(IDLE_POLL_MS);
+  try {
+    await run('blockdev', ['--setra', '0', '--flushbufs', device]);
+    await work();
+  } finally {
+    await run('blockdev', ['--setra', sectors, device]);
   }
 }
 
@@ -100,19 +122,27 @@ const undoFilesIn = async (dir: string): Promise<string[]> =>
  * Replays the journal, and makes the repairs that are safe if errors were recorded. After repairs it resolves with a file in `dir` from
  * which `e2undo` reverts them. If the file system needs more than that, it is left as it was.
  */
-export async function check(device: string, dir: string, isFull = false): Promise<string | undefined> {
+export async function check(
+  device: string,
+  dir: string,
+  isFull = false,
+  kill?: AbortSignal,
+): Promise<string | undefined> {
   const undo = join(dir, `e2fsck-${new Date().toISOString().replaceAll(/[-:.]/g, '')}.e2undo`);
   let isKept = true;
   try {
     // Exit codes 1 and 2 mean "repaired". A forced check also makes small repairs that it does not count.
-    const [output, code] = await runForCode('e2fsck', [isFull ? '-fp' : '-p', '-z', undo, device], 2);
+    const [output, code] = await runForCode('e2fsck', [isFull ? '-fp' : '-p', '-z', undo, device], 2, kill);
     isKept = code > 0 || isFull || output.includes('check forced');
     return isKept ? undo : undefined;
   } catch (error) {
-    isKept = await run('e2undo', [undo, device]).then(
-      () => false,
-      () => true,
-    );
+    // The undo file of a killed check may lack blocks. The next check continues, as after a crash.
+    if (kill?.aborted) isKept = isFull;
+    else
+      isKept = await run('e2undo', [undo, device]).then(
+        () => false,
+        () => true,
+      );
     throw error;
   } finally {
     if (!isKept) await rm(undo, { force: true });
@@ -126,7 +156,8 @@ export async function filesAt(device: string, blocks: readonly number[]): Promis
     [...(await run('debugfs', ['-c', '-R', request, device])).matchAll(/^\d+\t(.+)$/gm)].map((row) => row[1] ?? '');
   const owners = await ask(`icheck ${blocks.slice(0, LOCATED_BLOCKS).join(' ')}`);
   const inodes = new Set(owners.filter((inode) => /^\d+$/.test(inode)));
-  return inodes.size === 0 ? [] : await ask(`ncheck ${[...inodes].join(' ')}`);
+  const paths = inodes.size === 0 ? [] : await ask(`ncheck ${[...inodes].join(' ')}`);
+  return paths.map((path) => path.replace(/^\/\//, '/'));
 }
 
 export async function usageOf(device: string): Promise<Usage> {

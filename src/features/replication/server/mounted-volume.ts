@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { bootId } from '../../../adapters/process/proc-fs.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
-import { BLOCK_BYTES, type Range } from '../core/messages.ts';
+import type { Range } from '../core/messages.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { copyDir, DamagedCopy, damageOf } from './copy-layout.ts';
 import { DamageWatch } from './damage-watch.ts';
@@ -25,6 +25,7 @@ import { FileSystemWatch } from './file-system-watch.ts';
 import { FuseDevice, REQUEST_MEMORY_BYTES, unansweredWrite } from './fuse-device.ts';
 import { FuseHolder } from './fuse-holder.ts';
 import { detachMount, mountFuseFile } from './libc.ts';
+import { OfflineTools } from './offline-tools.ts';
 import { PrimaryRunner } from './primary-runner.ts';
 import { adoptMounts, forgetMount, type SavedMount, savedDir, saveMount } from './saved-mount.ts';
 import { describeFault, stalledMs, statusOf } from './status.ts';
@@ -203,12 +204,8 @@ export class MountedVolume {
     mkdirSync(this.dir, { recursive: true });
     writeFileSync(join(this.dir, DATA_NAME), '');
     writeFileSync(file, '');
-    const check = async (device: string, isFull: boolean): Promise<void> => {
-      const undo = await ext4.check(device, copyDir(dataDir, this.id), isFull);
-      if (undo !== undefined) this.#log('warn', { undo }, 'e2fsck has checked a replicated volume in full');
-    };
-    // e2fsck would take a block that cannot be read for garbage, and repair the file system on every copy to match.
-    runner.holdsReads = true;
+    const onUndo = (undo: string): void =>
+      this.#log('warn', { undo }, 'e2fsck has checked a replicated volume in full');
     try {
       mountFuseFile((this.#holder as FuseHolder).fuseFd, file);
       this.#serve(runner);
@@ -216,14 +213,12 @@ export class MountedVolume {
         // The loop device keeps the file system alive, and nothing else should open it.
         detachMount(file);
         const wanted = ext4.wantedBytes(limit, dataDir);
-        const first = Buffer.alloc(BLOCK_BYTES);
-        await runner.read(first, 0);
+        const tools = new OfflineTools(runner, device, copyDir(dataDir, this.id), onUndo);
         if (mode === 'create') await ext4.format(device, wanted);
-        else await check(device, ext4.hasRecordedErrors(first));
+        else await tools.check();
         let usage = await ext4.usageOf(device);
         if (ext4.shouldGrow(usage, limit, wanted) && !ext4.canGrowMounted()) {
-          await check(device, true);
-          await ext4.grow(device, wanted);
+          await tools.grow(wanted);
           usage = await ext4.usageOf(device);
         }
         if (runner.state.counts.flushes === 0)
@@ -232,7 +227,6 @@ export class MountedVolume {
         this.#fileSystem.sizeBytes = usage.sizeBytes;
       });
     } finally {
-      runner.holdsReads = false;
       detachMount(file);
       rmSync(file, { force: true });
     }

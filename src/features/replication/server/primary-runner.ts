@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { setImmediate as nextTurn, setTimeout as delay } from 'node:timers/promises';
 import { assertNever, type NodeId } from '../../../model/ids.ts';
-import { BLOCK_BYTES, type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messages.ts';
+import { type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messages.ts';
 import {
   PRIMARY_CONFIG,
   type PrimaryEffect,
@@ -53,6 +53,8 @@ export class PrimaryRunner {
   /** A read of a block that no copy has waits for one that does, instead of failing. */
   holdsReads = false;
   isHoldingRead = false;
+  /** Called before such a read fails. */
+  onLostRead: (() => void) | undefined;
   readonly #id: string;
   readonly #copy: CopyRunner;
   readonly #handlers: PrimaryHandlers;
@@ -62,8 +64,6 @@ export class PrimaryRunner {
   /** Reused while they work, so that a connection can be restored without the agents. */
   readonly #offers = new Map<NodeId, Offer>();
   readonly #greeted = Promise.withResolvers<void>();
-  /** Blocks that no copy had when they were read while `holdsReads` was set. */
-  readonly #asked = new Set<number>();
   #requests = 0;
   #timer: { readonly at: number; readonly handle: NodeJS.Timeout } | undefined;
   #isClosed = false;
@@ -124,23 +124,15 @@ export class PrimaryRunner {
     for (let isRetry = false; ; isRetry = true) {
       const damaged = await this.readChecked(into, offset);
       if (damaged.length === 0) return;
-      if (isRetry && !this.#mustHold(into.length, damaged)) throw new Error('no copy has the block');
+      if (isRetry && !this.holdsReads) {
+        this.onLostRead?.();
+        throw new Error('no copy has the block');
+      }
       this.isHoldingRead ||= isRetry;
       if (isRetry) await delay(HELD_READ_RETRY_MS);
       const pieces = new Set(damaged.map((block) => Math.floor(block / PIECE_BLOCKS)));
       await Promise.all([...pieces].map((piece) => this.repair(piece)));
     }
-  }
-
-  /**
-   * The first long read of a block is readahead, and holding it would hold the intact blocks around it. When it fails, the kernel
-   * reads each page that a program wants again, by itself.
-   */
-  #mustHold(length: number, damaged: readonly number[]): boolean {
-    if (!this.holdsReads) return false;
-    const isReadahead = length > BLOCK_BYTES && damaged.some((block) => !this.#asked.has(block));
-    for (const block of damaged) this.#asked.add(block);
-    return !isReadahead;
   }
 
   /** Resolves with the damaged blocks. */
