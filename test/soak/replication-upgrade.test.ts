@@ -17,7 +17,7 @@ describe.skipIf(lacks('soak', 'release', 'volumes'))('a replicated volume of 0.3
     const { cluster, db } = site;
     const released = await site.snapshot();
     await site.edit();
-    const { primary, replica } = await db.inSync();
+    const { primary, replica } = await site.inSync();
     if (how === 'killed') await Promise.all(NODES.map((node) => cluster.kill(node)));
     else
       for (const node of [replica, primary, 3]) {
@@ -38,7 +38,7 @@ describe.skipIf(lacks('soak', 'release', 'volumes'))('a replicated volume of 0.3
 
   test('stays mounted while its primary changes release, and fails over in both directions', async () => {
     const site = await startSite();
-    const { primary } = await site.db.inSync();
+    const { primary } = await site.inSync();
     for (const build of ['current', 'released', 'current'] as const) {
       await site.db.survives(() => site.switchTo(primary, build));
       await site.edit();

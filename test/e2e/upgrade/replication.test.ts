@@ -20,7 +20,7 @@ describe.skipIf(lacks('release', 'volumes'))('a replicated volume of 0.3.0', { t
   afterAll(() => site?.cluster.dispose());
 
   test('is replicated from the release to an upgraded machine', async () => {
-    first = (await site.db.inSync()).replica;
+    first = (await site.inSync()).replica;
     await site.db.survives(() => site.switchTo(first, 'current'));
     await site.edit();
     await site.move();
