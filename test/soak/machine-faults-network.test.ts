@@ -143,11 +143,12 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wiregu
     it.each(['vxlan', 'routes'])('names the one machine that is cut off from %s', async (transport) => {
       await net.useTransport(transport);
       const host = transport === 'vxlan' ? 1 : 2;
-      // The network loses these packets, so they must not reach the host's own rules.
-      const match = transport === 'vxlan' ? `-p udp --dport ${port}` : `-i eth0 -d ${(await net.status()).range}`;
-      await net.sh(host, `iptables -t raw -I PREROUTING ${match} -j DROP`);
+      const match = transport === 'vxlan' ? `udp dport ${port}` : `iifname eth0 ip daddr ${(await net.status()).range}`;
+      // The network loses these packets, so they must not reach the host's own rules, nor the counters ahead of those.
+      const chain = 'add chain ip lossy in { type filter hook prerouting priority -380; }';
+      expect(await net.sh(host, `nft 'add table ip lossy; ${chain}; add rule ip lossy in ${match} drop'`)).toBe('');
       await eventually(problems).toEqual([expect.stringMatching(`^node${host}: it reaches no other machine`)]);
-      await net.sh(host, `iptables -t raw -D PREROUTING ${match} -j DROP`);
+      await net.sh(host, 'nft delete table ip lossy');
     });
   },
 );
