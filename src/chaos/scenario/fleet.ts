@@ -27,6 +27,8 @@ export interface FleetPlace {
   readonly socketPath: (node: number) => string;
   /** Starts the peer; `token` undefined for the first one, and for those that have joined before. */
   readonly launch: (node: number, options: { readonly token?: string; readonly witness: boolean }) => Promise<void>;
+  /** The peer's latest output, for the error when it does not start. */
+  readonly output?: (node: number) => string;
 }
 
 export const nodeName = (node: number): string => `node${node}`;
@@ -81,6 +83,8 @@ export class Fleet {
     await until(`${nodeName(node)} answers at ${this.#place.socketPath(node)}`, patience, async () => {
       await this.client(node).nodes(ASK_TIMEOUT_MS);
       return true;
+    }).catch((cause: Error) => {
+      throw new Error(`${cause.message}\n${this.#place.output?.(node) ?? ''}`.trimEnd(), { cause });
     });
     this.#reachable.add(node);
   }
