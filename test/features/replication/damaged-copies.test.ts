@@ -177,7 +177,7 @@ describe.skipIf(lacks('linux'))('a damaged block', () => {
     overwrite(volume.path(B), BLOCK, 'damage');
     volume.setPower(A, false);
     await volume.open(B, []);
-    const events = [];
+    const events: string[] = [];
     volume.runner().onLostRead = () => events.push('announced');
     await volume.read().catch(({ message }) => events.push(message));
     expect(events).toEqual(['announced', 'no copy has the block']);
