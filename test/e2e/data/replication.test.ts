@@ -133,6 +133,9 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     await db.cli('backup', 'restore', 'db', backup?.id ?? '', '--yes');
     await cluster.untilRunning(db.via, 'db');
     expect(readFileSync(join(dataOn((await db.inSync()).primary), 'marker'), 'utf8')).toBe('before');
+    // The restore took the count back, so the report's last number is true only once the new process has written.
+    const acknowledged = db.reported('ack').length;
+    await until('it counts again', WAIT_MS, () => db.reported('ack').length > acknowledged);
     expect(db.reported('error')).toEqual([]);
   });
 
