@@ -18,6 +18,9 @@ export const FAULT_LIMITS = { perMachine: 16, kindLength: 64, textLength: 512, u
 export const FAULT_IMPACTS = ['service-network', 'published-ports', 'storage'] as const;
 export type FaultImpact = (typeof FAULT_IMPACTS)[number];
 
+/** Kinds of faults that break nothing, but delay every task of the machine. */
+export const DELAY_FAULTS = { disk: 'disk-slow', peer: 'peer-starved' } as const;
+
 export interface MachineFault {
   /** The check that found it, such as `tunnel`. Unique on a machine. */
   readonly kind: string;

@@ -127,7 +127,7 @@ export class SimAgent {
 
   #write(sync: boolean, done: () => void): void {
     const machine = this.#machine;
-    machine.after(sync ? machine.world.fsyncMs(machine) : 0.05, done);
+    machine.after(sync ? machine.world.fsyncMs(machine) : 0.05, () => machine.whenDiskWrites(done));
     const happens = sync ? machine.atNextWrite : undefined;
     if (happens === undefined) return;
     machine.atNextWrite = undefined;

@@ -158,6 +158,25 @@ function leaveBehind(world: World, rng: Rng, leader: Machine, others: readonly M
 /** The whole machine stands still, as a suspended virtual machine does. */
 const freeze: Fault = (world, rng, victim) => world.freeze(victim, rng.int(300, rng.next() < 0.5 ? 3000 : 12_000));
 const stall: Fault = (world, rng, victim) => world.stall(victim, rng.int(100, 3000));
+/** One disk, the master's, or all of them. */
+const someDisks = (world: World, rng: Rng, victim: Machine): readonly Machine[] =>
+  rng.pick([[victim], [world.leader() ?? victim], [...world.machines]]) ?? [];
+const diskStall: Fault = (world, rng, victim) => {
+  for (const m of someDisks(world, rng, victim)) {
+    m.stallDisk();
+    world.after(rng.int(1000, 20_000), () => m.resumeDisk());
+  }
+  write(world, rng, victim, 4, 5000);
+};
+const slowDisk: Fault = (world, rng, victim) => {
+  for (const m of someDisks(world, rng, victim)) {
+    m.diskSlowdown = rng.int(20, 300);
+    world.after(rng.int(10_000, 40_000), () => {
+      m.diskSlowdown = 1;
+    });
+  }
+  write(world, rng, victim, 8, 10_000);
+};
 const wallJump: Fault = (_world, rng, victim) => {
   victim.wallOffset += rng.int(-3_600_000, 3_600_000);
 };
@@ -207,6 +226,8 @@ const FAULTS = {
   deposedTwo: [40, deposedTwo],
   freeze: [50, freeze],
   stall: [90, stall],
+  diskStall: [70, diskStall],
+  slowDisk: [50, slowDisk],
   wallJump: [30, wallJump],
   engine: [40, engine],
   drain: [60, drain],
@@ -244,6 +265,8 @@ export function healAll(world: World): void {
   world.network.heal();
   for (const m of world.machines) {
     m.thaw();
+    m.resumeDisk();
+    m.diskSlowdown = 1;
     m.fault = undefined;
     m.atNextWrite = undefined;
     m.atNextStart = undefined;

@@ -42,6 +42,10 @@ export class Machine {
   readonly engine: SimEngine;
   /** Wall clock of this machine relative to the world's, ms. */
   wallOffset = 0;
+  /** How many times longer its flushes take than usual. */
+  diskSlowdown = 1;
+  /** Set while its disk takes no writes: those that wait. */
+  #stalledWrites: (() => void)[] | undefined;
   /** What its checks report. It breaks nothing here. */
   fault: MachineFault | undefined;
   /** Its own clock: counts from power-on, at a rate of its own. */
@@ -116,6 +120,21 @@ export class Machine {
     for (const replica of this.replicas.values())
       if (replica.interval) this.world.invariants.runThaws(replica.interval);
     for (const run of this.#asleep.splice(0)) run();
+  }
+
+  // ---- a stalled disk ----------------------------------------------------------------------------------------------------
+
+  stallDisk(): void {
+    this.#stalledWrites ??= [];
+  }
+  resumeDisk(): void {
+    for (const done of this.#stalledWrites ?? []) this.after(0, done);
+    if (this.#stalledWrites !== undefined) this.world.disturbed();
+    this.#stalledWrites = undefined;
+  }
+  whenDiskWrites(done: () => void): void {
+    if (this.#stalledWrites === undefined) done();
+    else this.#stalledWrites.push(done);
   }
 
   // ---- power -------------------------------------------------------------------------------------------------------------

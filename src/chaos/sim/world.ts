@@ -216,7 +216,7 @@ export class World {
     this.disturbedAt = this.now;
   }
   fsyncMs(machine: Machine): number {
-    return between(machine.rng, this.#options.fsyncMs);
+    return between(machine.rng, this.#options.fsyncMs) * machine.diskSlowdown;
   }
   startMs(machine: Machine): number {
     return between(machine.rng, this.#options.startMs);

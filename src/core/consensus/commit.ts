@@ -75,15 +75,13 @@ function answer(c: Core, l: LeaderState): void {
 }
 
 /**
- * Gives the state machine what is committed, once and in order. Only what is durable here: so the applied index on disk
- * never passes the log on disk, even where others made the majority first. While the disk refuses writes, this machine must
- * still learn that its tasks move. The state's write then queues behind that of its entries.
+ * Gives the state machine what is committed, once and in order. It need not be durable here, so that reads and lease renewals do not
+ * wait for this disk. The state's write queues behind that of its entries, so on disk the applied index never passes the log.
  */
 export function handOut(c: Core): void {
-  const to = c.isStalled ? c.commit : Math.min(c.commit, c.durable);
-  if (to <= c.handed) return;
-  const entries = c.log.slice(c.handed + 1, to + 1);
-  c.handed = to;
+  if (c.commit <= c.handed) return;
+  const entries = c.log.slice(c.handed + 1, c.commit + 1);
+  c.handed = c.commit;
   note(c, { type: 'committed', entries });
 }
 

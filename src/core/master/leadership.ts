@@ -1,7 +1,7 @@
 import { backoffMs } from '../../model/backoff.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
-import { isAffected } from '../../model/machine-faults.ts';
+import { DELAY_FAULTS, isAffected } from '../../model/machine-faults.ts';
 import type { PeerRecord } from '../../model/records.ts';
 import {
   chooseVoters,
@@ -114,6 +114,12 @@ export function createLeadership(config: MasterConfig): Leadership {
     return [{ type: 'change-voters', voters: next }];
   };
 
+  /** A disk that is recovering is no reason to hand over, but does not yet qualify a successor. */
+  const hasSlowDisk = (ctx: MasterContext, self: NodeId, id: NodeId): boolean =>
+    ctx.facts
+      .get(id)
+      ?.faults?.some(({ kind, recovering }) => kind === DELAY_FAULTS.disk && !(recovering && id === self)) === true;
+
   /** Voters that could lead now, best rank first; this peer among them, unless its disk has a fault. */
   const ranked = (ctx: MasterContext, self: NodeId): NodeId[] => {
     const able = ctx.consensus.membership.voters.filter(
@@ -123,6 +129,7 @@ export function createLeadership(config: MasterConfig): Leadership {
         alive(ctx, self, id) &&
         caughtUp(ctx, self, id) &&
         !isAffected(ctx.facts.get(id), 'storage') &&
+        !hasSlowDisk(ctx, self, id) &&
         ctx.consensus.logLost?.has(id) !== true,
     );
     const rank = new Map(able.map((id) => [id, rankOf(ctx, ctx.state.peers.get(id) as PeerRecord)]));
@@ -157,7 +164,8 @@ export function createLeadership(config: MasterConfig): Leadership {
     lastTransfer = top;
     better = undefined;
     wake(now + config.transferPauseMs);
-    return [{ type: 'transfer', to: top, reason: 'higher rank, healthy and caught up' }];
+    const reason = hasSlowDisk(ctx, self, self) ? "this master's disk is slow" : 'higher rank, healthy and caught up';
+    return [{ type: 'transfer', to: top, reason }];
   };
 
   return {

@@ -62,10 +62,7 @@ describe('the receiver of appends (Raft Figure 2, AppendEntries)', () => {
     rig.do({ type: 'persisted', persistId: first });
     rig.append('C', 2, 3, 2, [], { commit: 3 });
     expect(rig.sent('append-reply')[0]?.message).toMatchObject({ ok: true, index: 1 });
-    // What is committed but not durable here is not applied either.
-    expect(rig.core.view().commit).toBe(3);
-    rig.flush();
-    expect(rig.get('committed')[0]?.entries.map((e) => e.index)).toEqual([2, 3]);
+    expect(rig.get('committed')[0]?.entries.map((e) => e.index)).toEqual([1, 2, 3]);
   });
 });
 
@@ -81,15 +78,13 @@ describe('commit (Raft 5.4.2)', () => {
     expect(rig.get('proposal')).toMatchObject([{ proposalId: 7, result: { ok: true, index: 2, copies: 2 } }]);
   });
 
-  test('two others commit without it', () => {
+  test('two others commit without it, and it applies that at once', () => {
     const rig = new Rig().lead();
     rig.propose(7);
     rig.ack('B', 2);
     rig.ack('C', 2);
     expect(rig.get('proposal')).toMatchObject([{ proposalId: 7, result: { ok: true, copies: 2 } }]);
-    expect(rig.get('committed')).toEqual([]);
-    rig.flush();
-    expect(rig.core.view().commit).toBe(2);
+    expect(rig.get('committed').at(-1)?.entries.at(-1)?.index).toBe(2);
   });
 
   test('Figure 8: an entry of an older term is not committed by counting its copies', () => {
@@ -295,11 +290,10 @@ describe('learners by the log topic (thesis 4.2.1)', () => {
       commit: commit as LogIndex,
     });
 
-  test('what joins on is taken and applied once durable', () => {
+  test('what joins on is taken and applied', () => {
     const rig = learner();
     gossip(rig, 0, 0, [1, 1], 2);
     expect(rig.core.view()).toMatchObject({ role: 'learner', commit: 2, term: 1 });
-    rig.flush();
     expect(rig.get('committed')[0]?.entries.length).toBe(2);
   });
 
