@@ -1,6 +1,7 @@
-import { appendFileSync, createReadStream, createWriteStream, fstatSync, ftruncateSync } from 'node:fs';
-import { open, rm, stat } from 'node:fs/promises';
+import { createReadStream, createWriteStream, fstatSync, ftruncate } from 'node:fs';
+import { appendFile, open, rm, stat } from 'node:fs/promises';
 import { pipeline } from 'node:stream/promises';
+import { promisify } from 'node:util';
 import type { Log } from '../ports/log.ts';
 
 // The supervisor and the agent share one inherited descriptor, which Node cannot replace. So the log is copied and then truncated.
@@ -17,6 +18,7 @@ export async function rotateLog(fd: number, path: string, maxBytes = MAX_LOG_BYT
   const named = await stat(path).catch(() => undefined);
   if (named?.dev !== dev || named.ino !== ino) return;
   const file = await open(path, 'r');
+  let tail: Buffer;
   try {
     await rm(`${path}.1`, { force: true });
     await pipeline(
@@ -25,12 +27,12 @@ export async function rotateLog(fd: number, path: string, maxBytes = MAX_LOG_BYT
     );
     // What was logged during the copy.
     const { buffer, bytesRead } = await file.read(Buffer.alloc(TAIL_BYTES), 0, TAIL_BYTES, size);
-    appendFileSync(`${path}.1`, buffer.subarray(0, bytesRead));
+    tail = buffer.subarray(0, bytesRead);
   } finally {
     // Also if the copy failed: on a full disk, the log must not hold on to its space.
-    ftruncateSync(fd);
-    await file.close();
+    await promisify(ftruncate)(fd).finally(() => file.close());
   }
+  await appendFile(`${path}.1`, tail);
 }
 
 /** Rotates `path` for as long as this process runs, if it is the standard error. */

@@ -1,19 +1,44 @@
-import { writeSync } from 'node:fs';
+import { write, writeSync } from 'node:fs';
 import type { Log } from '../ports/log.ts';
 
-/** Lines as the agent's logger writes them, without loading it: boot must stay small. Never throws. */
-export function createBootLog(): Log {
+/** While the output takes no writes, lines beyond this are dropped. */
+const MAX_QUEUED_CHARACTERS = 1024 * 1024;
+
+/**
+ * Lines as the agent's logger writes them, without loading it: boot must stay small. Never throws, and never waits for the output,
+ * which may be a file on a stalled disk.
+ */
+export function createBootLog(fd = 2): Log {
+  let queued = '';
+  let isWriting = false;
+
+  function send(bytes: Buffer): void {
+    isWriting = true;
+    write(fd, bytes, (error, written) => {
+      isWriting = false;
+      if (error === null && written < bytes.length) send(bytes.subarray(written));
+      else sendQueued();
+    });
+  }
+  function sendQueued(): void {
+    if (isWriting || queued === '') return;
+    send(Buffer.from(queued));
+    queued = '';
+  }
+  process.once('exit', () => {
+    try {
+      writeSync(fd, queued);
+    } catch {
+      // Nobody reads.
+    }
+  });
+
   const at =
     (level: number) =>
     (fields: Readonly<Record<string, unknown>>, message: string): void => {
-      try {
-        writeSync(
-          2,
-          `${JSON.stringify({ level, time: Date.now(), pid: process.pid, name: 'boot', ...fields, msg: message })}\n`,
-        );
-      } catch {
-        // Nobody reads: a supervisor does not die of that.
-      }
+      if (queued.length > MAX_QUEUED_CHARACTERS) return;
+      queued += `${JSON.stringify({ level, time: Date.now(), pid: process.pid, name: 'boot', ...fields, msg: message })}\n`;
+      sendQueued();
     };
   return { error: at(50), warn: at(40), info: at(30), debug: () => undefined };
 }
