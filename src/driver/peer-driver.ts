@@ -22,6 +22,7 @@ import type { DiskRefusal, Store } from '../ports/store.ts';
 import type { Channel, Topic, Transport } from '../ports/transport.ts';
 import { createBatcher } from './batcher.ts';
 import { type CatchUp, createCatchUp } from './catch-up.ts';
+import { DelayMeter, type Delays } from './delay-meter.ts';
 import { createPersistence, type Persistence } from './persistence.ts';
 import type { RuntimeDriver } from './runtime-driver.ts';
 
@@ -61,6 +62,7 @@ export interface PeerDriver {
   storeStall(): DiskRefusal | undefined;
   /** The listener is called whenever they begin to. */
   onStoreStall(listener: () => void): void;
+  delays(): Delays;
   readonly catchUp: CatchUp;
   readonly persistence: Persistence;
   readonly rejects: ReadonlyMap<string, number>;
@@ -105,7 +107,9 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
     if (refusal !== undefined) for (const listener of stallListeners) listener();
   }
 
-  const persistence = createPersistence(deps.store, {
+  const meter = new DelayMeter(clock);
+  const timedStore: Pick<Store, 'write'> = { write: (batch) => meter.timeWrite(() => deps.store.write(batch)) };
+  const persistence = createPersistence(timedStore, {
     onPersisted: (persistId) => post({ type: 'persisted', persistId }),
     onStateWritten: (index) => post({ type: 'state-written', index }),
     onFailure: fail,
@@ -143,6 +147,7 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
   function onTimer(lateMs: number): void {
     timerAt = undefined;
     cancelTimer = undefined;
+    meter.timerWasLate(lateMs);
     const tick = (): void => post({ type: 'tick', lateMs });
     if (lateMs < options.config.membership.lateTickMs) tick();
     else setImmediate(() => setImmediate(tick));
@@ -291,6 +296,7 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
     rejects,
     storeStall: () => stall?.refusal,
     onStoreStall: (listener) => void stallListeners.push(listener),
+    delays: () => meter.read(),
     submit: async (submission) => {
       // A submission is accepted only once it is on this disk.
       if (stall !== undefined)

@@ -57,7 +57,7 @@ export interface Persistence {
   readonly batches: number;
 }
 
-export function createPersistence(store: Store, callbacks: PersistenceCallbacks): Persistence {
+export function createPersistence(store: Pick<Store, 'write'>, callbacks: PersistenceCallbacks): Persistence {
   let pending = empty();
   let writing: Pending | undefined;
   let scheduled = false;

@@ -1,14 +1,15 @@
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { clockCheck, METHOD_CLOCK } from './clock-check.ts';
+import { delayChecks } from './delay-checks.ts';
 import { reportStart } from './start-report.ts';
 
-/** What the peer observes about its own machine's clock and reboots. */
+/** What the peer observes about its own machine's clock, delays and reboots. */
 export function createMachineService(ctx: FeatureContext): FeatureService {
   const stopped = new AbortController();
   const report = reportStart(ctx);
   return {
-    checks: [clockCheck(ctx)],
+    checks: [clockCheck(ctx), ...delayChecks(ctx.driver)],
     onRequest: (method) =>
       method === METHOD_CLOCK ? Promise.resolve(Buffer.from(String(ctx.clock.wall()))) : undefined,
     start: () => {

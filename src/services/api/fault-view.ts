@@ -1,6 +1,6 @@
 import type { Peer } from '../../core/peer/peer.ts';
 import type { NodeId } from '../../model/ids.ts';
-import { faultFor, type MachineFault } from '../../model/machine-faults.ts';
+import { DELAY_FAULTS, faultFor, type MachineFault } from '../../model/machine-faults.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 
 type Known = Pick<Peer, 'self' | 'facts' | 'members'>;
@@ -17,5 +17,8 @@ export const activeFault = (peer: Known, node: NodeId, spec: TaskSpec): MachineF
     faultsOf(peer, node).filter(({ recovering }) => !recovering),
     spec,
   );
+
+export const delayFaults = (peer: Known, node: NodeId): MachineFault[] =>
+  faultsOf(peer, node).filter(({ kind }) => kind === DELAY_FAULTS.disk || kind === DELAY_FAULTS.peer);
 
 export const viewFault = (fault: MachineFault) => ({ ...fault, affects: [...fault.affects] });

@@ -8,7 +8,7 @@ import { taskNamed } from '../../core/state/task-named.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { whySharedTaskStays } from '../../model/shared-volumes.ts';
-import { type TaskId, taskId, wallMs } from '../../model/ids.ts';
+import { type NodeId, type TaskId, taskId, wallMs } from '../../model/ids.ts';
 import { withoutPins } from '../../model/image-pin.ts';
 import type { Submission, TaskRecord } from '../../model/records.ts';
 import { withoutExplicitSignal } from '../../model/stop-signal.ts';
@@ -30,7 +30,7 @@ import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts
 import { withDefaultSocketView } from './default-socket-view.ts';
 import { socketWarnings } from '../../model/task-socket-view.ts';
 import { describeFault } from '../../model/machine-faults.ts';
-import { activeFault } from './fault-view.ts';
+import { activeFault, delayFaults } from './fault-view.ts';
 
 /** How long `why` looks for the last output. */
 const QUOTE_TIMEOUT_MS = 5000;
@@ -262,7 +262,11 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const cause = (isStuck(task) ? viewWaiting(l, task)?.reason : undefined) ?? view.error;
       const replication = explainReplication(l.replication, task, l.waiting.get(task.id)?.rejections ?? []);
       const faults = new Set(
-        view.slots.flatMap(({ node, fault }) => (fault ? [`${node}: ${describeFault(fault)}`] : [])),
+        view.slots.flatMap(({ node, nodeId, fault }) =>
+          [...(fault ? [fault] : []), ...(nodeId === null ? [] : delayFaults(peer, nodeId as NodeId))].map(
+            (one) => `${node}: ${describeFault(one)}`,
+          ),
+        ),
       );
       return {
         id: task.id,
