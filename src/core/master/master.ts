@@ -49,6 +49,8 @@ export function createMaster(
   let term: Term | undefined;
   let all = false;
   let accountAt = Number.NEGATIVE_INFINITY;
+  /** How many peers had lost their log at the last evaluation. Consensus learns of one without any change in membership. */
+  let lostLogs = 0;
 
   const forgetAll = (): void => {
     m.clear();
@@ -153,6 +155,8 @@ export function createMaster(
       m.wakes.setEarlier('w', Math.max(now + 1, m.retriedAt + config.retryWaitingMs));
     commands.push(...desk.evaluate(ctx, now), ...accounting(ctx, now));
     const effects: MasterEffect[] = commands.length > 0 ? [{ type: 'propose', commands }] : [];
+    m.leadershipDirty ||= lostLogs !== (ctx.consensus.logLost?.size ?? 0);
+    lostLogs = ctx.consensus.logLost?.size ?? 0;
     const wake = leadership.nextWake();
     if (m.leadershipDirty || (wake !== undefined && now >= wake) || ctx.localHealth > config.maxLocalHealth) {
       m.leadershipDirty = false;

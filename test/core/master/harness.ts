@@ -71,6 +71,7 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
   });
   const master = createMaster(config, self, {});
   const match = new Map<NodeId, LogIndex>(nodes.map((id) => [id, 0 as LogIndex]));
+  const logLost = new Set<NodeId>();
   let now = 100_000;
   let localHealth = 0;
   let isEstablished = true;
@@ -89,6 +90,7 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
     established: leads !== null && isEstablished,
     earlierUntil: monoMs(now),
     match,
+    logLost,
   });
   const context = (): MasterContext => ({
     state,
@@ -109,6 +111,7 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
     members,
     facts,
     match,
+    logLost,
     get now() {
       return now;
     },

@@ -334,6 +334,13 @@ describe('submissions', () => {
 describe('voters and mastery', () => {
   const roles = (effects: ReturnType<ReturnType<typeof harness>['decide']>) =>
     effects.filter((e) => e.type !== 'propose');
+  test('a voter that reports a lost log is taken out although no machine has changed', () => {
+    const h = harness([A, B, C]);
+    h.voters = [A, B, C];
+    expect(roles(h.decide())).toEqual([]);
+    h.logLost.add(B);
+    expect(roles(h.decide())).toEqual([{ type: 'change-voters', voters: [A] }]);
+  });
   test('voters follow the machines, once per change', () => {
     const h = harness([A, B, C]);
     expect(roles(h.decide())).toEqual([{ type: 'change-voters', voters: [A, B, C] }]);
