@@ -4,9 +4,10 @@ import type { ChunkId } from '../model/backups.ts';
 export interface ChunkFiles {
   /**
    * Compresses, encrypts and stores the bytes unless they are already stored. Under one data key, equal bytes get the same id.
-   * Durable only after `flush`. Throws disk_full at the quota or the ballast.
+   * Durable only after `flush`. Throws disk_full at the quota or the ballast. `kept` names a chunk that is durable and that the
+   * collector keeps: if the bytes are that chunk's, nothing is written, not even its time.
    */
-  store(plain: Uint8Array): StoredChunk;
+  store(plain: Uint8Array, kept?: ChunkId | null): StoredChunk;
   /**
    * Like `store`, but a second thread may do the work. `stored` runs during this or a later call, at the latest in `settle`, and
    * errors are thrown from that call. The caller may reuse `plain` when this returns.

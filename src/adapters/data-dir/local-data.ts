@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { chmod, chown, lstat, mkdir, readdir, rename, rm, stat, unlink } from 'node:fs/promises';
+import { chmod, chown, lstat, mkdir, readdir, readFile, rename, rm, stat, unlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
@@ -124,7 +124,10 @@ export function localDataIn(dataDir: string, log: Log): LocalData {
       const places = await Promise.all(s.parts.map(placeOf));
       const markers = await markersFor(s);
       const markerPlaces = await Promise.all(s.parts.map(markerPlaceOf));
-      await writeWhole(stampFile(s.set), json({ ...s, version: STAMP_VERSION, places, markers, markerPlaces }));
+      const bytes = json({ ...s, version: STAMP_VERSION, places, markers, markerPlaces });
+      const stored = await readFile(stampFile(s.set)).catch(() => undefined);
+      // Unchanged data is backed up every few seconds. An equal file was synced before its rename, but the rename may not have been.
+      await (stored?.equals(bytes) ? syncDirectory(dir) : writeWhole(stampFile(s.set), bytes));
     },
     forget: (set) => rm(stampFile(set), { force: true }),
     setAside: async (of, parts) => {

@@ -118,9 +118,15 @@ class ThreadChunkFiles implements OpenChunkFiles {
     return this.#cachedSealing;
   }
 
-  store(plain: Uint8Array): StoredChunk {
+  store(plain: Uint8Array, kept?: ChunkId | null): StoredChunk {
     const fingerprint = this.#fingerprintOf(plain);
-    return this.#findKnown(fingerprint) ?? this.#putSealed(this.#seal(plain), fingerprint);
+    const known = this.#findKnown(fingerprint);
+    if (known !== undefined) return known;
+    const sealed = this.#seal(plain);
+    const isKept = chunkIdOf(sealed.digest) === kept && this.exists(kept);
+    return isKept
+      ? { id: kept, storedBytes: sealed.stored.length, isNew: false }
+      : this.#putSealed(sealed, fingerprint);
   }
 
   add(stored: Uint8Array): StoredChunk {

@@ -87,6 +87,8 @@ export interface CaptureStart {
   readonly cache: ScanCache;
   /** The same cache, if only the tracked changes are examined. */
   readonly tracked?: SegmentedCache;
+  /** The chunks that the cache names. Only a new snapshot restarts their grace period, so unchanged data causes no write. */
+  readonly reused?: ReadonlySet<ChunkId>;
   /** The cache must be saved even if nothing has changed. */
   readonly isStale: boolean;
 }
@@ -287,14 +289,18 @@ export class CaptureRun {
 
   finish(): Omit<Capture, 'pauseMs'> {
     const { job, mounts, chunks, tracker } = this.#ctx;
-    const { cache, tracked } = this.#start;
+    const { cache, tracked, reused = [] } = this.#start;
     const contents = this.#contents;
     this.#paused.store();
     contents.settle();
     if (tracked === undefined) tracker?.afterFullScan(this.#parts, this.#guard);
-    const index = new IndexWriter((bytes) => contents.store(bytes), cache.leaves);
+    const index = new IndexWriter((bytes) => contents.store(bytes, job.previous), cache.leaves);
     const changes = this.#parts.map(changesIn);
     const written = index.write(tracked?.parts ?? this.#parts);
+    if (written.root !== job.previous)
+      for (const id of reused)
+        if (!chunks.has(id))
+          throw new TaskOrgError('busy', `chunk ${id} was removed during the snapshot`, { retryable: true });
     chunks.flush();
     const flushError = written.root === job.previous ? undefined : flushChanges(changes);
     const saved = { root: written.root, tagKey: cache.tagKey };

@@ -60,14 +60,18 @@ export function* captureTrees(
       yield { ask: 'resume' };
     }
   tracker?.beforeFullScan(guard);
-  const hasChunk = (id: ChunkId): boolean => chunks.has(id);
+  const reused = new Set<ChunkId>();
+  const hasChunk = (id: ChunkId): boolean => {
+    if (chunks.exists(id)) reused.add(id);
+    return reused.has(id);
+  };
   const loaded =
     previous === null
       ? undefined
       : (loadScanCache(cachePath, previous, mounts, hasChunk) ??
         loadSegmentedCache(cachePath, previous, mounts, hasChunk));
   const cache = loaded ?? loadRestoreCache(job, chunks, guard) ?? emptyScanCache();
-  yield* captureFrom(ctx, { cache, isStale: loaded === undefined });
+  yield* captureFrom(ctx, { cache, reused, isStale: loaded === undefined });
 }
 
 function* captureFrom(ctx: CaptureContext, start: CaptureStart): Generator<Stage, void, undefined> {

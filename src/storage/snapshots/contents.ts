@@ -67,8 +67,8 @@ export class Contents {
     this.#guard = guard;
   }
 
-  store(bytes: Uint8Array): ChunkId {
-    const stored = this.#chunks.store(bytes);
+  store(bytes: Uint8Array, kept?: ChunkId | null): ChunkId {
+    const stored = this.#chunks.store(bytes, kept);
     this.#count(stored);
     return stored.id;
   }
