@@ -10,7 +10,11 @@ import type { ClusterState } from '../state/types.ts';
 export function dataOf(state: ClusterState, task: TaskRecord, slot: SlotRecord): { readonly data?: DataPlaces } {
   if (task.spec.backup === undefined) return {};
   const newest = newestBackup(state.dataSets.get(dataSetOf(task.spec.name, slot.slot)));
-  const data = { ranLast: ranLast(task, slot, newest), holders: newest?.holders ?? [] };
+  const data = {
+    ranLast: ranLast(task, slot, newest),
+    holders: newest?.holders ?? [],
+    sizeBytes: newest?.sizeBytes ?? 0,
+  };
   // The slot moved and has not been backed up since, so its previous machine still has the data restored.
   const hasMoved = newest !== undefined && !newest.chosen && newest.source !== data.ranLast;
   return { data: hasMoved ? { ...data, ahead: newest.source } : data };

@@ -212,6 +212,7 @@ export function createFleet(): Fleet {
         used,
         replicasOf,
         load: facts.load.cpuUsage,
+        ...(facts.resources.diskBytes > 0 && { freeDiskBytes: facts.resources.diskBytes - facts.load.diskUsedBytes }),
       };
     },
     clear: () => {

@@ -162,9 +162,24 @@ function dataScore({ data }: PlacementRequest, node: NodeId): DataScore {
   return data.holders.includes(node) ? 'held' : 'elsewhere';
 }
 
+/** A task with data should find this much free, after its data has arrived. */
+const DISK_HEADROOM_BYTES = 2 ** 30;
+/** How often the data is still to be written: as chunks, and restored. */
+const COPIES_TO_WRITE = { none: 0, held: 1, elsewhere: 2 } as const;
+
+/** Data that is in place does not move for this: a disk that fills up is a fault of the machine. */
+function lacksDiskSpace(request: PlacementRequest, { id, freeDiskBytes }: Candidate): boolean {
+  const data = dataScore(request, id);
+  const hasData = request.data !== undefined || request.spec.volumes.length > 0;
+  if (!hasData || freeDiskBytes === undefined || request.inSync !== undefined || data === 'ready' || data === 'ahead')
+    return false;
+  return freeDiskBytes < DISK_HEADROOM_BYTES + COPIES_TO_WRITE[data] * (request.data?.sizeBytes ?? 0);
+}
+
 interface Score {
   readonly offTarget: number;
   readonly emulated: number;
+  readonly lowDisk: number;
   readonly ofTask: number;
   readonly data: DataScore;
   readonly imageMissing: number;
@@ -189,6 +204,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate: c, images }: M
   return {
     offTarget: isTarget(request, c.id) ? 0 : 1,
     emulated: needsEmulation(spec, c) ? 1 : 0,
+    lowDisk: lacksDiskSpace(request, c) ? 1 : 0,
     ofTask: c.replicasOf.get(request.taskId) ?? 0,
     data: dataScore(request, c.id),
     imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, c)) ? 1 : 0,
@@ -206,6 +222,7 @@ function compareScore(a: Score, b: Score): number {
   return (
     a.offTarget - b.offTarget ||
     a.emulated - b.emulated ||
+    a.lowDisk - b.lowDisk ||
     a.ofTask - b.ofTask ||
     DATA_ORDER[a.data] - DATA_ORDER[b.data] ||
     a.imageMissing - b.imageMissing ||
@@ -225,7 +242,7 @@ function describeScore(s: Score): string {
 
 function reasonFor(fits: number, score: Score): string {
   const image = score.imageMissing === 0 ? '' : '; its image is fetched from another machine';
-  const data = `${score.data === 'elsewhere' ? '' : DATA_WORDS[score.data]}${image}${score.emulated ? '; it runs under emulation' : ''}`;
+  const data = `${score.data === 'elsewhere' ? '' : DATA_WORDS[score.data]}${image}${score.emulated ? '; it runs under emulation' : ''}${score.lowDisk ? '; its disk is nearly full' : ''}`;
   if (fits === 1) return `the only machine that fits${data}`;
   return `${score.ofTask > 0 ? 'least crowded' : 'best'} of ${fits} machines that fit${data}`;
 }

@@ -30,6 +30,8 @@ export interface Candidate {
   readonly replicasOf: Map<string, number>;
   /** 0..1, from its newest load fact; 0 when unknown. */
   readonly load: number;
+  /** From the same fact. Absent: unknown. */
+  readonly freeDiskBytes?: number;
 }
 
 /** Slots to place, in order. */
@@ -76,6 +78,8 @@ export interface DataPlaces {
   readonly holders: readonly NodeId[];
   /** Where that is being prefetched, or was left by a move, so that the slot can go on there at once. */
   readonly ahead?: NodeId;
+  /** Of the newest backup. */
+  readonly sizeBytes?: number;
 }
 
 /** swarmkit's Explain: why a machine was left out. */

@@ -48,6 +48,27 @@ it('uses emulation only where no native machine fits', () => {
   expect(placed.map((one) => one.ok && one.node)).toEqual(['id-pc', 'id-pc', 'id-arm']);
 });
 
+it.each([
+  ['a new task with a volume avoids a nearly full disk', 0.5, undefined, 'roomy'],
+  ['data that must be fetched needs twice its size', 20, { holders: [nodeId('id-away')] }, 'roomy'],
+  ['a holder needs its size once', 12, { holders: [nodeId('id-first')] }, 'first'],
+  ['a holder without that room is passed over', 10, { holders: [nodeId('id-first')] }, 'roomy'],
+  ['data that is in place stays', 0.5, { ranLast: nodeId('id-first') }, 'first'],
+])('%s', (_, freeGib, data, expected) => {
+  const request = {
+    ...want('db', { volumes: [{ name: 'data', path: '/data' }] }),
+    ...(data && { data: { ranLast: undefined, holders: [], sizeBytes: 10 * GIB, ...data } }),
+  };
+  const first = () => machine('first', { freeDiskBytes: freeGib * GIB });
+  expect(nodeOf(place([request], [first(), machine('roomy', { freeDiskBytes: 100 * GIB })])[0])).toBe(expected);
+  expect(nodeOf(place([request], [first()])[0])).toBe('first');
+});
+
+it('a task without data takes a nearly full disk like any other', () => {
+  const machines = [machine('first', { freeDiskBytes: 0 }), machine('roomy', { freeDiskBytes: 100 * GIB })];
+  expect(nodeOf(place([want('web')], machines)[0])).toBe('first');
+});
+
 describe('filters', () => {
   const docker = { runtime: 'docker', image: 'nginx:1.27' } as const;
   const port = { ports: [{ container: 80, host: 8080, protocol: 'tcp' as const }] };
