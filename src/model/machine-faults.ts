@@ -20,6 +20,7 @@ export type FaultImpact = (typeof FAULT_IMPACTS)[number];
 
 /** Kinds of faults that break nothing, but delay every task of the machine. */
 export const DELAY_FAULTS = { disk: 'disk-slow', peer: 'peer-starved' } as const;
+export const isDelayFault = (kind: string): boolean => kind === DELAY_FAULTS.disk || kind === DELAY_FAULTS.peer;
 
 export interface MachineFault {
   /** The check that found it, such as `tunnel`. Unique on a machine. */

@@ -11,7 +11,7 @@ import {
   onPersisted,
   takeEffects,
 } from './core.ts';
-import { onLeaderLost, onVoteReply, onVoteRequest, startPreVote, tally } from './election.ts';
+import { onLeaderLost, onVoteReply, onVoteRequest, onElectionTimeout, tally } from './election.ts';
 import { onAppend, onSnapshotInstalled, onSnapshotOffer } from './follower.ts';
 import { onCommittedEntries, onFetchDue } from './learner.ts';
 import { advanceChange, membershipAt, onChangeVoters } from './membership.ts';
@@ -240,7 +240,7 @@ function onTick(c: Core): void {
       if (c.lead !== null) tellTarget(c, c.lead);
     }
     if (c.lead !== null && c.now >= c.lead.tellAt) tellCommit(c, c.lead);
-  } else if (c.now >= c.electionAt) startPreVote(c);
+  } else if (c.now >= c.electionAt) onElectionTimeout(c);
   onFetchDue(c);
   if (c.remoteReads.size > 0) expireRemoteReads(c);
 }

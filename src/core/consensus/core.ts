@@ -69,6 +69,7 @@ export interface LeaderState {
 export interface Core {
   readonly self: NodeId;
   readonly config: ConsensusConfig;
+  readonly delayOf: ConsensusOptions['delayMs'];
   readonly rng: Rng;
   rank: number;
   now: MonoMs;
@@ -101,6 +102,8 @@ export interface Core {
   attempts: number;
   /** This peer has once put its own campaign back for another's since a leader was last heard. */
   deferred: boolean;
+  /** The election timer was postponed since the leader was last heard. */
+  wasLate: boolean;
   readonly votes: Map<NodeId, boolean>;
   /** Own vote counts once this batch is durable. */
   votePersistId: number;
@@ -157,6 +160,8 @@ export interface ConsensusOptions {
   readonly restore: ConsensusRestore;
   /** Bully rank as 0 (lowest) to 1 (highest); 0.5 when not given. */
   readonly rank?: number;
+  /** Added to timeouts: how late the answers of a majority of these voters have been. */
+  readonly delayMs?: (voters: readonly NodeId[]) => number;
 }
 
 export const NEVER = Number.POSITIVE_INFINITY as MonoMs;
@@ -176,6 +181,7 @@ export function createCore(options: ConsensusOptions, now: MonoMs): Core {
   return {
     self,
     config: options.config,
+    delayOf: options.delayMs,
     rng: createRng(options.seed),
     rank: clampRank(options.rank),
     now,
@@ -199,6 +205,7 @@ export function createCore(options: ConsensusOptions, now: MonoMs): Core {
     lastHeard: LONG_AGO,
     attempts: 0,
     deferred: false,
+    wasLate: false,
     votes: new Map(),
     votePersistId: 0,
     refusedPreVotes: new Map(),
@@ -248,6 +255,8 @@ export function electorsOf(m: Membership): readonly NodeId[] {
  * Whether this peer may campaign: it votes under the newest membership, or did under one not yet superseded by a commit.
  * The latter matters (thesis 4.2.2): it may alone hold the entry that removes it, without which the others cannot go on.
  */
+export const delayMs = (c: Core): number => c.delayOf?.(c.membership.voters) ?? 0;
+
 export const isElector = (c: Core): boolean => c.mayVote && c.eligible && !c.isStalled;
 
 export function computeEligible(c: Core): void {

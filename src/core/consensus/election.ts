@@ -33,7 +33,16 @@ export function onLeaderLost(c: Core): void {
   c.refusedPreVotes.clear();
 }
 
-export function startPreVote(c: Core): void {
+/** A follower whose timer is late was not running, and perhaps its leader was not either. It waits two more heartbeats, once. */
+export function onElectionTimeout(c: Core): void {
+  const { heartbeatMs } = c.config;
+  if (c.leader !== null && !c.wasLate && c.now - c.electionAt > heartbeatMs) {
+    c.wasLate = true;
+    c.electionAt = (c.now + 2 * heartbeatMs) as MonoMs;
+  } else startPreVote(c);
+}
+
+function startPreVote(c: Core): void {
   if (!isElector(c)) {
     resetElection(c);
     return;

@@ -1,6 +1,6 @@
 import { logIndex, type MonoMs, type NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { type Core, type LeaderState, note, send } from './core.ts';
+import { type Core, delayMs, type LeaderState, note, send } from './core.ts';
 import { quorumValue } from './progress.ts';
 import { beatAll } from './replication.ts';
 
@@ -25,7 +25,7 @@ export function onReadIndex(c: Core, id: number, patient: boolean): void {
     refuse(c, id, null);
     return;
   }
-  c.remoteReads.set(id, { to: leader, deadline: (c.now + c.config.electionTimeoutMaxMs) as MonoMs });
+  c.remoteReads.set(id, { to: leader, deadline: (c.now + c.config.electionTimeoutMaxMs + delayMs(c)) as MonoMs });
   send(c, leader, { type: 'read-request', id }, false);
 }
 

@@ -1,6 +1,6 @@
 import { logIndex, type MonoMs, type NodeId, term } from '../../model/ids.ts';
 import { heedsTerm } from './claims.ts';
-import { type Core, type LeaderState, NEVER, send } from './core.ts';
+import { type Core, delayMs, type LeaderState, NEVER, send } from './core.ts';
 import { membershipAt } from './membership.ts';
 import { syncProgress } from './peers.ts';
 import { acknowledge, hasQuorum, type Progress, toProbe } from './progress.ts';
@@ -129,7 +129,7 @@ export function onBeat(c: Core, l: LeaderState): void {
     const heard = (id: NodeId): boolean => {
       if (id === c.self) return true;
       const p = l.progress.get(id);
-      return p !== undefined && c.now - p.lastHeard < electionTimeoutMaxMs;
+      return p !== undefined && c.now - p.lastHeard < electionTimeoutMaxMs + delayMs(c);
     };
     if (!hasQuorum(c.membership, heard)) {
       becomeFollower(c, c.term, null);

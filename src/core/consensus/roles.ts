@@ -1,6 +1,6 @@
 import { backoffMs } from '../../model/backoff.ts';
 import { logIndex, type MonoMs, type NodeId } from '../../model/ids.ts';
-import { type Core, isElector, NEVER, note, send } from './core.ts';
+import { type Core, delayMs, isElector, NEVER, note, send } from './core.ts';
 
 // Changes of role and term (Raft 5.1, 5.2; Figure 4), and what is given up with them.
 
@@ -11,7 +11,7 @@ export function resetElection(c: Core): void {
     return;
   }
   const { electionTimeoutMinMs: min, electionTimeoutMaxMs: max } = c.config;
-  c.electionAt = (c.now + min + c.rng.next() * (max - min)) as MonoMs;
+  c.electionAt = (c.now + delayMs(c) + min + c.rng.next() * (max - min)) as MonoMs;
 }
 
 const MAX_PATIENCE_HEARTBEATS = 8;
@@ -22,14 +22,15 @@ const MAX_PATIENCE_HEARTBEATS = 8;
  */
 export function resetCampaign(c: Core): void {
   const { heartbeatMs } = c.config;
-  const patience = backoffMs(heartbeatMs, MAX_PATIENCE_HEARTBEATS * heartbeatMs, Math.max(0, c.attempts - 2));
+  const patience =
+    backoffMs(heartbeatMs, MAX_PATIENCE_HEARTBEATS * heartbeatMs, Math.max(0, c.attempts - 2)) + delayMs(c);
   c.electionAt = isElector(c) ? ((c.now + patience * (0.4 + c.rng.next() * 0.4)) as MonoMs) : NEVER;
 }
 
 /** Whether a live leader is known: then pre-votes and votes are refused (thesis 4.2.3, 9.6; CheckQuorum's other half). */
 export function hearsLeader(c: Core): boolean {
   if (c.role === 'leader') return true;
-  return c.leader !== null && c.now - c.lastHeard < c.config.electionTimeoutMinMs;
+  return c.leader !== null && c.now - c.lastHeard < c.config.electionTimeoutMinMs + delayMs(c);
 }
 
 export function setTerm(c: Core, term: number): void {
@@ -60,6 +61,7 @@ export function heardLeader(c: Core): void {
   c.quietSince = c.now;
   c.attempts = 0;
   c.deferred = false;
+  c.wasLate = false;
   if (c.refusedPreVotes.size > 0) c.refusedPreVotes.clear();
   resetElection(c);
 }

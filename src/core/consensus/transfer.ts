@@ -1,5 +1,5 @@
 import { type MonoMs, type NodeId, term } from '../../model/ids.ts';
-import { type Core, isElector, type LeaderState, send } from './core.ts';
+import { type Core, delayMs, isElector, type LeaderState, send } from './core.ts';
 import { startElection } from './election.ts';
 import type { Progress } from './progress.ts';
 import { flushPeer } from './replication.ts';
@@ -13,7 +13,7 @@ export function onTransfer(c: Core, to: NodeId, stepDown: boolean): void {
   const p = l?.progress.get(to);
   if (l === null || p === undefined || !p.mayVote || !c.membership.voters.includes(to)) return;
   if (l.transfer !== null && !stepDown) return;
-  const deadline = (c.now + c.config.transferTimeoutMs) as MonoMs;
+  const deadline = (c.now + c.config.transferTimeoutMs + delayMs(c)) as MonoMs;
   l.transfer = { to, deadline, stepDown };
   tellTarget(c, l);
 }

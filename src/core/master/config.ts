@@ -28,8 +28,6 @@ export interface MasterConfig {
   /** After a transfer: no other to the same peer for this long; doubled (to the cap) each time it did not keep it. */
   readonly transferPauseMs: DurationMs;
   readonly transferPauseCapMs: DurationMs;
-  /** Lifeguard's local health above which mastery is handed over. */
-  readonly maxLocalHealth: number;
   /** Entries that a peer may be behind the commit index and still count as caught up. */
   readonly caughtUpEntries: number;
 }
@@ -49,6 +47,5 @@ export const DEFAULT_MASTER_CONFIG: MasterConfig = {
   stableMs: ms(10_000),
   transferPauseMs: ms(60_000),
   transferPauseCapMs: ms(3_600_000),
-  maxLocalHealth: 3,
   caughtUpEntries: 64,
 };

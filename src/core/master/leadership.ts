@@ -1,7 +1,7 @@
 import { backoffMs } from '../../model/backoff.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
-import { DELAY_FAULTS, isAffected } from '../../model/machine-faults.ts';
+import { isDelayFault, isAffected } from '../../model/machine-faults.ts';
 import type { PeerRecord } from '../../model/records.ts';
 import {
   chooseVoters,
@@ -27,8 +27,8 @@ export function bullyRank(priority: number, facts: NodeFacts | undefined): numbe
 
 /** This often while something is about to become stable. */
 const RECHECK_MS = 1000;
-/** A slow master hands over, but not again soon: where all machines are busy, mastery would only go round. */
-const HAND_OVER_PAUSE_MS = 60_000;
+/** A higher rank does not make a voter master while its answers need a longer allowance than this. */
+const MAX_SUCCESSOR_DELAY_MS = 1000;
 
 export interface Leadership {
   begin(self: NodeId, now: MonoMs): void;
@@ -53,7 +53,6 @@ export function createLeadership(config: MasterConfig): Leadership {
   let changeUntil = 0;
   let changeFrom = '';
   let better: { readonly id: NodeId; readonly since: MonoMs } | undefined;
-  let handOverAt = Number.NEGATIVE_INFINITY;
   /** Outlives a term: peers that were handed mastery and did not keep it wait longer each time. */
   const pauses = new Map<NodeId, { until: number; retries: number }>();
   const pauseTransfers = (to: NodeId, retries: number, now: number): void => {
@@ -114,13 +113,12 @@ export function createLeadership(config: MasterConfig): Leadership {
     return [{ type: 'change-voters', voters: next }];
   };
 
-  /** A disk that is recovering is no reason to hand over, but does not yet qualify a successor. */
-  const hasSlowDisk = (ctx: MasterContext, self: NodeId, id: NodeId): boolean =>
-    ctx.facts
-      .get(id)
-      ?.faults?.some(({ kind, recovering }) => kind === DELAY_FAULTS.disk && !(recovering && id === self)) === true;
+  /** A slow disk or a starved peer. While it is recovering, that is no reason to hand over, but does not yet qualify a successor. */
+  const isSlow = (ctx: MasterContext, self: NodeId, id: NodeId): boolean =>
+    ctx.facts.get(id)?.faults?.some(({ kind, recovering }) => isDelayFault(kind) && !(recovering && id === self)) ===
+    true;
 
-  /** Voters that could lead now, best rank first; this peer among them, unless its disk has a fault. */
+  /** Voters that could lead now, best rank first; this peer among them, unless it is slow or its disk has a fault. */
   const ranked = (ctx: MasterContext, self: NodeId): NodeId[] => {
     const able = ctx.consensus.membership.voters.filter(
       (id) =>
@@ -129,7 +127,7 @@ export function createLeadership(config: MasterConfig): Leadership {
         alive(ctx, self, id) &&
         caughtUp(ctx, self, id) &&
         !isAffected(ctx.facts.get(id), 'storage') &&
-        !hasSlowDisk(ctx, self, id) &&
+        !isSlow(ctx, self, id) &&
         ctx.consensus.logLost?.has(id) !== true,
     );
     const rank = new Map(able.map((id) => [id, rankOf(ctx, ctx.state.peers.get(id) as PeerRecord)]));
@@ -139,15 +137,11 @@ export function createLeadership(config: MasterConfig): Leadership {
   const transfer = (ctx: MasterContext, self: NodeId, now: MonoMs): MasterEffect[] => {
     if (ctx.consensus.membership.outgoing !== null) return [];
     const order = ranked(ctx, self);
-    if (ctx.localHealth > config.maxLocalHealth) {
-      const to = order.find((id) => id !== self);
-      wake(now + HAND_OVER_PAUSE_MS);
-      if (to === undefined || now - handOverAt < HAND_OVER_PAUSE_MS) return [];
-      handOverAt = now;
-      return [{ type: 'transfer', to, reason: `this master is slow (local health ${ctx.localHealth})` }];
-    }
     const top = order[0];
-    if (top === undefined || top === self || !ctx.facts.has(top) || !ctx.facts.has(self)) {
+    const isLate =
+      top !== undefined && order.includes(self) && (ctx.members.get(top)?.delayMs ?? 0) > MAX_SUCCESSOR_DELAY_MS;
+    if (isLate) wake(now + RECHECK_MS);
+    if (top === undefined || top === self || isLate || !ctx.facts.has(top) || !ctx.facts.has(self)) {
       better = undefined;
       return [];
     }
@@ -164,7 +158,7 @@ export function createLeadership(config: MasterConfig): Leadership {
     lastTransfer = top;
     better = undefined;
     wake(now + config.transferPauseMs);
-    const reason = hasSlowDisk(ctx, self, self) ? "this master's disk is slow" : 'higher rank, healthy and caught up';
+    const reason = isSlow(ctx, self, self) ? 'this master is slow' : 'higher rank, healthy and caught up';
     return [{ type: 'transfer', to: top, reason }];
   };
 

@@ -158,7 +158,7 @@ export function createMaster(
     m.leadershipDirty ||= lostLogs !== (ctx.consensus.logLost?.size ?? 0);
     lostLogs = ctx.consensus.logLost?.size ?? 0;
     const wake = leadership.nextWake();
-    if (m.leadershipDirty || (wake !== undefined && now >= wake) || ctx.localHealth > config.maxLocalHealth) {
+    if (m.leadershipDirty || (wake !== undefined && now >= wake)) {
       m.leadershipDirty = false;
       effects.push(...leadership.evaluate(ctx, self, now));
     }

@@ -20,8 +20,6 @@ export interface MasterContext {
   readonly pending: ReadonlyMap<TaskId, Submission>;
   /** Plain words on why membership thinks what it thinks of a machine (its last MemberChange). */
   readonly evidenceOf: (node: NodeId) => readonly string[];
-  /** Lifeguard's local health, 0 = healthy. */
-  readonly localHealth: number;
   readonly wall: WallMs;
 }
 

@@ -50,6 +50,8 @@ export interface Member {
   /** Of a pair, the higher id pings a little later, so that one ping serves both. */
   readonly slackMs: number;
   nextProbeAt: number;
+  /** When its next sign of life is expected. Undefined if a gap would say nothing about its speed. */
+  expectedAt: number | undefined;
   /** Unanswered ping. */
   pingDeadline: number | undefined;
   check: Check | undefined;
@@ -136,6 +138,7 @@ export function newMember(ctx: Context, id: NodeId): Member {
       incarnation: 0 as Incarnation,
       since: ctx.now as MonoMs,
       lastHeardAt: undefined,
+      delayMs: 0,
       accusers: [],
       connected: false,
       hint: 'none',
@@ -144,6 +147,7 @@ export function newMember(ctx: Context, id: NodeId): Member {
     monitored: false,
     slackMs: ctx.self < id ? 0 : Math.ceil(ctx.config.probeIntervalMs / 10),
     nextProbeAt: ctx.now + FIRST_CONTACT_MS + ctx.rng.int(0, ctx.config.probeIntervalMs),
+    expectedAt: undefined,
     pingDeadline: undefined,
     check: undefined,
     claims: new Map(),
@@ -161,9 +165,11 @@ export function newMember(ctx: Context, id: NodeId): Member {
 
 /** Lifeguard LHA-Probe (section IV-A): a peer in trouble gives the others more time. */
 export const ackTimeoutMs = (ctx: Context): number => ctx.config.ackTimeoutMs * (1 + ctx.health);
-export const bootTimeoutMs = (ctx: Context): number => ctx.config.bootProbeTimeoutMs * (1 + ctx.health);
+/** The attempts share the member's allowance. They run beside the wait for its agent, so it is not spent twice. */
+export const bootTimeoutMs = (ctx: Context, m: Member): number =>
+  ctx.config.bootProbeTimeoutMs * (1 + ctx.health) + m.view.delayMs / ctx.config.bootProbeAttempts;
 /** All boot attempts, and as long for answers through others. */
-export const windowMs = (ctx: Context): number => bootTimeoutMs(ctx) * ctx.config.bootProbeAttempts;
+export const windowMs = (ctx: Context, m: Member): number => bootTimeoutMs(ctx, m) * ctx.config.bootProbeAttempts;
 /** A claim not repeated (every ping carries it) for this long no longer counts towards a death. */
 export const claimTtlMs = (ctx: Context): number => 2 * (ctx.config.suspicionMaxMs + ctx.probeIntervalMs);
 
@@ -200,7 +206,7 @@ export function vouched(ctx: Context, m: Member, from: NodeId): boolean {
 /** Connected, and heard so lately that no probe of ours can have run out. */
 export function inTime(ctx: Context, m: Member): boolean {
   if (agentGone(ctx, m) || !m.view.connected || m.view.lastHeardAt === undefined) return false;
-  return ctx.now - m.view.lastHeardAt <= ctx.probeIntervalMs + m.slackMs + ackTimeoutMs(ctx);
+  return ctx.now - m.view.lastHeardAt <= ctx.probeIntervalMs + m.slackMs + ackTimeoutMs(ctx) + m.view.delayMs;
 }
 
 /** It is dead here, or came, or came back, a moment ago. */
@@ -235,9 +241,6 @@ export function meet(ctx: Context, m: Member, evidence: string): void {
 }
 
 export function setHealth(ctx: Context, score: number): void {
-  const next = Math.max(0, Math.min(ctx.config.maxLocalHealth, score));
+  ctx.health = Math.max(0, Math.min(ctx.config.maxLocalHealth, score));
   ctx.healthAt = ctx.now + HEALTH_STEP_MS;
-  if (next === ctx.health) return;
-  ctx.health = next;
-  ctx.out.push({ type: 'local-health', score: next });
 }

@@ -215,6 +215,7 @@ class SwimMembership implements Membership {
     if (m === undefined || !m.view.connected) return;
     m.view.connected = false;
     m.view.hint = 'closed';
+    m.expectedAt = undefined;
     m.pingDeadline = undefined;
     if (settled(m.view.status)) return;
     if (m.check !== undefined) {
@@ -324,11 +325,11 @@ class SwimMembership implements Membership {
         m.pingDeadline = undefined;
         m.nextProbeAt = ctx.now;
       } else if (m.nextProbeAt < ctx.now) m.nextProbeAt = ctx.now + ctx.rng.int(0, Math.floor(ctx.probeIntervalMs / 2));
-      m.waitersUntil = Math.max(m.waitersUntil, ctx.now + bootTimeoutMs(ctx));
+      m.waitersUntil = Math.max(m.waitersUntil, ctx.now + bootTimeoutMs(ctx, m));
       const check = m.check;
       if (check === undefined) continue;
-      check.agentDeadline = ctx.now + ackTimeoutMs(ctx);
-      check.windowEnd = ctx.now + windowMs(ctx);
+      check.agentDeadline = ctx.now + ackTimeoutMs(ctx) + m.view.delayMs;
+      check.windowEnd = ctx.now + windowMs(ctx, m);
       check.boot = 'unknown';
       check.sent = 0;
       check.bootNextAt = ctx.now;

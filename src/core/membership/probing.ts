@@ -19,6 +19,7 @@ import {
   settled,
   windowMs,
 } from './context.ts';
+import { nextDelayMs } from './delay.ts';
 import { ownEvidence } from './evidence.ts';
 import { announce, piggyback, updatesOf } from './dissemination.ts';
 import { report } from './relay.ts';
@@ -29,6 +30,10 @@ import { report } from './relay.ts';
 
 /** A sign of life of the agent received here. */
 export function hear(ctx: Context, m: Member): void {
+  const isMeasured = m.monitored && m.view.connected && !settled(m.view.status);
+  const lateMs = isMeasured && m.expectedAt !== undefined ? ctx.now - m.expectedAt : 0;
+  m.view.delayMs = nextDelayMs(m.view.delayMs, ctx.now - (m.view.lastHeardAt ?? 0), lateMs);
+  m.expectedAt = isMeasured ? ctx.now + ctx.probeIntervalMs + m.slackMs + ctx.config.lateTickMs : undefined;
   m.view.lastHeardAt = ctx.now as MonoMs;
   meet(ctx, m, 'first contact');
   m.pingDeadline = undefined;
@@ -79,8 +84,8 @@ export function inquire(ctx: Context, m: Member): void {
   const deadline = m.view.connected ? (m.pingDeadline ?? ctx.now + ackTimeoutMs(ctx)) : ctx.now + ackTimeoutMs(ctx);
   m.pingDeadline = undefined;
   m.check = {
-    agentDeadline: deadline,
-    windowEnd: ctx.now + windowMs(ctx),
+    agentDeadline: deadline + m.view.delayMs,
+    windowEnd: ctx.now + windowMs(ctx, m),
     boot: 'unknown',
     firstAttempt: m.bootAttempts + 1,
     sent: 0,
@@ -101,7 +106,7 @@ export function advance(ctx: Context, m: Member, check: Check): void {
     if (check.sent === 0) reachOut(ctx, m, check);
     if (check.sent < ctx.config.bootProbeAttempts) {
       check.sent += 1;
-      check.bootNextAt = ctx.now + bootTimeoutMs(ctx);
+      check.bootNextAt = ctx.now + bootTimeoutMs(ctx, m);
       m.bootAttempts += 1;
       ctx.out.push({ type: 'probe-boot', peer: m.id, attempt: m.bootAttempts });
     } else {
@@ -247,6 +252,7 @@ export function helperAnswered(
   if (check === undefined || answer.seq < check.firstSeq) return;
   if (answer.agent) {
     m.reachedAt = ctx.now;
+    m.expectedAt = undefined;
     m.nextProbeAt = ctx.now + ctx.probeIntervalMs + m.slackMs;
     withdraw(ctx, m);
     if (!settled(m.view.status)) setStatus(ctx, m, 'alive', [`reached through ${from}`]);

@@ -51,6 +51,8 @@ export interface MemberView {
   readonly since: MonoMs;
   /** Last sign of life of the agent received here directly; undefined = never. */
   readonly lastHeardAt: MonoMs | undefined;
+  /** Added to the timeouts for this member, because its answers have been late. */
+  readonly delayMs: number;
   /** Peers (self included) whose own probes accuse it now. */
   readonly accusers: readonly NodeId[];
   /** Whether this peer has an open, admitted connection to it. */
@@ -135,6 +137,4 @@ export type MembershipEffect =
   | { readonly type: 'hang-up'; readonly peer: NodeId }
   | { readonly type: 'changed'; readonly change: MemberChange }
   /** This peer's own incarnation rose (refutation): the driver persists it before the next start, the facts carry it. */
-  | { readonly type: 'incarnation'; readonly incarnation: Incarnation }
-  /** Lifeguard local health; 0 = healthy. A master above 3 hands over. */
-  | { readonly type: 'local-health'; readonly score: number };
+  | { readonly type: 'incarnation'; readonly incarnation: Incarnation };

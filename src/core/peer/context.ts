@@ -15,6 +15,8 @@ export interface PeerContext {
   /** Admitted peers, this one included. */
   peerCount(): number;
   consensus(): ConsensusView;
+  /** For a request to the master that begins now. It goes there and to a majority, so it allows for their delay twice. */
+  requestDeadline(): MonoMs;
   emit(effect: PeerEffect): void;
   stepConsensus(event: ConsensusEvent): void;
 }

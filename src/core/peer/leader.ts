@@ -36,7 +36,6 @@ export interface LeaderRole {
   mark(what: MasterMark): void;
   evaluate(ctx: LeaderRoleContext, now: MonoMs): LeaderRoleEffect[];
   memberChanged(change: MemberChange): void;
-  setLocalHealth(score: number): void;
   onRenew(from: NodeId, message: RenewMessage, now: MonoMs): LeaderRoleEffect[];
   onReadReady(id: number, ok: boolean, now: MonoMs, state: ClusterState): LeaderRoleEffect[];
   /** Commands handed to consensus, and what became of them: an assignment on its way bars renewals of its slot. */
@@ -63,7 +62,6 @@ export function createLeaderRole(
   /** Assignments in the log and not yet applied, by slot. Only this term's: an established leader has applied all others. */
   const assigning = new Map<string, number>();
   const evidence = new Map<NodeId, readonly string[]>();
-  let localHealth = 0;
   let leading = false;
   let records: ClusterState | undefined;
   const released = new Set<TaskId>();
@@ -95,15 +93,12 @@ export function createLeaderRole(
         master.mark({ tasks: [...released] });
         released.clear();
       }
-      return master.evaluate({ ...ctx, granter, evidenceOf, localHealth }, now);
+      return master.evaluate({ ...ctx, granter, evidenceOf }, now);
     },
     memberChanged: (change) => {
       if (change.to === 'alive') evidence.delete(change.id);
       else evidence.set(change.id, change.evidence);
       master.mark({ nodes: [change.id] });
-    },
-    setLocalHealth: (score) => {
-      localHealth = score;
     },
     onRenew: (from, message, now) => ofGranter(granter.onRenew(from, message, now)),
     onReadReady: (id, ok, now, state) => ofGranter(granter.onReadReady(id, ok, now, state)),

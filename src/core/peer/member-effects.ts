@@ -33,8 +33,6 @@ export function applyMembershipEffect(
       facts.setIncarnation(toIncarnation(effect.incarnation));
       parts.localReplicas.setIncarnation(effect.incarnation);
       return ctx.emit({ type: 'incarnation', incarnation: effect.incarnation });
-    case 'local-health':
-      return leaderRole.setLocalHealth(effect.score);
     case 'changed':
       ctx.emit({ type: 'notify', notice: { type: 'member', change: effect.change, at: ctx.wall() } });
       leaderRole.memberChanged(effect.change);

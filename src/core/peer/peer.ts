@@ -6,6 +6,7 @@ import { createConsensus } from '../consensus/consensus.ts';
 import type { ConsensusEffect, ConsensusEvent, ConsensusView, LogEntry, Membership } from '../consensus/types.ts';
 import { type ClusterView, createClusterView } from '../master/cluster-view.ts';
 import { shortLeaseMsOf } from '../lease/keys.ts';
+import { majorityDelayMs } from '../membership/delay.ts';
 import { createMembership } from '../membership/membership.ts';
 import type { MemberChange, MembershipEvent, MemberView } from '../membership/types.ts';
 import { createCatalog } from '../state/catalog.ts';
@@ -69,6 +70,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       seed: `${options.seed}/consensus`,
       restore: options.consensus,
       rank: options.rank,
+      delayMs: (voters) => majorityDelayMs(membership.members(), voters),
     },
     startedAt,
   );
@@ -83,6 +85,11 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     leader: () => leader,
     peerCount: () => topology.ids().length,
     consensus: () => consensus.view(),
+    requestDeadline: () => {
+      return (now +
+        config.requestTimeoutMs +
+        2 * majorityDelayMs(membership.members(), consensus.view().membership.voters)) as MonoMs;
+    },
     emit: (effect) => void out.push(effect),
     stepConsensus,
   };

@@ -4,7 +4,7 @@ import { type LogIndex, logIndex, type NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ControlMessage } from '../../model/peer-messages.ts';
 import type { ConsensusEffect } from '../consensus/types.ts';
-import { control, type PeerContext, later } from './context.ts';
+import { control, type PeerContext } from './context.ts';
 import type { LeaderRole } from './leader.ts';
 import { clientFailure, type Origin, type Requests } from './requests.ts';
 import type { ClientProposal } from './types.ts';
@@ -163,7 +163,7 @@ export function createProposals(ctx: PeerContext, requests: Requests, leaderRole
       if (waiter) answer(waiter.origin, index, result, waiter.copies);
     },
     fromClients: (asked) => {
-      const until = later(ctx, ctx.config.requestTimeoutMs);
+      const until = ctx.requestDeadline();
       for (const { requestId } of asked) requests.wait(requestId, until, null);
       const leader = ctx.leader();
       if (leader === ctx.self)

@@ -1,5 +1,5 @@
 import type { LogIndex, MonoMs } from '../../model/ids.ts';
-import { type PeerContext, later } from './context.ts';
+import type { PeerContext } from './context.ts';
 import { clientFailure, type Requests } from './requests.ts';
 
 // Who asked for a ReadIndex round (Ongaro's thesis 6.4): the lease granter, a client, or this peer itself, which must know
@@ -47,7 +47,7 @@ export function createReads(
       ask({ kind: 'current' });
     },
     fromClient: (requestId) => {
-      requests.wait(requestId, later(ctx, ctx.config.requestTimeoutMs), null);
+      requests.wait(requestId, ctx.requestDeadline(), null);
       ask({ kind: 'client', requestId });
     },
     ready: (id, ok, index) => {

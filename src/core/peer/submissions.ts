@@ -86,7 +86,7 @@ export function createSubmissions(
     pending: intake.pending,
     heard: (from, submission) => void takeIn(submission, from),
     fromClient: (requestId, submission) => {
-      requests.wait(requestId, later(ctx, ctx.config.requestTimeoutMs), submission.id);
+      requests.wait(requestId, ctx.requestDeadline(), submission.id);
       const waiting = intake.pending.get(submission.id);
       const refusal =
         waiting && !sameValue(withoutPins(waiting.spec), withoutPins(submission.spec))

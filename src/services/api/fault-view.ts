@@ -1,6 +1,6 @@
 import type { Peer } from '../../core/peer/peer.ts';
 import type { NodeId } from '../../model/ids.ts';
-import { DELAY_FAULTS, faultFor, type MachineFault } from '../../model/machine-faults.ts';
+import { faultFor, isDelayFault, type MachineFault } from '../../model/machine-faults.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 
 type Known = Pick<Peer, 'self' | 'facts' | 'members'>;
@@ -19,6 +19,6 @@ export const activeFault = (peer: Known, node: NodeId, spec: TaskSpec): MachineF
   );
 
 export const delayFaults = (peer: Known, node: NodeId): MachineFault[] =>
-  faultsOf(peer, node).filter(({ kind }) => kind === DELAY_FAULTS.disk || kind === DELAY_FAULTS.peer);
+  faultsOf(peer, node).filter(({ kind }) => isDelayFault(kind));
 
 export const viewFault = (fault: MachineFault) => ({ ...fault, affects: [...fault.affects] });

@@ -79,12 +79,23 @@ describe('votes (Raft Figure 2, RequestVote; 5.4.1)', () => {
     const rig = new Rig({ term: 1 });
     rig.now = 1000;
     rig.append('B', 1, 0, 0, []);
+    rig.wake();
     rig.now = 3000;
-    rig.do({ type: 'tick' });
     rig.hear('C', { type: 'vote-reply', term: 2, preVote: true, granted: true });
     rig.flush();
     rig.hear('C', { type: 'vote-reply', term: 2, preVote: false, granted: true, quietMs });
     expect(rig.core.view()).toMatchObject({ role: 'leader', earlierUntil: until });
+  });
+
+  test('a follower whose own timer is late waits for its leader once more, but only once', () => {
+    const rig = new Rig({ term: 1 });
+    rig.append('B', 1, 0, 0, []);
+    const roles = [5000, 10_000].map((at) => {
+      rig.now = at;
+      rig.do({ type: 'tick' });
+      return rig.core.view().role;
+    });
+    expect(roles).toEqual(['follower', 'pre-candidate']);
   });
 
   test('who led until now says so with its vote', () => {

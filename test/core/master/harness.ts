@@ -73,7 +73,6 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
   const match = new Map<NodeId, LogIndex>(nodes.map((id) => [id, 0 as LogIndex]));
   const logLost = new Set<NodeId>();
   let now = 100_000;
-  let localHealth = 0;
   let isEstablished = true;
   let voters: NodeId[] = [self];
   let index = state.applied as number;
@@ -100,7 +99,6 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
     granter,
     pending,
     evidenceOf: (id) => (members.get(id)?.status === 'alive' ? [] : [`no ack from ${id}`]),
-    localHealth,
     wall: wallMs(now),
   });
   const h = {
@@ -119,9 +117,6 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
     set established(is: boolean) {
       isEstablished = is;
     },
-    set health(score: number) {
-      localHealth = score;
-    },
     set voters(ids: NodeId[]) {
       voters = ids;
     },
@@ -137,6 +132,7 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
         incarnation: incarnation(1),
         since: monoMs(at),
         lastHeardAt: undefined,
+        delayMs: 0,
         accusers: [],
         connected: status === 'alive',
         hint: 'none',

@@ -405,15 +405,25 @@ describe('voters and mastery', () => {
     expect(said).toEqual([[], [], [expect.objectContaining({ to: C })]]);
   });
 
-  test('a slow master hands over to the best other voter', () => {
+  test('a starved master hands over to a voter that is not, although every answer seems late to it', () => {
     const h = harness([A, B, C]);
     h.voters = [A, B, C];
-    h.decide();
-    h.health = 4;
-    expect(roles(h.decide())).toEqual([{ type: 'transfer', to: C, reason: expect.stringContaining('local health 4') }]);
+    const faults = [{ kind: 'peer-starved', affects: [], cause: 'starved', remedy: '' }];
+    for (const id of [A, C]) h.fact(id, { faults, resources: { ...nodeFacts(id).resources, cpus: 64 } });
+    Object.assign(h.members.get(B) ?? {}, { delayMs: 5000 });
     expect(roles(h.decide())).toEqual([]);
-    const alone = harness([nodeId('X')]);
-    alone.health = 8;
-    expect(roles(alone.decide())).toEqual([]);
+    const due = monoMs(h.now + 10_000);
+    expect(roles(h.master.evaluate(h.contextAt(due), due))).toMatchObject([{ type: 'transfer', to: B }]);
+  });
+
+  test('a higher rank waits until its answers come in time', () => {
+    const h = harness([A, B, C]);
+    h.voters = [A, B, C];
+    h.fact(C, { resources: { ...nodeFacts(C).resources, cpus: 64 } });
+    const rolesAfter = (ms: number) => roles(h.master.evaluate(h.contextAt(h.now + ms), monoMs(h.now + ms)));
+    Object.assign(h.members.get(C) ?? {}, { delayMs: 2000 });
+    expect([rolesAfter(0), rolesAfter(20_000)]).toEqual([[], []]);
+    Object.assign(h.members.get(C) ?? {}, { delayMs: 0 });
+    expect([rolesAfter(21_000), rolesAfter(31_000)]).toMatchObject([[], [{ type: 'transfer', to: C }]]);
   });
 });

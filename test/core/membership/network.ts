@@ -380,8 +380,6 @@ export class Network {
       case 'incarnation':
         m.incarnation = effect.incarnation;
         return;
-      case 'local-health':
-        return;
     }
   }
 }

@@ -275,7 +275,7 @@ describe('local health (Lifeguard IV-A)', () => {
     bench.now += 5000;
     const effects = bench.step({ type: 'tick', lateMs: durationMs(5000) });
     expect(changes(effects)).toEqual([]);
-    expect(effects).toContainEqual({ type: 'local-health', score: 4 });
+    expect(bench.core.localHealth()).toBe(4);
     expect(bench.core.nextWake()).toBeGreaterThanOrEqual(bench.now);
     // Deadlines are stretched by the score: what would be overdue is not yet.
     expect(changes(bench.pass(config.ackTimeoutMs * 2, []))).toEqual([]);
