@@ -1,4 +1,5 @@
 import { statfs } from 'node:fs/promises';
+import { readPressure } from '../../adapters/host/pressure.ts';
 import { withDeferredStamps } from '../../adapters/data-dir/deferred-stamps.ts';
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
@@ -6,6 +7,7 @@ import type { ChunkId, TakenBackup } from '../../model/backups.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
+import { BackgroundGate } from './service/background-gate.ts';
 import { createBackupScheduler } from './service/backup-scheduler.ts';
 import { backupBlobUser } from './service/blob-user.ts';
 import { groupWriters } from './service/group-writers.ts';
@@ -78,6 +80,12 @@ export async function createBackupService(
     local: withDeferredStamps(await openLocalData(dataDir, log)),
     volumes,
     locks: createSetLocks(),
+    gate: new BackgroundGate({
+      clock,
+      pressure: readPressure,
+      memoryBytes: () => driver.peer.facts().get(driver.peer.self)?.resources.memoryBytes ?? Number.POSITIVE_INFINITY,
+      isBackingUp: (): boolean => scheduler.isBackingUp(),
+    }),
     unconfirmed: new UnconfirmedBackups(),
     trials: new Map(),
     standbyBytes: deps.settings.data.standbyBytes,

@@ -43,8 +43,9 @@ export interface ChunkFilesOptions extends QuotaOptions {
 
 /** A background sync starts after this many bytes. */
 const WRITE_BEHIND_BYTES = 32 * 1024 * 1024;
-/** With this many unflushed chunks, the next write flushes first. */
+/** With this many unflushed chunks or bytes, the next write flushes first. Dirty pages would delay every other program's fsync. */
 const PENDING_FILES = 16_384;
+const PENDING_BYTES = 96 * 1024 * 1024;
 /** Smaller chunks are faster to seal again than to look up in `KnownChunks`, and would evict the large ones. */
 const MIN_KNOWN_BYTES = 32 * 1024;
 
@@ -321,7 +322,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
   /** Returns true if the chunk is new. */
   #put(id: ChunkId, stored: Uint8Array): boolean {
     if (this.#useIfStored(id)) return false;
-    if (this.#pending.size >= PENDING_FILES) this.flush();
+    if (this.#pending.size >= PENDING_FILES || this.#pendingBytes >= PENDING_BYTES) this.flush();
     const path = join(this.#writeDir, String(this.#written));
     try {
       this.#quota.claim(stored.length, this.#pendingBytes);

@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { BackgroundGate } from '../../../src/features/backup/service/background-gate.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
 import { prefetchData } from '../../../src/features/backup/service/restore.ts';
@@ -68,6 +69,21 @@ beforeEach(async () => {
   await append();
 });
 afterEach(() => cluster.machines.end());
+
+it('a standby waits for a busy disk, but not for ever', async () => {
+  const gate = new BackgroundGate({
+    clock: ctx.clock,
+    pressure: (resource) => (resource === 'io' ? 60 : 0),
+    memoryBytes: () => 8 * GIB,
+    isBackingUp: () => false,
+  });
+  pass = createStandbys({ ...ctx, gate }, never);
+  await refresh();
+  await refresh(299_000);
+  expect(fs.existsSync(at('b', 'kept'))).toBe(false);
+  await refresh(1000);
+  expect(textsOn('b')).toEqual(textsOn('a'));
+});
 
 describe('a large standby', () => {
   beforeEach(() => refresh());

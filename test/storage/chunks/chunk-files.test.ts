@@ -279,3 +279,13 @@ describe('chunk files', () => {
     }
   });
 });
+
+it('a writer that never yields leaves less than 100 MiB unsynced', () => {
+  const files = open();
+  const bytes = randomBytes(1_000_000);
+  const ids = Array.from({ length: 110 }, (_, i) => {
+    bytes.writeUInt32BE(i);
+    return files.store(bytes).id;
+  });
+  expect(ids.filter((id) => files.isPending(id)).length).toBeLessThan(100);
+});

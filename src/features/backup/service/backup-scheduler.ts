@@ -101,6 +101,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   let cancelTimer: (() => void) | undefined;
   /** Kept apart from the entries, because a backup outlives its entry if the replica's generation changes. */
   const inProgress = new Map<DataSetId, { readonly done: Promise<BackupRecord>; readonly cancel: AbortController }>();
+  const isAtLimit = (): boolean => inProgress.size >= (ctx.gate?.isSmallMachine ? 1 : MAX_CONCURRENT);
   const isIdle = (e: Entry): boolean => e.isRunning && !inProgress.has(e.of.set);
 
   /** The running or stopping replicas on this machine that have a backup policy. */
@@ -159,7 +160,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   function arm(): void {
     cancelTimer?.();
     cancelTimer = undefined;
-    if (closing.signal.aborted || inProgress.size >= MAX_CONCURRENT) return;
+    if (closing.signal.aborted || isAtLimit()) return;
     const due = [...entries.values()].filter(isIdle).map((e) => e.dueAt);
     if (due.length > 0) cancelTimer = clock.at(Math.min(...due) as MonoMs, beginDue);
   }
@@ -168,7 +169,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const now = clock.mono();
     const due = [...entries.values()].filter((e) => isIdle(e) && e.dueAt <= now);
     for (const entry of due.sort((a, b) => a.dueAt - b.dueAt)) {
-      if (inProgress.size >= MAX_CONCURRENT) break;
+      if (isAtLimit()) break;
       begin(entry, true).catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
           log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');

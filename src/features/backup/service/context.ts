@@ -9,6 +9,7 @@ import type { LocalData } from '../../../ports/local-data.ts';
 import type { Log } from '../../../ports/log.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
+import type { BackgroundGate } from './background-gate.ts';
 import type { ReuseChecks } from './reused-data.ts';
 import type { SetLocks } from './set-locks.ts';
 import type { UnconfirmedBackups } from './unconfirmed-backups.ts';
@@ -35,6 +36,8 @@ export interface BackupContext {
   readonly dataRoot?: string;
   readonly volumes?: MountedVolumes;
   readonly locks: SetLocks;
+  /** Absent: no work is postponed. */
+  readonly gate?: BackgroundGate;
   readonly reuse: ReuseChecks;
   readonly unconfirmed: UnconfirmedBackups;
   readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;

@@ -12,6 +12,7 @@ import { commit } from '../../../services/commit.ts';
 import { recordLiveCheck } from '../core-checks.ts';
 import { backUp } from './back-up.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
+import { unlessPostponed } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 import { dataOf } from './volume-context.ts';
 import { instantNow } from './instant.ts';
@@ -155,13 +156,18 @@ export function startLiveChecks(
     for (const set of schedule.keys()) if (!running.has(set)) schedule.delete(set);
     if (!clusterSupports(peer.state(), BACKUP_CHECKS_VERSION)) return;
     for (const set of running.keys()) {
-      const { dueAt = 0, retries = 0 } = schedule.get(set) ?? {};
-      if (scheduler.lastCapture(set) === undefined || clock.mono() < dueAt) continue;
-      const check = await attempt(set, (signal) => checkLive(ctx, scheduler, set, signal, true));
-      const hasPassed = check !== undefined && check.compared > 0 && checkFailure(check) === '';
-      const waitMs = hasPassed ? AGAIN_MS : backoffMs(RETRY_MS, AGAIN_MS, retries);
-      schedule.set(set, { dueAt: clock.mono() + waitMs, retries: hasPassed ? 0 : retries + 1 });
+      const sizeBytes = scheduler.lastCapture(set)?.backup.sizeBytes;
+      if (sizeBytes !== undefined && clock.mono() >= (schedule.get(set)?.dueAt ?? 0))
+        await unlessPostponed(ctx.gate, { kind: 'comparison', set, sizeBytes }, () => compare(set));
     }
+  }
+
+  async function compare(set: DataSetId): Promise<void> {
+    const retries = schedule.get(set)?.retries ?? 0;
+    const check = await attempt(set, (signal) => checkLive(ctx, scheduler, set, signal, true));
+    const hasPassed = check !== undefined && check.compared > 0 && checkFailure(check) === '';
+    const waitMs = hasPassed ? AGAIN_MS : backoffMs(RETRY_MS, AGAIN_MS, retries);
+    schedule.set(set, { dueAt: clock.mono() + waitMs, retries: hasPassed ? 0 : retries + 1 });
   }
 
   return { stop };

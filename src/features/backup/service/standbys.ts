@@ -2,6 +2,7 @@ import { availableParallelism } from 'node:os';
 import { standbyCheckMs } from '../../../core/backup/recovery-estimate.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import { backupOf, type DataSetId, newestBackup } from '../../../model/backups.ts';
+import { unlessPostponed } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 import { isInUse, removeData } from './orphaned-data.ts';
 import { prefetchData } from './restore.ts';
@@ -82,7 +83,9 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
   }
 
   const refreshLogged = (set: DataSetId, s: AbortSignal): Promise<void> =>
-    refresh(set, s).catch((error: unknown) => log.debug({ set, error: String(error) }, 'scrub of a standby postponed'));
+    unlessPostponed(ctx.gate, { kind: 'standby', set, sizeBytes: newestOf(ctx, set)?.sizeBytes ?? 0 }, () =>
+      refresh(set, s),
+    ).catch((error: unknown) => log.debug({ set, error: String(error) }, 'scrub of a standby postponed'));
 
   /** The other maintenance, such as the repair of backups, must not wait for minutes. */
   function refreshInBackground(set: DataSetId): void {

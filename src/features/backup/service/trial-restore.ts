@@ -2,6 +2,7 @@ import { nextTrial } from '../../../core/backup/trials.ts';
 import { type BackupRecord, type DataSetRecord, newestBackup, type VerifiedRestore } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
+import { unlessPostponed } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 
 // Verifies a backup by restoring it into a scratch directory on one of its holders.
@@ -87,7 +88,9 @@ export function createTrials(
     const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
     try {
       const { availableBytes } = await ctx.blobs.usage(signal);
-      if ((newestBackup(set)?.sizeBytes ?? 0) < availableBytes) await tryRestore(ctx, set, signal);
+      const sizeBytes = newestBackup(set)?.sizeBytes ?? 0;
+      if (sizeBytes < availableBytes)
+        await unlessPostponed(ctx.gate, { kind: 'trial', set: set.id, sizeBytes }, () => tryRestore(ctx, set, signal));
     } catch (error) {
       if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'trial restore postponed');
     } finally {

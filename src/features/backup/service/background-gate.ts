@@ -1,0 +1,73 @@
+import type { DataSetId } from '../../../model/backups.ts';
+import type { Clock } from '../../../ports/clock.ts';
+
+/** Work on less data than this is over too soon to matter. */
+const LIGHT_BYTES = 64 * 1024 * 1024;
+const MAX_PRESSURE = { cpu: 75, io: 30 } as const;
+/** A machine that is always busy still needs its standbys and checks. */
+const MAX_POSTPONED_MS = 300_000;
+const FORGOTTEN_MS = 86_400_000;
+const SMALL_MACHINE_BYTES = 2 * 1024 ** 3;
+
+interface GateDeps {
+  readonly clock: Pick<Clock, 'mono'>;
+  readonly pressure: (resource: keyof typeof MAX_PRESSURE) => number;
+  readonly memoryBytes: () => number;
+  readonly isBackingUp: () => boolean;
+}
+
+interface BackgroundWork {
+  readonly kind: 'standby' | 'trial' | 'comparison';
+  readonly set: DataSetId;
+  readonly sizeBytes: number;
+}
+
+/** Postpones work that nobody waits for while CPUs or disks are busy, and on a small machine while other such work or a backup runs. */
+export class BackgroundGate {
+  readonly #deps: GateDeps;
+  readonly #postponedSince = new Map<string, number>();
+  #running = 0;
+
+  constructor(deps: GateDeps) {
+    this.#deps = deps;
+  }
+
+  get isSmallMachine(): boolean {
+    return this.#deps.memoryBytes() <= SMALL_MACHINE_BYTES;
+  }
+
+  async run(key: string, work: () => Promise<unknown>): Promise<void> {
+    if (!this.#mayStart(key)) return;
+    this.#running++;
+    try {
+      await work();
+    } finally {
+      this.#running--;
+    }
+  }
+
+  #mayStart(key: string): boolean {
+    const { clock, pressure, isBackingUp } = this.#deps;
+    const isTaken = this.isSmallMachine && (this.#running > 0 || isBackingUp());
+    if (!isTaken && pressure('cpu') < MAX_PRESSURE.cpu && pressure('io') < MAX_PRESSURE.io) {
+      this.#postponedSince.delete(key);
+      return true;
+    }
+    // Work that is no longer asked for is forgotten.
+    for (const [other, at] of this.#postponedSince)
+      if (clock.mono() - at > FORGOTTEN_MS) this.#postponedSince.delete(other);
+    const since = this.#postponedSince.get(key) ?? clock.mono();
+    this.#postponedSince.set(key, since);
+    if (clock.mono() - since < MAX_POSTPONED_MS || (this.isSmallMachine && this.#running > 0)) return false;
+    return this.#postponedSince.delete(key);
+  }
+}
+
+/** Does nothing if the work is postponed. The caller asks again in its next round. */
+export async function unlessPostponed(
+  gate: BackgroundGate | undefined,
+  { kind, set, sizeBytes }: BackgroundWork,
+  work: () => Promise<unknown>,
+): Promise<void> {
+  await (gate === undefined || sizeBytes < LIGHT_BYTES ? work() : gate.run(`${kind} ${set}`, work));
+}
