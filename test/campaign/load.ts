@@ -11,18 +11,20 @@ import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/imag
 import { until } from '../../src/chaos/scenario/until.ts';
 import { number, oneOf } from './options.ts';
 import { disruptionOf, LONGEST_FREEZE_MS } from './disruption.ts';
+import { disturbDisks } from './slow-disks.ts';
 import { TickFiles, tickCommand, uptimeMs } from './witness.ts';
 
-// Nothing fails, but the CPUs are saturated or the network is lossy. The replicas' own ticks show whether they were disturbed.
+// Nothing fails, but the CPUs are saturated, the network is lossy or the disks are slow. The replicas' own ticks show whether they were disturbed.
 
-const KINDS = ['cpu', 'loss'] as const;
+const KINDS = ['cpu', 'loss', 'disk-slow', 'disk-stall'] as const;
 const LOSSY = { delayMs: 30, jitterMs: 30, loss: 0.05 };
 const START_MS = 180_000;
 const WRITE = 'while sleep 1; do date | dd of=/data/date conv=fsync 2>/dev/null; done &';
 
 const USAGE = `usage: npm run campaign -- load [options]
 
-  --kinds A,B      cpu (busy loops on every host), loss (5 % loss, 30 ms of delay and of jitter); default: one after the other
+  --kinds A,B      cpu (busy loops on every host), loss (5 % loss, 30 ms of delay and of jitter),
+                   disk-slow (writes wait up to 300 ms), disk-stall (up to 10 s); default: one after the other
   --seconds N      of each (default 1200)
   --hosts N        default 3
   --seed TEXT      of the losses (default: a new one, printed)
@@ -84,7 +86,7 @@ async function run(
   const ticks = new TickFiles(dir, new Map(all.map((host) => [`${prefix}-${host}`, host])));
   const network = kind === 'loss' ? { ...LOSSY, seed } : undefined;
   const lab = createHostLab(
-    { hosts, dir: join(dir, prefix), prefix, subnet, docker: true, engineArgs: ticks.engineArgs, network },
+    { hosts, dir: join(dir, prefix), prefix, subnet, docker: true, engineArgs: ticks.engineArgs, network, disks: { layout: 'one' } },
     { log },
   );
   const fleet = fleetOnHosts(lab);
@@ -104,8 +106,8 @@ async function run(
     const fromMs = uptimeMs();
     if (kind === 'cpu') for (const host of all) await injectHostFault(lab, host, 'cpu-saturate');
     // This thread carries the lossy network's frames, and other work on the machine must not add to their delay.
-    else setPriority(constants.priority.PRIORITY_HIGHEST);
-    await delay(seconds * 1000);
+    if (kind === 'loss') setPriority(constants.priority.PRIORITY_HIGHEST);
+    await (kind === 'cpu' || kind === 'loss' ? delay(seconds * 1000) : disturbDisks(lab, kind, seconds * 1000));
     setPriority(constants.priority.PRIORITY_NORMAL);
     const span = { fromMs, toMs: uptimeMs() };
     const lives = ticks.lives({ everything: true });
