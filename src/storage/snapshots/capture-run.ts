@@ -304,10 +304,12 @@ export class CaptureRun {
     chunks.flush();
     const flushError = written.root === job.previous ? undefined : flushChanges(changes);
     const saved = { root: written.root, tagKey: cache.tagKey };
-    if (tracker?.watches.length) {
-      if (this.#isCacheStale || tracked === undefined)
-        saveSegmentedCache(job.cachePath, { ...saved, mounts }, index.segments, tracked);
-    } else if (this.#isCacheStale && !job.isStreamed) {
+    const isWatched = Boolean(tracker?.watches.length);
+    const isDue = (this.#isCacheStale || (isWatched && tracked === undefined)) && !job.isStreamed;
+    // A cache in one piece would be in memory several times over.
+    if (isDue && (isWatched || this.#files > FEW_FILES))
+      saveSegmentedCache(job.cachePath, { ...saved, mounts }, index.segments, tracked);
+    else if (isDue) {
       saveScanCache(job.cachePath, { ...saved, parts: this.#parts, leaves: index.leaves }, mounts);
       removeSegments(job.cachePath);
     }

@@ -5,8 +5,8 @@ import type { ChunkFiles, StoredChunk } from '../../ports/chunks.ts';
 import { free } from '../chunks/free.ts';
 import { gmac } from '../chunks/gmac.ts';
 import { type ReadAt, readerOf } from './read-at.ts';
-import { dataAfter, type FileStat } from './system-calls.ts';
-import type { FileContent, Piece } from './tree.ts';
+import { dataAfter, type FileStat, textOf } from './system-calls.ts';
+import { type FileContent, NONE, PackedContent, type Piece } from './tree.ts';
 
 // Stores file contents as pieces of chunks. Files up to PACKED_BYTES share a chunk (a pack); larger ones are cut by content.
 
@@ -90,15 +90,19 @@ export class Contents {
   /** Adds a small file's whole content to the current pack, or returns `before` if it is unchanged. */
   pack(bytes: Uint8Array, before: FileContent | undefined): FileContent {
     const digest = digestOf(bytes);
-    if (before?.digest !== undefined && Buffer.compare(before.digest, digest) === 0) return before;
-    if (bytes.length === 0) return { pieces: [], digest };
+    const text = textOf(digest);
+    if (before?.digest === text) return before;
+    if (bytes.length === 0) return { pieces: NONE, digest: text };
     if (this.#packed + bytes.length > this.#pack.length) this.#endPack();
     this.#pack.set(bytes, this.#packed);
-    const piece: Piece = { length: bytes.length, chunk: '' as ChunkId, from: this.#packed, tag: undefined };
+    const piece = new PackedContent(
+      { length: bytes.length, chunk: '' as ChunkId, from: this.#packed, tag: undefined },
+      text,
+    );
     this.#packPieces.push(piece);
     this.#packed += bytes.length;
     if (this.#packed >= PACK_MAY_END_BYTES && (digest[0] as number) < 8) this.#endPack();
-    return { pieces: [piece], digest };
+    return piece;
   }
 
   #endPack(): void {

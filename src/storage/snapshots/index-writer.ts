@@ -30,7 +30,8 @@ const BELOW_ROOT = 256;
 const BRANCH_ENDS = 1024;
 
 const EMPTY = new Uint8Array(0);
-const bytesOf = (text: string): Uint8Array => (text === '' ? EMPTY : Uint8Array.from(Buffer.from(text, 'latin1')));
+export const bytesOf = (text: string): Uint8Array =>
+  text === '' ? EMPTY : new Uint8Array(Buffer.from(text, 'latin1'));
 
 export interface PartTree {
   readonly name: string;
@@ -217,14 +218,16 @@ function rowOf({ node, path, first, from }: PendingRow, chunks: Map<ChunkId, num
     stat.mtimeNs,
     stat.kind === 'file' && from === 0 ? stat.size : 0,
     pieces?.flatMap((piece) => pieceNumbers(piece, chunks)) ?? [],
-    content === undefined || from > 0 ? bytesOf(node.target ?? '') : (content.digest ?? digestOfPieces(content.pieces)),
+    content === undefined || from > 0 ? bytesOf(node.target ?? '') : digestOfContent(content),
     first === undefined ? xattrs : [bytesOf(first)],
   ];
 }
 
-/** A large file's digest. Equal content gives equal digests if it was cut at the same places, as sequentially written files are. */
-const digestOfPieces = (pieces: readonly Piece[]): Uint8Array =>
-  digestOf(Buffer.from(pieces.map((p) => `${p.chunk ?? ''} ${p.from} ${p.length}`).join('\n'), 'latin1'));
+/** For large files, equal content gives equal digests if it was cut at the same places, as sequentially written files are. */
+const digestOfContent = ({ digest, pieces }: FileContent): Uint8Array =>
+  digest !== undefined
+    ? bytesOf(digest)
+    : digestOf(Buffer.from(pieces.map((p) => `${p.chunk ?? ''} ${p.from} ${p.length}`).join('\n'), 'latin1'));
 
 /** Throws if any content is missing, because a snapshot must never be partial. */
 function contentOf(node: TreeNode, path: string): FileContent {

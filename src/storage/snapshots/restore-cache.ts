@@ -14,6 +14,8 @@ import type { Part } from './snapshot-format.ts';
 import { byteString, close, type FileStat, openDirectory, statAt, textOf, type Xattr } from './system-calls.ts';
 import {
   type FileContent,
+  fileContent,
+  NONE,
   isKeptXattr,
   isSettled,
   newNode,
@@ -164,10 +166,11 @@ function contentOf(rows: readonly Entry[], hasChunk: (id: ChunkId) => boolean): 
       pieces.push({ length, chunk: chunk ?? null, from, tag: undefined });
     }
   const [first] = rows as [Entry];
-  return { pieces, digest: first.size <= PACKED_BYTES ? first.digestOrTarget : undefined };
+  return fileContent(pieces, first.size <= PACKED_BYTES ? first.digestOrTarget : undefined);
 }
 
 function xattrsIn({ xattrs: all }: Entry): Xattr[] {
+  if (all.length === 0) return NONE;
   const found: Xattr[] = [];
   for (let i = 0; i + 1 < all.length; i += 2) {
     const name = textOf(all[i] as Uint8Array);

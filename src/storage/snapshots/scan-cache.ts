@@ -3,11 +3,11 @@ import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { deserialize, serialize } from 'node:v8';
 import type { ChunkId } from '../../model/backups.ts';
-import type { LeafRows, PartTree } from './index-writer.ts';
-import type { FileKind, FileStat, Xattr } from './system-calls.ts';
+import { bytesOf, type LeafRows, type PartTree } from './index-writer.ts';
+import { compact, type FileKind, type FileStat, type Xattr } from './system-calls.ts';
 import { invalidateWastefulPacks } from './packs.ts';
 import { PIECE, PIECE_SLOTS } from './snapshot-format.ts';
-import { markAllUnknown, newNode, type Piece, type TreeNode, UNSCANNED } from './tree.ts';
+import { fileContent, markAllUnknown, NONE, newNode, type Piece, type TreeNode, UNSCANNED } from './tree.ts';
 
 // Records each file's times and content as of a data set's last snapshot on this machine. It only saves time: if it is missing,
 // damaged, of another version or for another snapshot, every file is read.
@@ -143,7 +143,7 @@ export function nodeColumnsOf(nodes: readonly TreeNode[], leaves: LeafRows): Nod
   const digests = new Map<number, Uint8Array>();
   for (const [i, node] of nodes.entries()) {
     for (const [f, field] of FIELDS.entries()) stats[FIELDS.length * i + f] = node.stat[field];
-    if (node.content?.digest !== undefined) digests.set(i, node.content.digest);
+    if (node.content?.digest !== undefined) digests.set(i, bytesOf(node.content.digest));
     if (node.target !== undefined || node.xattrs.length > 0 || node.leftOut > 0)
       rare.set(i, { target: node.target, xattrs: node.xattrs, leftOut: node.leftOut });
   }
@@ -209,11 +209,12 @@ export function fillNodes(
     const pieces = count < 0 ? undefined : piecesOf(columns, piece, count, chunks);
     piece += Math.max(count, 0);
     node.stat = statOf(columns, i);
+    if (node.stat.kind !== 'directory' && node.children.length === 0) node.children = NONE;
     node.known = columns.known[i] === 1 && (count < 0 || pieces !== undefined);
     node.leaf = leaves[columns.leaf[i] as number];
-    if (pieces !== undefined) node.content = { pieces, digest: columns.digests.get(i) };
+    if (pieces !== undefined) node.content = fileContent(pieces, columns.digests.get(i));
     node.target = rare?.target;
-    node.xattrs = rare?.xattrs ?? [];
+    node.xattrs = rare?.xattrs ?? NONE;
     node.leftOut = rare?.leftOut ?? 0;
     nodes.push(node);
   }
@@ -222,21 +223,21 @@ export function fillNodes(
 
 function statOf(columns: NodeColumns, index: number): FileStat {
   const at = FIELDS.length * index;
-  const s = columns.stats;
+  const field = (slot: number): number => compact(columns.stats[at + slot] as number);
   return {
     kind: KINDS[columns.kinds[index] as number] as FileKind,
-    mode: s[at + SLOT.mode] as number,
-    uid: s[at + SLOT.uid] as number,
-    gid: s[at + SLOT.gid] as number,
-    size: s[at + SLOT.size] as number,
-    blocks: s[at + SLOT.blocks] as number,
-    links: s[at + SLOT.links] as number,
-    device: s[at + SLOT.device] as number,
-    inode: s[at + SLOT.inode] as number,
-    mtime: s[at + SLOT.mtime] as number,
-    mtimeNs: s[at + SLOT.mtimeNs] as number,
-    ctime: s[at + SLOT.ctime] as number,
-    ctimeNs: s[at + SLOT.ctimeNs] as number,
+    mode: field(SLOT.mode),
+    uid: field(SLOT.uid),
+    gid: field(SLOT.gid),
+    size: field(SLOT.size),
+    blocks: field(SLOT.blocks),
+    links: field(SLOT.links),
+    device: field(SLOT.device),
+    inode: field(SLOT.inode),
+    mtime: field(SLOT.mtime),
+    mtimeNs: field(SLOT.mtimeNs),
+    ctime: field(SLOT.ctime),
+    ctimeNs: field(SLOT.ctimeNs),
   };
 }
 
@@ -254,9 +255,9 @@ function piecesOf(
     if (chunk === undefined) return undefined;
     const tag = columns.tags.subarray(TAG_BYTES * i, TAG_BYTES * (i + 1));
     found.push({
-      length: columns.pieces[PIECE_SLOTS * i + PIECE.length] as number,
+      length: compact(columns.pieces[PIECE_SLOTS * i + PIECE.length] as number),
       chunk,
-      from: columns.pieces[PIECE_SLOTS * i + PIECE.from] as number,
+      from: compact(columns.pieces[PIECE_SLOTS * i + PIECE.from] as number),
       tag: chunk === null || tag.every((b) => b === 0) ? undefined : tag,
     });
   }

@@ -29,7 +29,7 @@ import {
   UNSCANNED,
 } from './tree.ts';
 
-// The scan cache of a data set whose changes are tracked. Its nodes are stored by segment of the index, in a second file, so that
+// The scan cache of a data set that has many files, or whose changes are tracked. Its nodes are stored by segment of the index, in a second file, so that
 // a capture loads and appends only the segments with changes. The cache file itself lists the segments.
 
 const VERSION = 3;

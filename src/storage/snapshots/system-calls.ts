@@ -75,6 +75,11 @@ export interface FileStat {
   readonly ctimeNs: number;
 }
 
+const NO_XATTRS: readonly Xattr[] = [];
+
+/** The same number, in the form that V8 stores without an allocation if it is small enough. */
+export const compact = (n: number): number => ((n | 0) === n ? n | 0 : n);
+
 const KINDS: Readonly<Record<number, FileKind>> = {
   [constants.S_IFREG]: 'file',
   [constants.S_IFDIR]: 'directory',
@@ -197,9 +202,9 @@ export function statAt(directory: number, name: string): FileStat | undefined {
     links: view.getUint32(STATX.links, true),
     device: view.getUint32(STATX.devMajor, true) * 2 ** 20 + view.getUint32(STATX.devMinor, true),
     inode: wide(STATX.inode),
-    mtime: Number(view.getBigInt64(STATX.mtime, true)),
+    mtime: compact(Number(view.getBigInt64(STATX.mtime, true))),
     mtimeNs: view.getUint32(STATX.mtimeNs, true),
-    ctime: Number(view.getBigInt64(STATX.ctime, true)),
+    ctime: compact(Number(view.getBigInt64(STATX.ctime, true))),
     ctimeNs: view.getUint32(STATX.ctimeNs, true),
   };
 }
@@ -214,7 +219,7 @@ export const isUnchanged = (directory: number, name: string, was: FileStat): boo
   wide(STATX.size) === was.size &&
   wide(STATX.inode) === was.inode;
 
-const wide = (at: number): number => view.getUint32(at, true) + view.getUint32(at + 4, true) * 2 ** 32;
+const wide = (at: number): number => compact(view.getUint32(at, true) + view.getUint32(at + 4, true) * 2 ** 32);
 
 /** An id that no other mount gets until the next boot. Undefined before Linux 6.8. */
 export function uniqueMountId(fd: number): bigint | undefined {
@@ -344,9 +349,9 @@ const within = (directory: number | undefined, name: string): string =>
   directory === undefined ? name : `/proc/self/fd/${directory}/${name}`;
 
 /** The attributes whose names `keep` accepts, up to XATTR_VALUE_BYTES per file. Empty if the file system has none. */
-export function xattrsOf(directory: number, name: string, keep: (name: string) => boolean): Xattr[] {
+export function xattrsOf(directory: number, name: string, keep: (name: string) => boolean): readonly Xattr[] {
   const length = libc.llistxattr(put(first, within(directory, name)), result.at, XATTR_LIST_BYTES);
-  if (length <= 0) return [];
+  if (length <= 0) return NO_XATTRS;
   const names = result.buffer.toString('latin1', 0, length).split('\0').filter(keep).sort();
   const found: Xattr[] = [];
   let remainingBytes = XATTR_VALUE_BYTES;
@@ -356,7 +361,7 @@ export function xattrsOf(directory: number, name: string, keep: (name: string) =
     if (size >= 0 && remainingBytes >= 0)
       found.push({ name: xattr, value: Uint8Array.from(result.buffer.subarray(0, size)) });
   }
-  return found;
+  return found.length === 0 ? NO_XATTRS : found;
 }
 
 /** False if the file system or this process's privileges do not allow it. */

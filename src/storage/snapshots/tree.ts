@@ -44,9 +44,40 @@ export interface Piece {
 export interface FileContent {
   /** In order and without gaps. */
   readonly pieces: readonly Piece[];
-  /** Only for small files, which are read whole. */
-  readonly digest: Uint8Array | undefined;
+  /** A byte string. Only for small files, which are read whole. */
+  readonly digest: string | undefined;
 }
+
+/** The content of a small file, which is its own single piece. A tree may have millions, so it is one small object. */
+export class PackedContent implements FileContent, Piece {
+  readonly length: number;
+  chunk: ChunkId | null;
+  readonly from: number;
+  tag: Uint8Array | undefined;
+  readonly digest: string;
+
+  constructor({ length, chunk, from, tag }: Piece, digest: string) {
+    this.length = length;
+    this.chunk = chunk;
+    this.from = from;
+    this.tag = tag;
+    this.digest = digest;
+  }
+
+  get pieces(): readonly Piece[] {
+    return [this];
+  }
+}
+
+export function fileContent(pieces: readonly Piece[], digest: Uint8Array | undefined): FileContent {
+  if (digest === undefined) return { pieces, digest };
+  return pieces.length === 1
+    ? new PackedContent(pieces[0] as Piece, textOf(digest))
+    : { pieces, digest: textOf(digest) };
+}
+
+/** Shared by all entries that have no children or no attributes. */
+export const NONE = Object.freeze([]) as never[];
 
 export interface TreeNode {
   readonly name: string;
@@ -86,10 +117,10 @@ export const newNode = (name: string, parent: TreeNode | undefined, stat: FileSt
   parent,
   stat,
   known: false,
-  children: [],
+  children: stat.kind === 'directory' ? [] : NONE,
   content: undefined,
   target: undefined,
-  xattrs: [],
+  xattrs: NONE,
   leftOut: 0,
   leaf: undefined,
 });
@@ -139,6 +170,7 @@ export function childNamed(directory: TreeNode, name: string): TreeNode | undefi
 }
 
 export function addChild(directory: TreeNode, child: TreeNode): TreeNode {
+  if (directory.children === NONE) directory.children = [];
   directory.children.splice(placeOf(directory, child.name), 0, child);
   return child;
 }

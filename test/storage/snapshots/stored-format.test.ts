@@ -47,7 +47,7 @@ function fixedTree(): TreeNode {
     parent.children.push(node);
     return node;
   };
-  const content = { pieces: [piece('pack', 11, STAT.size)], digest: new Uint8Array(16).fill(5) };
+  const content = { pieces: [piece('pack', 11, STAT.size)], digest: '\x05'.repeat(16) };
   const xattrs = [{ name: 'user.note', value: Uint8Array.of(1, 2) }];
   add(add(root, 'a', {}, { leftOut: 3 }), 'file\xff', { kind: 'file', links: 2 }, { content, xattrs });
   add(root, 'deleted', { kind: 'whiteout' });
@@ -102,5 +102,5 @@ it('writes the same scan cache as earlier releases, and reads it back', () => {
   expect(hash('sha256', columns)).toBe('857df1ca7e292ce2a75121f9036b9c27ae13d4b05ba4828f76743ddd73e53e2d');
   const file = loadScanCache(path, root, mounts, () => true)?.parts[0]?.root.children[0]?.children[0];
   expect(file?.stat).toEqual({ ...STAT, kind: 'file', links: 2 });
-  expect(file?.content?.pieces).toEqual([piece('pack', 11, STAT.size)]);
+  expect(file?.content?.pieces).toMatchObject([piece('pack', 11, STAT.size)]);
 });
