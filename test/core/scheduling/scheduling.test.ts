@@ -56,7 +56,7 @@ it.each([
   ['data that is in place stays', 0.5, { ranLast: nodeId('id-first') }, 'first'],
 ])('%s', (_, freeGib, data, expected) => {
   const request = {
-    ...want('db', { volumes: [{ name: 'data', path: '/data' }] }),
+    ...want('db', { volumes: [{ name: 'data', path: '/data', readOnly: false }] }),
     ...(data && { data: { ranLast: undefined, holders: [], sizeBytes: 10 * GIB, ...data } }),
   };
   const first = () => machine('first', { freeDiskBytes: freeGib * GIB });
