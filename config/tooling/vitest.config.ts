@@ -1,6 +1,14 @@
 import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 
+// `npm test` runs the projects whose names begin with "quick", `npm run test:e2e` the others, and `npm run soak` all.
+
+/** The few clusters of `npm test`. The ledger's has a real failover. */
+const QUICK_CLUSTERS = ['test/e2e/recovery/ledger.test.ts', 'test/e2e/cli/api.test.ts'];
+
+/** Contracts that start an engine or an SSH server. */
+const SERVER_CONTRACTS = ['test/contract/{runtime-docker,image-store,object-store}.test.ts'];
+
 /** Clusters of processes, which mostly wait: as many at a time as there are processors. */
 const CLUSTERS = ['test/e2e/{cli,data,faults,jobs,recovery,upgrade}/**/*.test.ts', 'test/e2e/*.test.ts'];
 
@@ -8,7 +16,7 @@ const CLUSTERS = ['test/e2e/{cli,data,faults,jobs,recovery,upgrade}/**/*.test.ts
 const PURE = ['test/{core,model,chaos/sim,features/compose,features/jobs,features/rollout}/**/*.test.ts'];
 
 /** These have real machines, engines and processes, whose clocks run: one file after another keeps each of them quiet. */
-const MACHINES = ['adapters/docker', 'adapters/host', 'boot', 'campaign', 'contract', 'e2e', 'integration'].map(
+const MACHINES = ['adapters/docker', 'adapters/host', 'boot', 'campaign', 'e2e', 'integration'].map(
   (folder) => `test/${folder}/**/*.test.ts`,
 );
 
@@ -28,6 +36,7 @@ process.env.NODE_COMPILE_CACHE ??= new URL('../../node_modules/.cache/compiled',
 export default defineConfig({
   root: new URL('../..', import.meta.url).pathname,
   test: {
+    globalSetup: ['config/tooling/leak-check.ts'],
     setupFiles: ['config/tooling/vitest.setup.ts'],
     testTimeout: 60_000,
     hookTimeout: 120_000,
@@ -41,7 +50,7 @@ export default defineConfig({
       {
         extends: true,
         test: {
-          name: 'pure',
+          name: 'quick pure',
           include: PURE,
           isolate: false,
           maxWorkers: availableParallelism(),
@@ -51,16 +60,26 @@ export default defineConfig({
       {
         extends: true,
         test: {
-          name: 'one process',
+          name: 'quick isolated',
           include: ['test/**/*.test.ts'],
-          exclude: [...PURE, ...MACHINES, ...SOAK],
+          exclude: [...PURE, ...MACHINES, ...SOAK, 'test/contract/**'],
           maxWorkers: availableParallelism(),
           sequence: { groupOrder: 0 },
         },
       },
       {
         extends: true,
-        test: { name: 'clusters', include: CLUSTERS, maxWorkers: availableParallelism(), sequence: { groupOrder: 1 } },
+        test: {
+          name: 'quick processes',
+          include: ['test/contract/**/*.test.ts', ...QUICK_CLUSTERS],
+          exclude: SERVER_CONTRACTS,
+          maxWorkers: availableParallelism(),
+          sequence: { groupOrder: 1 },
+        },
+      },
+      {
+        extends: true,
+        test: { name: 'clusters', include: CLUSTERS, exclude: QUICK_CLUSTERS, maxWorkers: availableParallelism(), sequence: { groupOrder: 1 } },
       },
       {
         extends: true,
@@ -70,7 +89,7 @@ export default defineConfig({
         extends: true,
         test: {
           name: 'machines',
-          include: [...MACHINES, ...inSoak(SOAK_ALONE)],
+          include: [...MACHINES, ...SERVER_CONTRACTS, ...inSoak(SOAK_ALONE)],
           exclude: CLUSTERS,
           fileParallelism: false,
           sequence: { groupOrder: 3 },

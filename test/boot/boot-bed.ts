@@ -42,6 +42,7 @@ export class BootBed {
   readonly time = openBootTime();
   readonly #server = createServer((socket) => this.#connected(socket));
   readonly #children: ChildProcess[] = [];
+  readonly #groups: KillTarget[] = [];
   readonly #cgroups: string[] = [];
   #socket: Socket | undefined;
 
@@ -110,7 +111,9 @@ export class BootBed {
     this.#children.push(child);
     const pid = child.pid as number;
     const ended = new Promise<number>((resolve) => child.once('exit', () => resolve(this.time.nowMs())));
-    return { pid, target: { type: 'process-group', pgid: pid, startTicks: readProcStat(pid)?.startTicks ?? 0 }, ended };
+    const target: KillTarget = { type: 'process-group', pgid: pid, startTicks: readProcStat(pid)?.startTicks ?? 0 };
+    this.#groups.push(target);
+    return { pid, target, ended };
   }
 
   /** A process in a cgroup of its own. Needs the `cgroups` prerequisite. */
@@ -161,6 +164,7 @@ export class BootBed {
 
   async dispose(): Promise<void> {
     if (this.#cgroups.length > 0) await killTarget({ type: 'cgroup', paths: this.#cgroups });
+    for (const group of this.#groups) await killTarget(group);
     for (const child of this.#children) {
       if (child.exitCode !== null || child.signalCode !== null) continue;
       const ended = once(child, 'exit');

@@ -86,7 +86,16 @@ async function run(
   const ticks = new TickFiles(dir, new Map(all.map((host) => [`${prefix}-${host}`, host])));
   const network = kind === 'loss' ? { ...LOSSY, seed } : undefined;
   const lab = createHostLab(
-    { hosts, dir: join(dir, prefix), prefix, subnet, docker: true, engineArgs: ticks.engineArgs, network, disks: { layout: 'one' } },
+    {
+      hosts,
+      dir: join(dir, prefix),
+      prefix,
+      subnet,
+      docker: true,
+      engineArgs: ticks.engineArgs,
+      network,
+      disks: { layout: 'one' },
+    },
     { log },
   );
   const fleet = fleetOnHosts(lab);

@@ -14,7 +14,7 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 import { RELEASES, releaseDist } from '../../fixtures/releases.ts';
 
 // A cluster of release 0.2.0 that uses every feature is upgraded one peer at a time; each test continues from the one before.
-//   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm test -- upgrade
+//   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm run test:e2e -- upgrade
 
 const NODES = [1, 2, 3];
 const HANDLER = [process.execPath, new URL('../../fixtures/chain-handler.mjs', import.meta.url).pathname];

@@ -11,7 +11,7 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 import { releaseDist } from '../../fixtures/releases.ts';
 
 // A cluster of release 0.1.0 is upgraded one peer at a time; each test continues from the one before.
-//   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm test -- upgrade
+//   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm run test:e2e -- upgrade
 
 const released = releaseDist('0.1.0');
 
