@@ -50,6 +50,8 @@ export interface Member {
   /** Of a pair, the higher id pings a little later, so that one ping serves both. */
   readonly slackMs: number;
   nextProbeAt: number;
+  /** Its part of `view.delayMs`. The other is this peer's own. */
+  observedDelayMs: number;
   /** When its next sign of life is expected. Undefined if a gap would say nothing about its speed. */
   expectedAt: number | undefined;
   /** Unanswered ping. */
@@ -102,6 +104,7 @@ export interface Context {
   /** Lifeguard's local health multiplier minus one: 0 = healthy. */
   health: number;
   healthAt: number;
+  meanLateMs: number;
   isolatedAt: number;
   /** Updates and messages about or from peers that are not admitted. */
   ignored: number;
@@ -147,6 +150,7 @@ export function newMember(ctx: Context, id: NodeId): Member {
     monitored: false,
     slackMs: ctx.self < id ? 0 : Math.ceil(ctx.config.probeIntervalMs / 10),
     nextProbeAt: ctx.now + FIRST_CONTACT_MS + ctx.rng.int(0, ctx.config.probeIntervalMs),
+    observedDelayMs: 0,
     expectedAt: undefined,
     pingDeadline: undefined,
     check: undefined,

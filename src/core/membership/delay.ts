@@ -18,6 +18,21 @@ export function nextDelayMs(delayMs: number, sinceMs: number, lateMs: number): n
   return next < NEGLIGIBLE_MS ? 0 : next;
 }
 
+/** Timers of an idle machine are less late than this on average. */
+const USUAL_LATE_MS = 8;
+/** Where each wake-up waits 30 ms for a CPU, a garbage collection takes seconds. */
+const OWN_MARGIN = 200;
+/** A stall counts for no more than this, so the average rises only if most timers are late. */
+const MAX_TICK_SAMPLE_MS = 40;
+const TICKS_AVERAGED = 16;
+
+/** The moving average of how late this peer's own timers are. */
+export const nextMeanLateMs = (meanMs: number, lateMs: number): number =>
+  meanMs + (Math.min(lateMs, MAX_TICK_SAMPLE_MS) - meanMs) / TICKS_AVERAGED;
+
+/** What a peer that is short of CPU allows every member. */
+export const ownDelayMs = (meanLateMs: number): number => OWN_MARGIN * Math.max(0, meanLateMs - USUAL_LATE_MS);
+
 /** The allowance for the fastest majority of the voters, this peer included. One slow voter, even the master, does not raise it. */
 export function majorityDelayMs(views: ReadonlyMap<NodeId, MemberView>, voters: readonly NodeId[]): number {
   const delays = voters.map((id) => views.get(id)?.delayMs ?? 0);

@@ -26,6 +26,7 @@ import {
   overhear,
   probe,
 } from './probing.ts';
+import { nextMeanLateMs } from './delay.ts';
 import { announce, piggyback, pushPull, Spread, selfUpdate } from './dissemination.ts';
 import { heardOnTopic, publishBatch, publishReport } from './relay.ts';
 import type { MembershipConfig, MembershipEffect, MembershipEvent, MembershipMessage, MemberView } from './types.ts';
@@ -107,6 +108,7 @@ class SwimMembership implements Membership {
       seq: 0,
       health: 0,
       healthAt: 0,
+      meanLateMs: 0,
       isolatedAt: Number.NEGATIVE_INFINITY,
       ignored: 0,
     };
@@ -143,6 +145,7 @@ class SwimMembership implements Membership {
     const ctx = this.#ctx;
     switch (event.type) {
       case 'tick':
+        ctx.meanLateMs = nextMeanLateMs(ctx.meanLateMs, event.lateMs);
         this.#tick();
         return;
       case 'peers': {

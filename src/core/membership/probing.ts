@@ -10,6 +10,7 @@ import {
   DIAL_EVERY_MS,
   healthy,
   INDIRECT_EVERY_MS,
+  inTime,
   MAX_WAITERS,
   type Member,
   meet,
@@ -19,7 +20,7 @@ import {
   settled,
   windowMs,
 } from './context.ts';
-import { nextDelayMs } from './delay.ts';
+import { nextDelayMs, ownDelayMs } from './delay.ts';
 import { ownEvidence } from './evidence.ts';
 import { announce, piggyback, updatesOf } from './dissemination.ts';
 import { report } from './relay.ts';
@@ -32,7 +33,8 @@ import { report } from './relay.ts';
 export function hear(ctx: Context, m: Member): void {
   const isMeasured = m.monitored && m.view.connected && !settled(m.view.status);
   const lateMs = isMeasured && m.expectedAt !== undefined ? ctx.now - m.expectedAt : 0;
-  m.view.delayMs = nextDelayMs(m.view.delayMs, ctx.now - (m.view.lastHeardAt ?? 0), lateMs);
+  m.observedDelayMs = nextDelayMs(m.observedDelayMs, ctx.now - (m.view.lastHeardAt ?? 0), lateMs);
+  m.view.delayMs = Math.max(m.observedDelayMs, ownDelayMs(ctx.meanLateMs));
   m.expectedAt = isMeasured ? ctx.now + ctx.probeIntervalMs + m.slackMs + ctx.config.lateTickMs : undefined;
   m.view.lastHeardAt = ctx.now as MonoMs;
   meet(ctx, m, 'first contact');
@@ -229,7 +231,7 @@ export function refreshAccusers(ctx: Context, m: Member): void {
 export function showClaims(ctx: Context, m: Member, evidence: () => readonly string[]): void {
   if (settled(m.view.status)) return;
   const own = m.claims.get(ctx.self)?.kind;
-  if (own === undefined && healthy(ctx, m)) return;
+  if (own === undefined && (healthy(ctx, m) || (m.view.delayMs > 0 && inTime(ctx, m)))) return;
   let agentDown = own === 'agent-down';
   let suspect = own === 'suspect';
   for (const [who, c] of m.claims) {

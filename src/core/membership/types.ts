@@ -51,7 +51,7 @@ export interface MemberView {
   readonly since: MonoMs;
   /** Last sign of life of the agent received here directly; undefined = never. */
   readonly lastHeardAt: MonoMs | undefined;
-  /** Added to the timeouts for this member, because its answers have been late. */
+  /** Added to the timeouts for this member, because its answers or this peer's own timers have been late. */
   readonly delayMs: number;
   /** Peers (self included) whose own probes accuse it now. */
   readonly accusers: readonly NodeId[];

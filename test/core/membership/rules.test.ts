@@ -268,6 +268,50 @@ describe('accusation', () => {
   });
 });
 
+describe('timeouts follow observed delay', () => {
+  /** How long B stays silent until it is no longer alive. */
+  function patienceMs(bench: Bench): number {
+    bench.ack(B);
+    const from = bench.now;
+    while (bench.status(B) === 'alive') bench.pass(10, [C, D]);
+    return bench.now - from;
+  }
+  function late(bench: Bench, times: number, gapMs: number): Bench {
+    for (let i = 0; i < times; i++) {
+      bench.ack(B);
+      bench.pass(gapMs, [C, D], [B, C, D]);
+    }
+    return bench;
+  }
+  const usualMs = patienceMs(new Bench());
+
+  it('one late answer adds its lateness, repeated ones five times that, and time takes it away', () => {
+    expect(patienceMs(late(new Bench(), 1, 700)) - usualMs).toBeCloseTo(200, -2);
+    expect(patienceMs(late(new Bench(), 20, 700)) - usualMs).toBeCloseTo(1000, -2);
+    const recovered = late(new Bench(), 20, 700);
+    recovered.pass(300_000, [B, C, D]);
+    expect(patienceMs(recovered)).toBeCloseTo(usualMs, -2);
+  });
+
+  it("another peer's claim does not shorten the allowance", () => {
+    const bench = late(new Bench(), 20, 700);
+    bench.ack(B);
+    const asked = sends(bench.pass(900, [C, D], [B, C, D]), 'ping-req').at(-1);
+    const seq = asked?.type === 'send' && 'seq' in asked.message ? asked.message.seq : -1;
+    bench.from(C, { type: 'ping-req-ack', seq, target: B, agent: false, boot: true });
+    expect([seq > 0, bench.status(B)]).toEqual([true, 'alive']);
+  });
+
+  it.each([
+    ['a peer whose timers are all 30 ms late waits seconds longer', () => 30, 4000],
+    ['a peer with one late timer in ten waits as usual', (i: number) => (i % 10 === 0 ? 90 : 0), 0],
+  ])('%s', (_, lateMs, addedMs) => {
+    const bench = new Bench();
+    for (let i = 0; i < 100; i++) bench.step({ type: 'tick', lateMs: durationMs(lateMs(i)) });
+    expect(patienceMs(bench) - usualMs).toBeCloseTo(addedMs, -3);
+  });
+});
+
 describe('local health (Lifeguard IV-A)', () => {
   it('a late tick accuses nobody in its turn, raises local health and gives everybody a fresh deadline', () => {
     const bench = new Bench();
