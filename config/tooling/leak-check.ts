@@ -47,12 +47,22 @@ export function leftovers(run: string): string[] {
   ];
 }
 
-export function setup(): () => Promise<void> {
+/** Mounts, devices and namespaces do not say whose they are. */
+function hasOtherRun(run: string): boolean {
+  const environments = names('/proc').filter((pid) => /^\d+$/.test(pid)).map((pid) => text(`/proc/${pid}/environ`));
+  return environments.some((one) => one.includes('VITEST=true') && !one.includes(run));
+}
+
+export function setup(): (() => Promise<void>) | undefined {
+  // Each project calls this.
+  if (process.env[MARK] !== undefined) return undefined;
   const run = randomUUID();
   process.env[MARK] = run;
   const before = new Set(leftovers(run));
-  const added = (): string[] => leftovers(run).filter((one) => !before.has(one));
   return async () => {
+    const isAlone = !hasOtherRun(run);
+    if (!isAlone) process.stderr.write('Other tests are running, so only processes are checked for leftovers.\n');
+    const added = (): string[] => (isAlone ? leftovers(run) : processes(run)).filter((one) => !before.has(one));
     for (const end = Date.now() + GRACE_MS; added().length > 0 && Date.now() < end; ) await delay(200);
     const left = added();
     if (left.length === 0) return;
