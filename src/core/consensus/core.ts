@@ -107,6 +107,8 @@ export interface Core {
   readonly votes: Map<NodeId, boolean>;
   /** Own vote counts once this batch is durable. */
   votePersistId: number;
+  /** When this peer last voted for itself. */
+  votedAt: MonoMs;
   /** Pre-votes refused because a leader was heard: granted after all if it is lost. */
   readonly refusedPreVotes: Map<NodeId, number>;
 
@@ -208,6 +210,7 @@ export function createCore(options: ConsensusOptions, now: MonoMs): Core {
     wasLate: false,
     votes: new Map(),
     votePersistId: 0,
+    votedAt: LONG_AGO,
     refusedPreVotes: new Map(),
     haveVoted: new Set(history.flatMap((h) => electorsOf(h.membership))),
     claims: new Map(),

@@ -36,7 +36,9 @@ export function onLeaderLost(c: Core): void {
 /** A follower whose timer is late was not running, and perhaps its leader was not either. It waits two more heartbeats, once. */
 export function onElectionTimeout(c: Core): void {
   const { heartbeatMs } = c.config;
-  if (c.leader !== null && !c.wasLate && c.now - c.electionAt > heartbeatMs) {
+  // Its requests leave only once its own vote is durable.
+  if (c.role === 'candidate' && !c.votes.has(c.self)) resetCampaign(c);
+  else if (c.leader !== null && !c.wasLate && c.now - c.electionAt > heartbeatMs) {
     c.wasLate = true;
     c.electionAt = (c.now + 2 * heartbeatMs) as MonoMs;
   } else startPreVote(c);
@@ -71,6 +73,7 @@ export function startElection(c: Core, transfer: boolean): void {
   c.votes.clear();
   // Counted, like anybody's vote, only when it is durable: the batch this step is about to ask for.
   c.votePersistId = c.persistId + 1;
+  c.votedAt = c.now;
   resetCampaign(c);
   askVotes(c, false, transfer, c.term);
 }
@@ -174,7 +177,11 @@ export function onVoteReply(c: Core, from: NodeId, m: VoteReply): void {
 /** Also called when a batch became durable: the own vote may be in it. */
 export function tally(c: Core): void {
   if (c.role !== 'candidate') return;
-  if (!hardStatePending(c) && c.persistedId >= c.votePersistId) c.votes.set(c.self, true);
+  if (!c.votes.has(c.self) && !hardStatePending(c) && c.persistedId >= c.votePersistId) {
+    c.votes.set(c.self, true);
+    // The others have yet to write their votes, to disks that may be as slow as this one.
+    c.electionAt = (c.electionAt + 2 * (c.now - c.votedAt)) as MonoMs;
+  }
   if (hasQuorum(c.membership, (id) => c.votes.get(id) === true)) becomeLeader(c);
 }
 

@@ -44,6 +44,16 @@ test("a task starts while the master's disk is stalled", () => {
   expect(runs('new')).toBe(true);
 });
 
+test('where every write takes half a second, one term is enough to replace a master', () => {
+  const { world, master, follower, other } = cluster('election');
+  const term = master.peer?.consensus().term ?? 0;
+  world.fsyncMs = () => 500;
+  master.powerOff();
+  world.run(world.now + 3000);
+  expect([follower, other]).toContain(world.leader());
+  expect(world.leader()?.peer?.consensus().term).toBe(term + 1);
+});
+
 const SLOW = { kind: 'disk-slow', affects: [], cause: 'its disk is slow', remedy: 'use a faster one' };
 
 test('a master that reports a slow disk hands over to a voter that does not, and keeps its task', () => {
