@@ -133,8 +133,9 @@ describe('no false deaths', () => {
         expect(changesTo(net, 'dead'), `seed ${seed}`).toEqual([]);
         agentDown += changesTo(net, 'agent-down').length;
       }
-      // The stalls were seen for what they are.
-      expect(agentDown).toBeGreaterThan(1000);
+      // The first stalls were seen for what they are, and later ones were allowed for.
+      expect(agentDown).toBeGreaterThan(10);
+      expect(agentDown).toBeLessThan(1000);
     },
   );
   it('a stalled agent accuses nobody when it wakes, and knows that it is not well', () => {
