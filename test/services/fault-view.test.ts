@@ -3,6 +3,7 @@ import { faultAlerts } from '../../src/features/webhooks/conditions.ts';
 import { monoMs, taskId } from '../../src/model/ids.ts';
 import type { MachineFault } from '../../src/model/machine-faults.ts';
 import type { TaskRecord } from '../../src/model/records.ts';
+import { delayFaults } from '../../src/services/api/fault-view.ts';
 import { createMetrics } from '../../src/services/api/metrics.ts';
 import { look, viewNode, viewTask } from '../../src/services/api/views.ts';
 import { A, B } from '../core/lease/fixtures.ts';
@@ -32,6 +33,7 @@ function seenWith(fault: MachineFault) {
   const driver = { peer, persistence: { batches: 0 }, rejects: new Map() };
   return {
     h,
+    delays: () => delayFaults(peer, B),
     node: () => viewNode(peer, B, monoMs(0)),
     task: () => viewTask(look(peer, new Map()), h.state.tasks.get(taskId('t')) as TaskRecord),
     metrics: createMetrics({
@@ -66,4 +68,11 @@ test.each<[string, MachineFault]>([
   const { node, task } = seenWith(fault);
   expect(task()).toMatchObject({ state: 'running', error: '' });
   expect(node().condition).not.toBe('ok');
+});
+
+test.each(['disk-slow', 'peer-starved'])('%s is listed for `why`, and leaves the task running', (kind) => {
+  const fault = { kind, affects: [], cause: 'it is slow', remedy: 'relieve it' };
+  const { delays, task } = seenWith(fault);
+  expect([delays(), task().state]).toEqual([[fault], 'running']);
+  expect(seenWith(DISK).delays()).toEqual([]);
 });
