@@ -1,3 +1,4 @@
+import { majorityDelayMs } from '../../core/membership/delay.ts';
 import type { LogEntry, Membership, RaftMessage } from '../../core/consensus/types.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { formatGeneration } from '../../model/generation.ts';
@@ -94,6 +95,8 @@ export class Watch {
     for (const m of world.machines) {
       const view = m.peer?.consensus();
       if (m.frozen || view?.role !== 'leader') continue;
+      const delayMs = majorityDelayMs(m.peer?.members() ?? new Map(), view.membership.voters);
+      if (world.now - world.disturbedAt < QUIET_MS + delayMs) continue;
       if (!quorum(view.membership, (id) => this.#inReach(m, id)))
         throw new InvariantViolation('a leader reaches a majority', `${m.id} leads term ${view.term}, cut off`);
     }
