@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 
 // Vitest's global setup: a run that leaves a process, mount, loop device or network namespace behind fails and names it.
 
-const MARK = 'TASKORG_TEST_RUN';
+const MARK = 'TEST_RUN_ID';
 /** Processes that were told to end, and loop devices that were detached, take a moment to go. */
 const GRACE_MS = 10_000;
 
