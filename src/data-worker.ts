@@ -1,3 +1,4 @@
+import { flushCompileCache } from 'node:module';
 import { parentPort, workerData } from 'node:worker_threads';
 import type { WorkerStart } from './adapters/worker/data-worker-file.ts';
 
@@ -51,3 +52,5 @@ switch (role) {
   default:
     throw new Error(`no worker has the role "${role}"`);
 }
+// Otherwise it is written when the thread ends, which wakes the disk of an idle machine or never happens.
+flushCompileCache();
