@@ -53,7 +53,7 @@ export const execOptions = (command: string[], more: Partial<ExecOptions> = {}):
 
 /** A machine with one process runtime at a time; `restart` is the death of the agent and the start of the next one. */
 export class Machine {
-  readonly dataDir = mkdtempSync(join(tmpdir(), 'task-org-process-'));
+  readonly dataDir: string;
   readonly warnings: string[] = [];
   targets: KillTarget[] = [];
   runtime: Runtime;
@@ -61,7 +61,8 @@ export class Machine {
   #waiting: (() => void)[] = [];
   #watching = new AbortController();
 
-  constructor() {
+  constructor(parent = tmpdir()) {
+    this.dataDir = mkdtempSync(join(parent, 'task-org-process-'));
     this.runtime = this.#open();
   }
 

@@ -232,7 +232,7 @@ describe('logs', () => {
       never,
     )) {
       seen.push(new TextDecoder().decode(data));
-      sampler.sample(1000 + next);
+      await sampler.sample(1000 + next);
       await sampler.rotate();
       if (next < numbers.length) writer.stdin.write(`${numbers[next++]}\n`);
       else writer.stdin.end();

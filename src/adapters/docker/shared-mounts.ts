@@ -26,7 +26,7 @@ export async function resolveMounts(
     const plain = Mounts[at];
     if (subPath !== undefined) {
       const dir = shared ?? (await volumeDirectory(api, owner, replica, name, AbortSignal.timeout(ENGINE_TIMEOUT_MS)));
-      Mounts[at] = { Type: 'bind', Source: resolveSubPath(dir, subPath), Target: path, ReadOnly: readOnly };
+      Mounts[at] = { Type: 'bind', Source: await resolveSubPath(dir, subPath), Target: path, ReadOnly: readOnly };
       // `docker volume prune` removes a volume that is only reached through a bind.
       if (shared === undefined && subPath === SEED_CONTENT)
         Mounts.push({ ...plain, Target: `/dev/.task-org-${at}`, ReadOnly: true });

@@ -1,5 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { closeSync, openSync, readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
+import { type FileHandle, open, writeFile } from 'node:fs/promises';
 import { constants } from 'node:os';
 import { join } from 'node:path';
 import type { Writable } from 'node:stream';
@@ -58,21 +59,21 @@ export const EXIT_FILE = 'exit';
 /** Starts the launcher of a replica, its output appended to `stdout.log` and `stderr.log` in `dir`, waiting at its gate. */
 export async function launchReplica(dir: string, options: LaunchOptions): Promise<LaunchedReplica> {
   const { stdinFile } = options;
-  const fds: number[] = [];
+  const files: FileHandle[] = [];
   try {
     for (const [name, flags] of [
       ['stdout.log', 'a'],
       ['stderr.log', 'a'],
       [EXIT_FILE, 'w'],
     ] as const)
-      fds.push(openSync(join(dir, name), flags, 0o600));
-    if (stdinFile !== undefined) fds.push(openSync(stdinFile, 'r'));
-    const [out, err, exit, input] = fds as [number, number, number, number?];
+      files.push(await open(join(dir, name), flags, 0o600));
+    if (stdinFile !== undefined) files.push(await open(stdinFile, 'r'));
+    const [out, err, exit, input] = files.map(({ fd }) => fd) as [number, number, number, number?];
     const { child, ...launched } = await launch(LAUNCHER, [input ?? 'ignore', out, err, 'pipe', exit], options);
     child.unref();
     return { ...launched, exited: new Promise((resolve) => child.once('exit', () => resolve())) };
   } finally {
-    for (const fd of fds) closeSync(fd);
+    await Promise.all(files.map((file) => file.close()));
   }
 }
 
@@ -130,8 +131,8 @@ export function readExit(dir: string): { readonly begun: boolean; readonly code:
 }
 
 /** Notes an exit code in the launcher's stead, so that the next agent tells the same. */
-export function noteExit(dir: string, code: number): void {
-  writeFileSync(join(dir, EXIT_FILE), `run\n${code}\n`, { mode: 0o600 });
+export function noteExit(dir: string, code: number): Promise<void> {
+  return writeFile(join(dir, EXIT_FILE), `run\n${code}\n`, { mode: 0o600 });
 }
 
 /** The launcher's child, the command; undefined when there is none (yet, or any more). */

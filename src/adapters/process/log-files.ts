@@ -1,5 +1,4 @@
 import {
-  appendFileSync,
   closeSync,
   openSync,
   readFileSync,
@@ -10,7 +9,7 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs';
-import { open, rm } from 'node:fs/promises';
+import { appendFile, open, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 // A process replica writes its output to plain files, so that it needs no agent. A file that has grown to LOG_FILE_BYTES is
@@ -61,7 +60,7 @@ export class LogSampler {
   readonly #dir: string;
   readonly #limitBytes: number;
   readonly #seen = new Map<Stream, number>();
-  #rotating = false;
+  #last: Promise<unknown> = Promise.resolve();
 
   constructor(dir: string, limitBytes = LOG_FILE_BYTES) {
     this.#dir = dir;
@@ -69,30 +68,38 @@ export class LogSampler {
     for (const stream of STREAMS) this.#seen.set(stream, lastSize(timesOf(dir, stream)));
   }
 
-  sample(nowMs: number): void {
+  sample(nowMs: number): Promise<void> {
+    return this.#inTurn(() => this.#sample(nowMs));
+  }
+
+  rotate(): Promise<void> {
+    return this.#inTurn(() => this.#rotate());
+  }
+
+  #inTurn(work: () => Promise<void>): Promise<void> {
+    const done = this.#last.then(work);
+    this.#last = done.catch(() => {});
+    return done;
+  }
+
+  async #sample(nowMs: number): Promise<void> {
     for (const stream of STREAMS) {
       const size = sizeOf(fileOf(this.#dir, stream));
       if (size === this.#seen.get(stream)) continue;
       this.#seen.set(stream, size);
       const times = timesOf(this.#dir, stream);
-      appendFileSync(times, `${nowMs} ${size}\n`, { mode: 0o600 });
-      if (sizeOf(times) > TIMES_FILE_BYTES) thin(times);
+      await appendFile(times, `${nowMs} ${size}\n`, { mode: 0o600 });
+      if (sizeOf(times) > TIMES_FILE_BYTES) await thin(times);
     }
   }
 
-  async rotate(): Promise<void> {
-    if (this.#rotating) return;
-    this.#rotating = true;
-    try {
-      for (const stream of STREAMS) {
-        const path = fileOf(this.#dir, stream);
-        if (sizeOf(path) < this.#limitBytes) continue;
-        await rotateFile(path, this.#limitBytes);
-        renameSync(timesOf(this.#dir, stream), `${timesOf(this.#dir, stream)}.1`);
-        this.#seen.set(stream, 0);
-      }
-    } finally {
-      this.#rotating = false;
+  async #rotate(): Promise<void> {
+    for (const stream of STREAMS) {
+      const path = fileOf(this.#dir, stream);
+      if (sizeOf(path) < this.#limitBytes) continue;
+      await rotateFile(path, this.#limitBytes);
+      await rename(timesOf(this.#dir, stream), `${timesOf(this.#dir, stream)}.1`);
+      this.#seen.set(stream, 0);
     }
   }
 }
@@ -177,9 +184,10 @@ function lastSize(times: string): number {
   return readTimes(times).at(-1)?.size ?? 0;
 }
 
-function thin(times: string): void {
-  const lines = readFileSync(times, 'latin1').trim().split('\n');
+async function thin(times: string): Promise<void> {
+  const lines = (await readFile(times, 'latin1')).trim().split('\n');
   // The last one stays, whichever it is.
   const kept = lines.filter((_, i) => (lines.length - 1 - i) % 2 === 0);
-  writeFileSync(times, `${kept.join('\n')}\n`, { mode: 0o600 });
+  await writeFile(`${times}.tmp`, `${kept.join('\n')}\n`, { mode: 0o600 });
+  await rename(`${times}.tmp`, times);
 }

@@ -91,8 +91,8 @@ export class ProcessReplica {
     this.exitCode = noted ?? KILLED;
     this.oomKilled = this.exitCode !== 0 && wasOomKilled(this.record.cgroupDirs);
     try {
-      if (noted === undefined) noteExit(this.dir, KILLED);
-      this.logs.sample(Date.now());
+      if (noted === undefined) await noteExit(this.dir, KILLED);
+      await this.logs.sample(Date.now());
     } catch {
       // a full disk: the next agent will conclude the same
     }

@@ -29,7 +29,7 @@ import { cgroupMounts } from './cgroup-fs.ts';
 import { findCommand } from './command-path.ts';
 import { changeLimits, parentCgroupName, replicaCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
 import { type ReadLogsOptions, readReplicaLogs } from './replica-logs.ts';
-import { readRecord, recordDirectories, removeReplicaDirectory, writeRecord } from './replica-record.ts';
+import { readRecord, recordDirectories, writeRecord } from './replica-record.ts';
 import { CpuPins, usableCores } from './cpu-pins.ts';
 import { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
@@ -89,6 +89,7 @@ class ProcessRuntime implements Runtime {
   /** Runs only while there are replicas. */
   #timer: NodeJS.Timeout | undefined;
   #looks = 0;
+  #isSampling = false;
   #closed = false;
 
   constructor(options: ProcessRuntimeOptions) {
@@ -122,7 +123,7 @@ class ProcessRuntime implements Runtime {
 
   async prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted();
-    const { cwd, env } = prepareEnvironment(this.#o.dataDir, replica, [], resolveUser(replica.spec.user));
+    const { cwd, env } = await prepareEnvironment(this.#o.dataDir, replica, [], resolveUser(replica.spec.user));
     const command = [...replica.spec.command, ...replica.spec.args][0] ?? '';
     if (findCommand(command, env.PATH ?? '', cwd)) return;
     throw new TaskOrgError(
@@ -187,7 +188,7 @@ class ProcessRuntime implements Runtime {
     } catch (error) {
       // A former run stays to be seen, with its logs.
       if (!before) await rm(dir, { recursive: true, force: true });
-      else noteExit(dir, before.exitCode ?? KILLED);
+      else await noteExit(dir, before.exitCode ?? KILLED);
       if (signal.aborted)
         throw new TaskOrgError('aborted', `start of ${replicaId} was called off`, { cause: error, retryable: true });
       throw error;
@@ -245,7 +246,7 @@ class ProcessRuntime implements Runtime {
       await Promise.race([Promise.all(replica.readers), delay(LAST_READ_MS, undefined, { ref: false })]);
     if (this.#replicas.get(replica.replicaId) === replica) this.#replicas.delete(replica.replicaId);
     if (keep) await setAside(this.#o.dataDir, replica.replicaId, replica.dir);
-    else await removeReplicaDirectory(replica.dir);
+    else await rm(replica.dir, { recursive: true, force: true });
   }
 
   /** A run ended: what is left is ended too, then everybody is told, once. */
@@ -291,7 +292,7 @@ class ProcessRuntime implements Runtime {
     const unmet = changeLimits(record.cgroupDirs, { cpus, pins, memoryBytes }, this.#ctx.pins.all);
     if (unmet.length > 0)
       throw new TaskOrgError('refused', `the kernel did not accept the limit on ${unmet.join(' and ')}`);
-    writeRecord(dir, Object.assign(record, { pins: pins ?? '', memoryBytes }));
+    await writeRecord(dir, Object.assign(record, { pins: pins ?? '', memoryBytes }));
   }
 
   async stats(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
@@ -416,24 +417,27 @@ class ProcessRuntime implements Runtime {
       clearInterval(this.#timer);
       this.#timer = undefined;
     }
-    const sample = this.#looks++ % LOOKS_PER_LOG_SAMPLE === 0;
-    for (const replica of this.#replicas.values()) {
-      if (!replica.running || this.#closed) continue;
-      if (!replica.isAlive()) void this.#over(replica);
-      else if (sample) void this.#sampleLogs(replica);
-    }
+    for (const replica of this.#replicas.values())
+      if (replica.running && !this.#closed && !replica.isAlive()) void this.#over(replica);
+    if (this.#looks++ % LOOKS_PER_LOG_SAMPLE === 0 && !this.#isSampling) void this.#sampleLogs();
   }
 
-  async #sampleLogs(replica: ProcessReplica): Promise<void> {
-    try {
-      replica.logs.sample(Date.now());
-      await replica.logs.rotate();
-    } catch (error) {
-      this.#o.log.warn(
-        { copyId: replica.replicaId, error: String(error) },
-        'log of a process replica could not be rotated',
-      );
+  /** One replica at a time, so that a stalled disk holds one thread of the pool. */
+  async #sampleLogs(): Promise<void> {
+    this.#isSampling = true;
+    for (const replica of [...this.#replicas.values()]) {
+      if (!replica.running || this.#closed) continue;
+      try {
+        await replica.logs.sample(Date.now());
+        await replica.logs.rotate();
+      } catch (error) {
+        this.#o.log.warn(
+          { copyId: replica.replicaId, error: String(error) },
+          'log of a process replica could not be rotated',
+        );
+      }
     }
+    this.#isSampling = false;
   }
 }
 

@@ -1,10 +1,8 @@
-import { renameSync, rmSync, writeFileSync } from 'node:fs';
-import { readdir, readFile, rm } from 'node:fs/promises';
+import { readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import { PortSpec } from '../../model/task-spec.ts';
-import { fileOf, STREAMS, sizeOf } from './log-files.ts';
 
 // The record of a process replica. It is written before the command runs, so that a restarted agent finds every replica. It is
 // not fsynced: a power cut also ends the replica, so a lost record is still correct.
@@ -39,10 +37,10 @@ const validator = Compile(ReplicaRecord);
 
 const RECORD_FILE = 'record.json';
 
-export function writeRecord(dir: string, record: ReplicaRecord): void {
+export async function writeRecord(dir: string, record: ReplicaRecord): Promise<void> {
   const path = join(dir, RECORD_FILE);
-  writeFileSync(`${path}.tmp`, JSON.stringify(record), { mode: 0o600 });
-  renameSync(`${path}.tmp`, path);
+  await writeFile(`${path}.tmp`, JSON.stringify(record), { mode: 0o600 });
+  await rename(`${path}.tmp`, path);
 }
 
 /** Undefined: no record, or one that is not ours to understand. */
@@ -74,14 +72,6 @@ export async function fullEnv({ env, secretEnv, pid }: ReplicaRecord): Promise<R
 export function parseRecord(text: string): ReplicaRecord | undefined {
   const value: unknown = JSON.parse(text);
   return validator.Check(value) ? value : undefined;
-}
-
-/** Deleting smaller logs is quicker than handing the work to another thread. */
-const SMALL_LOG_BYTES = 64 * 1024;
-
-export async function removeReplicaDirectory(dir: string): Promise<void> {
-  const isSmall = STREAMS.every((stream) => sizeOf(fileOf(dir, stream)) < SMALL_LOG_BYTES);
-  await (isSmall ? rmSync : rm)(dir, { recursive: true, force: true });
 }
 
 export async function recordDirectories(replicasDir: string): Promise<string[]> {

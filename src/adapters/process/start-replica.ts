@@ -1,4 +1,5 @@
-import { mkdirSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
+import { mkdir } from 'node:fs/promises';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { oomScoreOf } from '../../model/oom-score.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
@@ -53,12 +54,12 @@ export async function startReplica(
   let group: ReplicaCgroup | undefined;
   let target: KillTarget | undefined;
   try {
-    mkdirSync(dir, { recursive: true, mode: 0o700 });
+    await mkdir(dir, { recursive: true, mode: 0o700 });
     const user = resolveUser(spec.user);
     const ports = ctx.isolated
       ? spec.ports.map((p) => ({ ...p, host: p.host || p.container }))
       : await ctx.ports.choose(replicaId, desired, formerPorts);
-    const around = prepareEnvironment(ctx.dataDir, desired, ports, user);
+    const around = await prepareEnvironment(ctx.dataDir, desired, ports, user);
     if (user.uid !== null && (statSync(ctx.dataDir).mode & 0o001) === 0)
       ctx.log.warn(
         { copyId: replicaId, user: spec.user },
@@ -100,7 +101,7 @@ export async function startReplica(
     // The launcher stands in its cgroup before that is registered: a kill from then on cannot miss it.
     const entered = await enter(ctx, group, replicaId, launched.pid);
     if (!entered) record.killPaths = [];
-    writeRecord(dir, record);
+    await writeRecord(dir, record);
     const unmet = entered ? (group?.unmet ?? []) : limitsOf(desired);
     if (unmet.length > 0)
       ctx.log.warn(

@@ -1,5 +1,5 @@
-import { chownSync, lstatSync, mkdirSync, readlinkSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
-import { mkdir, rename } from 'node:fs/promises';
+import { readlinkSync, lstatSync, realpathSync } from 'node:fs';
+import { chown, mkdir, rename, rm, symlink } from 'node:fs/promises';
 import { dirname, join, relative, resolve } from 'node:path';
 import { parseReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
@@ -24,15 +24,15 @@ const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/b
  * Makes the work directory of the replica's slot (kept over restarts and generations) and its volumes, and the environment
  * that names them. A volume mounted at `/data` is `data` in the work directory and TASKORG_VOLUME_<NAME>.
  */
-export function prepareEnvironment(
+export async function prepareEnvironment(
   dataDir: string,
   replica: DesiredReplica,
   ports: ObservedReplica['ports'],
   user: { readonly uid: number | null; readonly gid: number | null },
-): Environment {
+): Promise<Environment> {
   const { spec } = replica;
   const work = workDirectory(dataDir, replica);
-  makeFor(work, user);
+  await makeFor(work, user);
   const env: Record<string, string> = { PATH: DEFAULT_PATH, HOME: work };
   for (const name of INHERITED) if (process.env[name] !== undefined) env[name] = process.env[name];
   for (const port of ports) env[`PORT_${port.container}`] ??= String(port.host);
@@ -46,17 +46,17 @@ export function prepareEnvironment(
   if (replica.gpuIds !== undefined) env.TASKORG_GPUS = replica.gpuIds.join(',');
   for (const volume of spec.volumes) {
     const root = replica.sharedVolumes?.get(volume.name) ?? volumeDirectory(dataDir, replica, volume.name);
-    makeFor(root, user);
-    const dir = volume.subPath === undefined ? root : resolveSubPath(root, volume.subPath);
+    await makeFor(root, user);
+    const dir = volume.subPath === undefined ? root : await resolveSubPath(root, volume.subPath);
     env[`TASKORG_VOLUME_${volume.name.replace(/[^A-Za-z0-9]/g, '_').toUpperCase()}`] = dir;
-    linkVolume(work, volume.path, dir);
+    await linkVolume(work, volume.path, dir);
   }
   env.TASKORG_TASK = spec.name;
   env.TASKORG_SLOT = String(replica.slot);
   env.TASKORG_GENERATION = formatGeneration(replica.generation);
   env.TASKORG_WORKDIR = work;
   const cwd = resolve(work, spec.workdir);
-  if (cwd === work || cwd.startsWith(`${work}/`)) makeFor(cwd, user);
+  if (cwd === work || cwd.startsWith(`${work}/`)) await makeFor(cwd, user);
   return { cwd, env };
 }
 
@@ -90,7 +90,7 @@ const volumeDirectory = (dataDir: string, replica: DesiredReplica, name: string)
   partDirectory(replica.dataRoot ?? dataDir, dataSetOf(replica.spec.name, replica.slot), `volume/${name}`);
 
 /** The directories that hold the slot's data. Their part names are the same on every machine. */
-export function dataParts(dataDir: string, replica: DesiredReplica): DataPart[] {
+export async function dataParts(dataDir: string, replica: DesiredReplica): Promise<DataPart[]> {
   const user = resolveUser(replica.spec.user);
   const parts = [
     { name: 'work', path: workDirectory(dataDir, replica) },
@@ -99,7 +99,7 @@ export function dataParts(dataDir: string, replica: DesiredReplica): DataPart[] 
       path: volumeDirectory(dataDir, replica, name),
     })),
   ];
-  for (const part of parts) makeFor(part.path, user);
+  for (const part of parts) await makeFor(part.path, user);
   return parts;
 }
 
@@ -111,28 +111,28 @@ const workDirectory = (dataDir: string, replica: DesiredReplica): string =>
 const ownWorkDirectory = (dataDir: string, replica: Pick<DesiredReplica, 'taskId' | 'slot'>): string =>
   join(dataDir, 'work', `${replica.taskId}.${replica.slot}`);
 
-function makeFor(dir: string, user: { readonly uid: number | null; readonly gid: number | null }): void {
+async function makeFor(dir: string, user: { readonly uid: number | null; readonly gid: number | null }): Promise<void> {
   // Only a directory just made is given away: what stands in it belongs to whoever wrote it.
-  const made = mkdirSync(dir, { recursive: true, mode: 0o755 });
-  if (made !== undefined && user.uid !== null) chownSync(dir, user.uid, user.gid ?? user.uid);
+  const made = await mkdir(dir, { recursive: true, mode: 0o755 });
+  if (made !== undefined && user.uid !== null) await chown(dir, user.uid, user.gid ?? user.uid);
 }
 
-function linkVolume(work: string, path: string, dir: string): void {
+async function linkVolume(work: string, path: string, dir: string): Promise<void> {
   const link = resolve(work, `./${path}`);
   if (!link.startsWith(`${work}/`))
     throw new TaskOrgError('invalid_input', `the volume path ${path} leads out of the task's work directory`);
-  mkdirSync(dirname(link), { recursive: true });
+  await mkdir(dirname(link), { recursive: true });
   // The link is in the work directory's backups: it must read the same on every machine, wherever its data directory is.
   const target = relative(realpathSync(dirname(link)), realpathSync(dir));
   try {
-    symlinkSync(target, link);
+    await symlink(target, link);
   } catch (cause) {
     if ((cause as NodeJS.ErrnoException).code !== 'EEXIST') throw cause;
     if (lstatSync(link).isSymbolicLink()) {
       if (readlinkSync(link) === target) return;
       // of another volume before
-      rmSync(link);
-      symlinkSync(target, link);
+      await rm(link);
+      await symlink(target, link);
       return;
     }
     throw new TaskOrgError('invalid_input', `something else exists at ${path} in the task's work directory`, {

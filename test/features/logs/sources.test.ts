@@ -54,7 +54,7 @@ test("a process's file is followed across its rotation, also one that keeps only
   const sampler = new LogSampler(dir, 8);
   const rotate = async (before: string, after: string): Promise<void> => {
     appendFileSync(path, before);
-    sampler.sample(0);
+    await sampler.sample(0);
     await sampler.rotate();
     appendFileSync(path, after);
   };

@@ -76,5 +76,5 @@ test('a link that replaced a directory is neither written through nor mounted', 
   symlinkSync(join(dir, 'outside'), join(mount, 'd'));
   expect((await up({ 'd/a': '2' }, delivered)).conflicts).toMatchObject([{ path: 'd/a' }]);
   expect(read(join(dir, 'outside'))).toEqual({ a: '1' });
-  expect(() => resolveSubPath(mount, 'd/a')).toThrow('leads out of its volume');
+  await expect(resolveSubPath(mount, 'd/a')).rejects.toThrow('leads out of its volume');
 });
