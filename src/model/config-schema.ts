@@ -136,7 +136,12 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       expected: 'a list such as [host-network, /srv/media]',
     },
   ),
-  priority: whole(0, -1000, 1000, 'Bully rank: the highest-ranked healthy, caught-up voter becomes the master.'),
+  priority: whole(
+    0,
+    -1000,
+    1000,
+    'Bully rank: the highest-ranked healthy, caught-up voter becomes the master. Among equals, the master stays.',
+  ),
   witness: flag(false, 'Votes, runs nothing. Makes two machines as good as three.'),
   mdns: flag(true, 'Find members and new machines on the LAN.'),
   logLevel: oneOf(['error', 'warn', 'info', 'debug'], 'info', 'Least severe lines logged.'),

@@ -73,7 +73,9 @@ export class HandOverRule {
     if (assign.adopts !== undefined) return;
     const master = this.#world.machine(assign.by);
     const seen = master.peer?.members().get(source);
-    if (source === assign.by || (seen?.status === 'alive' && master.now() - seen.since > HEALTHY_MS))
+    // A slow disk or an election can delay the commit long after the decision.
+    const decidedAt = master.now() - Math.max(0, this.#world.wallNow() + master.wallOffset - assign.at);
+    if (source === assign.by || (seen?.status === 'alive' && decidedAt - seen.since > HEALTHY_MS))
       throw new InvariantViolation(
         RULE,
         `${slotText(assign)} goes to ${assign.node} before ${source} has handed it over`,

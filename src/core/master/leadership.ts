@@ -18,7 +18,7 @@ import type { MasterContext, MasterEffect } from './types.ts';
 // the highest-ranked voter takes over by Raft's leadership transfer (Ongaro's thesis 3.10), only when healthy, caught up
 // and so for `stableMs`, so that mastery does not flap.
 
-/** Bully rank as one number: configured priority, then cores, then memory. Ties are broken by PeerId. */
+/** Bully rank as one number: configured priority, then cores, then memory. Among equals the master stays, and otherwise the PeerId decides. */
 export function bullyRank(priority: number, facts: NodeFacts | undefined): number {
   if (facts === undefined || facts.witness) return priority * 2 ** 20;
   const gib = Math.floor(facts.resources.memoryBytes / 2 ** 30);
@@ -131,7 +131,8 @@ export function createLeadership(config: MasterConfig): Leadership {
         ctx.consensus.logLost?.has(id) !== true,
     );
     const rank = new Map(able.map((id) => [id, rankOf(ctx, ctx.state.peers.get(id) as PeerRecord)]));
-    return able.sort((a, b) => (rank.get(b) ?? 0) - (rank.get(a) ?? 0) || (a > b ? -1 : 1));
+    const breakTie = (a: NodeId, b: NodeId): number => (a === self || (b !== self && a > b) ? -1 : 1);
+    return able.sort((a, b) => (rank.get(b) ?? 0) - (rank.get(a) ?? 0) || breakTie(a, b));
   };
 
   const transfer = (ctx: MasterContext, self: NodeId, now: MonoMs): MasterEffect[] => {

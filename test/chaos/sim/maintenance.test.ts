@@ -131,6 +131,7 @@ describe('a clean stop', () => {
     world.submit(first, makeSpec('web', false, machines));
     wait(2000);
     for (const m of world.machines) {
+      m.boot.unfreezableShare = 0;
       stopCleanly(m, 'restart', 20_000);
       wait(26_000);
     }

@@ -416,6 +416,15 @@ describe('voters and mastery', () => {
     expect(roles(h.master.evaluate(h.contextAt(due), due))).toMatchObject([{ type: 'transfer', to: B }]);
   });
 
+  test('among voters of equal rank the master stays, whatever their ids', () => {
+    const h = harness([A, B, C]);
+    h.voters = [A, B, C];
+    expect(roles(h.decide())).toEqual([]);
+    h.at(h.now + 59_999);
+    h.master.mark({ nodes: [B, C] });
+    expect(roles(h.master.evaluate(h.contextAt(h.now + 1), monoMs(h.now + 1)))).toEqual([]);
+  });
+
   test('a higher rank waits until its answers come in time', () => {
     const h = harness([A, B, C]);
     h.voters = [A, B, C];
