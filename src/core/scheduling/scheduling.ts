@@ -1,6 +1,7 @@
 import { pinnedBeside } from './host-filters.ts';
 import { needsEmulation, wantedImage } from './image-filters.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { DELAY_FAULTS } from '../../model/machine-faults.ts';
 import {
   FAULT_RULE,
   FILTERS,
@@ -176,10 +177,15 @@ function lacksDiskSpace(request: PlacementRequest, { id, freeDiskBytes }: Candid
   return freeDiskBytes < DISK_HEADROOM_BYTES + COPIES_TO_WRITE[data] * (request.data?.sizeBytes ?? 0);
 }
 
+/** A start writes to the disk, and would wait for it. Data that is in place does not move for this. */
+const hasSlowDisk = (request: PlacementRequest, { id, faults }: Candidate): boolean =>
+  faults?.list.some(({ kind }) => kind === DELAY_FAULTS.disk) === true && dataScore(request, id) !== 'ready';
+
 interface Score {
   readonly offTarget: number;
   readonly emulated: number;
   readonly lowDisk: number;
+  readonly slowDisk: number;
   readonly ofTask: number;
   readonly data: DataScore;
   readonly imageMissing: number;
@@ -205,6 +211,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate: c, images }: M
     offTarget: isTarget(request, c.id) ? 0 : 1,
     emulated: needsEmulation(spec, c) ? 1 : 0,
     lowDisk: lacksDiskSpace(request, c) ? 1 : 0,
+    slowDisk: hasSlowDisk(request, c) ? 1 : 0,
     ofTask: c.replicasOf.get(request.taskId) ?? 0,
     data: dataScore(request, c.id),
     imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, c)) ? 1 : 0,
@@ -224,6 +231,7 @@ function compareScore(a: Score, b: Score): number {
     a.emulated - b.emulated ||
     a.lowDisk - b.lowDisk ||
     a.ofTask - b.ofTask ||
+    a.slowDisk - b.slowDisk ||
     DATA_ORDER[a.data] - DATA_ORDER[b.data] ||
     a.imageMissing - b.imageMissing ||
     a.share - b.share ||
@@ -242,7 +250,7 @@ function describeScore(s: Score): string {
 
 function reasonFor(fits: number, score: Score): string {
   const image = score.imageMissing === 0 ? '' : '; its image is fetched from another machine';
-  const data = `${score.data === 'elsewhere' ? '' : DATA_WORDS[score.data]}${image}${score.emulated ? '; it runs under emulation' : ''}${score.lowDisk ? '; its disk is nearly full' : ''}`;
+  const data = `${score.data === 'elsewhere' ? '' : DATA_WORDS[score.data]}${image}${score.emulated ? '; it runs under emulation' : ''}${score.lowDisk ? '; its disk is nearly full' : ''}${score.slowDisk ? '; its disk is slow' : ''}`;
   if (fits === 1) return `the only machine that fits${data}`;
   return `${score.ofTask > 0 ? 'least crowded' : 'best'} of ${fits} machines that fit${data}`;
 }

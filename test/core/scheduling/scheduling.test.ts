@@ -64,6 +64,14 @@ it.each([
   expect(nodeOf(place([request], [first()])[0])).toBe('first');
 });
 
+it('a slow disk is avoided, unless the data is there or another replica is on the only other machine', () => {
+  const list = [{ kind: 'disk-slow', affects: [], cause: 'its disk is slow', remedy: 'use a faster one' }];
+  const machines = () => [machine('first', { faults: { list, candidates: [] } }), machine('second')];
+  expect(place([want('web'), want('web', {}, 1)], machines()).map(nodeOf)).toEqual(['second', 'first']);
+  const data = { ranLast: nodeId('id-first'), holders: [] };
+  expect(place([{ ...want('db'), data }], machines()).map(nodeOf)).toEqual(['first']);
+});
+
 it('a task without data takes a nearly full disk like any other', () => {
   const machines = [machine('first', { freeDiskBytes: 0 }), machine('roomy', { freeDiskBytes: 100 * GIB })];
   expect(nodeOf(place([want('web')], machines)[0])).toBe('first');
