@@ -99,10 +99,11 @@ export async function untilTask(
     const words = task ? `${task.state}${task.error ? `: ${task.error}` : ''}` : 'waiting for the record';
     if (words !== shown) onProgress?.(`${name}: ${words}`);
     shown = words;
+    const notRunning = task?.state === 'running' ? 'has only just started' : 'does not run';
     if (Date.now() - startedAt > timeoutMs)
       throw new TaskOrgError(
         'timeout',
-        `task ${name} ${until === 'running' ? 'does not run' : 'has not ended'} after ${Math.round(timeoutMs / 1000)} s (${words})`,
+        `task ${name} ${until === 'running' ? notRunning : 'has not ended'} after ${Math.round(timeoutMs / 1000)} s (${words})`,
         { hint: `task-org why ${name}` },
       );
     await pause(POLL_MS);

@@ -36,7 +36,7 @@ export async function openBulk(
   } catch (cause) {
     if (signal.aborted) throw new TaskOrgError('aborted', `${method} was given up`, { cause });
     const busy = cause instanceof Error && cause.name === 'TooManyOutboundProtocolStreamsError';
-    throw new TaskOrgError(busy ? 'busy' : 'unreachable', `no stream to the peer for ${method}`, {
+    throw new TaskOrgError(busy ? 'busy' : 'unreachable', `the peer of that machine does not answer (${method})`, {
       retryable: true,
       cause,
     });

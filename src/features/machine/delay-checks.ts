@@ -7,6 +7,8 @@ const LATE_TIMER_MS = 500;
 /** A delay is remembered for five seconds, so a single short one raises nothing. */
 const TIMING = { everyMs: 3000, raiseAfterMs: 10_000 } as const;
 
+// The causes are short enough for the CONDITION column of `node ls`.
+
 /** Rounded down to a power of two, because every change of the text is sent to all peers. */
 const atLeast = (ms: number): string => `${2 ** Math.floor(Math.log2(ms / 1000))} s or more`;
 
@@ -17,7 +19,7 @@ export function delayChecks(driver: Pick<PeerDriver, 'delays' | 'storeStall'>): 
     if (driver.storeStall() !== undefined || writeMs - timerMs < SLOW_WRITE_MS) return 'healthy';
     return {
       affects: [],
-      cause: `its disk is slow: the peer's writes take ${atLeast(writeMs - timerMs)}`,
+      cause: `slow disk: writes take ${atLeast(writeMs - timerMs)}`,
       remedy: 'look for disk errors in dmesg and for busy writers with iotop, or use a faster disk',
     };
   }
@@ -27,7 +29,7 @@ export function delayChecks(driver: Pick<PeerDriver, 'delays' | 'storeStall'>): 
     if (timerMs < LATE_TIMER_MS) return 'healthy';
     return {
       affects: [],
-      cause: `its peer is starved: timers are late by ${atLeast(timerMs)}`,
+      cause: `starved peer: delays of ${atLeast(timerMs)}`,
       remedy: 'look for busy CPUs and swapping with vmstat, and limit the CPUs and memory of its tasks',
     };
   }

@@ -33,7 +33,7 @@ function machine(refusal?: 'full') {
 it('names a disk whose writes stay slow, and clears that afterwards', async () => {
   const m = machine();
   for (let i = 0; i < 10; i++) await m.write(3);
-  expect(m.raised()).toEqual(["disk-slow: its disk is slow: the peer's writes take 2 s or more"]);
+  expect(m.raised()).toEqual(['disk-slow: slow disk: writes take 2 s or more']);
   await m.pass(30);
   expect(m.isClear()).toBe(true);
 });
@@ -57,7 +57,7 @@ it('raises nothing for one slow write or one late timer', async () => {
 it('does not blame the disk for a starved peer', async () => {
   const m = machine();
   for (let i = 0; i < 20; i++) await m.write(1, () => m.meter.timerWasLate(700));
-  expect(m.raised()).toEqual(['peer-starved: its peer is starved: timers are late by 0.5 s or more']);
+  expect(m.raised()).toEqual(['peer-starved: starved peer: delays of 0.5 s or more']);
 });
 
 it('does not call a full disk slow', async () => {
