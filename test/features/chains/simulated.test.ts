@@ -134,8 +134,9 @@ test('nothing is planned onto a machine whose agent is down', () => {
 
 test.each(['requested', 'planned', 'replaced', 'retiring'])('a new master continues once a plan is %s', (step) => {
   const { world, run, spec, propose, wait, until, session, running, status, peer } = simulation(step);
-  const free = { handlers: { only: { command: 'old' } } };
-  run(free);
+  // A plan that is on its way cannot be read yet, so the test could not tell whether it names the master.
+  const constraints = step === 'requested' ? [`node.id!=${world.leader()?.id}`] : [];
+  run({ handlers: { only: { command: 'old', constraints } } });
   if (step === 'planned') until(() => session()?.plan);
   if (step === 'replaced' || step === 'retiring') {
     until(() => status().healthy);
