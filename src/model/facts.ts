@@ -118,3 +118,6 @@ export interface NodeFacts {
   /** The replicas on this machine. Released peers read this field name. */
   readonly copies: readonly ReplicaFact[];
 }
+
+/** It does its background work one piece at a time. */
+export const isSmallMachine = (memoryBytes = Number.POSITIVE_INFINITY): boolean => memoryBytes <= 2 * 1024 ** 3;

@@ -83,7 +83,7 @@ export async function createBackupService(
     gate: new BackgroundGate({
       clock,
       pressure: readPressure,
-      memoryBytes: () => driver.peer.facts().get(driver.peer.self)?.resources.memoryBytes ?? Number.POSITIVE_INFINITY,
+      memoryBytes: () => driver.peer.facts().get(driver.peer.self)?.resources.memoryBytes,
       isBackingUp: (): boolean => scheduler.isBackingUp(),
     }),
     unconfirmed: new UnconfirmedBackups(),

@@ -4,23 +4,33 @@ import { createState } from '../../../src/core/state/state.ts';
 import { Planner } from '../../../src/features/replication/service/planner.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 
+const GIB = 1024 ** 3;
+const set = dataSetOf('db', 0);
+const volume = { id: 'v', primary: 'a', inSync: ['a'], stale: [] } as unknown as VolumeRecord;
+
+function viewOf(memoryBytes: number) {
+  const each = (value: object) => new Map(['a', 'b'].map((id) => [id, value]));
+  return {
+    state: { ...createState(), peers: each({ availability: 'active', labels: {} }) },
+    facts: each({
+      labels: {},
+      resources: { canReplicate: true, diskBytes: 9, memoryBytes },
+      load: { diskUsedBytes: 0 },
+    }),
+    isAlive: () => true,
+    condition: () => ({ kind: 'ok' }),
+  };
+}
+
 test.each([
   [1, []],
   [2, ['b']],
 ])(
   'right after a failover with minCopies %i the targets are %j, and a spare follows in any case',
   (minCopies, first) => {
-    const each = (value: object) => new Map(['a', 'b'].map((id) => [id, value]));
-    const view = {
-      state: { ...createState(), peers: each({ availability: 'active', labels: {} }) },
-      facts: each({ labels: {}, resources: { canReplicate: true, diskBytes: 9 }, load: { diskUsedBytes: 0 } }),
-      isAlive: () => true,
-      condition: () => ({ kind: 'ok' }),
-    };
+    const view = viewOf(8 * GIB);
     let now = 0;
     const planner = new Planner({ clusterView: () => view } as never, { mono: () => now } as never);
-    const set = dataSetOf('db', 0);
-    const volume = { id: 'v', primary: 'a', inSync: ['a'], stale: [] } as unknown as VolumeRecord;
     const targets = () => planner.settingsFor(set, volume, [], { copies: 2, minCopies }).plan.targets;
     planner.failedOver(set);
     expect(targets()).toEqual(first);
@@ -28,3 +38,14 @@ test.each([
     expect(targets()).toEqual(['b']);
   },
 );
+
+test.each([
+  [8, ['b']],
+  [2, []],
+])('beside another resync, a machine with %i GiB has the targets %j', (gib, expected) => {
+  const planner = new Planner({ clusterView: () => viewOf(gib * GIB) } as never, { mono: () => 0 } as never);
+  const other = { set: dataSetOf('other', 0), status: { copies: [{ node: 'b', state: 'resyncing', error: '' }] } };
+  expect(planner.settingsFor(set, volume, [other] as never, { copies: 2, minCopies: 1 }).plan.targets).toEqual(
+    expected,
+  );
+});

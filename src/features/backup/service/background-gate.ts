@@ -1,4 +1,5 @@
 import type { DataSetId } from '../../../model/backups.ts';
+import { isSmallMachine } from '../../../model/facts.ts';
 import type { Clock } from '../../../ports/clock.ts';
 
 /** Work on less data than this is over too soon to matter. */
@@ -7,12 +8,11 @@ const MAX_PRESSURE = { cpu: 75, io: 30 } as const;
 /** A machine that is always busy still needs its standbys and checks. */
 const MAX_POSTPONED_MS = 300_000;
 const FORGOTTEN_MS = 86_400_000;
-const SMALL_MACHINE_BYTES = 2 * 1024 ** 3;
 
 interface GateDeps {
   readonly clock: Pick<Clock, 'mono'>;
   readonly pressure: (resource: keyof typeof MAX_PRESSURE) => number;
-  readonly memoryBytes: () => number;
+  readonly memoryBytes: () => number | undefined;
   readonly isBackingUp: () => boolean;
 }
 
@@ -33,7 +33,7 @@ export class BackgroundGate {
   }
 
   get isSmallMachine(): boolean {
-    return this.#deps.memoryBytes() <= SMALL_MACHINE_BYTES;
+    return isSmallMachine(this.#deps.memoryBytes());
   }
 
   async run(key: string, work: () => Promise<unknown>): Promise<void> {

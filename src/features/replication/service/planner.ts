@@ -3,13 +3,14 @@ import { ownerOf } from '../../../core/state/apply-data.ts';
 import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
 import type { DataSetId } from '../../../model/backups.ts';
+import { isSmallMachine } from '../../../model/facts.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { DEFAULT_REPLICATION, type ReplicationPolicy } from '../../../model/task-replication.ts';
 import type { Clock } from '../../../ports/clock.ts';
 import { planCopies } from '../core/plan.ts';
 import type { MountSettings, MountView } from '../server/control.ts';
 
-/** Volumes of one primary machine that may be resynced at a time. */
+/** Volumes of one primary machine that may be resynced at a time, unless it is a small machine. */
 const MAX_RESYNCS = 2;
 /** A machine that cannot be connected to for this long is passed over for AVOID_MS, if there is another. */
 const FAILING_MS = 5000;
@@ -83,6 +84,7 @@ export class Planner {
     }
     const held = owner?.slot.state;
     const resyncing = mounts.filter((mount) => mount.status.copies.some(({ state }) => state === 'resyncing'));
+    const maxResyncs = isSmallMachine(view.facts.get(volume.primary)?.resources.memoryBytes) ? 1 : MAX_RESYNCS;
     if (now >= (this.#recoveringUntil.get(set) ?? now)) this.#recoveringUntil.delete(set);
     const plan = planCopies({
       view,
@@ -93,8 +95,8 @@ export class Planner {
       failing: [...memory.avoidedUntil.keys()],
       // With too few copies the application waits, so such a volume never does.
       mayAdd:
-        (resyncing.length < MAX_RESYNCS && !this.#recoveringUntil.has(set)) ||
-        resyncing.slice(0, MAX_RESYNCS).some((mount) => mount.set === set) ||
+        (resyncing.length < maxResyncs && !this.#recoveringUntil.has(set)) ||
+        resyncing.slice(0, maxResyncs).some((mount) => mount.set === set) ||
         memory.policy.minCopies > 1 ||
         status?.copies.some(({ node, state }) => state === 'streaming' && !volume.inSync.includes(node)) === true,
       usedBytes: status?.usedBytes ?? 0,
