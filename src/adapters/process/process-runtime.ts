@@ -1,5 +1,4 @@
 import { existsSync, mkdirSync } from 'node:fs';
-import { rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
@@ -29,7 +28,7 @@ import { cgroupMounts } from './cgroup-fs.ts';
 import { findCommand } from './command-path.ts';
 import { changeLimits, parentCgroupName, replicaCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
 import { type ReadLogsOptions, readReplicaLogs } from './replica-logs.ts';
-import { readRecord, recordDirectories, writeRecord } from './replica-record.ts';
+import { readRecord, recordDirectories, removeReplicaDirectory, writeRecord } from './replica-record.ts';
 import { CpuPins, usableCores } from './cpu-pins.ts';
 import { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
@@ -187,7 +186,7 @@ class ProcessRuntime implements Runtime {
       return { ...(replica.observe() as ObservedReplica), ...(launched.unmet.length > 0 ? { note } : {}) };
     } catch (error) {
       // A former run stays to be seen, with its logs.
-      if (!before) await rm(dir, { recursive: true, force: true });
+      if (!before) await removeReplicaDirectory(dir);
       else await noteExit(dir, before.exitCode ?? KILLED);
       if (signal.aborted)
         throw new TaskOrgError('aborted', `start of ${replicaId} was called off`, { cause: error, retryable: true });
@@ -246,7 +245,7 @@ class ProcessRuntime implements Runtime {
       await Promise.race([Promise.all(replica.readers), delay(LAST_READ_MS, undefined, { ref: false })]);
     if (this.#replicas.get(replica.replicaId) === replica) this.#replicas.delete(replica.replicaId);
     if (keep) await setAside(this.#o.dataDir, replica.replicaId, replica.dir);
-    else await rm(replica.dir, { recursive: true, force: true });
+    else await removeReplicaDirectory(replica.dir);
   }
 
   /** A run ended: what is left is ended too, then everybody is told, once. */
@@ -387,7 +386,7 @@ class ProcessRuntime implements Runtime {
           );
         await endUnrecorded(dir, groups.get(replicaId) ?? []);
         groups.delete(replicaId);
-        await rm(dir, { recursive: true, force: true });
+        await removeReplicaDirectory(dir);
         continue;
       }
       groups.delete(replicaId);
@@ -429,7 +428,7 @@ class ProcessRuntime implements Runtime {
       if (!replica.running || this.#closed) continue;
       try {
         await replica.logs.sample(Date.now());
-        await replica.logs.rotate();
+        if (replica.running) await replica.logs.rotate();
       } catch (error) {
         this.#o.log.warn(
           { copyId: replica.replicaId, error: String(error) },

@@ -1,4 +1,4 @@
-import { readdir, readFile, rename, writeFile } from 'node:fs/promises';
+import { readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
@@ -73,6 +73,10 @@ export function parseRecord(text: string): ReplicaRecord | undefined {
   const value: unknown = JSON.parse(text);
   return validator.Check(value) ? value : undefined;
 }
+
+/** Retries, because a rotation of its logs or an agent that is ending can add a file meanwhile. */
+export const removeReplicaDirectory = (dir: string): Promise<void> =>
+  rm(dir, { recursive: true, force: true, maxRetries: 5 });
 
 export async function recordDirectories(replicasDir: string): Promise<string[]> {
   const entries = await readdir(replicasDir, { withFileTypes: true }).catch(() => []);
