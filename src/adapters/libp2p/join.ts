@@ -119,7 +119,8 @@ async function untilGranted(
         return await ask(outcome.connection, node, token, info, signal);
       } catch (cause) {
         const error = toTaskOrgError(cause);
-        last = error;
+        // A member's refusal says more than a lost connection, which the caller's time limit also causes.
+        if (last === null || error.code !== 'unreachable') last = error;
         log.info(
           { address: outcome.address, code: error.code, reason: error.message },
           'not admitted through this peer',

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { generateKeyPair } from '@libp2p/crypto/keys';
 import { afterEach, describe, expect, test } from 'vitest';
+import { silentLog, type TransportLog } from '../../../src/adapters/libp2p/counters.ts';
 import type { Invitation } from '../../../src/adapters/libp2p/gate.ts';
 import { type JoinOutcome, joinCluster } from '../../../src/adapters/libp2p/join.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
@@ -30,7 +31,10 @@ describe('joining', () => {
       addresses: member.transport.addresses(),
     };
   };
-  const join = async (token: JoinToken, options: { mdnsPort?: number; withinMs?: number } = {}): Promise<JoinOutcome> =>
+  const join = async (
+    token: JoinToken,
+    options: { mdnsPort?: number; signal?: AbortSignal; log?: TransportLog } = {},
+  ): Promise<JoinOutcome> =>
     joinCluster(
       {
         privateKey: await generateKeyPair('Ed25519'),
@@ -40,7 +44,8 @@ describe('joining', () => {
         ...(options.mdnsPort === undefined ? {} : { mdnsPort: options.mdnsPort }),
         request: info,
       },
-      AbortSignal.timeout(options.withinMs ?? 8_000),
+      options.signal ?? AbortSignal.timeout(8_000),
+      { log: options.log ?? silentLog },
     );
   const code = async (promise: Promise<unknown>): Promise<string> =>
     promise.then(
@@ -91,7 +96,10 @@ describe('joining', () => {
     expect(await code(join(invite(member, { expiresAt: Date.now() - 1 })))).toBe('token_expired');
     expect(await code(join(invite(member, { usesLeft: 0 })))).toBe('token_invalid');
     expect(await code(join({ ...invite(member), invitationId: 'inv-2' }))).toBe('token_invalid');
-    expect(await code(join({ ...invite(member), key: randomBytes(32) }, { withinMs: 2_500 }))).toBe('not_admitted');
+    // A failed proof is retried until the caller's time limit, so the test ends it at the first logged refusal.
+    const limit = new AbortController();
+    const untilRefused = { signal: limit.signal, log: { ...silentLog, info: () => limit.abort() } };
+    expect(await code(join({ ...invite(member), key: randomBytes(32) }, untilRefused))).toBe('not_admitted');
     expect(await code(join({ ...invite(member), clusterId: clusterId('cluster-b') }))).toBe('token_other_cluster');
     expect(member.recorder.heard).toEqual([]);
   });
@@ -115,6 +123,17 @@ describe('joining', () => {
     expect(asked).toBe(3);
   });
 
+  test('a time limit that interrupts a retry reports the earlier refusal', async () => {
+    const member = await rig.peer();
+    const limit = new AbortController();
+    let asked = 0;
+    member.recorder.join = async () => {
+      if (++asked === 2) limit.abort();
+      throw new TaskOrgError('no_master', 'no master yet', { retryable: true });
+    };
+    expect(await code(join(invite(member), { signal: limit.signal }))).toBe('no_master');
+  });
+
   test('without addresses in the token the member is found by mDNS', async () => {
     const mdnsPort = 20_000 + Math.floor(Math.random() * 20_000);
     const member = await rig.peer({ mdns: true, mdnsPort });
@@ -126,7 +145,7 @@ describe('joining', () => {
     const member = await rig.peer();
     const token = invite(member);
     await member.transport.stop();
-    expect(await code(join(token, { withinMs: 700 }))).toBe('unreachable');
+    expect(await code(join(token, { signal: AbortSignal.timeout(700) }))).toBe('unreachable');
   });
 
   test('a port in use is named, with what to do', async () => {
