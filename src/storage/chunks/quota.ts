@@ -56,6 +56,7 @@ export class Quota {
   readonly #options: QuotaOptions;
   /** Bytes that may be written before the next measurement. */
   #granted = 0;
+  #ballastBytes = 0;
 
   constructor(layout: Layout, options: QuotaOptions) {
     this.#layout = layout;
@@ -65,12 +66,15 @@ export class Quota {
   /** Call before writing a chunk. `pendingBytes` are this thread's chunks that are not in a shard yet. Throws disk_full. */
   claim(sizeBytes: number, pendingBytes: number): void {
     const size = diskBytes(sizeBytes);
-    if (this.#granted < size) {
+    // Other programs may have filled the disk since the measurement.
+    const { bavail, bsize } = this.#layout.host.statfsSync(this.#layout.dir);
+    if (Math.min(this.#granted, bavail * bsize - this.#ballastBytes) < size) {
       const usage = measureUsage(this.#layout, this.#options);
       const available = Math.min(
         usage.quotaBytes - usage.usedBytes - pendingBytes,
         usage.freeBytes - usage.ballastBytes,
       );
+      this.#ballastBytes = usage.ballastBytes;
       if (available < size) throw full(usage);
       // Other threads write too, so measure more often as space runs out.
       this.#granted = Math.max(size, Math.min(available / 8, REMEASURE_BYTES));

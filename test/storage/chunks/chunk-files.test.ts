@@ -19,6 +19,7 @@ import {
   type OpenChunkFiles,
   openChunkFiles,
 } from '../../../src/storage/chunks/chunk-files.ts';
+import { THIS_MACHINE } from '../../../src/storage/chunks/host.ts';
 import { layoutOf, shardsOf } from '../../../src/storage/chunks/layout.ts';
 import { framed } from '../../../src/storage/chunks/unencrypted-format.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
@@ -247,6 +248,16 @@ describe('chunk files', () => {
     const never = open({ ballastBytes: Number.MAX_SAFE_INTEGER });
     expect(() => never.store(randomBytes(10))).toThrow(expect.objectContaining({ code: 'disk_full' }));
     expect(never.load(kept[0] as ChunkId).length).toBe(50_000);
+  });
+
+  it('stop at the ballast as soon as another program has filled the disk', () => {
+    let bavail = 10e9;
+    const host = { ...THIS_MACHINE, statfsSync: () => ({ blocks: 20e9, bsize: 1, bavail }) };
+    const files = openChunkFiles(options({ ballastBytes: 1e9 }), host);
+    opened.push(files);
+    files.store(randomBytes(10));
+    bavail = 1e9;
+    expect(() => files.store(randomBytes(10))).toThrow(expect.objectContaining({ code: 'disk_full' }));
   });
 
   it('clear away what a crashed process left, and nothing of running ones', () => {
