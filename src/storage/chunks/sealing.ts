@@ -66,7 +66,7 @@ export class Sealing {
   seal(plain: Uint8Array): Buffer {
     if (plain.length > LIMITS.chunkBytes)
       throw new TaskOrgError('too_large', `a chunk has at most ${LIMITS.chunkBytes} bytes, this one ${plain.length}`);
-    const smaller = looksRandom(plain) ? plain : zstdCompressSync(plain, ZSTD);
+    const smaller = looksRandom(plain) ? plain : compress(plain);
     // A saving below 3 % is not worth the time to decompress.
     const shrinks = smaller !== plain && smaller.length < plain.length - (plain.length >> 5);
     const out = this.#encrypt(shrinks ? smaller : plain, shrinks ? CODEC.zstd : CODEC.plain, plain.length);
@@ -148,6 +148,10 @@ const broken = (what: string, cause?: unknown): TaskOrgError =>
  * The output is limited to the header's length, which is itself bounded, so a decompression bomb fails. One buffer of that size
  * halves the time. Compression cannot do the same: its buffer size changes zstd's output, and with it the chunk's id.
  */
+/** Into one buffer that `free` can release. The stream object keeps its last buffer until a full garbage collection. */
+const compress = (plain: Uint8Array): Buffer =>
+  zstdCompressSync(plain, { ...ZSTD, chunkSize: plain.length + Buffer.poolSize });
+
 function unpack(body: Buffer, length: number): Buffer {
   try {
     // zlib needs a limit of at least 1 and a buffer of at least 64. One spare byte saves it a second buffer.

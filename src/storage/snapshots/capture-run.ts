@@ -32,13 +32,10 @@ import {
   type Scan,
   scanTree,
   newScan,
-  newNode,
-  UNSCANNED,
   sameStat,
   OpenPath,
-  type Piece,
-  type TreeNode,
 } from './tree.ts';
+import { UNSCANNED, type Piece, TreeNode } from './tree-node.ts';
 
 // The steps of one capture, which capture.ts puts in order.
 
@@ -137,7 +134,7 @@ export class CaptureRun {
     this.#parts = job.parts.map(({ name, path }) => ({
       name,
       path,
-      root: cache.parts.find((p) => p.name === name)?.root ?? newNode('', undefined, UNSCANNED),
+      root: cache.parts.find((p) => p.name === name)?.root ?? new TreeNode('', undefined, UNSCANNED),
     }));
   }
 

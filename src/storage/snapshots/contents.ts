@@ -5,8 +5,8 @@ import type { ChunkFiles, StoredChunk } from '../../ports/chunks.ts';
 import { free } from '../chunks/free.ts';
 import { gmac } from '../chunks/gmac.ts';
 import { type ReadAt, readerOf } from './read-at.ts';
-import { dataAfter, type FileStat, textOf } from './system-calls.ts';
-import { type FileContent, NONE, PackedContent, type Piece } from './tree.ts';
+import { dataAfter, type FileStat, textOf, NONE } from './system-calls.ts';
+import { type FileContent, CONTENT_DIGEST_BYTES, type OpenPack, type Piece } from './tree-node.ts';
 
 // Stores file contents as pieces of chunks. Files up to PACKED_BYTES share a chunk (a pack); larger ones are cut by content.
 
@@ -22,7 +22,6 @@ const PACK_MAY_END_BYTES = 256 * 1024;
 const COMPARE_BYTES = LIMITS.chunkBytes;
 /** Writes in place split pieces, which are never joined again. Above this count, the whole file is chunked again. */
 const tooManyPieces = (size: number): number => 16 + size / (32 * 1024);
-const DIGEST_BYTES = 16;
 
 /** A range of a file: unchanged, a hole, or new data to store. */
 export type Stretch =
@@ -43,7 +42,8 @@ export function* comparable(before: FileContent | undefined, size: number): Gene
   }
 }
 
-export const digestOf = (bytes: Uint8Array): Uint8Array => hash('sha256', bytes, 'buffer').subarray(0, DIGEST_BYTES);
+export const digestOf = (bytes: Uint8Array): Uint8Array =>
+  hash('sha256', bytes, 'buffer').subarray(0, CONTENT_DIGEST_BYTES);
 
 export class Contents {
   readonly #chunks: ChunkFiles;
@@ -53,7 +53,7 @@ export class Contents {
   readonly #buffer = Buffer.allocUnsafeSlow(COMPARE_BYTES);
   readonly #pack = Buffer.allocUnsafeSlow(LIMITS.chunkBytes);
   #packed = 0;
-  #packPieces: Piece[] = [];
+  #openPack: OpenPack = { chunk: '' as ChunkId };
   /** Pieces created by this capture. They mark recent writes, where more writes are likely. */
   readonly fresh = new Set<Piece>();
   newBytes = 0;
@@ -73,11 +73,11 @@ export class Contents {
     return stored.id;
   }
 
-  /** Sets the pieces' `chunk`, at the latest in `settle`. */
-  #storeLater(bytes: Uint8Array, pieces: readonly Piece[]): void {
+  /** Sets `into.chunk`, at the latest in `settle`. */
+  #storeLater(bytes: Uint8Array, into: OpenPack): void {
     this.#chunks.storeLater(bytes, (stored) => {
       this.#count(stored);
-      for (const piece of pieces) piece.chunk = stored.id;
+      into.chunk = stored.id;
     });
   }
 
@@ -95,21 +95,18 @@ export class Contents {
     if (bytes.length === 0) return { pieces: NONE, digest: text };
     if (this.#packed + bytes.length > this.#pack.length) this.#endPack();
     this.#pack.set(bytes, this.#packed);
-    const piece = new PackedContent(
-      { length: bytes.length, chunk: '' as ChunkId, from: this.#packed, tag: undefined },
-      text,
-    );
-    this.#packPieces.push(piece);
+    const pack = this.#openPack;
+    const piece = { length: bytes.length, chunk: pack.chunk, from: this.#packed, tag: undefined };
     this.#packed += bytes.length;
     if (this.#packed >= PACK_MAY_END_BYTES && (digest[0] as number) < 8) this.#endPack();
-    return piece;
+    return { pieces: [piece], digest: text, pack };
   }
 
   #endPack(): void {
     if (this.#packed === 0) return;
-    this.#storeLater(this.#pack.subarray(0, this.#packed), this.#packPieces);
+    this.#storeLater(this.#pack.subarray(0, this.#packed), this.#openPack);
     this.#packed = 0;
-    this.#packPieces = [];
+    this.#openPack = { chunk: '' as ChunkId };
   }
 
   /** Finishes storing. Until then, some pieces have no chunk id. */
@@ -205,7 +202,7 @@ export class Contents {
       this.#guard();
       const tag = gmac(this.#tagKey, chunk);
       const piece: Piece = { length: chunk.length, chunk: '' as ChunkId, from: 0, tag };
-      this.#storeLater(chunk, [piece]);
+      this.#storeLater(chunk, piece);
       this.fresh.add(piece);
       into.push(piece);
     }

@@ -1,6 +1,7 @@
 import { fsyncSync } from 'node:fs';
 import { close, flushFilesystem, openFile, statAt } from './system-calls.ts';
-import { OpenPath, type TreeNode } from './tree.ts';
+import { OpenPath } from './tree.ts';
+import type { TreeNode } from './tree-node.ts';
 
 // A snapshot is read from the page cache. A replica that restarts on this machine after a power cut continues with what the disk
 // holds, so the disk must hold at least the snapshot before that snapshot is recorded as a backup.
@@ -49,8 +50,8 @@ function flushPart({ root, path, entries }: PartChanges): void {
 
 /** False when the entry cannot be flushed by itself: it is no file or directory, or was renamed or removed since it was read. */
 function flushEntry(entry: TreeNode, open: OpenPath): boolean {
-  if (entry.stat.kind === 'directory') return flushIfSame(open.fd(entry), entry);
-  const directory = entry.stat.kind === 'file' ? open.fd(entry.parent as TreeNode) : undefined;
+  if (entry.kind === 'directory') return flushIfSame(open.fd(entry), entry);
+  const directory = entry.kind === 'file' ? open.fd(entry.parent as TreeNode) : undefined;
   const fd = directory === undefined ? undefined : openFile(directory, entry.name);
   try {
     return flushIfSame(fd, entry);

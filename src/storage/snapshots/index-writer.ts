@@ -15,7 +15,7 @@ import {
   type RowKind,
 } from './snapshot-format.ts';
 import { printable } from '../../model/file-names.ts';
-import { entriesBelow, type FileContent, type PathNode, type Piece, type TreeNode } from './tree.ts';
+import { entriesBelow, type FileContent, type PathNode, type Piece, type TreeNode } from './tree-node.ts';
 
 /** Leaf weights, roughly in bytes. From the first, a name's hash may end the leaf; at the second, it always ends. */
 const LEAF_MAY_END = 8 * 1024;
@@ -124,13 +124,13 @@ export class IndexWriter {
       }
       segment.nodes.push(node);
       segment.leftOut += node.leftOut;
-      if (node.stat.kind !== 'directory') segment.files++;
-      const isShared = node.stat.kind === 'file' && node.stat.links > 1;
+      if (node.kind !== 'directory') segment.files++;
+      const isShared = node.kind === 'file' && node.stat.links > 1;
       const first = isShared ? firstNames.get(node.stat.inode) : undefined;
       if (isShared && first === undefined) firstNames.set(node.stat.inode, path);
-      if (node.stat.kind === 'file' && first === undefined) segment.sizeBytes += node.stat.size;
+      if (node.kind === 'file' && first === undefined) segment.sizeBytes += node.stat.size;
       // A file with more than MAX_PIECES pieces continues in `more` rows.
-      const pieces = first === undefined ? (node.content?.pieces.length ?? 0) : 0;
+      const pieces = first === undefined ? (node.pieceCount ?? 0) : 0;
       for (let from = 0; from === 0 || from < pieces; from += MAX_PIECES)
         if (open.add({ node, path, first, from })) segment.leaves.push(open.end());
       if (open.isEmpty) segment = undefined;
@@ -172,7 +172,7 @@ class OpenLeaf {
     const { node, path, from } = pending;
     this.#pending.push(pending);
     this.#weight += ROW_WEIGHT + path.length + (node.target?.length ?? 0);
-    this.#weight += PIECE_WEIGHT * Math.min((node.content?.pieces.length ?? 0) - from, MAX_PIECES);
+    this.#weight += PIECE_WEIGHT * Math.min((node.pieceCount ?? 0) - from, MAX_PIECES);
     for (const xattr of node.xattrs) this.#weight += xattr.value.length;
     return this.#weight >= LEAF_ENDS || (this.#weight >= LEAF_MAY_END && nameHash(node.name) % LEAF_ODDS === 0);
   }
@@ -183,8 +183,7 @@ class OpenLeaf {
     this.#weight = 0;
     const leaf = pending[0]?.node.leaf;
     // A file with several rows may span several leaves, of which `node.leaf` names only one.
-    const isInLeaf = ({ node }: PendingRow): boolean =>
-      node.leaf === leaf && (node.content?.pieces.length ?? 0) <= MAX_PIECES;
+    const isInLeaf = ({ node }: PendingRow): boolean => node.leaf === leaf && (node.pieceCount ?? 0) <= MAX_PIECES;
     if (leaf !== undefined && this.#before.get(leaf) === pending.length && pending.every(isInLeaf)) {
       this.#leaves.set(leaf, pending.length);
       return [leaf, pending.length];

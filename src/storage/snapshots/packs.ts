@@ -1,6 +1,6 @@
 import type { ChunkId } from '../../model/backups.ts';
 import type { PartTree } from './index-writer.ts';
-import type { TreeNode } from './tree.ts';
+import type { TreeNode } from './tree-node.ts';
 
 // Small files share chunks (packs). A few unchanged files can keep a mostly obsolete pack alive, and a capture with one changed
 // small file creates a tiny pack. Files in such packs are read and packed again, so that both cases stay rare.
@@ -23,7 +23,8 @@ export function invalidateWastefulPacks(parts: readonly PartTree[]): void {
   const waiting = parts.map((part) => part.root);
   for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
     for (const child of node.children) waiting.push(child);
-    const piece = node.content?.digest === undefined ? undefined : node.content.pieces[0];
+    const { content } = node;
+    const piece = content?.digest === undefined ? undefined : content.pieces[0];
     if (piece === undefined || piece.chunk === null) continue;
     const pack = packs.get(piece.chunk) ?? { files: [], usedBytes: 0, endsAt: 0 };
     packs.set(piece.chunk, pack);

@@ -6,7 +6,7 @@ import { gmac } from '../chunks/gmac.ts';
 import { dataWorkerFile, type WorkerStart } from '../../adapters/worker/data-worker-file.ts';
 import { withHighPriority } from './priority.ts';
 import { readerOf } from './read-at.ts';
-import type { Piece } from './tree.ts';
+import type { Piece } from './tree-node.ts';
 
 // A helper thread that compares pieces with their tags while a replica is paused. It works backwards from the last piece and the
 // calling thread forwards, until they meet. Both are synchronous and communicate through shared memory.

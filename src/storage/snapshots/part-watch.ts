@@ -13,7 +13,7 @@ import {
 } from './fanotify.ts';
 import { splitPath } from './index-reader.ts';
 import { close } from './system-calls.ts';
-import { childPath, entriesBelow, type TreeNode } from './tree.ts';
+import { childPath, entriesBelow, type TreeNode } from './tree-node.ts';
 
 // Knows which entries of one part may have changed since the last capture. README.md has the argument.
 
@@ -119,7 +119,7 @@ export class PartWatch {
       // Fails without the privilege.
       statOfHandle(at.fd(''), handleOf(at.fd('')));
       for (const { node, path } of entriesBelow(root)) {
-        if (node.stat.kind !== 'directory') continue;
+        if (node.kind !== 'directory') continue;
         guard();
         const fd = at.existing(path);
         const handle = fd === undefined ? undefined : handleOf(fd);
@@ -130,7 +130,7 @@ export class PartWatch {
         for (const marked of [before, now]) marked.set(handle, path);
         if (isNew) markDirectory(this.#queue, fd);
         for (const child of node.children) {
-          if (child.stat.kind === 'directory') continue;
+          if (child.kind === 'directory') continue;
           if (isNew) guard();
           if (child.leaf === undefined || (isNew && mayHaveWriter(fd, child.name)))
             this.#use(childPath(path, child.name));

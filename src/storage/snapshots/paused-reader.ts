@@ -3,7 +3,8 @@ import { comparable, type Contents, PACKED_BYTES, type Stretch } from './content
 import { type Placed, ParallelReader } from './parallel-reader.ts';
 import { Staging } from './staging.ts';
 import { close, openFile, xattrsOf } from './system-calls.ts';
-import { isKeptXattr, type OpenPath, type Piece, type TreeNode } from './tree.ts';
+import { isKeptXattr, type OpenPath } from './tree.ts';
+import type { Piece, TreeNode } from './tree-node.ts';
 
 /** Files opened per batch during a pause. */
 const OPEN_FILES = 256;

@@ -11,19 +11,9 @@ import { mountIdentity } from './mount-identity.ts';
 import { type ScanCache, emptyScanCache, readCacheFile, writeCacheFile } from './scan-cache.ts';
 import { invalidateWastefulPacks } from './packs.ts';
 import type { Part } from './snapshot-format.ts';
-import { byteString, close, type FileStat, openDirectory, statAt, textOf, type Xattr } from './system-calls.ts';
-import {
-  type FileContent,
-  fileContent,
-  NONE,
-  isKeptXattr,
-  isSettled,
-  newNode,
-  UNSCANNED,
-  OpenPath,
-  type Piece,
-  type TreeNode,
-} from './tree.ts';
+import { byteString, close, type FileStat, openDirectory, statAt, textOf, type Xattr, NONE } from './system-calls.ts';
+import { isKeptXattr, isSettled, OpenPath } from './tree.ts';
+import { type FileContent, fileContent, UNSCANNED, type Piece, TreeNode } from './tree-node.ts';
 
 // Lets the first snapshot after a restore take untouched files from the restored index instead of reading and storing them again.
 // A restore gives each file its recorded mtime. A later write changes the mtime, and setting it back makes the ctime later than
@@ -109,7 +99,7 @@ interface Source {
 
 /** Builds the tree from the disk and the index. Changed entries are marked unknown, and keep their old content for comparison. */
 function treeOf({ part, path, touchedAt, chunks, hasChunk, leaves, guard }: Source): TreeNode {
-  const top = newNode('', undefined, UNSCANNED);
+  const top = new TreeNode('', undefined, UNSCANNED);
   const open = new OpenPath(top, path);
   /** The ancestors of the current entry. */
   const above = [{ path: '', node: top }];
@@ -126,7 +116,7 @@ function treeOf({ part, path, touchedAt, chunks, hasChunk, leaves, guard }: Sour
       const stat = fd === undefined ? undefined : statAt(fd, entry.name);
       // The entry was removed or replaced. The scan sees that from the directory's time.
       if (parent === undefined || stat?.kind !== (entry.kind === 'same' ? 'file' : entry.kind)) continue;
-      const node = entry.path === '' ? top : newNode(entry.name, parent.node, stat);
+      const node = entry.path === '' ? top : new TreeNode(entry.name, parent.node, stat);
       if (node !== top) parent.node.children.push(node);
       if (entry.kind === 'directory' && node !== top) above.push({ path: entry.path, node });
       const content = stat.kind === 'file' ? contentOf(rows, hasChunk) : undefined;

@@ -4,10 +4,11 @@ import { dirname } from 'node:path';
 import { deserialize, serialize } from 'node:v8';
 import type { ChunkId } from '../../model/backups.ts';
 import { bytesOf, type LeafRows, type PartTree } from './index-writer.ts';
-import { compact, type FileKind, type FileStat, type Xattr } from './system-calls.ts';
+import { compact, type FileKind, type FileStat, type Xattr, NONE } from './system-calls.ts';
 import { invalidateWastefulPacks } from './packs.ts';
 import { PIECE, PIECE_SLOTS } from './snapshot-format.ts';
-import { fileContent, markAllUnknown, NONE, newNode, type Piece, type TreeNode, UNSCANNED } from './tree.ts';
+import { markAllUnknown } from './tree.ts';
+import { fileContent, type Piece, TreeNode } from './tree-node.ts';
 
 // Records each file's times and content as of a data set's last snapshot on this machine. It only saves time: if it is missing,
 // damaged, of another version or for another snapshot, every file is read.
@@ -129,7 +130,8 @@ export function nodeColumnsOf(nodes: readonly TreeNode[], leaves: LeafRows): Nod
     chunkIndex.set(id, index);
     return index;
   };
-  const all = nodes.flatMap((n) => n.content?.pieces ?? []);
+  const contents = nodes.map((n) => n.content);
+  const all = contents.flatMap((content) => content?.pieces ?? []);
   const pieces = new Float64Array(PIECE_SLOTS * all.length);
   const tags = new Uint8Array(TAG_BYTES * all.length);
   for (const [i, piece] of all.entries()) {
@@ -142,8 +144,10 @@ export function nodeColumnsOf(nodes: readonly TreeNode[], leaves: LeafRows): Nod
   const rare = new Map<number, Rare>();
   const digests = new Map<number, Uint8Array>();
   for (const [i, node] of nodes.entries()) {
-    for (const [f, field] of FIELDS.entries()) stats[FIELDS.length * i + f] = node.stat[field];
-    if (node.content?.digest !== undefined) digests.set(i, bytesOf(node.content.digest));
+    const { stat } = node;
+    const content = contents[i];
+    for (const [f, field] of FIELDS.entries()) stats[FIELDS.length * i + f] = stat[field];
+    if (content?.digest !== undefined) digests.set(i, bytesOf(content.digest));
     if (node.target !== undefined || node.xattrs.length > 0 || node.leftOut > 0)
       rare.set(i, { target: node.target, xattrs: node.xattrs, leftOut: node.leftOut });
   }
@@ -151,11 +155,11 @@ export function nodeColumnsOf(nodes: readonly TreeNode[], leaves: LeafRows): Nod
     leaves: [...leaves],
     chunks: [...chunkIndex.keys()],
     names: nodes.map((n) => n.name).join('\0'),
-    kinds: Uint8Array.from(nodes, (n) => KINDS.indexOf(n.stat.kind)),
+    kinds: Uint8Array.from(nodes, (n) => KINDS.indexOf(n.kind)),
     known: Uint8Array.from(nodes, (n) => Number(n.known)),
     leaf: Int32Array.from(nodes, (n) => (n.leaf === undefined ? -1 : (leafIndex.get(n.leaf) ?? -1))),
     stats,
-    pieceCounts: Int32Array.from(nodes, (n) => n.content?.pieces.length ?? -1),
+    pieceCounts: Int32Array.from(nodes, (n) => n.pieceCount ?? -1),
     pieces,
     tags,
     rare,
@@ -179,9 +183,9 @@ export function loadScanCache(
 
 function partsOf(columns: Columns, mounts: Mounts, hasChunk: (id: ChunkId) => boolean): PartTree[] {
   const roots: TreeNode[] = [];
-  fillNodes(columns, hasChunk, (name, i, earlier) => {
+  fillNodes(columns, hasChunk, (name, stat, i, earlier) => {
     const parent = earlier[columns.parents[i] as number];
-    const node = newNode(name, parent, UNSCANNED);
+    const node = new TreeNode(name, parent, stat);
     (parent?.children ?? roots).push(node);
     return node;
   });
@@ -196,20 +200,20 @@ function partsOf(columns: Columns, mounts: Mounts, hasChunk: (id: ChunkId) => bo
 export function fillNodes(
   columns: NodeColumns,
   hasChunk: (id: ChunkId) => boolean,
-  nodeAt: (name: string, index: number, earlier: readonly TreeNode[]) => TreeNode,
+  nodeAt: (name: string, stat: FileStat, index: number, earlier: readonly TreeNode[]) => TreeNode,
 ): TreeNode[] {
   const leaves = columns.leaves.map(([id]) => (hasChunk(id) ? id : undefined));
   const chunks = columns.chunks.map((id) => (hasChunk(id) ? id : undefined));
   const nodes: TreeNode[] = [];
   let piece = 0;
   for (const [i, name] of columns.names.split('\0').entries()) {
-    const node = nodeAt(name, i, nodes);
+    const stat = statOf(columns, i);
+    const node = nodeAt(name, stat, i, nodes);
     const rare = columns.rare.get(i);
     const count = columns.pieceCounts[i] as number;
     const pieces = count < 0 ? undefined : piecesOf(columns, piece, count, chunks);
     piece += Math.max(count, 0);
-    node.stat = statOf(columns, i);
-    if (node.stat.kind !== 'directory' && node.children.length === 0) node.children = NONE;
+    node.stat = stat;
     node.known = columns.known[i] === 1 && (count < 0 || pieces !== undefined);
     node.leaf = leaves[columns.leaf[i] as number];
     if (pieces !== undefined) node.content = fileContent(pieces, columns.digests.get(i));

@@ -16,21 +16,11 @@ import {
   type ScanCache,
   writeCacheFile,
 } from './scan-cache.ts';
-import {
-  addChild,
-  childNamed,
-  entriesBelow,
-  markAllUnknown,
-  NeedsFullScan,
-  newNode,
-  type PathNode,
-  pathOf,
-  type TreeNode,
-  UNSCANNED,
-} from './tree.ts';
+import { markAllUnknown, NeedsFullScan } from './tree.ts';
+import { addChild, childNamed, entriesBelow, type PathNode, pathOf, UNSCANNED, TreeNode } from './tree-node.ts';
 
-// The scan cache of a data set that has many files, or whose changes are tracked. Its nodes are stored by segment of the index, in a second file, so that
-// a capture loads and appends only the segments with changes. The cache file itself lists the segments.
+// The scan cache of a data set that has many files, or whose changes are tracked. Its nodes are stored by segment of the index,
+// in a second file, so that a capture loads and appends only the segments with changes. The cache file lists the segments.
 
 const VERSION = 3;
 /** A full scan writes the second file anew. It is due when obsolete segments take this much more space than the current ones. */
@@ -146,8 +136,8 @@ function depthOf(node: TreeNode): number {
 }
 
 /** Stands for a directory above loaded nodes until its own segment is loaded. It has a leaf, so it counts as unchanged. */
-const placeholder = (name: string, parent: TreeNode | undefined): TreeNode =>
-  Object.assign(newNode(name, parent, UNSCANNED), { leaf: '' as ChunkId });
+const placeholder = (name: string, parent: TreeNode | undefined, stat = UNSCANNED): TreeNode =>
+  Object.assign(new TreeNode(name, parent, stat), { leaf: '' as ChunkId });
 
 /** A part's tree, of which only the segments in use are in memory. Throws NeedsFullScan if one is missing or damaged. */
 export class PartialTree implements PartTree {
@@ -211,15 +201,15 @@ export class PartialTree implements PartTree {
 
   #load(segment: StoredSegment): TreeNode[] {
     const stored = deserialize(this.#read(segment)) as StoredNodes;
-    const childOf = (parent: TreeNode, name: string): TreeNode =>
-      childNamed(parent, name) ?? addChild(parent, placeholder(name, parent));
+    const childOf = (parent: TreeNode, name: string, stat = UNSCANNED): TreeNode =>
+      childNamed(parent, name) ?? addChild(parent, placeholder(name, parent, stat));
     const above = [this.root];
     for (const name of segment.first.split('/').slice(0, -1)) above.push(childOf(above.at(-1) as TreeNode, name));
     this.#loaded.add(segment);
     for (const [leaf, rows] of segment.leaves) this.#leaves.set(leaf, rows);
-    return fillNodes(stored, this.#hasChunk, (name, i) => {
+    return fillNodes(stored, this.#hasChunk, (name, stat, i) => {
       const depth = stored.depths[i] as number;
-      above[depth] = depth === 0 ? this.root : childOf(above[depth - 1] as TreeNode, name);
+      above[depth] = depth === 0 ? this.root : childOf(above[depth - 1] as TreeNode, name, stat);
       return above[depth];
     });
   }

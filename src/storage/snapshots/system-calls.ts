@@ -75,7 +75,8 @@ export interface FileStat {
   readonly ctimeNs: number;
 }
 
-const NO_XATTRS: readonly Xattr[] = [];
+/** Shared by all entries that have no children or no attributes. */
+export const NONE = Object.freeze([]) as never[];
 
 /** The same number, in the form that V8 stores without an allocation if it is small enough. */
 export const compact = (n: number): number => ((n | 0) === n ? n | 0 : n);
@@ -351,7 +352,7 @@ const within = (directory: number | undefined, name: string): string =>
 /** The attributes whose names `keep` accepts, up to XATTR_VALUE_BYTES per file. Empty if the file system has none. */
 export function xattrsOf(directory: number, name: string, keep: (name: string) => boolean): readonly Xattr[] {
   const length = libc.llistxattr(put(first, within(directory, name)), result.at, XATTR_LIST_BYTES);
-  if (length <= 0) return NO_XATTRS;
+  if (length <= 0) return NONE;
   const names = result.buffer.toString('latin1', 0, length).split('\0').filter(keep).sort();
   const found: Xattr[] = [];
   let remainingBytes = XATTR_VALUE_BYTES;
@@ -361,7 +362,7 @@ export function xattrsOf(directory: number, name: string, keep: (name: string) =
     if (size >= 0 && remainingBytes >= 0)
       found.push({ name: xattr, value: Uint8Array.from(result.buffer.subarray(0, size)) });
   }
-  return found.length === 0 ? NO_XATTRS : found;
+  return found.length === 0 ? NONE : found;
 }
 
 /** False if the file system or this process's privileges do not allow it. */

@@ -3,17 +3,8 @@ import { splitPath } from './index-reader.ts';
 import type { PartWatch } from './part-watch.ts';
 import type { PartialTree } from './segmented-cache.ts';
 import { type FileStat, PATH_BYTES, statAt } from './system-calls.ts';
-import {
-  addChild,
-  isSettled,
-  newNode,
-  NeedsFullScan,
-  type OpenPath,
-  recordChange,
-  type Scan,
-  sameStat,
-  type TreeNode,
-} from './tree.ts';
+import { isSettled, NeedsFullScan, type OpenPath, recordChange, type Scan, sameStat } from './tree.ts';
+import { addChild, TreeNode } from './tree-node.ts';
 
 /** Like `scanTree`, but examines only the entries that a watch names. Throws NeedsFullScan for anything that it cannot prove. */
 export class TrackedScan {
@@ -71,15 +62,15 @@ export class TrackedScan {
     if (parent === undefined || fd === undefined || (node === undefined && parent.leftOut > 0))
       throw new NeedsFullScan();
     const stat = statAt(fd, name);
-    if (node?.stat.kind === 'directory' || (stat !== undefined && !isTrackable(stat, path))) throw new NeedsFullScan();
-    if (node !== undefined && node.stat.kind !== stat?.kind) {
+    if (node?.kind === 'directory' || (stat !== undefined && !isTrackable(stat, path))) throw new NeedsFullScan();
+    if (node !== undefined && node.kind !== stat?.kind) {
       parent.children.splice(parent.children.indexOf(node), 1);
       node = undefined;
       into.changed++;
     }
     if (stat === undefined) return undefined;
     if (node === undefined) {
-      node = addChild(parent, newNode(name, parent, stat));
+      node = addChild(parent, new TreeNode(name, parent, stat));
       into.changed++;
     }
     if (!node.known || !sameStat(stat, node.stat)) recordChange(node, stat, fd, name, into);

@@ -1,4 +1,3 @@
-import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import {
   byteString,
@@ -15,8 +14,9 @@ import {
   type Xattr,
   xattrsOf,
 } from './system-calls.ts';
+import { childPath, pathOf, TreeNode } from './tree-node.ts';
 
-// The recorded state of a directory tree, and the scan that updates it from the disk.
+// The scan that updates the recorded state of a directory tree from the disk.
 
 /** Limit per data set. */
 export const MAX_FILES = 5_000_000;
@@ -29,151 +29,6 @@ export const RACY_MS = 40;
 
 /** The unit of `stat.blocks`, whatever the file system's block size. */
 const BLOCK_BYTES = 512;
-
-/** A range of a file: bytes of a chunk, or a hole. */
-export interface Piece {
-  readonly length: number;
-  /** Null for a hole. Empty until the piece's chunk has been stored. */
-  chunk: ChunkId | null;
-  /** Offset in the chunk. */
-  readonly from: number;
-  /** A GMAC that detects changes without storing the range again. Undefined until the range has been read on this machine. */
-  tag: Uint8Array | undefined;
-}
-
-export interface FileContent {
-  /** In order and without gaps. */
-  readonly pieces: readonly Piece[];
-  /** A byte string. Only for small files, which are read whole. */
-  readonly digest: string | undefined;
-}
-
-/** The content of a small file, which is its own single piece. A tree may have millions, so it is one small object. */
-export class PackedContent implements FileContent, Piece {
-  readonly length: number;
-  chunk: ChunkId | null;
-  readonly from: number;
-  tag: Uint8Array | undefined;
-  readonly digest: string;
-
-  constructor({ length, chunk, from, tag }: Piece, digest: string) {
-    this.length = length;
-    this.chunk = chunk;
-    this.from = from;
-    this.tag = tag;
-    this.digest = digest;
-  }
-
-  get pieces(): readonly Piece[] {
-    return [this];
-  }
-}
-
-export function fileContent(pieces: readonly Piece[], digest: Uint8Array | undefined): FileContent {
-  if (digest === undefined) return { pieces, digest };
-  return pieces.length === 1
-    ? new PackedContent(pieces[0] as Piece, textOf(digest))
-    : { pieces, digest: textOf(digest) };
-}
-
-/** Shared by all entries that have no children or no attributes. */
-export const NONE = Object.freeze([]) as never[];
-
-export interface TreeNode {
-  readonly name: string;
-  readonly parent: TreeNode | undefined;
-  stat: FileStat;
-  /** The record matches the entry as of `stat`, and any later write will change its times. */
-  known: boolean;
-  /** Sorted by name. */
-  children: TreeNode[];
-  content: FileContent | undefined;
-  target: string | undefined;
-  xattrs: readonly Xattr[];
-  /** Counts a directory's sockets, devices and mount points, which snapshots omit. */
-  leftOut: number;
-  /** The leaf of the last snapshot that describes this entry, if it is still accurate. */
-  leaf: ChunkId | undefined;
-}
-
-export const UNSCANNED: FileStat = {
-  kind: 'directory',
-  mode: 0,
-  uid: 0,
-  gid: 0,
-  size: 0,
-  blocks: 0,
-  links: 0,
-  device: 0,
-  inode: 0,
-  mtime: 0,
-  mtimeNs: 0,
-  ctime: 0,
-  ctimeNs: 0,
-};
-
-export const newNode = (name: string, parent: TreeNode | undefined, stat: FileStat): TreeNode => ({
-  name,
-  parent,
-  stat,
-  known: false,
-  children: stat.kind === 'directory' ? [] : NONE,
-  content: undefined,
-  target: undefined,
-  xattrs: NONE,
-  leftOut: 0,
-  leaf: undefined,
-});
-
-export const pathOf = (node: TreeNode): string => {
-  const names: string[] = [];
-  for (let at: TreeNode | undefined = node; at?.parent !== undefined; at = at.parent) names.push(at.name);
-  return names.reverse().join('/');
-};
-
-export const childPath = (directory: string, name: string): string =>
-  directory === '' ? name : `${directory}/${name}`;
-
-export interface PathNode {
-  readonly node: TreeNode;
-  readonly path: string;
-}
-
-/** In tree order, beginning with the root. */
-export function* entriesBelow(root: TreeNode): Generator<PathNode, void, undefined> {
-  const waiting: PathNode[] = [{ node: root, path: '' }];
-  for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
-    yield next;
-    const { children } = next.node;
-    for (let i = children.length - 1; i >= 0; i--) {
-      const node = children[i] as TreeNode;
-      waiting.push({ node, path: childPath(next.path, node.name) });
-    }
-  }
-}
-
-/** The index at which the name is or belongs. */
-function placeOf({ children }: TreeNode, name: string): number {
-  let [low, high] = [0, children.length];
-  if ((children.at(-1)?.name ?? '') < name) return high;
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if ((children[middle] as TreeNode).name < name) low = middle + 1;
-    else high = middle;
-  }
-  return low;
-}
-
-export function childNamed(directory: TreeNode, name: string): TreeNode | undefined {
-  const child = directory.children[placeOf(directory, name)];
-  return child?.name === name ? child : undefined;
-}
-
-export function addChild(directory: TreeNode, child: TreeNode): TreeNode {
-  if (directory.children === NONE) directory.children = [];
-  directory.children.splice(placeOf(directory, child.name), 0, child);
-  return child;
-}
 
 /** Ends a capture that examines only tracked changes. A capture that scans everything takes its place. */
 export class NeedsFullScan extends Error {}
@@ -287,7 +142,7 @@ export function checkLayerSize(layer: TreeNode, maxBytes: number): void {
   let bytes = 0;
   const waiting: TreeNode[] = [layer];
   for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
-    if (node.stat.kind === 'file') bytes += (node.stat.blocks * BLOCK_BYTES) / Math.max(1, node.stat.links);
+    if (node.kind === 'file') bytes += (node.stat.blocks * BLOCK_BYTES) / Math.max(1, node.stat.links);
     for (const child of node.children) waiting.push(child);
   }
   if (bytes > maxBytes)
@@ -304,7 +159,7 @@ function scanDirectory(node: TreeNode, open: OpenPath, into: Scan): TreeNode[] {
   const isSkipped = (child: TreeNode): boolean => only !== undefined && child.known && !only.has(child);
   if (node.known && only !== undefined && node.children.every(isSkipped)) {
     into.files += node.children.length;
-    return node.children.filter((child) => child.stat.kind === 'directory');
+    return node.children.filter((child) => child.kind === 'directory');
   }
   const fd = open.fd(node);
   const directories: TreeNode[] = [];
@@ -321,12 +176,12 @@ function scanDirectory(node: TreeNode, open: OpenPath, into: Scan): TreeNode[] {
         recordRemoval(node, into);
         continue;
       }
-      if (stat.kind !== child.stat.kind) child = newNode(child.name, node, stat);
+      if (stat.kind !== child.kind) child = new TreeNode(child.name, node, stat);
       recordChange(child, stat, fd, child.name, into);
     }
     children[kept++] = child;
     into.files++;
-    if (child.stat.kind === 'directory') directories.push(child);
+    if (child.kind === 'directory') directories.push(child);
   }
   children.length = kept;
   return directories;
@@ -379,7 +234,7 @@ export function changedSince(
     }
     for (const child of node.children) {
       if (!seen.has(child) && !isUnchanged(fd, child.name, child.stat)) changed.push(child);
-      if (child.stat.kind === 'directory') waiting.push(child);
+      if (child.kind === 'directory') waiting.push(child);
     }
   }
   return changed;
@@ -406,7 +261,7 @@ function list(node: TreeNode, fd: number, paths: Scan['paths']): boolean {
     if (stat === undefined) continue;
     // A cached device number may be from an earlier mount. `scanDirectory` checks cached entries against the disk.
     if (old === undefined && isExcluded(node, stat)) node.leftOut++;
-    else children.push(old ?? newNode(name, node, stat));
+    else children.push(old ?? new TreeNode(name, node, stat));
     before.delete(name);
   }
   node.children = children;

@@ -9,7 +9,7 @@ import { IndexWriter } from '../../../src/storage/snapshots/index-writer.ts';
 import { loadScanCache, readCacheFile, saveScanCache } from '../../../src/storage/snapshots/scan-cache.ts';
 import { MAX_PIECES } from '../../../src/storage/snapshots/snapshot-format.ts';
 import type { FileStat } from '../../../src/storage/snapshots/system-calls.ts';
-import { newNode, type Piece, type TreeNode } from '../../../src/storage/snapshots/tree.ts';
+import { type Piece, TreeNode } from '../../../src/storage/snapshots/tree-node.ts';
 
 // Pins the stored bytes of the snapshot index and the scan cache. The tree is built in memory and a chunk's id is the digest of its
 // plain bytes, so the expected values depend neither on the user who runs the test nor on the version of zstd.
@@ -41,9 +41,9 @@ const STAT: FileStat = {
 
 /** Has a row of every kind. */
 function fixedTree(): TreeNode {
-  const root = newNode('', undefined, STAT);
+  const root = new TreeNode('', undefined, STAT);
   const add = (parent: TreeNode, name: string, stat: Partial<FileStat>, rest: Partial<TreeNode> = {}): TreeNode => {
-    const node = Object.assign(newNode(name, parent, { ...STAT, ...stat }), { known: true }, rest);
+    const node = Object.assign(new TreeNode(name, parent, { ...STAT, ...stat }), { known: true }, rest);
     parent.children.push(node);
     return node;
   };
@@ -80,9 +80,9 @@ it('writes the same index as earlier releases', () => {
 });
 
 it('writes the same index again for an unchanged file whose pieces fill several leaves', () => {
-  const root = newNode('', undefined, STAT);
+  const root = new TreeNode('', undefined, STAT);
   const pieces = Array.from({ length: 6 * MAX_PIECES }, (_, i) => piece('large', i, 1));
-  const file = newNode('large', root, { ...STAT, kind: 'file', size: pieces.length });
+  const file = new TreeNode('large', root, { ...STAT, kind: 'file', size: pieces.length });
   root.children.push(Object.assign(file, { content: { pieces, digest: undefined } }));
   const parts = [{ name: 'work', root }];
   const first = new IndexWriter(idOf, new Map());
