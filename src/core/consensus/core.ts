@@ -258,9 +258,9 @@ export function electorsOf(m: Membership): readonly NodeId[] {
  * Whether this peer may campaign: it votes under the newest membership, or did under one not yet superseded by a commit.
  * The latter matters (thesis 4.2.2): it may alone hold the entry that removes it, without which the others cannot go on.
  */
-export const delayMs = (c: Core): number => c.delayOf?.(c.membership.voters) ?? 0;
-
 export const isElector = (c: Core): boolean => c.mayVote && c.eligible && !c.isStalled;
+
+export const delayMs = (c: Core): number => c.delayOf?.(c.membership.voters) ?? 0;
 
 export function computeEligible(c: Core): void {
   c.eligible = false;
