@@ -1,5 +1,5 @@
 import { statfs } from 'node:fs/promises';
-import { readPressure } from '../../adapters/host/pressure.ts';
+import { isUnderPressure } from '../../adapters/host/pressure.ts';
 import { withDeferredStamps } from '../../adapters/data-dir/deferred-stamps.ts';
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
@@ -82,7 +82,7 @@ export async function createBackupService(
     locks: createSetLocks(),
     gate: new BackgroundGate({
       clock,
-      pressure: readPressure,
+      isUnderPressure,
       memoryBytes: () => driver.peer.facts().get(driver.peer.self)?.resources.memoryBytes,
       isBackingUp: (): boolean => scheduler.isBackingUp(),
     }),

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { readPressure } from '../../../src/adapters/host/pressure.ts';
+import { isUnderPressure } from '../../../src/adapters/host/pressure.ts';
 import { BackgroundGate, unlessPostponed } from '../../../src/features/backup/service/background-gate.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import { monoMs } from '../../../src/model/ids.ts';
@@ -10,10 +10,10 @@ import { monoMs } from '../../../src/model/ids.ts';
 const GIB = 1024 ** 3;
 
 function machine(fields = {}) {
-  const state = { now: 0, cpu: 0, io: 0, memory: 8 * GIB, isBackingUp: false, ...fields };
+  const state = { now: 0, isBusy: false, memory: 8 * GIB, isBackingUp: false, ...fields };
   const gate = new BackgroundGate({
     clock: { mono: () => monoMs(state.now) },
-    pressure: (resource) => state[resource],
+    isUnderPressure: () => state.isBusy,
     memoryBytes: () => state.memory,
     isBackingUp: () => state.isBackingUp,
   });
@@ -31,8 +31,7 @@ function machine(fields = {}) {
 
 test.each([
   [{}, true],
-  [{ cpu: 90 }, false],
-  [{ io: 40 }, false],
+  [{ isBusy: true }, false],
   [{ isBackingUp: true }, true],
   [{ isBackingUp: true, memory: GIB }, false],
 ])('with %j, heavy work starts: %s; light work always does', (fields, expected) => {
@@ -41,7 +40,7 @@ test.each([
 });
 
 test('a busy machine starts the work after five minutes, and then waits again', () => {
-  const { state, starts } = machine({ cpu: 100 });
+  const { state, starts } = machine({ isBusy: true });
   const seen = [0, 299_000, 300_000, 301_000].map((now) => Object.assign(state, { now }) && starts());
   expect(seen).toEqual([false, false, true, false]);
 });
@@ -53,11 +52,16 @@ test('a small machine runs one at a time, however long the other has waited', ()
   expect(starts('b')).toBe(false);
 });
 
-test("the pressure is the kernel's `some avg10`, and 0 without one", () => {
+test.each([
+  ['io', '29.99', false],
+  ['io', '30.00', true],
+  ['cpu', '74.99', false],
+  ['cpu', '75.00', true],
+])('with only %s reported, a `some avg10` of %s is pressure: %s', (resource, some, expected) => {
   const root = mkdtempSync(join(tmpdir(), 'pressure-'));
   onTestFinished(() => rmSync(root, { recursive: true }));
   mkdirSync(join(root, 'proc/pressure'), { recursive: true });
   const line = (kind: string, avg10: string) => `${kind} avg10=${avg10} avg60=1.00 avg300=2.00 total=3\n`;
-  writeFileSync(join(root, 'proc/pressure/io'), line('some', '41.50') + line('full', '7.00'));
-  expect([readPressure('io', root), readPressure('cpu', root)]).toEqual([41.5, 0]);
+  writeFileSync(join(root, 'proc/pressure', resource), line('some', some) + line('full', '7.00'));
+  expect(isUnderPressure(root)).toBe(expected);
 });

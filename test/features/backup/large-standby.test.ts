@@ -73,7 +73,7 @@ afterEach(() => cluster.machines.end());
 it('a standby waits for a busy disk, but not for ever', async () => {
   const gate = new BackgroundGate({
     clock: ctx.clock,
-    pressure: (resource) => (resource === 'io' ? 60 : 0),
+    isUnderPressure: () => true,
     memoryBytes: () => 8 * GIB,
     isBackingUp: () => false,
   });

@@ -4,14 +4,15 @@ import type { Clock } from '../../../ports/clock.ts';
 
 /** Work on less data than this is over too soon to matter. */
 const LIGHT_BYTES = 64 * 1024 * 1024;
-const MAX_PRESSURE = { cpu: 75, io: 30 } as const;
 /** A machine that is always busy still needs its standbys and checks. */
 const MAX_POSTPONED_MS = 300_000;
+/** A backup protects data, so its interval grows to this at most. */
+const MAX_BACKUP_REST_MS = 60_000;
 const FORGOTTEN_MS = 86_400_000;
 
 interface GateDeps {
   readonly clock: Pick<Clock, 'mono'>;
-  readonly pressure: (resource: keyof typeof MAX_PRESSURE) => number;
+  readonly isUnderPressure: () => boolean;
   readonly memoryBytes: () => number | undefined;
   readonly isBackingUp: () => boolean;
 }
@@ -36,6 +37,11 @@ export class BackgroundGate {
     return isSmallMachine(this.#deps.memoryBytes());
   }
 
+  /** The least time between a backup and the next, so that a busy machine spends at most half of its time on a data set. */
+  restAfterBackupMs(tookMs: number): number {
+    return this.#deps.isUnderPressure() ? Math.min(tookMs, MAX_BACKUP_REST_MS) : 0;
+  }
+
   async run(key: string, work: () => Promise<unknown>): Promise<void> {
     if (!this.#mayStart(key)) return;
     this.#running++;
@@ -47,9 +53,9 @@ export class BackgroundGate {
   }
 
   #mayStart(key: string): boolean {
-    const { clock, pressure, isBackingUp } = this.#deps;
+    const { clock, isUnderPressure, isBackingUp } = this.#deps;
     const isTaken = this.isSmallMachine && (this.#running > 0 || isBackingUp());
-    if (!isTaken && pressure('cpu') < MAX_PRESSURE.cpu && pressure('io') < MAX_PRESSURE.io) {
+    if (!isTaken && !isUnderPressure()) {
       this.#postponedSince.delete(key);
       return true;
     }

@@ -185,6 +185,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   ): Promise<BackupRecord> {
     const cancel = new AbortController();
     const signal = AbortSignal.any([cancel.signal, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+    /** Stays 0 after a failure, which is retried at the usual interval. */
+    let restMs = 0;
     const done = ctx.locks
       .run(entry.of.set, signal, async (s) => {
         const at = clock.wall();
@@ -213,6 +215,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         entry.capture = { backup, since, stopped: entry.removed.signal };
         if (rescan) entry.needsRescan = false;
         reporter?.backedUp(of.replica, backup, begunAt, false);
+        restMs = ctx.gate?.restAfterBackupMs(clock.mono() - begunAt) ?? 0;
         return backup;
       })
       .catch((error: unknown) => {
@@ -221,7 +224,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       })
       .finally(() => {
         inProgress.delete(entry.of.set);
-        entry.dueAt = (clock.mono() + entry.of.policy.everyMs) as MonoMs;
+        entry.dueAt = (clock.mono() + Math.max(entry.of.policy.everyMs, restMs)) as MonoMs;
         arm();
       });
     inProgress.set(entry.of.set, { done, cancel });

@@ -34,6 +34,8 @@ export interface PrimaryConfig extends Geometry {
   readonly firstScrubMs: number;
   readonly scrubEveryMs: number;
   readonly scrubPauseMs: number;
+  /** On a busy machine, a resync that no write waits for works and rests for this long in turn. */
+  readonly resyncRestMs: number;
 }
 
 export const PRIMARY_CONFIG: PrimaryConfig = {
@@ -51,6 +53,7 @@ export const PRIMARY_CONFIG: PrimaryConfig = {
   firstScrubMs: 600_000,
   scrubEveryMs: 86_400_000,
   scrubPauseMs: 125,
+  resyncRestMs: 500,
 };
 
 /** What the task and the cluster ask for. None of it affects which flushes are safe to acknowledge, except `minCopies`. */
@@ -169,6 +172,8 @@ export interface PrimaryState {
   readers: readonly { readonly request: number; readonly piece: number; readonly since: number }[];
   /** Whether the first checkpoint of this term is complete. */
   isOpen: boolean;
+  /** Whether this machine's CPUs or disks are under pressure. */
+  isBusy: boolean;
   /** Number of the latest flush, and of the latest that every member has acknowledged. */
   seq: number;
   completed: number;
@@ -217,6 +222,7 @@ export type PrimaryEvent =
   /** A committed record of this term. Old ones are ignored. */
   | { readonly type: 'record'; readonly record: PrimaryState['record'] }
   | { readonly type: 'plan'; readonly plan: CopyPlan }
+  | { readonly type: 'pressure'; readonly isBusy: boolean }
   /** Compare all copies now, at full speed. */
   | { readonly type: 'scrub' }
   | { readonly type: 'tick' };

@@ -58,6 +58,7 @@ export function createPrimary({ self, own, hasCrashed, damaged, ...given }: Prim
     suspects: new Set(damaged.filter((node) => node !== self)),
     readers: [],
     isOpen: false,
+    isBusy: false,
     seq: 1,
     completed: 0,
     isDirty: true,
@@ -116,6 +117,9 @@ function handle(step: Step, event: PrimaryEvent): void {
       break;
     case 'plan':
       changePlan(step, event.plan);
+      break;
+    case 'pressure':
+      state.isBusy = event.isBusy;
       break;
     case 'scrub':
       for (const link of state.links.values()) startScrub(step, link, 'fast');

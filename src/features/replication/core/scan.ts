@@ -1,4 +1,4 @@
-import { disconnect, hasRoom, sendFlush, sendPiece } from './links.ts';
+import { disconnect, hasRoom, isMember, sendFlush, sendPiece } from './links.ts';
 import { type CopyReport, type ExtentStamp, firstPeriodOf, stampsSince, type Write } from './messages.ts';
 import type { Comparison, Link, PrimaryConfig, PrimaryState, Scan, Step } from './primary-state.ts';
 import { fetchPiece, onChecked } from './repair.ts';
@@ -69,6 +69,14 @@ export function noteWrite({ pieceBytes }: PrimaryConfig, { scan }: Link, { offse
     if (offset < (piece + 1) * pieceBytes && piece * pieceBytes < offset + length) scan?.inFlight.set(piece, true);
 }
 
+/** Undefined unless the resync rests now. Rests follow the clock, so that all resyncs of a machine rest together. */
+function restEndsAt({ state, now }: Step, { node }: Link): number | undefined {
+  const { isBusy, isOpen, record, plan, config, repairing, lost } = state;
+  const isNeeded = isMember(state, node) || record.inSync.length < plan.minCopies || repairing.size + lost.size > 0;
+  const turn = Math.floor(now / config.resyncRestMs);
+  return isBusy && isOpen && !isNeeded && turn % 2 === 1 ? (turn + 1) * config.resyncRestMs : undefined;
+}
+
 export function advanceScan(step: Step, link: Link): void {
   const { state, now, effects } = step;
   const { config } = state;
@@ -81,6 +89,7 @@ export function advanceScan(step: Step, link: Link): void {
     finish(step, link, scan);
     return;
   }
+  if (scan.kind === 'resync') scan.resumeAt = restEndsAt(step, link);
   if (scan.resumeAt !== undefined) {
     if (now < scan.resumeAt) return;
     scan.resumeAt = now + config.scrubPauseMs;

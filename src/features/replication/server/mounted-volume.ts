@@ -2,6 +2,7 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { isUnderPressure } from '../../../adapters/host/pressure.ts';
 import { bootId } from '../../../adapters/process/proc-fs.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
@@ -242,6 +243,8 @@ export class MountedVolume {
   /** Once a second. */
   async maintain(): Promise<void> {
     const isMounted = this.phase === 'mounted';
+    const isResyncing = isMounted && this.runner?.state.links.values().some(({ phase }) => phase === 'resyncing');
+    if (isResyncing) this.runner?.post({ type: 'pressure', isBusy: isUnderPressure() });
     this.#damage?.tick(isMounted ? (blocks) => ext4.filesAt(ext4.deviceAt(this.dir), blocks) : undefined);
     if (!isMounted || !(await this.#fileSystem.growIfDue(this.#settings?.sizeBytes ?? null))) return;
     this.#save();

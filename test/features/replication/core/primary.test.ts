@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import type { Digest, ToCopy } from '../../../../src/features/replication/core/messages.ts';
-import { createPrimary, stepPrimary } from '../../../../src/features/replication/core/primary.ts';
+import { createPrimary, nextTick, stepPrimary } from '../../../../src/features/replication/core/primary.ts';
 import {
   type CopyPlan,
   PRIMARY_CONFIG,
@@ -135,6 +135,26 @@ test('a resync pauses when it has filled half of the window', () => {
     post({ type: 'compared', node: REPLICA, piece, ours: good('a'), theirs: good('') });
   expect(sent(differs(0), 'digest')).toHaveLength(1);
   expect(sent(differs(1), 'digest')).toEqual([]);
+});
+
+test.each([
+  { when: 'on a busy machine', isBusy: true, minCopies: 1, inSync: [SELF], rests: true },
+  { when: 'on a quiet machine', isBusy: false, minCopies: 1, inSync: [SELF], rests: false },
+  { when: 'that writes wait for', isBusy: true, minCopies: 2, inSync: [SELF], rests: false },
+  { when: 'of a member', isBusy: true, minCopies: 1, inSync: [SELF, REPLICA], rests: false },
+])('a resync $when rests half of the time: $rests', ({ isBusy, minCopies, inSync, rests }) => {
+  const { state, post, connect, advance } = openPrimary({ minCopies });
+  post({ type: 'disconnected', node: REPLICA, error: 'reset' });
+  post({ type: 'record', record: { ...state.record, revision: 2, inSync } });
+  post({ type: 'pressure', isBusy });
+  advance(100);
+  expect(sent(connect(1), 'digest')).toHaveLength(1);
+  advance(config.resyncRestMs);
+  const compared = post({ type: 'compared', node: REPLICA, piece: 0, ours: good('a'), theirs: good('a') });
+  expect(sent(compared, 'digest')).toHaveLength(rests ? 0 : 1);
+  if (!rests) return;
+  expect(nextTick(state, 100 + config.resyncRestMs)).toBe(2 * config.resyncRestMs);
+  expect(sent(advance(config.resyncRestMs - 100), 'digest')).toHaveLength(1);
 });
 
 describe('a scrub', () => {
