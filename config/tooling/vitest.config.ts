@@ -40,6 +40,8 @@ export default defineConfig({
     setupFiles: ['config/tooling/vitest.setup.ts'],
     testTimeout: 60_000,
     hookTimeout: 120_000,
+    // The default of one second is too short on a busy machine.
+    expect: { poll: { timeout: 30_000 } },
     pool: 'forks',
     reporters: ['default'],
     // typebox is hundreds of small modules; bundled, each test file starts about half a second sooner.

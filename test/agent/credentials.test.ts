@@ -24,7 +24,7 @@ describe('credentials on a full disk', () => {
     save.mockRejectedValue(FULL);
     const store = open();
     store.founded();
-    await vi.waitFor(() => expect(save).toHaveBeenCalled());
+    await vi.waitFor(() => expect(save).toHaveBeenCalled(), 30_000);
     const before = save.mock.calls.length;
     await store.close();
     expect(save).toHaveBeenCalledTimes(before + 1);

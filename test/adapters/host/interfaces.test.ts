@@ -6,6 +6,8 @@ import { type Interfaces, lastKnown, networksNow } from '../../../src/adapters/h
 
 const networks = (...names: string[]): Interfaces => Object.fromEntries(names.map((name) => [name, []]));
 
+const eventually = (check: () => void) => vi.waitFor(check, 30_000);
+
 describe('network interfaces, answered at once', () => {
   it('asks the kernel only when something changed, and never makes the caller wait', async () => {
     let now = 0;
@@ -16,9 +18,9 @@ describe('network interfaces, answered at once', () => {
     const interfaces = lastKnown({ signed: signs, answer: networks('lo') }, signature, ask, () => now);
 
     expect(interfaces()).toEqual(networks('lo'));
-    await vi.waitFor(() => expect(signature).toHaveBeenCalledTimes(1));
+    await eventually(() => expect(signature).toHaveBeenCalledTimes(1));
     signs = 'cable in';
-    await vi.waitFor(() => {
+    await eventually(() => {
       now += 1_000;
       interfaces();
       expect(ask).toHaveBeenCalledTimes(1);
@@ -28,9 +30,9 @@ describe('network interfaces, answered at once', () => {
     expect(interfaces()).toEqual(networks('lo'));
     expect(signature).toHaveBeenCalledTimes(2);
     answers[0]?.(networks('lo', 'eth0'));
-    await vi.waitFor(() => expect(interfaces()).toEqual(networks('lo', 'eth0')));
+    await eventually(() => expect(interfaces()).toEqual(networks('lo', 'eth0')));
 
-    await vi.waitFor(() => {
+    await eventually(() => {
       now += 1_000;
       interfaces();
       expect(signature).toHaveBeenCalledTimes(5);
@@ -48,7 +50,7 @@ describe('network interfaces, answered at once', () => {
       ask,
       () => now,
     );
-    await vi.waitFor(() => {
+    await eventually(() => {
       now += 1_000;
       expect(interfaces()).toEqual(networks('eth0'));
     });

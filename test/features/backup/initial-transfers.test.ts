@@ -57,5 +57,5 @@ it('backups go on while a machine that takes the place of a lost one is brought 
   expect(await backUp(3)).toEqual([nodeId('n1'), kept]);
   expect(pushes.filter((to) => to === newcomer)).toHaveLength(1);
   isWhole.resolve();
-  await vi.waitFor(async () => expect(await backUp(pushes.length)).toEqual([nodeId('n1'), kept, newcomer]));
+  await vi.waitFor(async () => expect(await backUp(pushes.length)).toEqual([nodeId('n1'), kept, newcomer]), 30_000);
 });

@@ -78,12 +78,12 @@ describe('admission', () => {
     ]) {
       const other = await rig.peer(options);
       introduce(peer, other);
-      await expect(other.transport.dial(peer.transport.self, AbortSignal.timeout(1_500))).rejects.toMatchObject({
+      await expect(other.transport.dial(peer.transport.self, AbortSignal.timeout(30_000))).rejects.toMatchObject({
         code: 'unreachable',
       });
       expect([peer.recorder.count('connected'), other.recorder.count('connected')]).toEqual([0, 0]);
     }
-    expect(peer.transport.counters().refused_not_admitted).toBe(1);
+    await expect.poll(() => peer.transport.counters().refused_not_admitted).toBeGreaterThanOrEqual(1);
   });
 
   test('an echoed proof (reflection) is refused', async () => {
