@@ -49,6 +49,7 @@ export class MemoryDisk {
   #lastFd = 2;
   #life = 1;
   isFull = false;
+  #statfsCalls = 0;
   /** Counts the operations that may have removed or corrupted a file. */
   changes = 0;
   liesAboutSync = false;
@@ -226,7 +227,11 @@ export class MemoryDisk {
         const found = this.#find(path);
         return found && { size: found.bytes.length, mtimeMs: found.modifiedMs };
       }),
-      statfsSync: called(() => ({ blocks: BLOCKS, bsize: BLOCK_BYTES, bavail: this.isFull ? 0 : BLOCKS / 2 })),
+      // A full disk reports free blocks at times, as one without inodes does, so that writes fail too.
+      statfsSync: called(() => {
+        const isSeenFull = this.isFull && this.#statfsCalls++ % 3 > 0;
+        return { blocks: BLOCKS, bsize: BLOCK_BYTES, bavail: isSeenFull ? 0 : BLOCKS / 2 };
+      }),
       utimesSync: called((path, _accessed, modified) => {
         this.#existing(path).modifiedMs = modified.getTime();
       }),
