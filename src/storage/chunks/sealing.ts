@@ -24,6 +24,8 @@ export const STORED_BYTES = LIMITS.chunkBytes + SEALING_BYTES;
 
 /** On chunks of this size, level 3 is as fast as level 1 and 2 % smaller (60 MB of programs and text). Higher levels gain nothing. */
 const ZSTD = { params: { [constants.ZSTD_c_compressionLevel]: 3 } };
+/** Half of a zstd block. */
+const SMALL_BYTES = 64 * 1024;
 const SAMPLES = 4096;
 /** Two random bytes are equal once in 256. Data whose bytes match hardly more often than that does not compress. */
 const ALIKE = 1.06 / 256;
@@ -145,13 +147,16 @@ const broken = (what: string, cause?: unknown): TaskOrgError =>
   new TaskOrgError('internal', `a chunk cannot be opened: ${what}`, { cause });
 
 /**
- * The output is limited to the header's length, which is itself bounded, so a decompression bomb fails. One buffer of that size
- * halves the time. Compression cannot do the same: its buffer size changes zstd's output, and with it the chunk's id.
+ * zlib's stream object keeps its last buffer until a full garbage collection, so small chunks get one that `free` can release.
+ * Larger ones must keep the default: beyond one zstd block, the buffer size changes the output, and with it the chunk's id.
  */
-/** Into one buffer that `free` can release. The stream object keeps its last buffer until a full garbage collection. */
 const compress = (plain: Uint8Array): Buffer =>
-  zstdCompressSync(plain, { ...ZSTD, chunkSize: plain.length + Buffer.poolSize });
+  zstdCompressSync(plain, plain.length <= SMALL_BYTES ? { ...ZSTD, chunkSize: plain.length + Buffer.poolSize } : ZSTD);
 
+/**
+ * The output is limited to the header's length, which is itself bounded, so a decompression bomb fails. One buffer of that size
+ * halves the time.
+ */
 function unpack(body: Buffer, length: number): Buffer {
   try {
     // zlib needs a limit of at least 1 and a buffer of at least 64. One spare byte saves it a second buffer.
