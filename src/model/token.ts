@@ -45,7 +45,7 @@ export function decodeToken(text: string): JoinToken {
   try {
     bytes = base64url.baseDecode(compact.slice(PREFIX.length));
   } catch (cause) {
-    throw invalid('it holds characters that no token has', cause);
+    throw invalid('it is cut short or mistyped', cause);
   }
   if (bytes.length < 5) throw invalid('it is cut short');
   const body = bytes.subarray(0, bytes.length - 4);
@@ -74,7 +74,7 @@ function checkFields(fields: unknown): JoinToken {
 
 function invalid(why: string, cause?: unknown): TaskOrgError {
   return new TaskOrgError('token_invalid', `not a valid join token: ${why}`, {
-    hint: 'Copy the whole token again, or make a new one with `task-org token create` on a peer of the cluster.',
+    hint: 'Copy the whole token again, or make a new one with `task-org token` on a peer of the cluster.',
     cause,
   });
 }

@@ -63,7 +63,7 @@ describe('join token', () => {
 
   test('the error says what to do', () => {
     expect(() => decodeToken('torg1_abc')).toThrow(
-      expect.objectContaining({ hint: expect.stringContaining('task-org token create') }),
+      expect.objectContaining({ hint: expect.stringContaining('`task-org token`') }),
     );
   });
 });

@@ -94,7 +94,7 @@ function full(usage: ChunkUsage): TaskOrgError {
     {
       retryable: true,
       hint: byBallast
-        ? 'free some space on the disk of the data directory; data that is there is unharmed'
+        ? 'free some space on the disk of the data directory, or lower data.keepFree; data that is there is unharmed'
         : 'keep fewer backups, or raise the quota; data that is there is unharmed',
     },
   );

@@ -37,7 +37,7 @@ export class BackgroundGate {
     return isSmallMachine(this.#deps.memoryBytes());
   }
 
-  /** The least time between a backup and the next, so that a busy machine spends at most half of its time on a data set. */
+  /** The minimum delay of the next backup: on a busy machine, as long as the last one took, up to the limit. */
   restAfterBackupMs(tookMs: number): number {
     return this.#deps.isUnderPressure() ? Math.min(tookMs, MAX_BACKUP_REST_MS) : 0;
   }
