@@ -31,12 +31,12 @@ const lazyBuiltins = {
 const entries = {
   'task-org-peer': 'src/cli/task-org-peer.ts',
   'task-org': 'src/cli/task-org.ts',
-  index: 'src/index.ts',
-  agent: 'src/agent-main.ts',
-  boot: 'src/boot.ts',
-  'data-worker': 'src/data-worker.ts',
-  'port-check': 'src/port-check.ts',
-  spawner: 'src/spawner.ts',
+  index: 'src/entry/index.ts',
+  agent: 'src/entry/agent.ts',
+  boot: 'src/entry/boot.ts',
+  'data-worker': 'src/entry/data-worker.ts',
+  'port-check': 'src/entry/port-check.ts',
+  spawner: 'src/entry/spawner.ts',
   sidecar: 'src/features/sidecar/main.ts',
   'view-server': 'src/features/socket-view/server/main.ts',
   'volume-server': 'src/features/replication/server/main.ts',
@@ -44,7 +44,6 @@ const entries = {
   'chain-planner': 'src/features/chains/planner-worker.ts',
   'offsite-runner': 'src/features/offsite/runner/main.ts',
   demo: 'src/cli/demo.ts',
-  simulate: 'src/cli/simulate.ts',
 };
 // With --test: the same programs plus the test tools, in dist-test/, which is never packaged.
 const isTestBuild = process.argv.includes('--test');

@@ -12,7 +12,7 @@ failed=()
 
 # At the lowest priority beside the tests, most of which wait for timeouts and leave the processors idle.
 simulate() {
-  nice -n 19 node dist/simulate.js --workers 1 "${@:2}" >"$logs/$1" 2>&1 &
+  nice -n 19 node test/simulate/cli.ts --workers 1 "${@:2}" >"$logs/$1" 2>&1 &
   simulations[$1]=$!
 }
 

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { Fleet, nodeName } from '../chaos/scenario/fleet.ts';
 import { apiSocket, peerProgram } from '../chaos/scenario/peer-command.ts';
 import { killPeer, STAGE_MARK } from '../chaos/scenario/processes-of-peer.ts';
-import { TaskOrgClient } from '../index.ts';
+import { TaskOrgClient } from '../entry/index.ts';
 
 export type Print = (line: string) => void;
 

@@ -5,7 +5,7 @@ import { resolve } from 'node:path';
 import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { allocate, FULL_STEPS } from '../../src/features/chains/core/allocator.ts';
-import { type ChainDocument, TaskOrgClient } from '../../src/index.ts';
+import { type ChainDocument, TaskOrgClient } from '../../src/entry/index.ts';
 import { randomProblem } from '../features/chains/problems.ts';
 import { freePort } from '../fixtures/free-port.ts';
 import { type BenchReport, compare, limit, type Series } from './report.ts';

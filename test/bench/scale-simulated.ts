@@ -1,7 +1,7 @@
-import { DEFAULT_PEER_CONFIG, makeSpec, makeWorld } from '../../src/chaos/sim/campaign.ts';
-import { foundWith, recordOf } from '../../src/chaos/sim/faults.ts';
+import { makeSpec } from '../simulate/campaign.ts';
+import { foundWith, recordOf, DEFAULT_PEER_CONFIG, makeWorld } from '../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../src/chaos/sim/machine.ts';
-import { checkRecords, unsettled } from '../../src/chaos/sim/settled.ts';
+import { checkRecords, unsettled } from '../simulate/settled.ts';
 import type { World } from '../../src/chaos/sim/world.ts';
 import type { NodeFacts } from '../../src/model/facts.ts';
 import type { NodeId } from '../../src/model/ids.ts';

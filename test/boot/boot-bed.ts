@@ -80,7 +80,7 @@ export class BootBed {
     text: () => string;
   } {
     const args = [
-      path('../../src/boot.ts'),
+      path('../../src/entry/boot.ts'),
       '--data-dir',
       this.dataDir,
       '--agent',

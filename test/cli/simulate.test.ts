@@ -9,7 +9,7 @@ test.each([
   ['--at-most 0', 1, 'only 0 of at least 1 seeds'],
   ['--min-seeds many', 2, 'must be a whole number'],
 ])('simulating one seed with %s exits with %i', (flags, code, message) => {
-  const args = `dist/simulate.js ${ONE_SEED} ${flags}`.split(' ');
+  const args = `test/simulate/cli.ts ${ONE_SEED} ${flags}`.split(' ');
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8', timeout: 50_000 });
   expect(stdout + stderr).toContain(message);
   expect(status).toBe(code);

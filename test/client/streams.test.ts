@@ -3,7 +3,7 @@ import { createServer, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { Readable } from 'node:stream';
 import { expect, it, onTestFinished } from 'vitest';
-import { TaskOrgClient } from '../../src/index.ts';
+import { TaskOrgClient } from '../../src/entry/index.ts';
 import { encodeFrame, FRAME } from '../../src/services/remote/stream-frames.ts';
 
 async function clientOf(peer: RequestListener) {

@@ -5,7 +5,7 @@ import { createMemoryTransport, MemoryNetwork } from '../fakes/transport.ts';
 import { createPeerDriver } from '../../src/driver/peer-driver.ts';
 import { incarnation, logIndex, nodeId, term } from '../../src/model/ids.ts';
 import { silentLog } from '../../src/adapters/libp2p/counters.ts';
-import { DEFAULT_PEER_CONFIG } from '../../src/chaos/sim/campaign.ts';
+import { DEFAULT_PEER_CONFIG } from '../../src/chaos/sim/setup.ts';
 
 test('a read asked while there is no master is answered as soon as there is one', async () => {
   const self = nodeId('alone');

@@ -4,7 +4,8 @@ import type { StatePut } from '../../src/core/state/types.ts';
 import { decodeSnapshot, encodeSnapshot } from '../../src/driver/snapshot-stream.ts';
 import { logIndex, nodeId, term } from '../../src/model/ids.ts';
 import { checkStatePair } from '../../src/core/state/catalog.ts';
-import { formCluster, makeSpec, makeWorld } from '../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../src/chaos/sim/machine.ts';
 import { admit, assign, close, end, init, release, remove, story, submit, update } from '../core/state/fixtures.ts';
 

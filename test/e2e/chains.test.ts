@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { until } from '../../src/chaos/scenario/until.ts';
-import { type ChainDocument, TaskOrgClient } from '../../src/index.ts';
+import { type ChainDocument, TaskOrgClient } from '../../src/entry/index.ts';
 import { accessibilityProblems, launchBrowser } from '../fixtures/browser.ts';
 import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
 import { freePort } from '../fixtures/free-port.ts';

@@ -10,7 +10,7 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { type EndpointView, type IssuedToken, ROLES, type SignInLink } from '../../src/features/access/model.ts';
-import { type LogChunk, TaskOrgClient } from '../../src/index.ts';
+import { type LogChunk, TaskOrgClient } from '../../src/entry/index.ts';
 import { cli, TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { Type } from 'typebox';
 import { describe, expect, it } from 'vitest';
 import { currentSchemas, frozenSource, plainSchema } from '../../config/tooling/schema-set.ts';
-import { makeSpec } from '../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../simulate/campaign.ts';
 import { createCatalog } from '../../src/core/state/catalog.ts';
 import { FEATURE_CORES } from '../../src/features/cores.ts';
 import type { Command } from '../../src/model/commands.ts';

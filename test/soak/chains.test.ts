@@ -7,7 +7,7 @@ import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import { buildImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
-import { TaskOrgClient } from '../../src/index.ts';
+import { TaskOrgClient } from '../../src/entry/index.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
 const IMAGE = 'chain-handler:1';

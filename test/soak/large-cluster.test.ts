@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { formCluster, makeSpec, makeWorld } from '../../src/chaos/sim/campaign.ts';
-import { admit } from '../../src/chaos/sim/faults.ts';
+import { makeSpec } from '../simulate/campaign.ts';
+import { admit, formCluster, makeWorld } from '../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../src/chaos/sim/machine.ts';
-import { checkRecords, unsettled } from '../../src/chaos/sim/settled.ts';
+import { checkRecords, unsettled } from '../simulate/settled.ts';
 import { formAtOnce, runTasks, runUntil } from '../bench/scale-simulated.ts';
 
 // Beyond the full mesh a machine is connected to few others, and need not know who votes.

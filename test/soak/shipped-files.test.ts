@@ -1,7 +1,7 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { TaskOrgClient } from '../../src/index.ts';
+import { TaskOrgClient } from '../../src/entry/index.ts';
 import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
 import { freePort } from '../fixtures/free-port.ts';
 import { lacks } from '../fixtures/prerequisites.ts';

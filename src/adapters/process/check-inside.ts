@@ -8,7 +8,9 @@ import { setOomScore } from '../host/oom.ts';
 
 /** Beside the bundle that runs us, or its source, which Node runs as it is (tests). */
 const program = (): string =>
-  fileURLToPath(new URL(import.meta.url.endsWith('.ts') ? '../../port-check.ts' : './port-check.js', import.meta.url));
+  fileURLToPath(
+    new URL(import.meta.url.endsWith('.ts') ? '../../entry/port-check.ts' : './port-check.js', import.meta.url),
+  );
 
 /** Health checks of sandbox replicas. Ports are checked from inside the replica's network, which nothing else can reach. */
 export const checkInside =

@@ -22,7 +22,7 @@ export const BURST_LAUNCHES = 8;
 const IDLE_MS = 2000;
 
 const PROGRAM = fileURLToPath(
-  new URL(import.meta.url.endsWith('.ts') ? '../../spawner.ts' : './spawner.js', import.meta.url),
+  new URL(import.meta.url.endsWith('.ts') ? '../../entry/spawner.ts' : './spawner.js', import.meta.url),
 );
 
 export class Spawner {

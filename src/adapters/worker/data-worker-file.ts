@@ -1,4 +1,4 @@
-/** The `workerData` of `src/data-worker.ts`. `role` selects the methods that the worker serves. */
+/** The `workerData` of `src/entry/data-worker.ts`. `role` selects the methods that the worker serves. */
 export interface WorkerStart {
   readonly role: string;
   readonly options: unknown;
@@ -7,5 +7,5 @@ export interface WorkerStart {
 /** The worker's entry point: beside the running bundle, or its source file when Node runs the sources (tests). */
 export const dataWorkerFile = (): URL =>
   import.meta.url.endsWith('.ts')
-    ? new URL('../../data-worker.ts', import.meta.url)
+    ? new URL('../../entry/data-worker.ts', import.meta.url)
     : new URL('./data-worker.js', import.meta.url);

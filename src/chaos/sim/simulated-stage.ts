@@ -13,8 +13,7 @@ import type {
   TaskStatus,
   Topology,
 } from '../scenario/types.ts';
-import { formCluster, makeWorld } from './campaign.ts';
-import { admit } from './faults.ts';
+import { admit, formCluster, makeWorld } from './setup.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 import { SimJobs } from './jobs.ts';

@@ -4,7 +4,7 @@ import { isSameProcess, readProcStat } from '../../adapters/process/proc-fs.ts';
 type Stat = { readonly size: number; readonly mtimeMs: number };
 
 /**
- * The system calls of the store, named as in `node:fs`. The simulator (`src/chaos/sim/chunks`) implements them in memory, and can
+ * The system calls of the store, named as in `node:fs`. The simulator (`test/simulate/chunks`) implements them in memory, and can
  * cut the power or switch threads between any two calls.
  */
 export interface StoreHost {

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { type CampaignOptions, runCampaign } from '../../../src/chaos/sim/campaign.ts';
+import { type CampaignOptions, runCampaign } from '../../simulate/campaign.ts';
 import { DEFECTS, type Defect } from '../../../src/chaos/sim/defects.ts';
-import { HUNT_SEEDS, findDefect } from '../../../src/chaos/sim/find-defect.ts';
+import { HUNT_SEEDS, findDefect } from '../../simulate/find-defect.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 const options = (seed: string, more: Partial<CampaignOptions> = {}): CampaignOptions => ({

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { ALL_DEFECTS, HUNT_RUNS, findChunkDefect, runInterleavings } from '../../../src/chaos/sim/chunks/campaign.ts';
-import type { ChunkDefect } from '../../../src/chaos/sim/chunks/defects.ts';
-import { runInterleaving } from '../../../src/chaos/sim/chunks/interleaving.ts';
+import { ALL_DEFECTS, HUNT_RUNS, findChunkDefect, runInterleavings } from '../../simulate/chunks/campaign.ts';
+import type { ChunkDefect } from '../../simulate/chunks/defects.ts';
+import { runInterleaving } from '../../simulate/chunks/interleaving.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Backups, collections and failures of real chunk stores in any order: src/chaos/sim/chunks/README.md.

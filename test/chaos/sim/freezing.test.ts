@@ -1,8 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import type { RunningReplica } from '../../../src/chaos/sim/boot.ts';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
-import { unsettled } from '../../../src/chaos/sim/settled.ts';
+import { unsettled } from '../../simulate/settled.ts';
 import type { World } from '../../../src/chaos/sim/world.ts';
 
 const settles = (world: World): boolean => world.run(world.now + 10_000, () => unsettled(world) === undefined);

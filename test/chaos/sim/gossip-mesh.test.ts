@@ -1,7 +1,7 @@
 import { gossipsub } from '@chainsafe/libp2p-gossipsub';
 import { expect, it } from 'vitest';
 import { quietLogger } from '../../../src/adapters/libp2p/node.ts';
-import { makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { makeWorld } from '../../../src/chaos/sim/setup.ts';
 import { GOSSIPSUB, GossipMesh, type RpcKind } from '../../../src/chaos/sim/gossip-mesh.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 

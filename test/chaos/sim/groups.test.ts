@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
-import { healAll, injectFault } from '../../../src/chaos/sim/faults.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
+import { healAll, injectFault } from '../../simulate/faults.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
-import { checkRecords, unsettled } from '../../../src/chaos/sim/settled.ts';
+import { checkRecords, unsettled } from '../../simulate/settled.ts';
 import { taskId } from '../../../src/model/ids.ts';
 import { createRng } from '../../../src/model/random.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';

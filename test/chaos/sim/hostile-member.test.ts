@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
 import type { RaftMessage } from '../../../src/core/consensus/types.ts';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
-import { unsettled } from '../../../src/chaos/sim/settled.ts';
+import { unsettled } from '../../simulate/settled.ts';
 import type { World } from '../../../src/chaos/sim/world.ts';
 
 // A member without a vote that lies about terms, to whole peers in virtual time: no election, no lost progress.

@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest';
 import { INCIDENTS_PER_TASK } from '../../../src/model/incidents.ts';
 import { taskId } from '../../../src/model/ids.ts';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
-import { checkRecords } from '../../../src/chaos/sim/settled.ts';
+import { checkRecords } from '../../simulate/settled.ts';
 
 function cluster(exclusive: boolean) {
   const world = makeWorld('incidents', 3);

@@ -2,9 +2,10 @@ import { describe, expect, test } from 'vitest';
 import { RESTART_WAIT_MS } from '../../../src/core/master/fleet.ts';
 import { durationMs, taskId } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
-import { stopCleanly } from '../../../src/chaos/sim/clean-stop.ts';
-import { admit } from '../../../src/chaos/sim/faults.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
+import { stopCleanly } from '../../simulate/clean-stop.ts';
+import { admit } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 
 const DB = taskId('t-db');

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 
 // Machines that are short of CPU: agent and supervisor run for moments and wait in between, now and then for seconds.

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { runPreemption } from '../../../src/chaos/sim/preemption.ts';
+import { runPreemption } from '../../simulate/preemption.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 const [SEEDS, SECONDS] = lacks('soak') ? [1, 200] : [10, 900];

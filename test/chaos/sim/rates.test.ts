@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { NodeId } from '../../../src/model/ids.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // What an idle peer says must not grow with the cluster.

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
-import { DEFAULT_PEER_CONFIG, formCluster, makeSpec, makeWorld, runCampaign } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec, runCampaign } from '../../simulate/campaign.ts';
+import { DEFAULT_PEER_CONFIG, formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
-import { checkRecords, unsettled } from '../../../src/chaos/sim/settled.ts';
+import { checkRecords, unsettled } from '../../simulate/settled.ts';
 import type { World } from '../../../src/chaos/sim/world.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 

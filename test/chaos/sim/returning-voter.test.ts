@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 
 test.each(['a', 'b', 'c'])('a sole voter that was named dead starts nothing when it returns (seed %s)', (seed) => {

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
-import { formCluster, makeSpec, makeWorld, runCampaign } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec, runCampaign } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
-import { checkRecords, unsettled } from '../../../src/chaos/sim/settled.ts';
+import { checkRecords, unsettled } from '../../simulate/settled.ts';
 
 function started(seed: string, machines = 3) {
   const world = makeWorld(`rollback-${seed}`, machines);

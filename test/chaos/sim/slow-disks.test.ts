@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
-import { formCluster, makeSpec, makeWorld, replicated, runCampaign } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec, replicated, runCampaign } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
-import { keepVolumeRecords } from '../../../src/chaos/sim/replicated-tasks.ts';
+import { keepVolumeRecords } from '../../simulate/replicated-tasks.ts';
 
 /** Three machines with one replicated task each, so that every lease is a short one. */
 function cluster(seed: string) {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { findVolumeDefect, runSeed, runSeeds } from '../../../src/chaos/sim/volumes/campaign.ts';
-import type { VolumeDefect } from '../../../src/chaos/sim/volumes/defects.ts';
+import { findVolumeDefect, runSeed, runSeeds } from '../../simulate/volumes/campaign.ts';
+import type { VolumeDefect } from '../../simulate/volumes/defects.ts';
 
 // The replication protocol under faults: src/chaos/sim/volumes/README.md.
 

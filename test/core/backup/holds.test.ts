@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { Records } from '../../../src/chaos/sim/chunks/records.ts';
+import { Records } from '../../simulate/chunks/records.ts';
 import { MAX_HELD } from '../../../src/model/backup-checks.ts';
 import { chunkId, dataSetOf, type TakenBackup } from '../../../src/model/backups.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';

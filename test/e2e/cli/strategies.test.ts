@@ -3,7 +3,7 @@ import { Agent, get } from 'node:http';
 import { dirname, join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { expect, test, vi } from 'vitest';
-import { TaskOrgClient } from '../../../src/index.ts';
+import { TaskOrgClient } from '../../../src/entry/index.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { clusterForTests, rows } from './cluster.ts';

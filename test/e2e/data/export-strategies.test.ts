@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { TaskOrgClient } from '../../../src/index.ts';
+import { TaskOrgClient } from '../../../src/entry/index.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 

@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { EndpointView } from '../../../src/features/access/model.ts';
-import { TaskOrgClient } from '../../../src/index.ts';
+import { TaskOrgClient } from '../../../src/entry/index.ts';
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import type { BackupView } from '../../../src/services/api/schemas-data.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';

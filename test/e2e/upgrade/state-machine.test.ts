@@ -1,7 +1,7 @@
 import type { TSchema } from 'typebox';
 import { afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
 import { plainSchema } from '../../../config/tooling/schema-set.ts';
-import { runCampaign } from '../../../src/chaos/sim/campaign.ts';
+import { runCampaign } from '../../simulate/campaign.ts';
 import { Network } from '../../../src/chaos/sim/network.ts';
 import { World } from '../../../src/chaos/sim/world.ts';
 import { stableText } from '../../../src/core/state/stable.ts';

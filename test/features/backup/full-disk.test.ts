@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { withDeferredStamps } from '../../../src/adapters/data-dir/deferred-stamps.ts';
-import { factsOf } from '../../../src/chaos/sim/chunks/world.ts';
+import { factsOf } from '../../simulate/chunks/world.ts';
 import { storeCandidates } from '../../../src/core/backup/holders.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { handOverOwed } from '../../../src/features/backup/service/hand-over.ts';

@@ -6,7 +6,7 @@ import { handOverOwed } from '../../../src/features/backup/service/hand-over.ts'
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { monoMs, nodeId } from '../../../src/model/ids.ts';
-import { factsOf } from '../../../src/chaos/sim/chunks/world.ts';
+import { factsOf } from '../../simulate/chunks/world.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
 import { never } from '../../fixtures/trees.ts';
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Records } from '../../../src/chaos/sim/chunks/records.ts';
+import { Records } from '../../simulate/chunks/records.ts';
 import { withNewestBase } from '../../../src/core/backup/start.ts';
 import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
 import { type BackupCoverage, createBackupCoverage } from '../../../src/features/backup/service/backup-coverage.ts';

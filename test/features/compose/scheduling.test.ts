@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { bench, wanted } from '../../core/reconcile/machine.ts';
 

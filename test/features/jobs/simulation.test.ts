@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import { SimJobs } from '../../../src/chaos/sim/jobs.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { cancelJob } from '../../../src/features/jobs/core/commands.ts';

@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';

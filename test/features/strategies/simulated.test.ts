@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { makeSpec } from '../../../src/chaos/sim/campaign.ts';
+import { makeSpec } from '../../simulate/campaign.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { applyChainCommand } from '../../../src/features/chains/core/commands.ts';
 import { parseChainDocument } from '../../../src/features/chains/document.ts';

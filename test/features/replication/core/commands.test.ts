@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Records, randomIdOf } from '../../../../src/chaos/sim/volumes/records.ts';
+import { Records, randomIdOf } from '../../../simulate/volumes/records.ts';
 import type { NodeId } from '../../../../src/model/ids.ts';
 
 const [A, B, C] = ['a', 'b', 'c'] as [NodeId, NodeId, NodeId];

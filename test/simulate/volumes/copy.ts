@@ -1,0 +1,131 @@
+import {
+  type CopyEffect,
+  type CopyEvent,
+  type CopyState,
+  createCopy,
+  type FromCopy,
+  stepCopy,
+  type ToCopy,
+  type Write,
+} from '../../../src/features/replication/model.ts';
+import { assertNever } from '../../../src/model/ids.ts';
+import { blocksOf, encode, GEOMETRY } from './disk.ts';
+import type { Machine } from './machine.ts';
+import { check } from './oracle.ts';
+
+/** The primary that a copy serves: over a connection, or on the same machine. */
+export interface CopyClient {
+  readonly isLocal: boolean;
+  reply(message: FromCopy): void;
+  written(write: Write): void;
+  ended(): void;
+}
+
+/** Runs the real copy core on a machine's disk, for one client. */
+export class Copy {
+  state: CopyState | undefined;
+  /** The write that the disk is working on. */
+  writing: Write | undefined;
+  readonly #machine: Machine;
+  readonly #client: CopyClient;
+  readonly #early: ToCopy[] = [];
+
+  constructor(machine: Machine, client: CopyClient) {
+    this.#machine = machine;
+    this.#client = client;
+    machine.copy?.end();
+    machine.copy = this;
+    this.#load();
+  }
+
+  #load(): void {
+    const machine = this.#machine;
+    machine.onDisk(() => {
+      if (machine.copy !== this) return;
+      if (machine.diskOperations > 0) return this.#load();
+      const { header, stamps } = machine.disk.load();
+      machine.world.oracle.afterLoad(machine.disk);
+      this.state = createCopy(GEOMETRY, header, stamps);
+      for (const message of this.#early.splice(0)) this.receive(message);
+    });
+  }
+
+  end(): void {
+    if (this.#machine.copy !== this) return;
+    this.#machine.copy = undefined;
+    this.#client.ended();
+  }
+
+  receive(message: ToCopy): void {
+    const { defect } = this.#machine.world;
+    if (this.state === undefined) return void this.#early.push(message);
+    if (defect === 'early-ack' && message.type === 'flush' && !this.#client.isLocal && message.checkpoint > 0)
+      if (message.period === this.state.header.period && this.state.syncing === undefined)
+        return this.#client.reply({ type: 'flushed', count: 1 });
+    const isForged = defect === 'old-term-accepted' && message.type === 'hello' && !this.#client.isLocal;
+    const term = isForged ? Math.max(message.term, this.state.header.term) : 0;
+    this.#post({ type: 'message', message: isForged ? { type: 'hello', term } : message });
+  }
+
+  #post(event: CopyEvent): void {
+    if (this.state === undefined || this.#machine.copy !== this) return;
+    for (const effect of stepCopy(this.state, event)) this.#run(effect);
+  }
+
+  #run(effect: CopyEffect): void {
+    const machine = this.#machine;
+    const { disk, world } = machine;
+    switch (effect.type) {
+      case 'save-stamps':
+        for (const [extent, period] of effect.stamps) disk.stamps.write(extent, period);
+        return machine.onDisk(() => {
+          if (world.defect !== 'write-before-stamp') disk.stamps.sync();
+          this.#post({ type: 'stamps-saved', stamps: effect.stamps });
+        });
+      case 'write':
+        return this.#write(effect.write);
+      case 'sync': {
+        const { writes } = disk.image;
+        return machine.onDisk(() => {
+          disk.image.sync(writes);
+          disk.stamps.sync();
+          if (effect.header === undefined) return this.#post({ type: 'synced' });
+          disk.header.write(0, effect.header);
+          machine.onDisk(() => {
+            disk.header.sync();
+            this.#post({ type: 'synced' });
+          });
+        });
+      }
+      case 'reply-digest':
+        return this.#client.reply({ type: 'digest', piece: effect.piece, ...disk.digest(effect.piece) });
+      case 'reply-data':
+        return this.#client.reply({ type: 'data', piece: effect.piece, data: encode(disk.piece(effect.piece)) });
+      case 'reply':
+        return this.#client.reply(effect.message);
+      case 'refuse':
+        world.counts.refusedTerms++;
+        return this.end();
+      case 'set-aside':
+        return check(false, 'diverged', () => `${machine.id} is set aside, although its primary was not rolled back`);
+      default:
+        assertNever(effect, 'copy effect');
+    }
+  }
+
+  #write(write: Write): void {
+    const machine = this.#machine;
+    const { now } = machine.world;
+    if (now < machine.fullUntil && !this.#client.isLocal) return this.end();
+    // The primary retries until there is space.
+    machine.slowUntil = Math.max(machine.slowUntil, machine.fullUntil);
+    this.writing = write;
+    machine.onDisk(() => {
+      this.writing = undefined;
+      for (const [block, value, checksum] of blocksOf(write)) machine.writeBlock(block, value, checksum);
+      if (machine.copy !== this) return;
+      this.#post({ type: 'written' });
+      this.#client.written(write);
+    });
+  }
+}
