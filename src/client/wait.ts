@@ -1,4 +1,5 @@
 import { hasCode, ignoreNotFound, TaskOrgError } from '../model/errors.ts';
+import { endCauseOf } from '../model/released/causes.ts';
 import type { SlotView, TaskView, VerdictView } from '../services/api/schemas.ts';
 import type { ApiClient } from './api-client.ts';
 
@@ -52,10 +53,10 @@ const runsDespiteFault = ({ state, slots }: TaskView): boolean =>
 
 /** Whether an `autoRemove` task has run successfully. Throws if the task was removed in any other way. */
 async function finishedAndRemoved(client: ApiClient, id: string): Promise<boolean> {
-  const { verdict, reason } = await client.get<VerdictView>(`/v1/submissions/${encodeURIComponent(id)}`);
-  if (verdict !== 'removed') return false;
-  if (reason === 'finished') return true;
-  throw new TaskOrgError('runtime_failed', `task ${id} ${reason === '' ? '' : `${reason} and `}was removed`, {
+  const view = await client.get<VerdictView>(`/v1/submissions/${encodeURIComponent(id)}`);
+  if (view.verdict !== 'removed') return false;
+  if (endCauseOf(view)?.kind === 'finished') return true;
+  throw new TaskOrgError('runtime_failed', `task ${id} ${view.reason && `${view.reason} and `}was removed`, {
     hint: 'task-org events',
   });
 }

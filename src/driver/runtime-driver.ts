@@ -10,6 +10,7 @@ import { healthEvent } from './health-check.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
 import { isMachineFault } from './machine-fault.ts';
 import type { BeforeEndHook, DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
+import { causeOfFailedStart, type StartCause } from '../model/cause.ts';
 
 // Carries out what reconciliation decides, through the runtimes, and reports what came of it.
 
@@ -113,7 +114,8 @@ export function createRuntimeDriver(deps: {
     let ready: Promise<void> | undefined;
     let timer: NodeJS.Timeout | undefined;
     try {
-      const onProgress = (words: string): void => post({ type: 'start-progress', replicaId, words });
+      const onProgress = (words: string, cause?: StartCause): void =>
+        post({ type: 'start-progress', replicaId, words, cause });
       const lastSteps: (() => Promise<void>)[] = [];
       const beforeRun = (step: () => Promise<void>): void => void lastSteps.push(step);
       const dataSteps: (() => Promise<void>)[] = [];
@@ -179,6 +181,7 @@ export function createRuntimeDriver(deps: {
         type: 'start-failed',
         replicaId,
         error: error.hint ? `${error.message} (${error.hint})` : error.message,
+        cause: causeOfFailedStart(error),
         retryable,
         machineFault: isMachineFault(error),
       });

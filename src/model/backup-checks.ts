@@ -37,7 +37,15 @@ export const LiveCheckSchema = Type.Object(
 );
 export type LiveCheck = Static<typeof LiveCheckSchema>;
 
-export const HoldSchema = Type.Object({ cause: Type.Enum(['shrunk', 'mismatch']), reason: Str(1024) }, CLOSED);
+export const HoldSchema = Type.Object(
+  {
+    cause: Type.Enum(['shrunk', 'mismatch']),
+    reason: Str(1024),
+    /** Of a mismatch: the first finding, and the number of all. Since version 10. */
+    damage: Type.Optional(Type.Object({ first: Str(512), count: Whole() }, CLOSED)),
+  },
+  CLOSED,
+);
 export type Hold = Static<typeof HoldSchema>;
 
 /** Why a comparison failed; empty if it did not. */

@@ -1,5 +1,6 @@
 import { type TSchema, Type } from 'typebox';
 import { ImagePins } from './image-pin.ts';
+import { MoveCause } from './cause.ts';
 import { decodeCbor, encodeCbor } from './cbor.ts';
 import { COMMAND_VERSION, type Command, type CommandType } from './commands.ts';
 import { INCIDENT_KINDS } from './incidents.ts';
@@ -115,6 +116,7 @@ export const COMMAND_SCHEMAS = {
         maxItems: LIMITS.victimsPerAssignment,
       }),
     ),
+    cause: Type.Optional(MoveCause),
     evidence: Evidence,
   }),
   'slot.move': define('slot.move', {
@@ -126,6 +128,7 @@ export const COMMAND_SCHEMAS = {
   'slot.drop': define('slot.drop', { ...slot, evidence: Evidence }),
   'slot.close': define('slot.close', {
     ...slot,
+    cause: Type.Optional(MoveCause),
     evidence: Evidence,
     evacuate: Type.Optional(Type.Literal(true)),
     handOver: Type.Optional(Type.Literal(true)),

@@ -1,5 +1,6 @@
 import type { ImagePin } from './image-pin.ts';
 import type { ChunkId, DataSetId, Drill, TakenBackup, VerifiedRestore } from './backups.ts';
+import type { MoveCause } from './cause.ts';
 import type { Generation } from './generation.ts';
 import type { NodeId, TaskId, WallMs } from './ids.ts';
 import type { Incident } from './incidents.ts';
@@ -114,6 +115,7 @@ export type Command = CommandMeta &
           readonly generation: Generation;
         }[];
         readonly reason: string;
+        readonly cause?: MoveCause;
         readonly evidence: readonly string[];
       }
     /** Provisional replicas up to `generation` have lost: the committed one runs. They stop; what they wrote is kept. */
@@ -131,6 +133,7 @@ export type Command = CommandMeta &
         readonly evacuate?: true;
         /** A planned move by the master's own decision: its data leaves only by a hand-over. Since version 9. */
         readonly handOver?: true;
+        readonly cause?: MoveCause;
         readonly taskId: TaskId;
         readonly slot: number;
         readonly generation: Generation;

@@ -61,6 +61,16 @@ export class TaskOrgError extends Error {
   }
 }
 
+/** A host port that a replica needs is taken. */
+export class PortInUse extends TaskOrgError {
+  /** Undefined if the engine does not name it. */
+  readonly port: number | undefined;
+  constructor(port: number | undefined, message: string, cause?: unknown) {
+    super('port_in_use', message, { cause, retryable: true, hint: 'choose another host port, or 0 for a free one' });
+    this.port = port;
+  }
+}
+
 export function toTaskOrgError(cause: unknown): TaskOrgError {
   if (cause instanceof TaskOrgError) return cause;
   const message = cause instanceof Error ? cause.message : String(cause);

@@ -2,6 +2,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import type { ChunkId, DataSetId } from './backups.ts';
 import type { ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
+import { StartCause } from './cause.ts';
 import { LIMITS } from './limits.ts';
 import { FAULT_IMPACTS, FAULT_LIMITS } from './machine-faults.ts';
 import { TaskSpec } from './task-spec.ts';
@@ -192,6 +193,7 @@ export const ReplicaFactSchema = Type.Object(
     exitCode: ExitCode,
     restarts: Whole(),
     error: Str(8192),
+    cause: Type.Optional(StartCause),
     handle: Str(256),
     address: Type.Optional(Ipv4),
     ports: Type.Array(

@@ -1,4 +1,5 @@
 import type { DataBase } from './backups.ts';
+import type { EndCause, IdleCause, MoveCause } from './cause.ts';
 import type { Generation } from './generation.ts';
 import type { ClusterId, LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
 import type { IncidentKind } from './incidents.ts';
@@ -80,6 +81,7 @@ export type SlotState =
   | {
       readonly kind: 'pending';
       readonly reason: string;
+      readonly cause?: IdleCause;
       /** No generation of it was ever given away, high as its number is: there is no lease to wait for. */
       readonly neverHeld?: true;
     }
@@ -105,6 +107,7 @@ export type SlotState =
       readonly node: NodeId;
       readonly at: WallMs;
       readonly reason: string;
+      readonly cause?: MoveCause;
       /** Why it was closed: it goes there, if that is still possible. */
       readonly move?: Move;
       /** Its machine has handed it over: the replica is gone, and all that it wrote is in the newest backup. */
@@ -117,6 +120,7 @@ export type SlotState =
   /** The run ended by itself and is not to be repeated. */
   | {
       readonly kind: 'finished';
+      readonly cause?: IdleCause;
       readonly node: NodeId;
       readonly exitCode: number | null;
       readonly error: string;
@@ -171,6 +175,8 @@ export interface Decision {
   readonly generation: Generation | null;
   readonly node: NodeId | null;
   readonly reason: string;
+  /** Of `closed`, and of the `assigned` that follows. */
+  readonly cause?: MoveCause;
   /** Facts the decision rests on, already in plain words and ids: suspecters, confirmers, scores of candidates. */
   readonly evidence: readonly string[];
   /** Of `restored`. Since version 9. */
@@ -229,10 +235,10 @@ export interface Submission {
   readonly from: NodeId;
 }
 
-/** The verdict on a submission id, remembered for twice the expiry so that nothing removed comes back. */
 /** Why the state machine refuses a command. */
 export type RefusalCode = 'name_in_use' | 'not_found' | 'stale' | 'already_exists' | 'refused' | 'limit';
 
+/** The verdict on a submission id, remembered for twice the expiry so that nothing removed comes back. */
 export interface SubmissionVerdict {
   readonly id: TaskId;
   readonly verdict: 'accepted' | 'refused' | 'removed';
@@ -240,6 +246,8 @@ export interface SubmissionVerdict {
   readonly code: RefusalCode | null;
   readonly index: LogIndex;
   readonly reason: string;
+  /** Of a task that was removed because it ended. */
+  readonly cause?: EndCause;
   readonly forgetAt: WallMs;
 }
 

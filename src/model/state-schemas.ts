@@ -1,5 +1,6 @@
 import { Type } from 'typebox';
 import { HoldSchema, LiveCheckSchema } from './backup-checks.ts';
+import { EndCause, IdleCause, MoveCause } from './cause.ts';
 import {
   BackupSchema,
   ChunkIdSchema,
@@ -48,6 +49,7 @@ const SlotState = Type.Union([
   Type.Object({
     kind: Type.Literal('pending'),
     reason: Type.String(),
+    cause: Type.Optional(IdleCause),
     neverHeld: Type.Optional(Type.Literal(true)),
   }),
   Type.Object({
@@ -67,12 +69,13 @@ const SlotState = Type.Union([
     node: NodeIdSchema,
     at: WallSchema,
     reason: Type.String(),
+    cause: Type.Optional(MoveCause),
     move,
     released: Type.Optional(Type.Literal(true)),
     evacuate: Type.Optional(Type.Literal(true)),
     evicted: Type.Optional(Type.Literal(true)),
   }),
-  Type.Object({ kind: Type.Literal('finished'), ...ended }),
+  Type.Object({ kind: Type.Literal('finished'), cause: Type.Optional(IdleCause), ...ended }),
   Type.Object({ kind: Type.Literal('failed'), ...ended }),
 ]);
 
@@ -95,6 +98,7 @@ export const RECORD_SCHEMAS = {
     code: Null(Type.String()),
     index: IndexSchema,
     reason: Type.String(),
+    cause: Type.Optional(EndCause),
     forgetAt: WallSchema,
   }),
   data: Type.Object({
@@ -149,6 +153,7 @@ export const RECORD_SCHEMAS = {
     generation: Null(GenerationSchema),
     node: Null(NodeIdSchema),
     reason: Type.String(),
+    cause: Type.Optional(MoveCause),
     evidence: Type.Array(Type.String()),
     restore,
   }),

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import { Agent } from 'node:http';
 import type { Duplex, Readable, Writable } from 'node:stream';
 import Docker from 'dockerode';
-import { TaskOrgError } from '../../model/errors.ts';
+import { PortInUse, TaskOrgError } from '../../model/errors.ts';
 
 // The connection under `dockerClient`: dockerode's modem with timeouts, cancellation and our errors.
 // Paths carry no version: every engine from 1.41 on
@@ -227,12 +227,12 @@ export function runtimeFailed(error: unknown, doing: string): TaskOrgError {
     return new TaskOrgError('runtime_failed', `${doing}: ${String(error)}`, { cause: error });
   if (error.status === 404 && /no such image/i.test(error.message))
     return imageMissing(error.message.replace(/^.*no such image: */i, ''), error);
-  if (/port is already allocated|address already in use/i.test(error.message))
-    return new TaskOrgError('port_in_use', `${doing}: ${error.message}`, {
-      cause: error,
-      retryable: true,
-      hint: 'choose another host port, or 0 for a free one',
-    });
+  if (/port is already allocated|address already in use/i.test(error.message)) {
+    const port = /:(\d+)(?::[\d.]+:\d+)?(?:\/\w+)?(?:: bind| failed)?: (?:address|port is) already/.exec(
+      error.message,
+    )?.[1];
+    return new PortInUse(port === undefined ? undefined : Number(port), `${doing}: ${error.message}`, error);
+  }
   // 400: the engine does not take this specification, now or later.
   const invalid = error.status === 400 && /invalid|must be|minimum|not supported/i.test(error.message);
   return new TaskOrgError(invalid ? 'invalid_input' : 'runtime_failed', `${doing}: ${error.message}`, {

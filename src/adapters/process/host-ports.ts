@@ -1,7 +1,7 @@
 import { createSocket } from 'node:dgram';
 import { createServer } from 'node:net';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { PortInUse, TaskOrgError } from '../../model/errors.ts';
 
 type Protocol = 'tcp' | 'udp';
 const FREE_PORT_TRIES = 16;
@@ -73,10 +73,7 @@ export class HostPorts {
     const by = holder === undefined ? '' : ` by the replica ${holder}`;
     return port === 0
       ? new TaskOrgError('port_in_use', `no free ${protocol} port on this machine`, { retryable: true })
-      : new TaskOrgError('port_in_use', `${protocol} port ${port} is in use on this machine${by}`, {
-          retryable: true,
-          hint: 'choose another host port, or 0 for a free one',
-        });
+      : new PortInUse(port, `${protocol} port ${port} is in use on this machine${by}`);
   }
 }
 

@@ -2,7 +2,7 @@ import { dataSetOf } from '../../model/backups.ts';
 import { isAffected } from '../../model/machine-faults.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { activeVolume } from '../state/replicated-volumes.ts';
-import { faultMarker } from './reported-faults.ts';
+import { closeCause } from '../state/causes.ts';
 import type { MasterContext } from './types.ts';
 
 // How long the hand-over of a machine that cannot run a slot is awaited, and what follows without one. Progress extends that time.
@@ -27,14 +27,16 @@ export interface EvacuationLimit {
 export function evacuationLimit(
   { state, facts, wall }: Pick<MasterContext, 'state' | 'facts' | 'wall'>,
   { spec }: TaskRecord,
-  { slot, state: held }: SlotRecord,
+  record: SlotRecord,
 ): EvacuationLimit | undefined {
+  const { slot, state: held } = record;
   if (held.kind !== 'closed' || !held.evacuate) return undefined;
   const after = (ms: number): number => held.at + spec.stopGraceMs + ms - wall;
   const hasOtherCopy = activeVolume(state, dataSetOf(spec.name, slot))?.inSync.some((node) => node !== held.node);
   if (hasOtherCopy && (held.move?.diskError || isAffected(facts.get(held.node), 'storage')))
     return { leftMs: after(REPLICATED_MS), outcome: 'fail-over' };
-  return held.reason.includes(faultMarker('disk-full'))
+  const cause = closeCause(state, record);
+  return cause?.kind === 'fault' && cause.fault === 'disk-full'
     ? { leftMs: after(FULL_DISK_MS), outcome: 'resume' }
     : { leftMs: after(LEAVING_MS), outcome: 'fail-over' };
 }

@@ -7,7 +7,7 @@ import { slotText } from '../lease/keys.ts';
 import type { Placement, PlacementRequest } from '../scheduling/types.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
 import { type MasterState, nameOf } from './master-state.ts';
-import { GIVEN_UP } from './slots.ts';
+import { causeField, closeCause } from '../state/causes.ts';
 import {
   close,
   closeCommand,
@@ -16,6 +16,7 @@ import {
   MAX_EVIDENCE,
   unsavedOn,
   type PendingPlacement,
+  waitFor,
 } from './tasks.ts';
 import type { MasterContext } from './types.ts';
 import { placeOnCluster } from './place-on-cluster.ts';
@@ -65,7 +66,7 @@ export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decision
     if (placement === undefined) awaitTurn(m, w);
     else if (placement.ok) carryOut(m, ctx, w, placement, now, out);
     else {
-      m.wait(w.task, w.slot, `${placement.reason} (${w.need.reason})`, placement.rejections);
+      waitFor(m, w, placement.reason, placement.rejections);
       const retry = m.avoidance.nextOf(w.text, now);
       if (retry !== undefined) m.wakes.setEarlier(`t${w.task.id}`, retry);
       if (hasSkipped()) m.wakes.setEarlier(`t${w.task.id}`, now + EVICTION_RETRY_MS);
@@ -73,8 +74,7 @@ export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decision
   }
 }
 
-const awaitTurn = (m: MasterState, { task, slot, need }: PendingPlacement): void =>
-  m.wait(task, slot, `waits until an eviction is recorded (${need.reason})`, []);
+const awaitTurn = (m: MasterState, w: PendingPlacement): void => waitFor(m, w, 'waits until an eviction is recorded');
 
 /**
  * Not for `migrate`, since the slot runs on, nor for a failed start, which could evict on every machine in turn. A slot that owes
@@ -145,8 +145,13 @@ function targetOf(
   const unsaved = unsavedOn(m, ctx, task, slot, now);
   if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
   // A task that waited for its machine through a reboot starts there again.
-  const hasWaited = state.kind === 'closed' && task.spec.onNodeLoss === 'wait' && state.reason.endsWith(GIVEN_UP);
-  if (hasWaited && state.move === undefined && ctx.state.peers.get(state.node)?.availability === 'active')
+  const hasWaited = task.spec.onNodeLoss === 'wait' && closeCause(ctx.state, slot)?.kind === 'lease-released';
+  if (
+    hasWaited &&
+    state.kind === 'closed' &&
+    state.move === undefined &&
+    ctx.state.peers.get(state.node)?.availability === 'active'
+  )
     return { target: { to: state.node, from: state.node, must: true } };
   // A service that was stopped or has exited prefers the machine that has its container's files, or its volumes without backup.
   const hasLocalFiles =
@@ -211,6 +216,7 @@ function carryOut(
     node: p.node,
     ...(evicts && { evicts }),
     reason: `${need.reason}; ${choice}${leftBehind(ctx, w, p.node)}`,
+    ...causeField(ctx.state, need.cause),
     evidence: [...evidenceAbout(ctx, need.about), ...p.evidence].slice(0, MAX_EVIDENCE),
   });
   m.markInFlight(task, w.text, generation, p.node, now);

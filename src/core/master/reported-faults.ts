@@ -8,11 +8,12 @@ import { type MasterState, nameOf } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { pathsLeftBehind } from '../state/replicated-volumes.ts';
+import { moveCauseOf } from '../../model/released/causes.ts';
+import { type Explanation, explainMove } from '../state/causes.ts';
 
 // When a slot leaves a machine that reports a fault (model/machine-faults.ts).
 
-export interface FaultVerdict {
-  readonly reason: string;
+export interface FaultVerdict extends Explanation {
   readonly isStorage: boolean;
   /** Why the slot does not move. */
   readonly stays?: string;
@@ -26,9 +27,6 @@ export function trackFaults(m: MasterState, { nodeId, faults }: NodeFacts, now: 
   if (faults === undefined) m.faultsSince.delete(nodeId);
   else m.faultsSince.set(nodeId, new Map(faults.map(({ kind }) => [kind, before?.get(kind) ?? now])));
 }
-
-/** Part of the recorded reason of a move, by which a later master recognises it too. */
-export const faultMarker = (kind: string): string => ` has a fault (${kind}): `;
 
 interface Assignment {
   readonly task: TaskRecord;
@@ -50,8 +48,10 @@ function pauseLeftMs(
     (d) =>
       d.what === 'assigned' && d.slot === slot.slot && d.generation && sameGeneration(d.generation, slot.generation),
   );
-  const marker = `${fault.affects.includes('storage') ? '' : nameOf(ctx, node)}${faultMarker(fault.kind)}`;
-  if (assigned === undefined || !assigned.reason.includes(marker)) return 0;
+  const cause = assigned && moveCauseOf(assigned, ctx.state.peerNames);
+  if (assigned === undefined || cause?.kind !== 'fault' || cause.fault !== fault.kind) return 0;
+  // A task takes only a storage fault with it to another machine.
+  if (cause.node !== node && !fault.affects.includes('storage')) return 0;
   // The absolute value bounds the pause when clocks differ.
   return m.config.faultMovePauseMs - Math.abs(ctx.wall - assigned.at);
 }
@@ -77,7 +77,7 @@ export function faultVerdict(
     return undefined;
   }
   const verdict = {
-    reason: `${nameOf(ctx, at.node)}${faultMarker(fault.kind)}${fault.cause}`,
+    ...explainMove(ctx.state, { kind: 'fault', fault: fault.kind, node: at.node }, nameOf(ctx, at.node), fault.cause),
     isStorage: fault.affects.includes('storage'),
   };
   if (task.spec.mode === 'global') return { ...verdict, stays: 'the task runs on every machine' };

@@ -7,6 +7,9 @@ import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { longestRunning } from './provisional.ts';
 import type { Condition } from './fleet.ts';
 import type { FaultVerdict } from './reported-faults.ts';
+import type { MoveCause } from '../../model/cause.ts';
+import { closeCause, type Explanation, explainMove } from '../state/causes.ts';
+import type { ClusterState } from '../state/types.ts';
 
 // What one slot needs, from its record and its machine's condition. Pure: the core in master.ts does it.
 
@@ -18,6 +21,7 @@ export type Need =
   | {
       readonly kind: 'place';
       readonly reason: string;
+      readonly cause?: MoveCause | undefined;
       readonly about: NodeId | null;
       readonly close: boolean;
       readonly drain: boolean;
@@ -31,6 +35,7 @@ export type Need =
   | {
       readonly kind: 'fence';
       readonly reason: string;
+      readonly cause?: MoveCause | undefined;
       readonly about: NodeId | null;
       readonly close: boolean;
       readonly only: 'always' | 'if-placeable';
@@ -44,6 +49,7 @@ export type Need =
       readonly kind: 'adopt';
       readonly replica: ProvisionalReplica;
       readonly reason: string;
+      readonly cause?: MoveCause | undefined;
       readonly about: NodeId | null;
       readonly close: boolean;
     }
@@ -58,12 +64,10 @@ export interface ProvisionalReplica {
   readonly fact: ReplicaFact;
 }
 
-/** Ends the reason of a slot that was closed because its machine released the lease, as it does after a reboot. */
-export const GIVEN_UP = 'gave it up, proven dead';
-
 const NOTHING: Need = { kind: 'nothing' };
 
 export interface SlotView {
+  readonly state: ClusterState;
   readonly task: TaskRecord;
   readonly slot: SlotRecord;
   readonly condition: (node: NodeId) => Condition;
@@ -80,6 +84,8 @@ export interface SlotView {
   readonly settled: boolean;
   /** Exclusive: its holder proved the replica dead and will not start it again. */
   readonly released: boolean;
+  /** Its machine is alive, but counts as lost (unrenewed.ts). */
+  readonly unrenewed: boolean;
   /** Set once its runtime has been down on its machine for too long. */
   readonly outage?: string | undefined;
   /** Set once its machine has reported a fault that affects it. */
@@ -126,9 +132,10 @@ export function needOf(v: SlotView): Need {
       // An exclusive slot that ever had a generation may still have a lease of it running somewhere; a new one too, if both
       // sides of a recovery heard its submission.
       const neverHeld = state.kind === 'pending' && state.neverHeld === true;
+      const why = { reason, cause: closeCause(v.state, slot) };
       if (exclusive && ((slot.generation.g > 0 && !neverHeld) || v.barred))
-        return { kind: 'fence', reason, about, close: false, only: 'always', drain: false };
-      return adopt(v, reason, about, false) ?? { kind: 'place', reason, about, close: false, drain: false };
+        return { kind: 'fence', ...why, about, close: false, only: 'always', drain: false };
+      return adopt(v, why, about, false) ?? { kind: 'place', ...why, about, close: false, drain: false };
     }
     case 'assigned':
       return assignedNeed(v, state.node, exclusive, state.move);
@@ -138,21 +145,22 @@ export function needOf(v: SlotView): Need {
 function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Move | undefined): Need {
   const name = v.nameOf(node);
   const condition = v.condition(node);
+  const because = (kind: Exclude<MoveCause['kind'], 'fault'>, detail?: string): Explanation =>
+    explainMove(v.state, { kind }, name, detail);
   // With data, a replica that could go on ends before the next one begins: that one has all it wrote.
-  const move = (reason: string, only: 'always' | 'if-placeable', drain = false): Relocation =>
+  const move = ({ reason, cause }: Explanation, only: 'always' | 'if-placeable', drain = false): Relocation =>
     exclusive || (v.task.spec.backup !== undefined && only === 'if-placeable')
-      ? { kind: 'fence', reason, about: node, close: true, only, drain }
-      : { kind: 'place', reason, about: node, close: true, drain };
-  if (condition.kind === 'lost') {
-    const reason = `${name} ${condition.why}`;
-    if (v.task.spec.onNodeLoss === 'wait' && !condition.removed)
-      return { kind: 'wait', reason: `${reason}; the task waits for it (onNodeLoss: wait)` };
-    return adopt(v, reason, node, true) ?? move(reason, 'always');
-  }
+      ? { kind: 'fence', reason, cause, about: node, close: true, only, drain }
+      : { kind: 'place', reason, cause, about: node, close: true, drain };
+  const lost = (why: Explanation, mayReturn: boolean): Need =>
+    v.task.spec.onNodeLoss === 'wait' && mayReturn
+      ? { kind: 'wait', reason: `${why.reason}; the task waits for it (onNodeLoss: wait)` }
+      : (adopt(v, why, node, true) ?? move(why, 'always'));
+  if (v.unrenewed) return lost(because('unrenewed'), true);
+  if (condition.kind === 'lost') return lost(because('lost', condition.why), !condition.removed);
   if (v.provisional.length > 0 && condition.kind === 'ok') return settleProvisional(v, node, name);
-  if (exclusive && v.slot.generation.epoch < v.epoch)
-    return move('it was granted before the cluster was recovered by force', 'always');
-  if (exclusive && v.released) return move(`${name} ${GIVEN_UP}`, 'always');
+  if (exclusive && v.slot.generation.epoch < v.epoch) return move(because('recovered'), 'always');
+  if (exclusive && v.released) return move(because('lease-released'), 'always');
   if (condition.kind === 'unsure') return NOTHING;
   // A member moves only with its group's owner.
   if (v.task.spec.group !== undefined) return NOTHING;
@@ -163,26 +171,25 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
     (isAdopted ? undefined : blockedHere(v.facts, v.task, v.slot)) ?? (bound === undefined ? v.outage : undefined);
   const evacuate = (need: Relocation): Relocation =>
     need.kind === 'fence' && v.task.spec.backup !== undefined ? { ...need, evacuate: true } : need;
-  if (fault !== undefined) return evacuate(move(`${name} cannot run it: ${fault}`, 'if-placeable'));
-  if (wanted?.diskError)
-    return evacuate({ ...move(`${name} cannot write its replicated volumes`, 'if-placeable'), fromFault: true });
+  if (fault !== undefined) return evacuate(move(because('cannot-run', fault), 'if-placeable'));
+  if (wanted?.diskError) return evacuate({ ...move(because('disk-error'), 'if-placeable'), fromFault: true });
   if (wanted !== undefined)
-    return move(`an operator moves it${wanted.to === null ? '' : ` to ${v.nameOf(wanted.to)}`}`, 'if-placeable');
-  if (v.draining(node)) return move(`${name} is being drained`, 'if-placeable', true);
-  if (v.outage !== undefined) return { kind: 'wait', reason: `${name} cannot run it: ${v.outage}; ${bound}` };
+    return move(because('operator', wanted.to === null ? '' : v.nameOf(wanted.to)), 'if-placeable');
+  if (v.draining(node)) return move(because('drain'), 'if-placeable', true);
+  if (v.outage !== undefined) return { kind: 'wait', reason: `${because('cannot-run', v.outage).reason}; ${bound}` };
   if (v.fault === undefined) return NOTHING;
 
   if (v.fault.stays !== undefined) return { kind: 'wait', reason: `${v.fault.reason}; ${v.fault.stays}` };
-  const need = { ...move(v.fault.reason, 'if-placeable'), fromFault: true as const };
+  const need = { ...move(v.fault, 'if-placeable'), fromFault: true as const };
   // With any other fault the machine can take a last backup, so the move never goes on without one.
   return v.fault.isStorage ? evacuate(need) : need;
 }
 
 /** On heal the longest-running provisional replica goes on where the committed one does not run. */
-function adopt(v: SlotView, reason: string, about: NodeId | null, close: boolean): Need | undefined {
+function adopt(v: SlotView, why: Explanation, about: NodeId | null, close: boolean): Need | undefined {
   const replica = longestRunning(v.provisional);
   if (replica === undefined) return undefined;
-  return { kind: 'adopt', replica, reason, about, close };
+  return { kind: 'adopt', replica, ...why, about, close };
 }
 
 /** A running replica of the highest committed generation wins; what its machine does not run is taken from it. */
@@ -203,5 +210,5 @@ function settleProvisional(v: SlotView, node: NodeId, name: string): Need {
     };
   }
   if (!v.settled) return NOTHING;
-  return adopt(v, `${name} does not run it`, node, true) ?? NOTHING;
+  return adopt(v, explainMove(v.state, { kind: 'not-running' }, name), node, true) ?? NOTHING;
 }

@@ -20,11 +20,14 @@ import { exclusiveBar } from './recovery.ts';
 import { blockedHere, type Need, needOf, type ProvisionalReplica, type Relocation } from './slots.ts';
 import { closeLeaseUnlessStopping } from './stop-grace.ts';
 import type { MasterContext } from './types.ts';
-import { isUnrenewed, UNRENEWED } from './unrenewed.ts';
+import { isUnrenewed } from './unrenewed.ts';
 import { groupOutage, ownerDestination } from './groups.ts';
 import { groupMachine } from '../state/groups.ts';
 import { faultVerdict } from './reported-faults.ts';
 import { evacuationLimit, LEAVING_MS } from './evacuation.ts';
+import { describeMove } from '../../model/cause.ts';
+import type { Rejection } from '../scheduling/types.ts';
+import { causeField, closeCause } from '../state/causes.ts';
 
 // From a task's record to what its slots need: commands that can be proposed at once go to `out`, slots that need a machine
 // to `placements`.
@@ -104,7 +107,8 @@ function lookAtSlot(
   if (provisional.length > 0 && now < since + REPORT_MS) m.wakes.setEarlier(`t${task.id}`, since + REPORT_MS);
   const stopping = closeLeaseUnlessStopping(m, ctx, task, slot, now);
   const unrenewedOn = isUnrenewed(m, ctx, task, slot, now) ? at : undefined;
-  if (unrenewedOn !== undefined) m.avoidance.add(text, unrenewedOn, slot.generation, `it ${UNRENEWED}`, now);
+  if (unrenewedOn !== undefined)
+    m.avoidance.add(text, unrenewedOn, slot.generation, describeMove({ kind: 'unrenewed' }, 'it'), now);
   const need = needOf({
     task,
     slot,
@@ -113,8 +117,9 @@ function lookAtSlot(
     epoch: ctx.state.cluster?.epoch ?? 0,
     barred: exclusiveBar(ctx) !== undefined || now < m.barredUntil(ctx),
     settled: now >= since + REPORT_MS,
-    condition: (id) =>
-      id === unrenewedOn ? { kind: 'lost', why: UNRENEWED, removed: false } : m.condition(ctx, id, now),
+    state: ctx.state,
+    condition: (id) => m.condition(ctx, id, now),
+    unrenewed: unrenewedOn !== undefined,
     nameOf: (id) => nameOf(ctx, id),
     draining: (id) => isDrainedFrom(ctx, task, id),
     outage: at === undefined ? undefined : groupOutage(m, ctx, task, at, now),
@@ -151,7 +156,7 @@ function lookAtSlot(
       break;
     case 'fence':
       if (stopping)
-        m.wait(task, slot, `waits until its old replica has stopped or its lease has run out (${need.reason})`, []);
+        waitFor(m, { task, slot, need }, 'waits until its old replica has stopped or its lease has run out');
       else fence(m, ctx, { task, slot, text, need, dry: false }, need, now, to);
       break;
     default:
@@ -171,7 +176,15 @@ function leaveWithOwner(
   if (of.task.spec.group === undefined || state.kind !== 'assigned') return false;
   const { node, reason } = groupMachine(ctx.state, of.task.spec);
   if (node === state.node) return false;
-  const need = { kind: 'fence', reason, about: state.node, close: true, only: 'always', drain: false } as const;
+  const need = {
+    kind: 'fence',
+    reason,
+    cause: { kind: 'group' },
+    about: state.node,
+    close: true,
+    only: 'always',
+    drain: false,
+  } as const;
   close(m, ctx, { ...of, need, dry: true }, now, out);
   return true;
 }
@@ -195,7 +208,7 @@ function leavingFrom(
 ): NodeId | undefined {
   const { state, generation } = slot;
   if (task.spec.backup === undefined || state.kind === 'assigned' || task.desired === 'stopped') return undefined;
-  if (state.kind === 'closed' && state.reason.endsWith(UNRENEWED)) return undefined;
+  if (closeCause(ctx.state, slot)?.kind === 'unrenewed') return undefined;
   const limit = evacuationLimit(ctx, task, slot);
   if (limit?.outcome === 'fail-over' && limit.leftMs <= 0) return undefined;
   if (isAddedSlot(slot)) return scaledAwayOn(m, ctx, task, slot, now);
@@ -267,7 +280,7 @@ function adopt(
   const { node, fact } = need.replica;
   const about = evidenceAbout(ctx, need.about);
   const key = { taskId: task.id, slot: slot.slot };
-  const meta = { by: m.self, at: ctx.wall };
+  const meta = { by: m.self, at: ctx.wall, ...causeField(ctx.state, need.cause) };
   if (need.close)
     out.push({
       type: 'slot.close',
@@ -289,6 +302,17 @@ function adopt(
   });
   m.markInFlight(task, text, generation, node, now);
   m.hold(text, node, task, false);
+}
+
+/** Says what a slot waits for, and why it needs a machine. An eviction comes first, because a listing shows only the beginning. */
+export function waitFor(
+  m: MasterState,
+  { task, slot, need }: Pick<PendingPlacement, 'task' | 'slot' | 'need'>,
+  what: string,
+  rejections: readonly Rejection[] = [],
+): void {
+  const isEvicted = slot.state.kind === 'closed' && slot.state.evicted;
+  m.wait(task, slot, isEvicted ? `${need.reason}: ${what}` : `${what} (${need.reason})`, rejections);
 }
 
 /** One slot at a time leaves a drained machine; the others ask again when it has gone. */
@@ -326,7 +350,7 @@ function fence(
     return;
   }
   m.wakes.setEarlier(`t${w.task.id}`, at);
-  m.wait(w.task, w.slot, `waits until the lease of its old replica has run out (${need.reason})`, []);
+  waitFor(m, w, 'waits until the lease of its old replica has run out');
 }
 
 function closeWhenDue(m: MasterState, ctx: MasterContext, w: PendingPlacement, now: MonoMs, out: Command[]): void {
@@ -336,7 +360,7 @@ function closeWhenDue(m: MasterState, ctx: MasterContext, w: PendingPlacement, n
     return;
   }
   m.wakes.setEarlier(`t${w.task.id}`, at);
-  m.wait(w.task, w.slot, `waits until the lease of its old replica has run out (${w.need.reason})`, []);
+  waitFor(m, w, 'waits until the lease of its old replica has run out');
 }
 
 /** Closes a slot whose successor cannot be named yet. */
@@ -354,6 +378,7 @@ export const closeCommand = (m: MasterState, ctx: MasterContext, { task, slot, n
   at: ctx.wall,
   ...keyOf(task, slot),
   reason: need.reason,
+  ...causeField(ctx.state, need.cause),
   evidence: evidenceAbout(ctx, need.about),
   ...(need.kind === 'fence' && need.evacuate && clusterSupports(ctx.state, 8) ? { evacuate: true } : {}),
   ...(need.fromFault && task.spec.backup !== undefined && { handOver: true }),

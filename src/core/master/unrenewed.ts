@@ -8,8 +8,6 @@ import type { MasterContext } from './types.ts';
 // A machine that reaches the others but not the master stays alive, while its exclusive replicas are frozen. One with another
 // in-sync copy is restarted there, which loses nothing. Any other would lose writes, and so waits for the link to return.
 
-export const UNRENEWED = 'has stopped renewing the lease, and may not reach the master';
-
 /** Whether the slot's lease has stayed expired for another lease's time while its machine was alive. Sets a wake-up to look again. */
 export function isUnrenewed(
   m: MasterState,

@@ -26,6 +26,7 @@ const sameReplica = (a: ReplicaFact, b: ReplicaFact): boolean =>
   a.exitCode === b.exitCode &&
   a.restarts === b.restarts &&
   a.error === b.error &&
+  a.cause?.kind === b.cause?.kind &&
   a.handle === b.handle &&
   a.ports.length === b.ports.length;
 

@@ -22,6 +22,7 @@ import { createProvisional, isSuperseded } from './provisional.ts';
 import type { PeerConfig } from './types.ts';
 import type { RunReport } from '../../model/commands.ts';
 import { taskAt } from '../../model/task-update.ts';
+import { CAUSES_VERSION } from '../../model/cause.ts';
 
 // What this machine runs: its assignments out of the records, reconciled with what its runtimes report, and the leases that
 // let its exclusive replicas live.
@@ -311,8 +312,10 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     nextWake: () =>
       earlier(earlier(holder.nextWake(), reconcile.nextWake()), canReport() ? incidents.nextWake() : undefined),
     facts: () => {
-      if (records !== undefined && clusterSupports(records, SAFE_ROLLBACK_VERSION)) return reconcile.facts();
-      const known = reconcile.facts().map(({ hasServed: _, ...fact }) => fact);
+      if (records !== undefined && clusterSupports(records, CAUSES_VERSION)) return reconcile.facts();
+      const withoutCause = reconcile.facts().map(({ cause: _, ...fact }) => fact);
+      if (records !== undefined && clusterSupports(records, SAFE_ROLLBACK_VERSION)) return withoutCause;
+      const known = withoutCause.map(({ hasServed: _, ...fact }) => fact);
       return isUpgraded() ? known : known.map(({ specVersion: _, ...fact }) => fact);
     },
   };

@@ -288,6 +288,7 @@ export function started(ctx: ReconcileState, c: Replica): void {
   c.exit = undefined;
   c.startTries = 0;
   c.error = '';
+  c.cause = undefined;
   c.startedMono = ctx.now;
   c.healthFailures = 0;
   c.healthInterruptions = 0;

@@ -145,6 +145,7 @@ function onReplicaEvent(ctx: ReconcileState, c: Replica, event: ReplicaEvent): v
     case 'start-progress':
       if (c.phase !== 'starting' || c.error === event.words) return;
       c.error = event.words;
+      c.cause = event.cause;
       ctx.changed.add(c);
       return;
     case 'start-failed':

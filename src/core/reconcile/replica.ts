@@ -89,6 +89,8 @@ export interface Replica {
   /** Restarts in quick succession: the exponent of the back-off. */
   streak: number;
   startTries: number;
+  /** Of `error`, until a start succeeds. */
+  cause?: ReplicaFact['cause'] | undefined;
   health: ReplicaFact['health'];
   /** See `ReplicaFact`. */
   hasServed: boolean;
@@ -244,6 +246,7 @@ export function factOf(c: Replica, waitsFor: string): ReplicaFact {
     exitCode: c.exit?.exitCode ?? null,
     restarts: c.restarts,
     error: (c.frozen ? FROZEN_NOTE : c.error) || (c.phase === 'waiting' ? waitsFor : ''),
+    ...(c.cause && c.error !== '' && { cause: c.cause }),
     handle: c.handle,
     ...(c.address !== undefined && { address: c.address }),
     ports: c.ports,

@@ -20,6 +20,7 @@ export function onStartFailed(
   }
   if (c.phase !== 'starting') return;
   c.error = event.error;
+  c.cause = event.cause;
   c.exit = undefined;
   c.startTries++;
   ctx.report(c, 'start-failed', event.error);

@@ -13,6 +13,7 @@ import { requiredGrants } from '../../model/host-access.ts';
 import { HOST_FILTERS } from './host-filters.ts';
 import { REPLICATION_FILTERS } from './replication-filters.ts';
 import { createFaultFilter } from './fault-filter.ts';
+import type { StartCause } from '../../model/cause.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
@@ -24,6 +25,7 @@ export interface Filter {
   reason(request: Prepared, machine: Machine): string;
   /** Of many: '3 of 5 machines lack memory (2 GiB wanted)'. `one`: the verb for a single machine. */
   summary(request: Prepared, one: boolean): string;
+  cause?(request: Prepared, machine: Machine): StartCause;
 }
 
 /** A request with what is worth working out once. */
@@ -185,6 +187,7 @@ const hostPort: Filter = {
   passes: (r, { candidate }) => r.hostPorts.length === 0 || takenPorts(r, candidate).length === 0,
   reason: (r, { candidate }) => `its port ${takenPorts(r, candidate).join(', ')} is taken`,
   summary: (r, one) => `${verb(one, 'has', 'have')} the port ${r.hostPorts.join(' or ')} taken`,
+  cause: (r, { candidate }) => ({ kind: 'port-in-use', ports: takenPorts(r, candidate) }),
 };
 
 const replicaLimit: Filter = {

@@ -268,6 +268,7 @@ function explain(prepared: Prepared, machines: readonly Machine[], filters: read
       node: machine.candidate.id,
       filter: filter.name,
       reason: `${machine.candidate.name}: ${filter.reason(prepared, machine)}`,
+      ...(filter.cause && { cause: filter.cause(prepared, machine) }),
     });
   }
   return { ok: false, request: prepared.request, reason: summarize(prepared, counts, machines.length), rejections };

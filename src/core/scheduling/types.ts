@@ -3,6 +3,7 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { HostAccess } from '../../model/host-access.ts';
 import type { MachineFault } from '../../model/machine-faults.ts';
+import type { StartCause } from '../../model/cause.ts';
 
 /** A candidate machine as the master sees it now. */
 export interface Candidate {
@@ -87,6 +88,7 @@ export interface Rejection {
   readonly node: NodeId;
   readonly filter: string;
   readonly reason: string;
+  readonly cause?: StartCause;
 }
 
 export type Placement =

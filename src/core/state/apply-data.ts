@@ -31,6 +31,7 @@ import { isOpenProvisional } from './provisional.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import { taskNamed } from './task-named.ts';
 import type { ClusterState } from './types.ts';
+import { isIdleBecause } from '../../model/released/causes.ts';
 
 // Applies the commands that change backups and branches. The central invariant: an existing slot's generation is never
 // below that of its newest backup, so a backup by the current replica can always become the newest.
@@ -81,7 +82,7 @@ function isFinalOfRemovedTask(known: DataSetRecord, taskId: TaskRecord['id'], ba
 
 /** Whether scaling up added the slot and it has not been assigned since. It may have existed before, with data. */
 export const isAddedSlot = ({ state }: SlotRecord): boolean =>
-  state.kind === 'pending' && state.reason === 'new' && state.neverHeld !== true;
+  state.kind === 'pending' && isIdleBecause(state, 'new') && state.neverHeld !== true;
 
 /** Whether a replica that was scaled away wrote this on top of the newest backup. Scaling up again continues from it. */
 function continuesDroppedSlot(

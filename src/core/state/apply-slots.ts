@@ -99,6 +99,7 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
     generation: next,
     node: command.node,
     reason: command.reason,
+    ...(command.cause && { cause: command.cause }),
     evidence: command.evidence,
   });
   addEvent(
@@ -188,13 +189,14 @@ export function slotClose(c: Change, command: Of<'slot.close'>): ApplyResult {
   const isDrained = task.spec.backup !== undefined && c.state.peers.get(node)?.availability === 'drain';
   const move = slot.state.move ?? (isDrained || command.evacuate || command.handOver ? { to: null } : undefined);
   const moved = move === undefined ? {} : { move, ...(command.evacuate && { evacuate: command.evacuate }) };
-  const after = withState(slot, { kind: 'closed', node, at: c.at, reason: command.reason, ...moved });
+  const why = { reason: command.reason, ...(command.cause && { cause: command.cause }) };
+  const after = withState(slot, { kind: 'closed', node, at: c.at, ...why, ...moved });
   change(c, task, after, {
     slot: slot.slot,
     what: 'closed',
     generation: slot.generation,
     node,
-    reason: command.reason,
+    ...why,
     evidence: command.evidence,
   });
   addEvent(

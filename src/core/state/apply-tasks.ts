@@ -29,6 +29,9 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 import { discardVolumesOf } from './replicated-volumes.ts';
 import { dropPins } from './host-pins.ts';
 import { SHARED_VOLUMES_SINCE, whySharedTaskStays } from '../../model/shared-volumes.ts';
+import type { EndCause } from '../../model/cause.ts';
+import { endText } from '../../model/released/causes.ts';
+import { causeField, newSlotState } from './causes.ts';
 
 // Tasks: taken in, refused, updated, stopped, started, removed. A task's slots follow what is wanted; who runs them is
 // decided by slot commands.
@@ -83,11 +86,11 @@ function firstSlots(c: Change, { id, spec }: Submission): SlotRecord[] {
     const known = c.state.dataSets.get(dataSetOf(spec.name, slot));
     if (known !== undefined) putDataSet(c, { ...known, taskId: id });
     return known === undefined && spec.backup === undefined
-      ? { slot, generation: { epoch: epochOf(c), g: 0 }, state: pending('new') }
+      ? { slot, generation: { epoch: epochOf(c), g: 0 }, state: newSlotState(c.state) }
       : {
           slot,
           generation: { epoch: epochOf(c), g: c.index },
-          state: { kind: 'pending', reason: 'new', neverHeld: true },
+          state: { ...newSlotState(c.state), neverHeld: true },
         };
   });
 }
@@ -194,7 +197,7 @@ function renameFault(c: Change, before: TaskRecord, spec: TaskRecord['spec']): A
  * all it ever had. Each takes an entry of the log, so the index of this one is above them all.
  */
 function newSlots(c: Change, from: number, to: number, desired: TaskRecord['desired']): SlotRecord[] {
-  const state = pending(desired === 'running' ? 'new' : 'stopped');
+  const state = desired === 'running' ? newSlotState(c.state) : pending('stopped');
   return Array.from({ length: Math.max(0, to - from) }, (_, i) => ({
     slot: from + i,
     generation: { epoch: epochOf(c), g: c.index },
@@ -232,7 +235,7 @@ export function taskDesire(c: Change, command: Of<'task.desire'>): ApplyResult {
   const why = restart ? 'restarted' : 'started';
   const slots = before.slots.map(
     (s): SlotRecord =>
-      s.state.kind === 'pending' && s.state.reason === 'stopped' ? { ...s, state: pending(why) } : again(s, why),
+      s.state.kind === 'pending' && before.desired === 'stopped' ? { ...s, state: pending(why) } : again(s, why),
   );
   const seeded = restart && seeds !== undefined ? withSeeds(before.spec, seeds) : before.spec;
   const spec = restart && repin?.image === seeded.image ? { ...seeded, imagePins: repin.pins } : seeded;
@@ -253,7 +256,7 @@ function withSeeds(spec: TaskRecord['spec'], seeds: NonNullable<Of<'task.desire'
 }
 
 /** Nothing of the task stays but the verdict on its id, and its data unless that is to go too. */
-export function taskRemove(c: Change, { taskId, data }: Of<'task.remove'>, reason = ''): ApplyResult {
+export function taskRemove(c: Change, { taskId, data }: Of<'task.remove'>, cause?: EndCause): ApplyResult {
   const before = c.state.tasks.get(taskId);
   const verdict = c.state.verdicts.get(taskId);
   if (before === undefined) return verdict?.verdict === 'removed' ? OK : refused('not_found', `no task ${taskId}`);
@@ -263,15 +266,17 @@ export function taskRemove(c: Change, { taskId, data }: Of<'task.remove'>, reaso
   if (data) dropPins(c, before.spec.name);
   if (data) discardVolumesOf(c, before.spec.name);
   if (data) for (const set of dataSetsOf(c.state, before.spec.name)) deleteDataSet(c, set);
+  const reason = cause === undefined ? '' : endText(cause);
   putVerdict(c, {
     id: taskId,
     verdict: 'removed',
     code: null,
     index: c.index,
     reason,
+    ...causeField(c.state, cause),
     forgetAt: verdict?.forgetAt ?? c.at,
   });
-  const how = `${data ? ', with its data' : ''}${reason === '' ? '' : `: ${reason}`}`;
+  const how = `${data ? ', with its data' : ''}${reason && `: ${reason}`}`;
   addEvent(c, 'task.removed', before.spec.name, `task ${before.spec.name} removed${how}`);
   return OK;
 }

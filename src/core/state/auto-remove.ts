@@ -1,3 +1,4 @@
+import type { EndCause } from '../../model/cause.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { taskRemove } from './apply-tasks.ts';
@@ -5,7 +6,7 @@ import type { Change } from './change.ts';
 
 /**
  * Removes an `autoRemove` task in the same log entry that ended or stopped it; `result` is that command's. The outcome is kept as
- * the reason of the submission's verdict, for clients that wait.
+ * the cause of the submission's verdict, for clients that wait.
  */
 export function autoRemove(
   c: Change,
@@ -15,17 +16,15 @@ export function autoRemove(
   const task = c.state.tasks.get(taskId);
   // A task that was given backups later stays: its last backup is taken after it ends, and needs the record.
   if (!result.ok || task?.spec.autoRemove !== true || task.spec.backup !== undefined) return result;
-  const reason = outcome(task);
-  if (reason === undefined) return result;
-  taskRemove(c, { type: 'task.remove', taskId, by, at }, reason);
+  const cause = outcome(task);
+  if (cause !== undefined) taskRemove(c, { type: 'task.remove', taskId, by, at }, cause);
   return result;
 }
 
-function outcome({ desired, slots }: TaskRecord): string | undefined {
+function outcome({ desired, slots }: TaskRecord): EndCause | undefined {
   if (slots.length === 0) return undefined;
-  if (desired === 'stopped') return 'stopped';
+  if (desired === 'stopped') return { kind: 'stopped' };
   if (!slots.every(({ state }) => state.kind === 'finished' || state.kind === 'failed')) return undefined;
-  for (const { state } of slots)
-    if (state.kind === 'failed') return `failed with exit code ${state.exitCode ?? 'unknown'}`;
-  return 'finished';
+  for (const { state } of slots) if (state.kind === 'failed') return { kind: 'failed', exitCode: state.exitCode };
+  return { kind: 'finished' };
 }

@@ -148,7 +148,10 @@ function unindexSlot(state: ClusterState, id: TaskId, slot: SlotRecord | undefin
   if (ofNode?.size === 0) state.assignments.delete(slot.state.node);
 }
 
-export type DecisionDraft = Pick<Decision, 'slot' | 'what' | 'generation' | 'node' | 'reason' | 'evidence' | 'restore'>;
+export type DecisionDraft = Pick<
+  Decision,
+  'slot' | 'what' | 'generation' | 'node' | 'reason' | 'cause' | 'evidence' | 'restore'
+>;
 /** `slot` of a decision about the task as a whole. */
 export const WHOLE_TASK = -1;
 

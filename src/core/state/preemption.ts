@@ -12,9 +12,6 @@ import type { ClusterState } from './types.ts';
 
 export const PREEMPTION_VERSION = 9;
 
-/** Starts the reason of an eviction. */
-export const YIELDED = 'it yielded to';
-
 /** Puts every job below every service: priorities run from -1000 to 1000. */
 const JOB_OFFSET = 2001;
 
@@ -64,7 +61,7 @@ export function closeVictims(c: Change, task: TaskRecord, { evicts = [], node, s
     const victim = c.state.tasks.get(taskId) as TaskRecord;
     const record = victim.slots[slot] as SlotRecord;
     if (record.state.kind !== 'assigned') continue;
-    const reason = `${YIELDED} ${withPriority(c.state, task, to)}`;
+    const reason = `it yielded to ${withPriority(c.state, task, to)}`;
     const move = record.state.move ?? (victim.spec.backup && { to: null });
     const state: SlotState = { kind: 'closed', node, at: c.at, reason, evicted: true, ...(move && { move }) };
     const decision: DecisionDraft = { slot, what: 'closed', generation, node, reason, evidence: [] };

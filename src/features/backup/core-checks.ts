@@ -5,6 +5,9 @@ import { defineCommand } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
 import { BACKUP_CHECKS_VERSION, checkFailure, LiveCheckSchema, mayBeDamaged } from '../../model/backup-checks.ts';
 import { CLOSED, DataSetIdSchema } from '../../model/record-schemas.ts';
+import { CAUSES_VERSION } from '../../model/cause.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { damageOf, isHeldFor, mismatchText } from '../../model/released/causes.ts';
 
 /** Records a comparison with the live volume. If the volume may be the damaged side, the compared backup is held. */
 export const recordLiveCheck = defineCommand({
@@ -15,13 +18,14 @@ export const recordLiveCheck = defineCommand({
     const known = change.state.dataSets.get(set);
     if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
     const failure = checkFailure(check);
-    const reason = `it differs from the volume: ${failure}`;
     // Every later check would report the same damage, and hold one more backup for it.
-    const isKnown = check.different === 0 && known.backups.some(({ held }) => held?.reason === reason);
+    const isKnown = check.different === 0 && known.backups.some(({ held }) => isHeldFor(held, check));
     // If the compared backup has expired meanwhile, the newest has the same content for files that did not change.
     const backup = known.backups.find(({ root }) => root === check.root) ?? known.backups.at(-1);
     const isHeld = backup !== undefined && mayBeDamaged(check) && !isKnown;
-    const held = isHeld ? withHold(known, backup.root, { cause: 'mismatch', reason }) : known;
+    const damage = damageOf(check);
+    const hold = { reason: mismatchText(damage), ...(clusterSupports(change.state, CAUSES_VERSION) && { damage }) };
+    const held = isHeld ? withHold(known, backup.root, { cause: 'mismatch', ...hold }) : known;
     putDataSet(change, { ...held, compared: check });
     if (failure !== '') addEvent(change, 'backup.mismatch', set, `${set}: backup and volume differ: ${failure}`);
     return OK;

@@ -94,7 +94,7 @@ function runCommand(code: Command): void {
       image: options.image,
       user: options.user ?? process.env.USER,
     });
-    if (run.message.startsWith('no machine')) note(`${run.id} is pending: ${run.message}`);
+    if (run.tooLarge) note(`${run.id} is pending: ${run.message}`);
     if (options.wait) await waitForRun(client, run.id, options.format === 'json');
     else print(options.format === 'json' ? JSON.stringify(run) : run.id);
   });

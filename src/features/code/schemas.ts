@@ -84,6 +84,7 @@ export const RunView = Type.Object({
   id: Type.String(),
   status: oneOf(STATUSES),
   message: Type.String({ description: 'why it waits, why an attempt was lost, or which output files were not kept' }),
+  tooLarge: Type.Optional(Type.Literal(true, { description: 'it waits because no machine offers enough memory' })),
   spec: RunSpec,
   node: Null(Type.String()),
   attempt: Whole(),

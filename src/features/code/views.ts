@@ -3,7 +3,7 @@ import type { ClusterState } from '../../core/state/types.ts';
 import { parseDurationMs } from '../../model/human-units.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { activeRuns, allRuns, executors } from './core/commands.ts';
-import { memoryOf, waitingReason } from './core/dispatch.ts';
+import { memoryOf, whyPending } from './core/dispatch.ts';
 import { isAssigned, isFinished, type Run } from './model.ts';
 import { type Executors, invalid, type RunPage, type RunView, type SearchQuery } from './schemas.ts';
 
@@ -20,7 +20,7 @@ export function viewRun(state: ClusterState, run: Run): RunView {
     execute,
     ...(run.cases && { cases: run.cases }),
     ...(run.outputs && { outputs: run.outputs }),
-    message: status === 'pending' ? waitingReason(state, run) : run.message,
+    ...(status === 'pending' ? whyPending(state, run) : { message: run.message }),
     node: run.node && nameOf(run.node),
     finishedAt: isFinished(run) ? run.updatedAt : null,
     files: [run.input, run.output].flatMap(({ files, holders }) =>

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { CLOSED, Str } from '../../model/record-schemas.ts';
 import { DeployRequest } from './schemas.ts';
+import { SlotView } from '../../services/api/schemas.ts';
 
 // Bodies of the routes of one-off tasks.
 
@@ -31,6 +32,7 @@ export const RunStatus = Type.Object({
   state: Type.String({ description: 'waiting | started | ended' }),
   exitCode: Type.Optional(Type.Number()),
   message: Type.String({ description: 'what it waits for, or why it ended without an exit code' }),
+  cause: SlotView.properties.cause,
   isStuck: Type.Boolean({ description: 'it has no machine, or its start has failed' }),
   isHeld: Type.Boolean({ description: 'the hold named in the query has no other user, and has yet to end' }),
 });

@@ -47,12 +47,12 @@ export function createComposeService(ctx: FeatureContext, volumes: VolumeTransfe
       for (let reported: string | undefined; ; await delay(POLL_MS, undefined, { signal })) {
         const state = peer.state();
         const task = state.tasks.get(taskId);
-        const reason =
+        const unmet =
           task &&
           unmetDependency(state, peer.facts(), dependenciesToAwait(state, task, slot, spec.dependsOn, isRecovery));
-        if (reason !== reported) onProgress(reason ?? '');
-        if (reason === undefined) return replica;
-        reported = reason;
+        if (unmet?.reason !== reported) onProgress(unmet?.reason ?? '', unmet?.cause);
+        if (unmet === undefined) return replica;
+        reported = unmet.reason;
       }
     },
   };

@@ -294,7 +294,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     (request) => {
       const id = request.params.id as TaskId;
       const verdict = peer.state().verdicts.get(id);
-      if (verdict) return { id, verdict: verdict.verdict, reason: verdict.reason };
+      if (verdict) return { id, verdict: verdict.verdict, reason: verdict.reason, cause: verdict.cause };
       if (peer.state().tasks.has(id)) return { id, verdict: 'accepted', reason: '' };
       return { id, verdict: peer.pending().has(id) ? 'pending' : 'unknown', reason: '' };
     },

@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import type { EndCause, MoveCause, StartCause } from '../../model/cause.ts';
 import { LastOutput } from '../../model/last-output.ts';
 import { OffsiteCopyView, OffsiteProblems } from '../../model/offsite-views.ts';
 import { Nullable, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
@@ -13,6 +14,10 @@ const FaultView = Type.Object({
   recovering: Type.Optional(Type.Literal(true, { description: 'its check passes again, but not yet for long enough' })),
 });
 export type FaultView = Static<typeof FaultView>;
+
+/** Open, so that later releases can add kinds and fields. */
+const CauseView = <T>(description: string) =>
+  Type.Optional(Type.Unsafe<T>(Type.Object({ kind: Type.String() }, { additionalProperties: true, description })));
 
 export const NodeView = Type.Object({
   id: Type.String(),
@@ -53,6 +58,7 @@ export const SlotView = Type.Object({
   exitCode: Nullable(Type.Number()),
   restarts: Type.Number(),
   error: Type.String(),
+  cause: CauseView<StartCause>('of the error: image-transfer | image-missing | port-in-use | dependency'),
   handle: Type.String(),
   fault: Type.Optional(FaultView),
   restore: Type.Optional(RestoreReportView),
@@ -195,6 +201,7 @@ export const DecisionView = Type.Object({
   generation: Nullable(Type.String()),
   node: Nullable(Type.String()),
   reason: Type.String(),
+  cause: CauseView<MoveCause>('why the slot left a machine, such as lost, fault, drain or operator'),
   evidence: Type.Array(Type.String()),
   restore: Type.Optional(RestoreReportView),
 });
@@ -244,6 +251,7 @@ export const VerdictView = Type.Object({
   id: Type.String(),
   verdict: Type.String({ description: 'accepted | refused | removed | pending | unknown' }),
   reason: Type.String(),
+  cause: CauseView<EndCause>('how a task with autoRemove ended: finished | stopped | failed'),
 });
 export type VerdictView = Static<typeof VerdictView>;
 

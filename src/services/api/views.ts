@@ -147,10 +147,7 @@ function slotState(
         : { state: 'pending', error: named(peer, l.waiting.get(task.id)?.reason ?? slot.state.reason) };
     case 'closed': {
       const { reason, evicted } = slot.state;
-      const waits = l.waiting.get(task.id)?.reason ?? reason;
-      // The eviction comes first, because a listing shows only the beginning.
-      const isWrapped = evicted && waits.endsWith(` (${reason})`);
-      const error = named(peer, isWrapped ? `${reason}: ${waits.slice(0, -reason.length - 3)}` : waits);
+      const error = named(peer, l.waiting.get(task.id)?.reason ?? reason);
       const hasLeft = replica === undefined && owesHandOver(task, slot) === undefined;
       return { state: evicted && hasLeft ? 'pending' : 'moving', error };
     }
@@ -201,6 +198,8 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
       : slot.state.node;
   const ended = slot.state.kind === 'finished' || slot.state.kind === 'failed';
   const fault = node === null || ended ? undefined : activeFault(l.peer, node, task.spec);
+  const isUnplaced = !provisional && (slot.state.kind === 'pending' || slot.state.kind === 'closed');
+  const cause = (isUnplaced ? l.waiting.get(task.id)?.rejections?.find((one) => one.cause) : replica)?.cause;
   return {
     slot: slot.slot,
     node: node === null ? null : nodeName(l.peer, node),
@@ -212,6 +211,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     exitCode: ended ? (slot.state as { exitCode: number | null }).exitCode : (replica?.exitCode ?? null),
     restarts: replica?.restarts ?? 0,
     error,
+    ...(cause && { cause }),
     handle: replica?.handle ?? '',
     ...(fault && { fault: viewFault(fault) }),
     ports: (replica?.ports ?? []).map((port) => viewPort(task, port)),
@@ -303,6 +303,7 @@ export function viewDecisions(peer: Peer, task: TaskRecord): DecisionView[] {
     generation: d.generation ? formatGeneration(d.generation) : null,
     node: d.node ? nodeName(peer, d.node) : null,
     reason: named(peer, d.reason),
+    ...(d.cause && { cause: d.cause }),
     evidence: d.evidence.map((e) => named(peer, e)),
     ...restoreField(d.restore, (id) => nodeName(peer, id)),
   }));

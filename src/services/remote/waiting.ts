@@ -7,6 +7,7 @@ import { decodeCbor } from '../../model/cbor.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { nodeId, type TaskId, taskId } from '../../model/ids.ts';
 import type { Transport } from '../../ports/transport.ts';
+import { StartCause } from '../../model/cause.ts';
 
 // Why tasks wait for a machine is kept by the master alone, in memory; any other peer asks it when somebody wants to know.
 
@@ -22,7 +23,14 @@ const Answer = Compile(
       id: Type.String(),
       reason: Type.String(),
       slots: Type.Array(Type.Integer()),
-      rejections: Type.Array(Type.Object({ node: Type.String(), filter: Type.String(), reason: Type.String() })),
+      rejections: Type.Array(
+        Type.Object({
+          node: Type.String(),
+          filter: Type.String(),
+          reason: Type.String(),
+          cause: Type.Optional(StartCause),
+        }),
+      ),
     }),
     { maxItems: MAX_TASKS },
   ),
@@ -48,7 +56,7 @@ export function createWaitingTasks(deps: { readonly peer: Peer; readonly transpo
           id,
           reason: w.reason,
           slots: [...w.slots],
-          rejections: q.task === null ? [] : w.rejections.map((r) => ({ ...r })),
+          rejections: q.task === null ? w.rejections.filter(({ cause }) => cause).slice(0, 1) : w.rejections,
         })),
       );
     },

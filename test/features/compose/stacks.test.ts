@@ -112,9 +112,10 @@ it('meets each condition at its own time', () => {
   expect(met('healthy')).toEqual([]);
   run(end(id, 0, 1));
   expect(met('none')).toEqual(['started', 'completed']);
-  expect(unmetDependency(state, new Map(), [{ task: 'x', required: false }, { task: 'y' }])).toBe(
-    'waits for y to start, but it does not exist',
-  );
+  expect(unmetDependency(state, new Map(), [{ task: 'x', required: false }, { task: 'y' }])).toEqual({
+    reason: 'waits for y to start, but it does not exist',
+    cause: { kind: 'dependency', task: 'y', isBlocked: true },
+  });
 });
 
 it('waits only for jobs after a failover', () => {

@@ -17,6 +17,7 @@ import type { BackupContext } from './context.ts';
 import { dataOf } from './volume-context.ts';
 import { instantNow } from './instant.ts';
 import { isInUse } from './orphaned-data.ts';
+import { isHeldFor } from '../../../model/released/causes.ts';
 
 // Compares backups with the volumes on this machine: on request, and in the background.
 
@@ -96,7 +97,7 @@ function isSafeToRescan({ peer }: BackupContext, set: DataSetId, check: LiveChec
   if (check.unreadable > 0) return false;
   if (!mayBeDamaged(check)) return true;
   const backups = peer.state().dataSets.get(set)?.backups ?? [];
-  return backups.some(({ root, held }) => held && (root === check.root || held.reason.endsWith(checkFailure(check))));
+  return backups.some(({ root, held }) => held && (root === check.root || isHeldFor(held, check)));
 }
 
 /**

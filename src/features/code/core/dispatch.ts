@@ -22,11 +22,12 @@ export const memoryOf = ({ spec }: Run): number => Math.max(spec.compile?.memory
 const canHold = (executor: Executor, run: Run): boolean =>
   hasSandboxFor(executor, run.spec) && executor.memoryBytes >= memoryOf(run);
 
-export function waitingReason(state: ClusterState, run: Run): string {
+export function whyPending(state: ClusterState, run: Run): { readonly message: string; readonly tooLarge?: true } {
   const capable = [...executors.all(state).values()].filter((one) => hasSandboxFor(one, run.spec));
-  return capable.length === 0 || capable.some((one) => canHold(one, run))
-    ? 'waiting for a free executor'
-    : `no machine offers ${formatBytes(memoryOf(run))} of memory for code; lower the limit or add a larger machine`;
+  if (capable.length === 0 || capable.some((one) => canHold(one, run)))
+    return { message: 'waiting for a free executor' };
+  const message = `no machine offers ${formatBytes(memoryOf(run))} of memory for code; lower the limit or add a larger machine`;
+  return { message, tooLarge: true };
 }
 
 /** Identical sources prefer the same machine, which has their compilation cached. A retry prefers another one. */

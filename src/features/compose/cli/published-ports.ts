@@ -1,5 +1,6 @@
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
+import { startCauseOf } from '../../../model/released/causes.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import type { IngressCheck } from '../../network/schemas.ts';
@@ -16,21 +17,9 @@ const WAIT_MS = {
   /** The port may belong to a container that this deployment is stopping. */
   replacing: 45_000,
 } as const;
-/** The words of the engine, of the process runtime, and of the scheduler. */
-const TAKEN_PATTERNS = [
-  /:(\d+)(?::[\d.]+:\d+)?(?:\/\w+)?(?:: bind)?: address already in use/,
-  /:(\d+) failed: port is already allocated/,
-  /port (\d+) is in use on this machine/,
-  /the port (\d+\/\w+(?: or \d+\/\w+)*) taken/,
-  /its port (\d+\/\w+(?:, \d+\/\w+)*) is taken/,
-];
 const NEXT_STEP = 'the stack stays deployed; stop what has the port (ss -lntup shows it), or publish another port';
 
 type Client = Pick<ApiClient, 'get'>;
-type Slot = ServiceView['slots'][number];
-
-const takenPort = ({ error }: Slot): string | undefined =>
-  TAKEN_PATTERNS.map((pattern) => pattern.exec(error)?.[1]).find((port) => port !== undefined);
 
 /** Watches for replicas that cannot start because a port of their machine is taken. */
 export class HostPortWatch {
@@ -48,8 +37,8 @@ export class HostPortWatch {
   async check(tasks: readonly ServiceView[], now: number): Promise<void> {
     for (const task of tasks)
       for (const slot of task.slots) {
-        const port = slot.state === 'running' ? undefined : takenPort(slot);
-        if (port === undefined) continue;
+        const cause = slot.state === 'running' ? undefined : startCauseOf(slot);
+        if (cause?.kind !== 'port-in-use') continue;
         const key = `${task.name}/${slot.slot}`;
         const phase = slot.state === 'pending' || slot.state === 'failed' ? 'givenUp' : 'retrying';
         const stage = `${slot.node} ${this.#isReplacing || phase}`;
@@ -58,12 +47,11 @@ export class HostPortWatch {
         if (seen.stage !== stage) Object.assign(seen, { stage, since: now });
         if (slot.node !== null) seen.nodes.add(slot.node);
         if (now - seen.since > WAIT_MS[this.#isReplacing ? 'replacing' : phase])
-          throw await this.#error(task, port, [...seen.nodes]);
+          throw await this.#error(task, cause.ports, [...seen.nodes]);
       }
   }
 
-  async #error(task: ServiceView, port: string, nodes: readonly string[]): Promise<TaskOrgError> {
-    const wanted = port.split(/ or |, /);
+  async #error(task: ServiceView, wanted: readonly string[], nodes: readonly string[]): Promise<TaskOrgError> {
     const { items } = await this.#client.get<{ items: TaskView[] }>('/v1/tasks');
     const owners = items.flatMap(({ name, slots }) =>
       slots
@@ -71,9 +59,13 @@ export class HostPortWatch {
         .map(({ node }) => `task ${name} on ${node}`),
     );
     const where = owners.length > 0 ? `by ${owners.join(', ')}` : `on ${nodes.join(', ') || 'every machine that fits'}`;
-    return new TaskOrgError('port_in_use', `${task.service || task.name}: port ${port} is taken ${where}`, {
-      hint: NEXT_STEP,
-    });
+    return new TaskOrgError(
+      'port_in_use',
+      `${task.service || task.name}: port ${wanted.join(' or ')} is taken ${where}`,
+      {
+        hint: NEXT_STEP,
+      },
+    );
   }
 }
 

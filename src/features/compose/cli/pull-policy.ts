@@ -10,5 +10,3 @@ export function refreshIntervalMs(policy = ''): number | undefined {
     ?.match(/\d+\D/g)
     ?.reduce((sum, part) => sum + Number.parseInt(part, 10) * (UNIT_MS[part.slice(-1)] ?? 0), 0);
 }
-
-export const isPullProgress = (message: string): boolean => /\b(pulling|fetching|loading) image\b/.test(message);

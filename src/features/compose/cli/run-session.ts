@@ -8,7 +8,7 @@ import { decodeFrames, encodeFrame, errorOfFrame, FRAME } from '../../../service
 import { note } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { RunStatus } from '../run-schemas.ts';
-import { isPullProgress } from './pull-policy.ts';
+import { startCauseOf } from '../../../model/released/causes.ts';
 
 // The terminal's side of a one-off task. Nothing but the command's own output goes to standard output.
 
@@ -42,10 +42,12 @@ export async function untilStarted(target: RunTarget): Promise<RunStatus> {
     const status = await statusOf(target);
     const { state, message, isStuck } = status;
     if (state !== 'waiting') return status;
-    const isShown = poll.elapsedMs > QUIET_MS && message !== '' && !(target.quietPull && isPullProgress(message));
+    const cause = startCauseOf({ ...status, error: message });
+    const isShown =
+      poll.elapsedMs > QUIET_MS && message !== '' && !(target.quietPull && cause?.kind === 'image-transfer');
     if (isShown && poll.isNew(message)) note(escapeLine(`${target.name}: ${message}`));
     if (isStuck) stuckSince ??= poll.elapsedMs;
-    const isHopeless = /cannot pull|has the image|^waits for .*, but it /.test(message);
+    const isHopeless = cause?.kind === 'image-missing' || (cause?.kind === 'dependency' && cause.isBlocked);
     if (poll.elapsedMs > QUIET_MS && (isHopeless || (isStuck && poll.elapsedMs - (stuckSince ?? 0) > STUCK_MS))) {
       await stop(target);
       throw new TaskOrgError('runtime_failed', `${target.name} did not start: ${message}`);

@@ -4,7 +4,7 @@ import { escapeLine } from '../../../model/terminal-text.ts';
 import { note, printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
-import { isPullProgress } from './pull-policy.ts';
+import { startCauseOf } from '../../../model/released/causes.ts';
 import { stackRoute } from './project.ts';
 import { checkIngressPorts, HostPortWatch } from './published-ports.ts';
 
@@ -87,7 +87,7 @@ export async function waitForStack(
     const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
     const now = poll.elapsedMs;
     for (const task of tasks)
-      if (poll.isNew(describe(task), task.name) && !(quietPull && isPullProgress(task.error)))
+      if (poll.isNew(describe(task), task.name) && !(quietPull && isPulling(task)))
         note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
     const failed = tasks.filter((task) => hasFailedUpdate(task, steps));
     if (failed.some(isReturning) && !poll.isOverdue) continue;
@@ -105,7 +105,9 @@ export async function waitForStack(
     }
     await hostPorts.check(open, now);
     const isNeeded = ({ name }: ServiceView): boolean =>
-      open.some(({ error }) => error.includes(`waits for ${name} to`));
+      open.some(({ slots }) =>
+        slots.map(startCauseOf).some((cause) => cause?.kind === 'dependency' && cause.task === name),
+      );
     const ended = open.find((task) => hasExited(task) && (!mayExit || isNeeded(task)));
     if (ended !== undefined) throw notUp('runtime_failed', ended);
     for (const task of tasks.filter(({ slots }) => slots.some(({ state }) => STUCK_STATES.includes(state)))) {
@@ -117,6 +119,9 @@ export async function waitForStack(
     if (poll.isOverdue) throw notUp('timeout', first);
   }
 }
+
+const isPulling = ({ slots }: ServiceView): boolean =>
+  slots.some((slot) => startCauseOf(slot)?.kind === 'image-transfer');
 
 const notUp = (code: 'runtime_failed' | 'timeout', task: ServiceView): TaskOrgError =>
   new TaskOrgError(code, `${task.service || task.name} did not come up: ${describe(task)}`, {

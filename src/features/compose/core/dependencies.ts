@@ -1,4 +1,5 @@
 import type { ClusterState } from '../../../core/state/types.ts';
+import type { StartCause } from '../../../model/cause.ts';
 import type { NodeFacts, ReplicaFact } from '../../../model/facts.ts';
 import { isLeftUnhealthy } from '../../../model/first-check.ts';
 import { sameGeneration } from '../../../model/generation.ts';
@@ -18,7 +19,7 @@ export function unmetDependency(
   state: ClusterState,
   facts: Facts,
   dependencies: readonly Dependency[],
-): string | undefined {
+): { readonly reason: string; readonly cause: StartCause } | undefined {
   for (const { task: name, condition = 'started', required = true } of dependencies) {
     const task = taskNamed(state, name);
     const isMet = (slot: SlotRecord): boolean => task !== undefined && meets(facts, task, slot, condition);
@@ -26,7 +27,10 @@ export function unmetDependency(
     if (task?.slots.every(isMet) || (condition !== 'completed' && task?.slots.some(isMet))) continue;
     const obstacle = obstacleOf(facts, task, condition);
     if (obstacle === undefined || required)
-      return `waits for ${name} to ${GOALS[condition]}${obstacle ? `, but it ${obstacle}` : ''}`;
+      return {
+        reason: `waits for ${name} to ${GOALS[condition]}${obstacle ? `, but it ${obstacle}` : ''}`,
+        cause: { kind: 'dependency', task: name, isBlocked: obstacle !== undefined },
+      };
   }
   return undefined;
 }

@@ -8,11 +8,11 @@ import { type NodeId, taskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { CLOSED, SlotNumber, TaskIdSchema, Whole } from '../../../model/record-schemas.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
+import { causeField } from '../../../core/state/causes.ts';
+import { IDLE_TEXTS, isIdleBecause } from '../../../model/released/causes.ts';
 
 // Global mode. Placement allows one replica per machine; this controller keeps as many slots as there are matching machines.
 // A surplus slot is retired in place rather than renumbered, so the other replicas keep running and keep their data.
-
-const RETIRED = 'no machine needs this replica';
 
 /** An index by task id, so that clusters without global tasks never scan their tasks. */
 export const globalTasks = defineRecord({ prefix: 'global-task', schema: Type.Object({}, CLOSED), since: 8 });
@@ -27,7 +27,7 @@ export const indexGlobalTasks: ApplyHook = {
   },
 };
 
-const isRetired = ({ state }: SlotRecord): boolean => state.kind === 'finished' && state.error === RETIRED;
+const isRetired = ({ state }: SlotRecord): boolean => state.kind === 'finished' && isIdleBecause(state, 'retired');
 
 export const resizeGlobalTask = defineCommand({
   name: 'task.resize-global',
@@ -50,7 +50,8 @@ export const resizeGlobalTask = defineCommand({
       if (revived.includes(slot)) return { ...slot, state: pending };
       if (!body.retire.includes(slot.slot)) return slot;
       const node = 'node' in slot.state ? slot.state.node : change.by;
-      return { ...slot, state: { kind: 'finished', node, exitCode: 0, error: RETIRED, at: change.at } };
+      const why = { error: IDLE_TEXTS.retired, ...causeField(change.state, { kind: 'retired' } as const) };
+      return { ...slot, state: { kind: 'finished', node, exitCode: 0, ...why, at: change.at } };
     });
     // The log index is above every generation that this slot number ever had.
     const generation = { epoch: change.state.cluster?.epoch ?? 0, g: change.index };

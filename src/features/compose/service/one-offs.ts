@@ -21,6 +21,7 @@ import { stackTasks } from '../model.ts';
 import type { RunRequest, RunStatus, RunView } from '../run-schemas.ts';
 import { planRegrouping } from './regroup.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
+import { endCauseOf } from '../../../model/released/causes.ts';
 
 /** A replica that was restarted less long ago may be about to crash again. */
 const STEADY_MS = 10_000;
@@ -143,10 +144,13 @@ export async function runStatus(api: ApiContext, id: TaskId, hold: string | unde
   });
   const task = peer.state().tasks.get(id);
   if (task === undefined) {
-    const reason = peer.state().verdicts.get(id)?.reason;
-    if (reason === undefined) throw new TaskOrgError('not_found', `no one-off task ${id}`);
-    const code = reason === 'finished' ? '0' : /exit code (\d+)$/.exec(reason)?.[1];
-    return ended(code === undefined ? null : Number(code), reason || 'removed');
+    const verdict = peer.state().verdicts.get(id);
+    if (verdict === undefined) throw new TaskOrgError('not_found', `no one-off task ${id}`);
+    const end = endCauseOf(verdict);
+    return ended(
+      end?.kind === 'finished' ? 0 : end?.kind === 'failed' ? end.exitCode : null,
+      verdict.reason || 'removed',
+    );
   }
   const state = task.slots[0]?.state;
   if (state?.kind === 'finished' || state?.kind === 'failed') return ended(state.exitCode, state.error);
@@ -159,6 +163,7 @@ export async function runStatus(api: ApiContext, id: TaskId, hold: string | unde
   return {
     state: own === 'running' || own === 'stopping' ? 'started' : 'waiting',
     message: view?.error && cause !== task ? `${cause.spec.name}: ${view.error}` : (view?.error ?? ''),
+    ...(view?.cause && { cause: view.cause }),
     isStuck: ['pending', 'backoff', 'failed', 'lost'].includes(view?.state ?? ''),
     isHeld,
   };

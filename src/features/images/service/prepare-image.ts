@@ -2,6 +2,7 @@ import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import type { TaskImages } from './task-images.ts';
+import type { StartCause } from '../../../model/cause.ts';
 
 export type ImageSource = Pick<TaskImages, 'pin' | 'fetch'>;
 
@@ -15,14 +16,14 @@ export async function prepareImage(
   runtime: Runtime,
   replica: DesiredReplica,
   signal: AbortSignal,
-  onProgress: (words: string) => void,
+  onProgress: (words: string, cause: StartCause) => void,
 ): Promise<DesiredReplica> {
   if (images === undefined) return replica;
   let reported = -PROGRESS_STEP_PERCENT;
   const report = (words: string, percent: number): void => {
     if (percent > 0 && percent < 100 && percent < reported + PROGRESS_STEP_PERCENT) return;
     reported = percent;
-    onProgress(words);
+    onProgress(words, { kind: 'image-transfer' });
   };
   try {
     const pinned = await images.pin(replica, signal, report);

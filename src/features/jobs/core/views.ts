@@ -1,5 +1,4 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
-import { YIELDED } from '../../../core/state/preemption.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import type { JobRecord, JobSpec } from '../model.ts';
 import type { JobView } from '../schemas.ts';
@@ -44,7 +43,7 @@ export function createJobViewer(view: ClusterView, wall: number): (job: JobRecor
     if (taken !== undefined) return `waits until the task called ${taken} is removed`;
     const demand = demandOf(spec, job);
     if (!byDemand.has(demand)) byDemand.set(demand, whyUnplaced(job, spec));
-    return `${byDemand.get(demand)}${job.reason.startsWith(YIELDED) ? `; ${job.reason}` : ''}`;
+    return `${byDemand.get(demand)}${job.history.at(-1)?.outcome === 'requeued' ? `; ${job.reason}` : ''}`;
   }
 
   function evictionOf([run]: JobRecord['runs']): string | undefined {

@@ -1,0 +1,31 @@
+import { CAUSES_VERSION, describeMove, type MoveCause } from '../../model/cause.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import type { SlotRecord, SlotState } from '../../model/records.ts';
+import { IDLE_TEXTS, moveCauseOf, releasedMoveText } from '../../model/released/causes.ts';
+import type { ClusterState } from './types.ts';
+
+// Causes (model/cause.ts) in the form that the cluster's version can record.
+
+export interface Explanation {
+  readonly reason: string;
+  readonly cause?: MoveCause | undefined;
+}
+
+/** To spread into a command or a record. */
+export const causeField = <C>(state: ClusterState, cause: C | undefined): { readonly cause?: C } =>
+  cause !== undefined && clusterSupports(state, CAUSES_VERSION) ? { cause } : {};
+
+export function explainMove(state: ClusterState, cause: MoveCause, machine: string, detail?: string): Explanation {
+  const released = clusterSupports(state, CAUSES_VERSION) ? undefined : releasedMoveText(cause, machine, detail);
+  return { cause, reason: released ?? describeMove(cause, machine, detail) };
+}
+
+/** Undefined unless the slot is closed. */
+export const closeCause = (state: ClusterState, slot: SlotRecord): MoveCause | undefined =>
+  slot.state.kind === 'closed' ? moveCauseOf(slot.state, state.peerNames) : undefined;
+
+export const newSlotState = (state: ClusterState): Extract<SlotState, { kind: 'pending' }> => ({
+  kind: 'pending',
+  reason: IDLE_TEXTS.new,
+  ...causeField(state, { kind: 'new' } as const),
+});
