@@ -48,7 +48,7 @@ function pauseLeftMs(
     (d) =>
       d.what === 'assigned' && d.slot === slot.slot && d.generation && sameGeneration(d.generation, slot.generation),
   );
-  const cause = assigned && moveCauseOf(assigned, ctx.state.peerNames);
+  const cause = assigned && moveCauseOf(assigned, ctx.state.peers);
   if (assigned === undefined || cause?.kind !== 'fault' || cause.fault !== fault.kind) return 0;
   // A task takes only a storage fault with it to another machine.
   if (cause.node !== node && !fault.affects.includes('storage')) return 0;

@@ -22,7 +22,7 @@ export function explainMove(state: ClusterState, cause: MoveCause, machine: stri
 
 /** Undefined unless the slot is closed. */
 export const closeCause = (state: ClusterState, slot: SlotRecord): MoveCause | undefined =>
-  slot.state.kind === 'closed' ? moveCauseOf(slot.state, state.peerNames) : undefined;
+  slot.state.kind === 'closed' ? moveCauseOf(slot.state, state.peers) : undefined;
 
 export const newSlotState = (state: ClusterState): Extract<SlotState, { kind: 'pending' }> => ({
   kind: 'pending',

@@ -1,5 +1,7 @@
 import type { Hold, LiveFindings } from '../backup-checks.ts';
 import type { EndCause, IdleCause, MoveCause, StartCause } from '../cause.ts';
+import type { NodeId } from '../ids.ts';
+import type { PeerRecord } from '../records.ts';
 
 // Before records version 10 a text stood for a cause. These texts are frozen: they are in stored records, older peers and clients match
 // them, and a cluster below version 10 can record nothing else. Each reader takes the recorded cause if there is one.
@@ -15,14 +17,17 @@ export function releasedMoveText(cause: MoveCause, machine: string, detail = '')
   return cause.kind === 'lease-released' ? `${machine}${LEASE_RELEASED}` : undefined;
 }
 
-/** Of a closed slot or of an assignment. `ids`: of the machines, by name. */
+/** Of a closed slot or of an assignment. */
 export function moveCauseOf(
   { cause, reason }: { readonly cause?: MoveCause; readonly reason: string },
-  ids: ReadonlyMap<string, string>,
+  peers: ReadonlyMap<NodeId, Pick<PeerRecord, 'name'>>,
 ): MoveCause | undefined {
   if (cause !== undefined) return cause;
   const [, machine = '', fault] = /^(.{0,128}?) has a fault \(([^)]{1,128})\): /.exec(reason) ?? [];
-  if (fault !== undefined) return { kind: 'fault', fault, node: ids.get(machine) ?? machine };
+  if (fault !== undefined) {
+    const [node = machine] = [...peers].find(([, { name }]) => name === machine) ?? [];
+    return { kind: 'fault', fault, node };
+  }
   if (reason.endsWith(UNRENEWED)) return { kind: 'unrenewed' };
   return reason.endsWith(LEASE_RELEASED) ? { kind: 'lease-released' } : undefined;
 }

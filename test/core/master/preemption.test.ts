@@ -93,7 +93,7 @@ test('a victim waits with the reason, under a new master too, and returns with t
   );
   h.lead(2);
   expect(h.at(h.now + 600_000)).toEqual([]);
-  expect(h.why('spare')).toBe('the only machine lacks cores (3 wanted) (it yielded to db (priority 10))');
+  expect(h.why('spare')).toBe('it yielded to db (priority 10): the only machine lacks cores (3 wanted)');
   h.status(B, 'alive');
   expect(h.at(h.now + 1000)).toEqual(['assign spare.0 g2 B']);
 });

@@ -1,0 +1,53 @@
+import { describe, expect, test } from 'vitest';
+import { replicatedVolumes } from '../../../src/core/state/replicated-volumes.ts';
+import { clusterId, monoMs, taskId } from '../../../src/model/ids.ts';
+import { A, B, C } from '../lease/fixtures.ts';
+import { POLICY } from '../state/fixtures.ts';
+import { harness } from './harness.ts';
+
+// Each decision that depends on why a slot was closed: from the text at version 9, and from the cause alone at version 10.
+
+const FULL = { kind: 'disk-full', affects: ['storage'], cause: 'its disk is full', remedy: 'free space' } as const;
+const KEY = { taskId: taskId('t'), slot: 0, generation: { epoch: 0, g: 2 } };
+
+describe.each([9, 10])('at cluster version %i', (version) => {
+  function runningOnC(spec = {}) {
+    const h = harness([A, B, C]);
+    h.state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version };
+    const { apply } = h;
+    h.apply = (commands) => {
+      expect(commands.filter((command) => version < 10 && 'cause' in command)).toEqual([]);
+      return apply(commands.map((command) => (version < 10 ? command : { ...command, reason: 'reworded' })));
+    };
+    for (const id of [A, B, C]) h.fact(id, { wireVersion: version, runtimes: id === C ? ['process'] : [] });
+    h.submit({ backup: POLICY, stopGraceMs: 1000 as never, ...spec });
+    h.settle();
+    h.fact(B, { runtimes: ['process'] });
+    const pass = (seconds: number) => Array.from({ length: seconds }).flatMap(() => h.at(h.now + 1000));
+    return { h, pass };
+  }
+
+  test('a task resumes on a full disk, and that fault does not move it again soon', () => {
+    const { h, pass } = runningOnC();
+    h.fact(C, { faults: [FULL] });
+    expect(pass(400)).toEqual(['close t.0 g2', 'assign t.0 g3 C']);
+  });
+
+  test('a task that waits for its machine starts there again after the machine released its lease', () => {
+    const { h, pass } = runningOnC({ onPartition: 'stop', onNodeLoss: 'wait' });
+    h.granter.onRenew(C, { type: 'lease-renew', seq: 1, leases: [], released: [KEY] }, monoMs(h.now));
+    h.fact(C, { runtimes: [] });
+    expect(pass(30)).toEqual(['close t.0 g2']);
+    h.fact(C, { runtimes: ['process'] });
+    expect(pass(5)).toEqual(['assign t.0 g3 C']);
+  });
+
+  test('a frozen replica whose lease is not renewed is not awaited', () => {
+    const { h, pass } = runningOnC({ onPartition: 'stop' });
+    const volume = { epochId: 'e', primary: C, stale: [], inSync: [C, B], active: { chosen: '' } };
+    h.state.tables.set(replicatedVolumes.prefix, new Map([['t.0', volume]]));
+    h.replica(C, 0, 2, {});
+    // B renews no lease either, so more follows.
+    expect(pass(30).slice(0, 2)).toEqual(['close t.0 g2', 'assign t.0 g3 B']);
+  });
+});
