@@ -21,3 +21,16 @@ test.each<[ErrorCode, string, string]>([
   });
   expect(states).toEqual(['backoff', 'backoff', last]);
 });
+
+test('a replica reports the cause of what it waits for, and none once something else holds it up', () => {
+  const b = bench();
+  b.listing([]);
+  b.desired([wanted(1)]);
+  const replicaId = 't.0.1.1.1';
+  b.run({ type: 'start-progress', replicaId, words: 'one', cause: { kind: 'image-transfer' } });
+  expect(b.fact()?.cause).toEqual({ kind: 'image-transfer' });
+  b.run({ type: 'start-progress', replicaId, words: 'two' });
+  expect(b.fact()?.cause).toBeUndefined();
+  b.run({ type: 'start-failed', replicaId, error: 'three', retryable: false, cause: { kind: 'image-missing' } });
+  expect(b.fact()).toMatchObject({ state: 'failed', cause: { kind: 'image-missing' } });
+});
