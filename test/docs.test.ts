@@ -73,9 +73,16 @@ it('notices a file that is gone or belongs to another folder, and a dead link or
   expect(links.filter((link) => !resolves(readme, link))).toEqual(['gone.ts', '#gone']);
 });
 
-it('the README links to every page of the manual', () => {
-  const linked = linksOf('README.md');
+it('the README links to the index, and the index to every page of the manual', () => {
+  const index = 'docs/README.md';
+  expect(linksOf('README.md')).toContain(index);
+  const linked = [index, ...linksOf(index).map((link) => join('docs', link))];
   expect(globSync('docs/*.md').filter((page) => !linked.includes(page))).toEqual([]);
+});
+
+it('the README fits a terminal of 80 columns', () => {
+  const lines = readFileSync('README.md', 'utf8').split('\n');
+  expect(lines.filter((line) => line.length > 80)).toEqual([]);
 });
 
 it('the pages for users link only to files that the package ships', () => {
@@ -90,7 +97,8 @@ it('the pages for users link only to files that the package ships', () => {
 });
 
 it.each(['README.md', 'docs/network.md'])('%s installs the packages that doctor asks for', (page) => {
-  const installed = /^apt-get install (.+)$/m.exec(readFileSync(page, 'utf8'))?.[1]?.split(' ');
+  const text = readFileSync(page, 'utf8').replaceAll('\\\n', '');
+  const installed = /^apt-get install (.+)$/m.exec(text)?.[1]?.split(' ');
   const asked = checkTools('/nonexistent').map(({ remedy }) => remedy?.split(' ').at(-1));
   expect(asked).toContain('nftables');
   expect(asked.filter((name) => !installed?.includes(name ?? ''))).toEqual([]);

@@ -45,7 +45,7 @@ interface Run {
 
 export async function benchOffsite(context: BenchContext): Promise<BenchReport> {
   for (const program of ['rclone', 'weed'])
-    if (findTool(program) === undefined) throw new Error(`${program} is not installed; see docs/benchmarks.md`);
+    if (findTool(program) === undefined) throw new Error(`${program} is not installed; see test/bench/README.md`);
   const restic = context.sides.has('reference') ? await Restic.version() : 'restic';
   const parts = context.parts ?? OFFSITE_PARTS;
   const memorySizes = [MEMORY_BYTES * context.scale, ...(context.sizeBytes === null ? [] : [context.sizeBytes])];

@@ -12,7 +12,7 @@ import { HOSTS, report, useExampleCluster } from '../fixtures/example-cluster.ts
 import { lacks } from '../fixtures/prerequisites.ts';
 import type { ServedStorage } from '../fixtures/storage-host.ts';
 
-// The README's Compose example loses its master during an off-site backup, and then all of its machines. The data is judged by
+// The Compose example loses its master during an off-site backup, and then all of its machines. The data is judged by
 // what the test wrote, and the upload by the storage host's network counter. The tests of each server build on each other.
 
 const STORAGE = 4;

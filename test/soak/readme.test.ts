@@ -7,23 +7,16 @@ import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/imag
 import { LAB_PATH } from '../../src/chaos/scenario/hosts/requirements.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
+import { readmeCommands } from '../fixtures/readme.ts';
 
 // Runs the README's commands as they are written. The hosts reach no registry, so the install step is replaced by links to
-// this build, and the image is made locally under the README's tag.
+// this build, and the image is made locally under the README's tag. The floating address is one of the lab's.
 
 const HOSTS = [1, 2, 3];
 const WAIT = { timeout: 60_000, interval: 500 };
+const ADDRESS = '10.142.0.50';
 const BIN = '/run/readme-bin';
 const env = { PATH: `${BIN}:${dirname(process.execPath)}:${LAB_PATH}` };
-
-/** The commands in the first shell block below a heading. */
-function commandsUnder(heading: string): string[] {
-  const block = readFileSync('README.md', 'utf8')
-    .split(`## ${heading}\n`)[1]
-    ?.match(/```sh\n(.*?)```/s)?.[1];
-  if (block === undefined) throw new Error(`the README has no commands under "${heading}"`);
-  return block.trim().split(/(?<!\\)\n/);
-}
 
 const shell = (lab: HostLab, host: number, line: string): Promise<string> =>
   lab.run(host, ['sh', '-c', line], { env, timeoutMs: 90_000 });
@@ -36,7 +29,7 @@ async function linkPrograms(lab: HostLab, host: number): Promise<void> {
 
 async function startCluster(lab: HostLab): Promise<void> {
   let token = '';
-  for (const line of commandsUnder('Start a cluster')) {
+  for (const line of readmeCommands('Start a cluster', 1)) {
     const named = /# machines? ([^:]+)/.exec(line)?.[1] ?? '';
     const hosts = HOSTS.filter((host) => named.includes(String(host)));
     expect(hosts, `machines named in: ${line}`).not.toEqual([]);
@@ -52,39 +45,50 @@ async function startCluster(lab: HostLab): Promise<void> {
   await expect.poll(() => shell(lab, 1, 'task-org cluster status'), WAIT).toContain('3 of 3 voters');
 }
 
-describe.skipIf(lacks('lab'))('the README', () => {
-  it('forms a cluster of three whose first task survives a power cut', { timeout: 240_000 }, async () => {
-    const prefix = 'toreadme';
-    const lab = createHostLab({ hosts: 3, dir: join(tmpdir(), prefix), prefix, subnet: '10.142.0.0/24', docker: true });
-    const commands = commandsUnder('Run a task');
-    const image = /busybox:\S+/.exec(commands.join('\n'))?.[0];
-    if (image === undefined) throw new Error('the first task no longer uses busybox: make its image here');
-    const locate = async (from: number): Promise<number> => {
-      const { node } = JSON.parse(await shell(lab, from, 'task-org ps --format json')) as { node: string };
-      const host = HOSTS.find((one) => lab.hostname(one) === node);
-      if (host === undefined || !lab.isUp(host)) throw new Error(`the task is on ${node}`);
-      return host;
-    };
-    const page = async (from: number): Promise<string> =>
-      await shell(lab, from, `busybox wget -qO- http://${lab.address(await locate(from))}:8080/`);
-    try {
-      await lab.up();
-      for (const host of HOSTS) await linkPrograms(lab, host);
-      for (const host of HOSTS) {
-        await lab.loadImage(host, busyboxImage());
-        await lab.run(host, ['docker', 'tag', BUSYBOX_IMAGE, image]);
-      }
-      await startCluster(lab);
-      for (const line of commands) await shell(lab, 1, line);
-      expect(await page(1)).toContain('hello');
+describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:arping', 'program:curl'))(
+  'the README',
+  () => {
+    it('forms a cluster of three whose first task survives a power cut at the same address', {
+      timeout: 240_000,
+    }, async () => {
+      const prefix = 'toreadme';
+      const lab = createHostLab({
+        hosts: 3,
+        dir: join(tmpdir(), prefix),
+        prefix,
+        subnet: '10.142.0.0/24',
+        docker: true,
+      });
+      const commands = readmeCommands('Run a container', 0).map((line) => line.replace('192.168.1.50', ADDRESS));
+      const curl = commands.find((line) => line.startsWith('curl'));
+      if (curl === undefined) throw new Error('the README no longer asks the task for its page');
+      const image = /busybox:\S+/.exec(commands.join('\n'))?.[0];
+      if (image === undefined) throw new Error('the first task no longer uses busybox: make its image here');
+      const locate = async (from: number): Promise<number> => {
+        const { node } = JSON.parse(await shell(lab, from, 'task-org ps --format json')) as { node: string };
+        const host = HOSTS.find((one) => lab.hostname(one) === node);
+        if (host === undefined || !lab.isUp(host)) throw new Error(`the task is on ${node}`);
+        return host;
+      };
+      try {
+        await lab.up();
+        for (const host of HOSTS) await linkPrograms(lab, host);
+        for (const host of HOSTS) {
+          await lab.loadImage(host, busyboxImage());
+          await lab.run(host, ['docker', 'tag', BUSYBOX_IMAGE, image]);
+        }
+        await startCluster(lab);
+        for (const line of commands) await shell(lab, 1, line);
+        expect(await shell(lab, 1, curl)).toContain('hello');
 
-      const victim = await locate(1);
-      const survivor = (victim % HOSTS.length) + 1;
-      await lab.kill(victim);
-      await expect.poll(() => page(survivor), WAIT).toContain('hello');
-      expect(await shell(lab, survivor, 'task-org why web')).toContain(lab.hostname(victim));
-    } finally {
-      await lab.down();
-    }
-  });
-});
+        const victim = await locate(1);
+        const survivor = (victim % HOSTS.length) + 1;
+        await lab.kill(victim);
+        await expect.poll(() => shell(lab, survivor, curl), WAIT).toContain('hello');
+        expect(await shell(lab, survivor, 'task-org why web')).toContain(lab.hostname(victim));
+      } finally {
+        await lab.down();
+      }
+    });
+  },
+);

@@ -6,7 +6,7 @@ import { HOSTS, report, useExampleCluster } from '../../fixtures/example-cluster
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { Uploader } from '../../fixtures/uploader.ts';
 
-// The README's Compose example: machines lose power, and with it their page cache, while a client writes. The data is judged by
+// The Compose example: machines lose power, and with it their page cache, while a client writes. The data is judged by
 // the client's own record, by PostgreSQL's checks and by the hosts' engines. The tests build on each other.
 
 const WAIT = { timeout: 90_000, interval: 500 };

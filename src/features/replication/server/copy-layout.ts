@@ -8,7 +8,7 @@ import type { CopyHeader } from '../core/copy.ts';
 import type { Period } from '../core/messages.ts';
 import { copiesDir } from './control.ts';
 
-// The directory of one copy, `DATA-DIR/replicated/ID`. docs/formats.md describes its files. The header has the checksum of a summary,
+// The directory of one copy, `DATA-DIR/replicated/ID`. ../README.md describes its files. The header has the checksum of a summary,
 // which has those of the extents' checksum tables, which have those of the blocks.
 
 const FORMAT_VERSION = 1;
