@@ -1,10 +1,16 @@
 import { connect } from 'node:net';
 import type { ReplicaId, DesiredReplica, ReconcileEvent } from '../core/reconcile/types.ts';
 import { firstCharacters, httpProbe, LOOPBACK, runInReplica, withProbeTimeout } from './probe.ts';
-import type { HealthChecker } from './runtime-driver.ts';
 import { toTaskOrgError } from '../model/errors.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import { pausesOf } from './pause-watch.ts';
+
+export type HealthChecker = (
+  replica: DesiredReplica,
+  runtime: Runtime,
+  replicaId: ReplicaId,
+  signal: AbortSignal,
+) => Promise<{ ok: boolean; output: string }>;
 
 /** Longest output of a check that is kept, characters. */
 const OUTPUT_LIMIT = 512;

@@ -1,4 +1,4 @@
-import type { ReplicaId, DesiredReplica, ReconcileEvent, RuntimeEffect } from '../core/reconcile/types.ts';
+import type { ReplicaId, ReconcileEvent, RuntimeEffect } from '../core/reconcile/types.ts';
 import { NO_DEADLINE } from '../model/boot-protocol.ts';
 import { toTaskOrgError } from '../model/errors.ts';
 import type { MonoMs } from '../model/ids.ts';
@@ -6,19 +6,12 @@ import { isExclusive } from '../model/task-spec.ts';
 import type { SupervisorLink } from '../ports/boot.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
-import { healthEvent } from './health-check.ts';
+import { type HealthChecker, healthEvent } from './health-check.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
 import { isMachineFault } from './machine-fault.ts';
 import type { BeforeEndHook, DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 
 // Carries out what reconciliation decides, through the runtimes, and reports what came of it.
-
-export type HealthChecker = (
-  replica: DesiredReplica,
-  runtime: Runtime,
-  replicaId: ReplicaId,
-  signal: AbortSignal,
-) => Promise<{ ok: boolean; output: string }>;
 
 /**
  * How long a stopping peer waits while a replica whose lease expires is in its stop grace. The peer renews no lease any more, so

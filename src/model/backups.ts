@@ -1,6 +1,8 @@
+import type { Static } from 'typebox';
 import type { Hold, LiveCheck } from './backup-checks.ts';
 import { compareGeneration, type Generation } from './generation.ts';
-import type { Brand, LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
+import type { LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
+import type { ChunkIdSchema, DataSetIdSchema } from './record-schemas.ts';
 
 // The cluster's records of a slot's data: an ordered list of backups, and the branches that diverged from them. The
 // records only refer to the bytes, which are in the peers' chunk stores.
@@ -9,14 +11,14 @@ import type { Brand, LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
  * Content address of a chunk: the CIDv1 (raw, sha2-256, base32) of its compressed and encrypted bytes, as they are
  * stored and sent. A machine that holds or relays a chunk can therefore verify it without a key.
  */
-export type ChunkId = Brand<string, 'ChunkId'>;
+export type ChunkId = Static<typeof ChunkIdSchema>;
 export const chunkId = (s: string): ChunkId => s as ChunkId;
 
 /**
  * Identifies a slot's data as `NAME.SLOT`: the task's name and the slot number. The data outlives the task, as Docker's
  * named volumes outlive their container, and a later task of the same name uses it.
  */
-export type DataSetId = Brand<string, 'DataSetId'>;
+export type DataSetId = Static<typeof DataSetIdSchema>;
 export const dataSetOf = (taskName: string, slot: number): DataSetId => `${taskName}.${slot}` as DataSetId;
 
 export interface DataSize {

@@ -35,8 +35,7 @@ import {
   VerifiedSchema,
   WallSchema,
 } from './record-schemas.ts';
-import { SEED_PATTERN } from './task-mounts.ts';
-import { TaskSpec } from './task-spec.ts';
+import { SEED_PATTERN, TaskSpec } from './task-spec.ts';
 
 // Commands as bytes of a log entry: dag-cbor of {v: 1, ...command}.
 

@@ -1,4 +1,3 @@
-import type { NodeFacts } from './facts.ts';
 import type { NodeId } from './ids.ts';
 import { isIngress, networkMode } from './task-network.ts';
 import type { TaskSpec } from './task-spec.ts';
@@ -61,5 +60,7 @@ export const faultFor = (faults: readonly MachineFault[] | undefined, spec: Task
   faults?.find(({ affects }) => affects.includes('storage')) ??
   faults?.find(({ affects }) => affects.some((impact) => dependsOn(spec, impact)));
 
-export const isAffected = (facts: Pick<NodeFacts, 'faults'> | undefined, impact: FaultImpact): boolean =>
-  facts?.faults?.some(({ affects }) => affects.includes(impact)) === true;
+export const isAffected = (
+  facts: { readonly faults?: readonly MachineFault[] } | undefined,
+  impact: FaultImpact,
+): boolean => facts?.faults?.some(({ affects }) => affects.includes(impact)) === true;

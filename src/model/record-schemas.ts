@@ -1,11 +1,9 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
-import type { ChunkId, DataSetId } from './backups.ts';
-import type { ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
+import type { Brand, ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
 import { LIMITS } from './limits.ts';
 import { FAULT_IMPACTS, FAULT_LIMITS } from './machine-faults.ts';
-import { TaskSpec } from './task-spec.ts';
-import { Ipv4 } from './task-network.ts';
+import { Ipv4, TaskSpec } from './task-spec.ts';
 import { HOST_ACCESS_LIMITS } from './host-access.ts';
 import { MAX_EMULATED } from './platform.ts';
 
@@ -44,8 +42,8 @@ export const GenerationSchema = Type.Object(
   CLOSED,
 );
 
-export const DataSetIdSchema = Id<DataSetId>('^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}\\.[0-9]{1,3}$');
-export const ChunkIdSchema = Id<ChunkId>('^[A-Za-z0-9]{1,128}$');
+export const DataSetIdSchema = Id<Brand<string, 'DataSetId'>>('^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}\\.[0-9]{1,3}$');
+export const ChunkIdSchema = Id<Brand<string, 'ChunkId'>>('^[A-Za-z0-9]{1,128}$');
 export const Holders = Type.Array(NodeIdSchema, { minItems: 1, maxItems: LIMITS.holdersPerBackup });
 /** A backup as its machine proposes it. */
 export const BackupSchema = Type.Object(

@@ -2,7 +2,6 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { IsIPv4, IsIPv6 } from 'typebox/format';
 import type { FieldIssue } from './errors.ts';
 import { parseBytes, SIZE_PATTERN } from './human-units.ts';
-import { NAMESPACE_FIELDS } from './task-namespaces.ts';
 
 // Docker's container options. The stored form of each field is also valid in a task document.
 
@@ -51,6 +50,24 @@ const Bind = Type.Object(
   closed,
 );
 export type Bind = Static<typeof Bind>;
+
+const JoinedTask = (name: string) =>
+  Type.Optional(
+    Type.String({
+      pattern: '^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,62}$',
+      description: `The task whose ${name} namespace it joins.`,
+      expected: 'the name of a task',
+    }),
+  );
+
+const Namespaces = Type.Object(
+  { network: JoinedTask('network'), pid: JoinedTask('process'), ipc: JoinedTask('IPC') },
+  {
+    additionalProperties: false,
+    description: 'Members of its group whose namespaces it joins. It restarts with their containers.',
+  },
+);
+export type Namespaces = Static<typeof Namespaces>;
 
 export const CONTAINER_SPEC_FIELDS = {
   hostname: HostName('Host name inside the container.'),
@@ -123,7 +140,8 @@ export const CONTAINER_SPEC_FIELDS = {
   privileged: Flag("All capabilities and devices. Needs the machine's allow-list."),
   pid: Namespace('process'),
   ipc: Namespace('IPC'),
-  ...NAMESPACE_FIELDS,
+  namespaces: Type.Optional(Namespaces),
+  ipcShareable: Flag('Let other tasks join its IPC namespace.'),
   uts: Namespace('host name'),
   usernsMode: Namespace('user'),
   cgroup: Namespace('cgroup'),

@@ -1,10 +1,9 @@
 import { type Static, Type } from 'typebox';
 import { closed, Duration, OneOf, Size, Text, Whole, Words } from './document-fields.ts';
 import { LIMITS } from './limits.ts';
-import { BACKED_UP, ENV_NAME_PATTERN, NAME_PATTERN } from './task-spec.ts';
+import { BACKED_UP, ENV_NAME_PATTERN, MOUNT_OPTIONS, NAME_PATTERN } from './task-spec.ts';
 import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
 import { NETWORK_DOCUMENT_FIELDS } from './task-network.ts';
-import { MOUNT_OPTIONS } from './task-mounts.ts';
 import { CONTAINER_DOCUMENT_FIELDS } from './task-container.ts';
 import { SECRET_DOCUMENT_FIELDS } from './task-secrets.ts';
 import { MAX_COPIES, MAX_VOLUME_BYTES, MIN_VOLUME_BYTES } from './task-replication.ts';

@@ -1,26 +1,12 @@
-import { Type } from 'typebox';
 import type { FieldIssue } from './errors.ts';
-import { AbsolutePath } from './task-container.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // Volumes that a group shares, and volumes seeded from a project's files. See src/features/mounts/README.md.
 
 type Volume = TaskSpec['volumes'][number];
 
-/** `files-PROJECT-SOURCE-CONTENT`, each a hash. */
-export const SEED_PATTERN = '^files-[0-9a-f]{12}-[0-9a-f]{8}-[0-9a-f]{32}$';
 /** The file or directory that a seed is delivered to, inside its volume. */
 export const SEED_CONTENT = 'content';
-
-export const MOUNT_OPTIONS = {
-  subPath: Type.Optional(
-    Type.String({ minLength: 1, maxLength: 4096, description: 'Mount only this file or directory of the volume.' }),
-  ),
-  seed: Type.Optional(
-    Type.String({ pattern: SEED_PATTERN, description: 'Project files to deliver into it. Set by compose up.' }),
-  ),
-  importedFrom: Type.Optional(AbsolutePath('The host path that it replaces. Set by compose up --import-binds.')),
-};
 
 /** Any machine can rebuild it from its seed, so it needs no backup. */
 export const isReproducible = (volume: Volume): boolean => volume.seed !== undefined && volume.readOnly;

@@ -1,31 +1,7 @@
-import { type Static, Type } from 'typebox';
 import type { FieldIssue } from './errors.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // Namespaces that a container shares with another member of its group.
-
-const Target = (name: string) =>
-  Type.Optional(
-    Type.String({
-      pattern: '^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,62}$',
-      description: `The task whose ${name} namespace it joins.`,
-      expected: 'the name of a task',
-    }),
-  );
-
-const Namespaces = Type.Object(
-  { network: Target('network'), pid: Target('process'), ipc: Target('IPC') },
-  {
-    additionalProperties: false,
-    description: 'Members of its group whose namespaces it joins. It restarts with their containers.',
-  },
-);
-export type Namespaces = Static<typeof Namespaces>;
-
-export const NAMESPACE_FIELDS = {
-  namespaces: Type.Optional(Namespaces),
-  ipcShareable: Type.Optional(Type.Boolean({ description: 'Let other tasks join its IPC namespace.' })),
-};
 
 /** Settings that belong to the network namespace, and so to the task that has it. */
 const NETWORK_SETTINGS = ['hostname', 'dns', 'extraHosts'] as const;

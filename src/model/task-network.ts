@@ -1,29 +1,13 @@
 import { type Static, Type } from 'typebox';
 import { IsIPv4 } from 'typebox/format';
 import type { FieldIssue } from './errors.ts';
-import type { TaskSpec } from './task-spec.ts';
+import { Aliases, MAX_NETWORKS, type NetworkAttachment, NetworkName, type TaskSpec } from './task-spec.ts';
 
 // The `networks` and `address` fields of a task, and its ingress ports.
 
 const closed = { additionalProperties: false } as const;
-const MAX_NETWORKS = 16;
 
 export const DEFAULT_NETWORK = 'default';
-export const NetworkName = Type.String({
-  pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$',
-  expected: 'a name of 1 to 128 letters, digits, _ . and -',
-});
-const Aliases = Type.Array(NetworkName, { maxItems: 16, description: 'More names for the task in this network.' });
-const NetworkAttachment = Type.Object({ name: NetworkName, aliases: Aliases }, closed);
-export type NetworkAttachment = Static<typeof NetworkAttachment>;
-export const Ipv4 = Type.String({ pattern: '^((25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)(\\.(?!$)|$)){4}$' });
-
-export const NETWORK_SPEC_FIELDS = {
-  /** Absent: the default network. */
-  networks: Type.Optional(Type.Array(NetworkAttachment, { minItems: 1, maxItems: MAX_NETWORKS })),
-  /** Floating LAN address. */
-  address: Type.Optional(Ipv4),
-};
 
 const NetworkDocument = Type.Object({
   networks: Type.Optional(

@@ -1,6 +1,5 @@
 import { type Static, Type } from 'typebox';
 import type { FieldIssue } from './errors.ts';
-import type { TaskSpec } from './task-spec.ts';
 
 // Synchronous replication of a task's volumes. See src/features/replication/README.md.
 
@@ -33,8 +32,18 @@ export const REPLICATED_BACKUP_EVERY_MS = 60_000;
 
 const OR_NONE = 'or set replication to none';
 
+/** The fields of a task's spec that can conflict with replication. */
+interface ReplicationFields {
+  readonly replication?: ReplicationPolicy;
+  readonly backup?: { readonly what?: readonly string[] };
+  readonly group?: string;
+  readonly mode?: string;
+  readonly onPartition: 'stop' | 'keep';
+  readonly autoRemove?: true;
+}
+
 /** What keeps a spec from being replicated as it asks. */
-export function replicationIssues(spec: TaskSpec): FieldIssue[] {
+export function replicationIssues(spec: ReplicationFields): FieldIssue[] {
   const { replication, backup, group } = spec;
   if (replication === undefined) return [];
   if (group !== undefined)

@@ -1,7 +1,6 @@
 import { type Static, Type } from 'typebox';
 import type { FieldIssue } from './errors.ts';
-import { cleanPath, tmpfsPath } from './task-container.ts';
-import type { TaskSpec } from './task-spec.ts';
+import { cleanPath, type ContainerOptions, tmpfsPath } from './task-container.ts';
 
 // The `secrets` and `configs` fields of a task. They hold names, never values.
 
@@ -82,8 +81,15 @@ export function readSecretFields(doc: Static<Type.TObject<typeof SECRET_DOCUMENT
   return fields;
 }
 
+interface TargetFields extends SpecFields, Pick<ContainerOptions, 'binds' | 'tmpfs'> {
+  readonly runtime: 'docker' | 'process';
+  readonly env: Readonly<Record<string, string>>;
+  readonly volumes: readonly { readonly path: string }[];
+  readonly socketView?: false | readonly string[];
+}
+
 /** Each path and each variable has one source. */
-export function targetIssues(spec: TaskSpec): FieldIssue[] {
+export function targetIssues(spec: TargetFields): FieldIssue[] {
   const issues: FieldIssue[] = [];
   const taken = new Set([...spec.volumes.map(({ path }) => cleanPath(path)), ...Object.keys(spec.env)]);
   const take = (path: string, target: string): void => {

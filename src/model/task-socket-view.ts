@@ -1,23 +1,16 @@
 import { type Static, Type } from 'typebox';
 import type { FieldIssue } from './errors.ts';
 import { ENGINE_SOCKETS } from './host-access.ts';
-import { type Bind, CONTAINER_SPEC_FIELDS, cleanPath } from './task-container.ts';
+import { type Bind, cleanPath } from './task-container.ts';
 import { networkMode } from './task-network.ts';
-import type { TaskSpec } from './task-spec.ts';
+import { MountPaths, type TaskSpec } from './task-spec.ts';
 
 // The `socketView` field. A task that gets the view keeps no bind of the engine's socket in its spec, so code that does not know
 // the view can never mount the real one in its place.
 
-const Paths = Type.Array(CONTAINER_SPEC_FIELDS.binds.items.properties.target, { minItems: 1, maxItems: 64 });
-
-export const SOCKET_VIEW_SPEC_FIELDS = {
-  /** Where the container gets the view. `false`: it needs the real socket. Since version 9. */
-  socketView: Type.Optional(Type.Union([Type.Literal(false), Paths])),
-};
-
 export const SOCKET_VIEW_DOCUMENT_FIELDS = {
   socketView: Type.Optional(
-    Type.Union([Type.Boolean(), Paths], {
+    Type.Union([Type.Boolean(), MountPaths], {
       expected: 'true, false, or a list of absolute paths',
       description:
         "true: a read-only view of the cluster replaces the bind of Docker's socket; or the paths to mount it at. false: the real socket. By default the view, unless a machine allows the real one.",

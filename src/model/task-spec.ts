@@ -4,14 +4,11 @@ import { LIMITS } from './limits.ts';
 import { RetentionTiers } from './retention.ts';
 import { STACK_SPEC_FIELDS } from './task-stack.ts';
 import { Cpuset } from './cpuset.ts';
-import { NETWORK_SPEC_FIELDS } from './task-network.ts';
 import { ONE_OFF_SPEC_FIELDS } from './task-one-off.ts';
-import { MOUNT_OPTIONS } from './task-mounts.ts';
-import { CONTAINER_SPEC_FIELDS } from './task-container.ts';
+import { AbsolutePath, CONTAINER_SPEC_FIELDS } from './task-container.ts';
 import { SECRET_SPEC_FIELDS } from './task-secrets.ts';
 import { ReplicationPolicy } from './task-replication.ts';
 import { UpdatePolicy } from './update-policy.ts';
-import { SOCKET_VIEW_SPEC_FIELDS } from './task-socket-view.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -22,6 +19,36 @@ const Int = (minimum: number, maximum: number) => Type.Integer({ minimum, maximu
 
 export const NAME_PATTERN = '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}$';
 export const ENV_NAME_PATTERN = '^[^=\\s\\u0000-\\u001f]{1,128}$';
+
+export const MAX_NETWORKS = 16;
+export const NetworkName = Type.String({
+  pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$',
+  expected: 'a name of 1 to 128 letters, digits, _ . and -',
+});
+export const Aliases = Type.Array(NetworkName, {
+  maxItems: 16,
+  description: 'More names for the task in this network.',
+});
+const NetworkAttachment = Type.Object({ name: NetworkName, aliases: Aliases }, closed);
+export type NetworkAttachment = Static<typeof NetworkAttachment>;
+export const Ipv4 = Type.String({ pattern: '^((25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)(\\.(?!$)|$)){4}$' });
+
+/** `files-PROJECT-SOURCE-CONTENT`, each a hash. */
+export const SEED_PATTERN = '^files-[0-9a-f]{12}-[0-9a-f]{8}-[0-9a-f]{32}$';
+export const MOUNT_OPTIONS = {
+  subPath: Type.Optional(
+    Type.String({ minLength: 1, maxLength: 4096, description: 'Mount only this file or directory of the volume.' }),
+  ),
+  seed: Type.Optional(
+    Type.String({ pattern: SEED_PATTERN, description: 'Project files to deliver into it. Set by compose up.' }),
+  ),
+  importedFrom: Type.Optional(AbsolutePath('The host path that it replaces. Set by compose up --import-binds.')),
+};
+
+export const MountPaths = Type.Array(CONTAINER_SPEC_FIELDS.binds.items.properties.target, {
+  minItems: 1,
+  maxItems: 64,
+});
 
 export const PortSpec = Type.Object(
   {
@@ -133,7 +160,10 @@ export const TaskSpec = Type.Object(
     /** Device classes wanted, e.g. `fpga`, as listed by the machine's facts. */
     devices: Type.Array(Str(128), { maxItems: 32 }),
     ports: Type.Array(PortSpec, { maxItems: 64 }),
-    ...NETWORK_SPEC_FIELDS,
+    /** Absent: the default network. */
+    networks: Type.Optional(Type.Array(NetworkAttachment, { minItems: 1, maxItems: MAX_NETWORKS })),
+    /** Floating LAN address. */
+    address: Type.Optional(Ipv4),
     volumes: Type.Array(VolumeMount, { maxItems: 32 }),
     /** The task whose machine and volumes it shares. */
     group: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
@@ -168,7 +198,8 @@ export const TaskSpec = Type.Object(
     ...STACK_SPEC_FIELDS,
     ...ONE_OFF_SPEC_FIELDS,
     ...CONTAINER_SPEC_FIELDS,
-    ...SOCKET_VIEW_SPEC_FIELDS,
+    /** Where the container gets the view of the engine's socket. `false`: it needs the real socket. Since version 9. */
+    socketView: Type.Optional(Type.Union([Type.Literal(false), MountPaths])),
     ...SECRET_SPEC_FIELDS,
     /** Free words of the user, shown and filterable. */
     labels: Type.Record(Type.String({ maxLength: 128 }), Str(1024)),

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest';
-import { healthEvent } from '../../src/driver/health-check.ts';
+import { type HealthChecker, healthEvent } from '../../src/driver/health-check.ts';
 import { pausesOf } from '../../src/driver/pause-watch.ts';
-import type { HealthChecker } from '../../src/driver/runtime-driver.ts';
 import type { HealthCheck } from '../../src/model/task-spec.ts';
 import type { Runtime } from '../../src/ports/runtime.ts';
 import { bench, observed, wanted } from '../core/reconcile/machine.ts';

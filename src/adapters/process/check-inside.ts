@@ -1,7 +1,6 @@
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import { runHealthCheck } from '../../driver/health-check.ts';
-import type { HealthChecker } from '../../driver/runtime-driver.ts';
+import { type HealthChecker, runHealthCheck } from '../../driver/health-check.ts';
 import { oomScoreOf } from '../../model/oom-score.ts';
 import type { Sandbox } from '../../ports/sandbox.ts';
 import { setOomScore } from '../host/oom.ts';

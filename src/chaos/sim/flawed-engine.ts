@@ -1,12 +1,13 @@
+import type { LeaseKey } from '../../core/lease/types.ts';
 import type { PeerEvent, PeerNotice } from '../../core/peer/types.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
-import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import type { DesiredReplica, ReplicaId } from '../../core/reconcile/types.ts';
 import type { Generation } from '../../model/generation.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import type { SimEngine } from './engine.ts';
 import type { Machine } from './machine.ts';
+import type { RunningReplica } from './boot.ts';
 
 // What planted defects make of a runtime: replicas that run unasked, that are not where they are said to be, or that stay.
 
@@ -17,11 +18,17 @@ const PHANTOM_ONE_IN = 6;
 
 type Puts = readonly { readonly key: string; readonly value: unknown }[];
 
+interface Engine {
+  readonly replicas: ReadonlyMap<ReplicaId, RunningReplica>;
+  launch(replicaId: ReplicaId, desired: DesiredReplica, key: LeaseKey): void;
+  replicaGone(replica: RunningReplica): void;
+}
+
 export class EngineFlaws {
   readonly #machine: Machine;
-  readonly #engine: SimEngine;
+  readonly #engine: Engine;
 
-  constructor(machine: Machine, engine: SimEngine) {
+  constructor(machine: Machine, engine: Engine) {
     this.#machine = machine;
     this.#engine = engine;
   }

@@ -1,7 +1,7 @@
 import type { EpochFile } from '../../adapters/data-dir/epoch-file.ts';
 import { firstEntry, recoveryOrder, rejoinOrder } from '../../agent/epochs.ts';
 import { beginningOf, NEWCOMER } from '../../core/peer/epoch-log.ts';
-import type { PeerOptions } from '../../core/peer/types.ts';
+import type { PeerOptions } from '../../core/peer/options.ts';
 import { type NodeId, nodeId } from '../../model/ids.ts';
 import { Disk } from './disk.ts';
 import type { Machine } from './machine.ts';

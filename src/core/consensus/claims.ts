@@ -1,7 +1,7 @@
 import { backoffMs } from '../../model/backoff.ts';
-import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { type Core, isElector, LONG_AGO } from './core.ts';
+import { type Claims, type Core, isElector, LONG_AGO } from './core.ts';
 import { becomeFollower, hearsLeader } from './roles.ts';
 
 // Whose word on terms counts. In Raft (Figure 2, 'Rules for Servers') any message of a higher term ends a leadership, and
@@ -19,15 +19,6 @@ const FORGIVEN_MS = 3_600_000;
 const STRANGER_WAIT_MS = 2000;
 /** Least election timeouts of silence until a leader is believed that this peer has never known as a voter. */
 const SILENCE = 5;
-
-/** What a peer has said of terms. */
-export interface Claims {
-  /** Last one heeded. */
-  at: MonoMs;
-  /** Leaderships it has ended that were in order. */
-  strikes: number;
-  disregarded: number;
-}
 
 export function noteVoters(c: Core): void {
   for (const id of c.electors) c.haveVoted.add(id);

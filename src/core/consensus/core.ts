@@ -1,6 +1,5 @@
 import { type LogIndex, logIndex, type MonoMs, type NodeId, type Term, term } from '../../model/ids.ts';
 import { createRng, type Rng } from '../../model/random.ts';
-import type { Claims } from './claims.ts';
 import { RaftLog } from './log.ts';
 import type { Progress } from './progress.ts';
 import type {
@@ -64,6 +63,15 @@ export interface LeaderState {
   flushAll: boolean;
   /** The peer whose reply this step took in. */
   flushOne: Progress | null;
+}
+
+/** What a peer has said of terms. */
+export interface Claims {
+  /** Last one heeded. */
+  at: MonoMs;
+  /** Leaderships it has ended that were in order. */
+  strikes: number;
+  disregarded: number;
 }
 
 export interface Core {

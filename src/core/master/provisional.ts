@@ -5,10 +5,15 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { hasLost } from '../state/state.ts';
 import type { MasterState } from './master-state.ts';
-import type { ProvisionalReplica } from './slots.ts';
 import type { MasterContext } from './types.ts';
 
 // Replicas that caretakers started while there was no majority, as their machines report them.
+
+/** A provisional replica that a caretaker started, on a machine that is there. */
+export interface ProvisionalReplica {
+  readonly node: NodeId;
+  readonly fact: ReplicaFact;
+}
 
 /** A machine that has just come back says within this time what runs on it. */
 export const REPORT_MS = 1000;

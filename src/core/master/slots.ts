@@ -1,10 +1,10 @@
-import type { ReplicaFact, NodeFacts } from '../../model/facts.ts';
+import type { NodeFacts } from '../../model/facts.ts';
 import { compareGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { Move, SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
-import { longestRunning } from './provisional.ts';
+import { longestRunning, type ProvisionalReplica } from './provisional.ts';
 import type { Condition } from './fleet.ts';
 import type { FaultVerdict } from './reported-faults.ts';
 
@@ -51,12 +51,6 @@ export type Need =
   | { readonly kind: 'drop'; readonly generation: Generation; readonly reason: string; readonly about: NodeId };
 
 export type Relocation = Extract<Need, { kind: 'place' | 'fence' }>;
-
-/** A provisional replica that a caretaker started, on a machine that is there. */
-export interface ProvisionalReplica {
-  readonly node: NodeId;
-  readonly fact: ReplicaFact;
-}
 
 /** Ends the reason of a slot that was closed because its machine released the lease, as it does after a reboot. */
 export const GIVEN_UP = 'gave it up, proven dead';

@@ -1,7 +1,7 @@
 import type { Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';
 import { neighboursOf, type Ring } from './monitors.ts';
-import type { Spread } from './dissemination.ts';
+import type { Spread } from './spread.ts';
 import type { MemberStatus, MembershipConfig, MembershipEffect, MembershipMessage, MemberView } from './types.ts';
 
 // What the parts of this module share: the members, and the turn under way (its time and its effects).

@@ -10,40 +10,6 @@ import type { MemberUpdate } from './types.ts';
 
 const NONE: readonly MemberUpdate[] = [];
 
-export class Spread {
-  /** Ids with news, by how often it was sent. The first is the one sent longest ago. */
-  readonly #queue = new Map<NodeId, number>();
-
-  add(id: NodeId): void {
-    this.#queue.delete(id);
-    this.#queue.set(id, 0);
-  }
-
-  forget(id: NodeId): void {
-    this.#queue.delete(id);
-  }
-
-  get size(): number {
-    return this.#queue.size;
-  }
-
-  /** Up to `remaining` ids; each is handed out `limit` times in all. */
-  take(remaining: number, limit: number, skip: (id: NodeId) => boolean): NodeId[] {
-    const ids: NodeId[] = [];
-    if (this.#queue.size === 0 || remaining <= 0) return ids;
-    for (const id of this.#queue.keys()) {
-      if (ids.length >= remaining) break;
-      if (!skip(id)) ids.push(id);
-    }
-    for (const id of ids) {
-      const sent = (this.#queue.get(id) ?? 0) + 1;
-      this.#queue.delete(id);
-      if (sent < limit) this.#queue.set(id, sent);
-    }
-    return ids;
-  }
-}
-
 export const selfUpdate = (ctx: Context, status: 'alive' | 'left'): MemberUpdate => ({
   id: ctx.self,
   status,

@@ -27,7 +27,8 @@ import {
   probe,
 } from './probing.ts';
 import { nextMeanLateMs } from './delay.ts';
-import { announce, piggyback, pushPull, Spread, selfUpdate } from './dissemination.ts';
+import { announce, piggyback, pushPull, selfUpdate } from './dissemination.ts';
+import { Spread } from './spread.ts';
 import { heardOnTopic, publishBatch, publishReport } from './relay.ts';
 import type { MembershipConfig, MembershipEffect, MembershipEvent, MembershipMessage, MemberView } from './types.ts';
 import { assignWatches, raiseIncarnation, risen, setPeers, takeUpdates, weighAccused } from './updates.ts';

@@ -1,23 +1,16 @@
 import type { NodeFacts } from '../../model/facts.ts';
-import type { MonoMs, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
+import type { MonoMs, NodeId, TaskId, Term } from '../../model/ids.ts';
 import type { ControlMessage } from '../../model/peer-messages.ts';
 import { createCaretaker } from '../caretaker/caretaker.ts';
-import type { CaretakerContext, Orders, ProvisionalOrder } from '../caretaker/types.ts';
+import type { CaretakerContext, Orders } from '../caretaker/types.ts';
 import type { MemberView } from '../membership/types.ts';
 import { control, type PeerContext } from './context.ts';
+import type { ProvisionalDecision } from './types.ts';
 
 // A side without a majority: its caretaker's bids, orders and decisions, and what this machine does with them.
 
 /** Decisions of this peer as caretaker that are remembered for whoever asks why. */
 const DECISIONS_KEPT = 1024;
-
-/** What this peer decided as caretaker. Nothing of it is in the log. */
-export interface ProvisionalDecision {
-  readonly at: WallMs;
-  readonly order: ProvisionalOrder;
-  readonly node: NodeId;
-  readonly evidence: readonly string[];
-}
 
 /** What a peer without a majority in reach knows of its side. */
 export interface SideView {

@@ -35,7 +35,8 @@ import { createRequests } from './requests.ts';
 import { createRollbackDetector, firstFactsVersion } from './rollback.ts';
 import { createSubmissions } from './submissions.ts';
 import { createTopology } from './topology.ts';
-import type { PeerEffect, PeerEvent, PeerOptions } from './types.ts';
+import type { PeerEffect, PeerEvent } from './types.ts';
+import type { PeerOptions } from './options.ts';
 import { versionController } from './version-gate.ts';
 
 export type { PeerOptions } from './types.ts';

@@ -1,11 +1,11 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import type { EpochFact, NodeFacts } from '../../model/facts.ts';
-import type { Incarnation, LogIndex, MonoMs, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
+import type { Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
 import type { ControlMessage, FactsMessage } from '../../model/peer-messages.ts';
 import type { ClusterEvent, Maintenance, Submission } from '../../model/records.ts';
+import type { ProvisionalOrder } from '../caretaker/types.ts';
 import type {
   ConsensusConfig,
-  ConsensusRestore,
   ConsensusRole,
   LogEntry,
   Membership,
@@ -15,14 +15,10 @@ import type {
 import type { LeaseConfig, LeaseDeadline, LeaseKey, LeaseMessage, SlotKey } from '../lease/types.ts';
 import type { MemberChange, MembershipConfig, MembershipMessage, MemberUpdate } from '../membership/types.ts';
 import type { ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
-import type { ReadCommand, StatePut } from '../state/types.ts';
+import type { StatePut } from '../state/types.ts';
 
 // One whole peer as a value: membership, consensus, replicated state, master, leases and reconciliation wired together.
 // The agent's driver and the simulator run this same composition.
-
-import type { ProvisionalDecision } from './caretaking.ts';
-import type { KnownPeer } from './topology.ts';
-import type { FeatureCore } from './feature.ts';
 
 export interface PeerConfig {
   readonly membership: MembershipConfig;
@@ -216,23 +212,10 @@ export type PeerNotice =
   /** This peer, as caretaker, has ordered a replica. */
   | { readonly type: 'provisional'; readonly decision: ProvisionalDecision };
 
-export interface PeerOptions {
-  readonly features?: readonly FeatureCore[];
-  readonly self: NodeId;
-  readonly config: PeerConfig;
-  readonly seed: string;
-  readonly incarnation: Incarnation;
-  readonly consensus: ConsensusRestore;
-  readonly state: readonly StatePut[];
-  readonly pending: readonly Submission[];
-  /** Peers named at admission or remembered from the last run. */
-  readonly seeds: readonly KnownPeer[];
-  /** Deadlines of exclusive replicas that boot kept over a restart of the agent. */
-  readonly adoptedLeases: readonly { readonly key: LeaseKey; readonly deadline: MonoMs }[];
-  /** The epoch this peer was recovered into, or told to join; undefined: whatever its records say. */
-  readonly epoch?: string;
-  /** Bully rank: configured priority, then capability; ties by PeerId. */
-  readonly rank: number;
-  /** Given where many peers of one process apply the same entries: each is to be decoded once. */
-  readonly read?: ReadCommand;
+/** What this peer decided as caretaker. Nothing of it is in the log. */
+export interface ProvisionalDecision {
+  readonly at: WallMs;
+  readonly order: ProvisionalOrder;
+  readonly node: NodeId;
+  readonly evidence: readonly string[];
 }

@@ -4,7 +4,7 @@ import { formatBytes } from '../../model/human-units.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { ANY_IMAGE, normalizeImage } from '../../model/image-reference.ts';
 import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
-import type { Candidate, PlacementRequest } from './types.ts';
+import type { Candidate, Filter, Machine, PlacementRequest, Prepared } from './types.ts';
 import { requiredDevice } from '../../model/devices.ts';
 import { replicaLimitPerNode } from '../../model/task-stack.ts';
 import { takesHostPort } from '../../model/task-network.ts';
@@ -16,35 +16,6 @@ import { createFaultFilter } from './fault-filter.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
-
-export interface Filter {
-  readonly name: string;
-  passes(request: Prepared, machine: Machine): boolean;
-  /** Of one machine: 'needs 4 cores, 1.5 free'. */
-  reason(request: Prepared, machine: Machine): string;
-  /** Of many: '3 of 5 machines lack memory (2 GiB wanted)'. `one`: the verb for a single machine. */
-  summary(request: Prepared, one: boolean): string;
-}
-
-/** A request with what is worth working out once. */
-export interface Prepared {
-  readonly request: PlacementRequest;
-  readonly spec: TaskSpec;
-  readonly constraints: readonly Constraint[];
-  /** Constraints that cannot be read: nothing matches them. */
-  readonly badConstraint: string | undefined;
-  readonly image: string;
-  readonly hostPorts: readonly string[];
-  readonly grants: readonly string[];
-}
-
-/** A candidate with what is worth working out once. */
-export interface Machine {
-  readonly candidate: Candidate;
-  readonly images: ReadonlySet<string>;
-  /** Of all machines: what it lacks can come from them. */
-  readonly inReach: ReadonlySet<string>;
-}
 
 /** As kept in `used.hostPorts`: `8080/tcp`. */
 export const hostPortKey = (port: { readonly host: number; readonly protocol: string }): string =>

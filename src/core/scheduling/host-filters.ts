@@ -1,5 +1,5 @@
 import { allowAdvice, missingGrants } from '../../model/host-access.ts';
-import type { Filter, Machine, Prepared } from './filters.ts';
+import type { Filter, Machine, Prepared } from './types.ts';
 
 const notAllowed = (r: Prepared, { candidate }: Machine): string[] =>
   missingGrants(r.grants, candidate.hostAccess?.allow);

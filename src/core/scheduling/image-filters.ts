@@ -1,8 +1,7 @@
 import { currentPins, pinFor, pinnedReference, registrySourceFor } from '../../model/image-pin.ts';
 import { ANY_IMAGE } from '../../model/image-reference.ts';
 import { platformOf } from '../../model/platform.ts';
-import type { Filter, Machine, Prepared } from './filters.ts';
-import type { Candidate } from './types.ts';
+import type { Candidate, Filter, Machine, Prepared } from './types.ts';
 
 const builtFor = ({ spec }: Prepared): string =>
   currentPins(spec)

@@ -1,4 +1,4 @@
-import type { Filter } from './filters.ts';
+import type { Filter } from './types.ts';
 
 export const REPLICATION_FILTERS: readonly Filter[] = [
   {

@@ -2,18 +2,17 @@ import { pinnedBeside } from './host-filters.ts';
 import { needsEmulation, wantedImage } from './image-filters.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { DELAY_FAULTS } from '../../model/machine-faults.ts';
-import {
-  FAULT_RULE,
-  FILTERS,
-  type Filter,
-  hostPortKey,
-  isTarget,
-  type Machine,
-  type Prepared,
-  prepare,
-  prepareMachines,
-} from './filters.ts';
-import type { Candidate, Evictable, Placement, PlacementRequest, Rejection } from './types.ts';
+import { FAULT_RULE, FILTERS, hostPortKey, isTarget, prepare, prepareMachines } from './filters.ts';
+import type {
+  Candidate,
+  Evictable,
+  Filter,
+  Machine,
+  Placement,
+  PlacementRequest,
+  Prepared,
+  Rejection,
+} from './types.ts';
 import { cheapestEvictions } from './victims.ts';
 import { reservedGpus } from '../../model/devices.ts';
 import { takesHostPort } from '../../model/task-network.ts';

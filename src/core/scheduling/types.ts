@@ -1,3 +1,4 @@
+import type { Constraint } from '../../model/constraint.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
@@ -105,3 +106,32 @@ export type Placement =
       readonly reason: string;
       readonly rejections: readonly Rejection[];
     };
+
+export interface Filter {
+  readonly name: string;
+  passes(request: Prepared, machine: Machine): boolean;
+  /** Of one machine: 'needs 4 cores, 1.5 free'. */
+  reason(request: Prepared, machine: Machine): string;
+  /** Of many: '3 of 5 machines lack memory (2 GiB wanted)'. `one`: the verb for a single machine. */
+  summary(request: Prepared, one: boolean): string;
+}
+
+/** A request with what is worth working out once. */
+export interface Prepared {
+  readonly request: PlacementRequest;
+  readonly spec: TaskSpec;
+  readonly constraints: readonly Constraint[];
+  /** Constraints that cannot be read: nothing matches them. */
+  readonly badConstraint: string | undefined;
+  readonly image: string;
+  readonly hostPorts: readonly string[];
+  readonly grants: readonly string[];
+}
+
+/** A candidate with what is worth working out once. */
+export interface Machine {
+  readonly candidate: Candidate;
+  readonly images: ReadonlySet<string>;
+  /** Of all machines: what it lacks can come from them. */
+  readonly inReach: ReadonlySet<string>;
+}

@@ -1,6 +1,5 @@
 import { LIMITS } from '../../model/limits.ts';
-import type { Machine } from './filters.ts';
-import type { Candidate, Evictable } from './types.ts';
+import type { Candidate, Evictable, Machine } from './types.ts';
 
 // Who makes room for a slot that fits nowhere. As in Kubernetes' scheduler, all that may be evicted from a machine are taken
 // away, and then as many as possible are put back.

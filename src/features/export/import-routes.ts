@@ -6,7 +6,7 @@ import { blocksOf } from '../../ports/images.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { whileWaited, withBody } from '../../services/api/streaming.ts';
-import { SEED_PATTERN } from '../../model/task-mounts.ts';
+import { SEED_PATTERN } from '../../model/task-spec.ts';
 import type { ForeignChunks } from '../../storage/blobs/open-blobs.ts';
 import { packFiles } from '../../services/archive/pack.ts';
 import { FILES_PART } from '../job-files/model.ts';

@@ -13,9 +13,8 @@ import {
   WallSchema,
   Whole,
 } from '../../model/record-schemas.ts';
-import { NAME_PATTERN } from '../../model/task-spec.ts';
+import { NAME_PATTERN, SEED_PATTERN } from '../../model/task-spec.ts';
 import { seal, unseal } from './recovery-key.ts';
-import { SEED_PATTERN } from '../../model/task-mounts.ts';
 
 // The manifest of one export: a public summary (`about`) and the contents, sealed with the recovery key. The file is
 // dag-cbor of {version, about, sealed}; `sealed` is the encrypted, zstd-compressed dag-cbor of the contents.

@@ -7,7 +7,7 @@ import { type DataSetRecord, dataSetOf, newestBackup, partsOfDataSet } from '../
 import { taskId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { BackupSchema, CLOSED, DataSetIdSchema, Str, TaskIdSchema, Whole } from '../../model/record-schemas.ts';
-import { SEED_PATTERN } from '../../model/task-mounts.ts';
+import { SEED_PATTERN } from '../../model/task-spec.ts';
 import { specsInUse } from '../rollout/model.ts';
 import { releaseShipped, shippedController } from './core/shipped.ts';
 

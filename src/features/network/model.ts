@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import type { PeerSettings } from '../../model/config-schema.ts';
 import { CLOSED, Whole } from '../../model/record-schemas.ts';
-import { Ipv4 } from '../../model/task-network.ts';
+import { Ipv4 } from '../../model/task-spec.ts';
 
 export const DEFAULT_DOMAIN = 'taskorg.internal';
 

@@ -3,7 +3,7 @@ import { Type } from 'typebox';
 import type { CommandDescriptor } from '../../core/state/descriptors.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { CLOSED, Labels } from '../../model/record-schemas.ts';
-import { NetworkName } from '../../model/task-network.ts';
+import { NetworkName } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { ChangeView, listOf } from '../../services/api/schemas.ts';

@@ -9,7 +9,7 @@ import { type MonoMs, taskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { Runtime, RuntimeEvent } from '../../../ports/runtime.ts';
 import type { Sandbox } from '../../../ports/sandbox.ts';
-import type { HealthChecker } from '../../../driver/runtime-driver.ts';
+import type { HealthChecker } from '../../../driver/health-check.ts';
 import type { Sandboxes } from '../../../driver/sandboxes.ts';
 import { partsOf } from './image-parts.ts';
 import { hasAllVolumes } from './restore.ts';

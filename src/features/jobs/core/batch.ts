@@ -1,5 +1,5 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
-import type { Prepared } from '../../../core/scheduling/filters.ts';
+import type { Prepared } from '../../../core/scheduling/types.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { JobRecord, JobSpec, SchedulerSettings } from '../model.ts';

@@ -1,7 +1,7 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { fleetOf, freeOn, placeable } from '../../../core/master/place-on-cluster.ts';
-import { FILTERS, type Machine, type Prepared, prepare, prepareMachines } from '../../../core/scheduling/filters.ts';
-import type { Candidate } from '../../../core/scheduling/types.ts';
+import { FILTERS, prepare, prepareMachines } from '../../../core/scheduling/filters.ts';
+import type { Candidate, Machine, Prepared } from '../../../core/scheduling/types.ts';
 import { reservedGpus } from '../../../model/devices.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';

@@ -6,15 +6,8 @@ import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { CLOSED, Labels } from '../../../model/record-schemas.ts';
-import {
-  DEFAULT_NETWORK,
-  isIngress,
-  NetworkName,
-  networkIssues,
-  networkMode,
-  networksOf,
-} from '../../../model/task-network.ts';
-import type { TaskSpec } from '../../../model/task-spec.ts';
+import { DEFAULT_NETWORK, isIngress, networkIssues, networkMode, networksOf } from '../../../model/task-network.ts';
+import { NetworkName, type TaskSpec } from '../../../model/task-spec.ts';
 import { Endpoint, NetworkConfig } from '../model.ts';
 import { contains, machineCapacity, nextFree, rangeProblem, vipCapacity } from './addresses.ts';
 import { CONFIG_ID, configOf, configs, machines, networks, vips } from './records.ts';

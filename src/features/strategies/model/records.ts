@@ -1,8 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { defineRecord } from '../../../core/state/descriptors.ts';
 import { Bytes, CLOSED, Null, Str, Whole } from '../../../model/record-schemas.ts';
-import { SEED_PATTERN } from '../../../model/task-mounts.ts';
-import { TaskSpec } from '../../../model/task-spec.ts';
+import { SEED_PATTERN, TaskSpec } from '../../../model/task-spec.ts';
 import { ChainSpec, seedsOfChain } from '../../chains/model.ts';
 import { ShippedSeed, shippedSeeds } from '../../mounts/model.ts';
 import { Constraints, InstanceName, Name } from './documents.ts';

@@ -4,7 +4,7 @@ import type { VolumeView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
 import { age, bytes, type Listing, type ListOptions, print, printList } from '../../../../terminal/output.ts';
 import { copiesOf } from '../backup/ls.ts';
-import { SEED_PATTERN } from '../../../../model/task-mounts.ts';
+import { SEED_PATTERN } from '../../../../model/task-spec.ts';
 
 const trial = (at: number | null, error: string): string => (error === '' ? age(at) : `FAILED ${age(at)}`);
 
