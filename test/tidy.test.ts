@@ -1,5 +1,5 @@
 import { readdirSync, readFileSync } from 'node:fs';
-import { dirname, join, relative, resolve } from 'node:path';
+import { basename, dirname, join, relative, resolve } from 'node:path';
 import { describe, expect, it } from 'vitest';
 
 // The house rules that a machine can check: which layer may import which, purity of the cores, names and sizes of files.
@@ -123,13 +123,14 @@ describe('house rules', () => {
     expect(wrong).toEqual([]);
   });
 
-  it('modules import each other without cycles', () => {
-    // Imports of types alone are erased.
-    const loadedBy = (file: string): string[] =>
-      [...read(file).matchAll(/^(?:import|export) (?!type )[^;]*?from '(\.[^']+\.tsx?)';/gm)].map(([, spec = '']) =>
-        targetOf(file, spec),
-      );
-    expect(cyclesIn(sources, loadedBy)).toEqual([]);
+  it('modules import each other without cycles, even of types', () => {
+    // The parts of a simulated world and of its machines refer back to their owner, and use most of it.
+    const isOwnerType = (file: string, target: string): boolean =>
+      /^src\/chaos\/sim\/(world|machine)\.ts$/.test(target) &&
+      new RegExp(`^import type [^;]* from '\\./${basename(target)}';`, 'm').test(read(file));
+    const importedBy = (file: string): string[] =>
+      localImports(file).filter((target) => /\.tsx?$/.test(target) && !isOwnerType(file, target));
+    expect(cyclesIn(sources, importedBy)).toEqual([]);
   });
 
   it('cores are pure: no clock, timer, randomness, process or node module', () => {

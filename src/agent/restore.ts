@@ -2,7 +2,7 @@ import { Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import type { ClusterCredentials } from '../adapters/data-dir/data-dir.ts';
 import type { EpochFile } from '../adapters/data-dir/epoch-file.ts';
-import type { PeerOptions } from '../core/peer/peer.ts';
+import type { PeerOptions } from '../core/peer/options.ts';
 import { DEFAULT_PEER_TIMES, type PeerConfig } from '../core/peer/types.ts';
 import { parseReplicaId } from '../core/reconcile/replica-id.ts';
 import type { ReplicaId } from '../core/reconcile/types.ts';

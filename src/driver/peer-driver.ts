@@ -1,5 +1,6 @@
 import type { ClusterView } from '../core/master/cluster-view.ts';
-import { createPeer, type Peer, type PeerOptions } from '../core/peer/peer.ts';
+import { createPeer, type Peer } from '../core/peer/peer.ts';
+import type { PeerOptions } from '../core/peer/options.ts';
 import type {
   ClientProposal,
   ClientResult,

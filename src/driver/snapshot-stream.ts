@@ -1,7 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
 import type { Membership } from '../core/consensus/types.ts';
-import type { StatePut } from '../core/state/types.ts';
+import type { Catalog, StatePut } from '../core/state/types.ts';
 import { decodeCbor } from '../model/cbor.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { frame, splitFrames } from '../model/framing.ts';
@@ -9,7 +9,6 @@ import { type LogIndex, logIndex, type Term } from '../model/ids.ts';
 import { LIMITS } from '../model/limits.ts';
 import { checker, EpochStamp, IndexSchema, NodeIdSchema, Null, TermSchema } from '../model/record-schemas.ts';
 import { checkStatePair, KERNEL_CATALOG } from '../core/state/catalog.ts';
-import type { Catalog } from '../core/state/descriptors.ts';
 
 // A snapshot on its stream: parts of dag-cbor, each `u32 length | bytes`. First {h: header}, then {p: [[key, value], ...]}.
 // All of it is checked before any of it is kept.

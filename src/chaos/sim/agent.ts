@@ -1,4 +1,5 @@
-import { createPeer, type Peer, type PeerOptions } from '../../core/peer/peer.ts';
+import { createPeer, type Peer } from '../../core/peer/peer.ts';
+import type { PeerOptions } from '../../core/peer/options.ts';
 import { nextIncarnation } from '../../core/peer/rollback.ts';
 import type { PeerEffect, PeerEvent } from '../../core/peer/types.ts';
 import { incarnation, wallMs } from '../../model/ids.ts';

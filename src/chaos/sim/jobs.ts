@@ -1,6 +1,6 @@
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
-import type { CommandDescriptor } from '../../core/state/descriptors.ts';
+import type { CommandDescriptor } from '../../core/state/types.ts';
 import { configureScheduler, createJobViewer, jobs, shortage, submitJob, tasksOn } from '../../features/jobs/core.ts';
 import { parseJobDocument } from '../../features/jobs/document.ts';
 import { isFinished, type Strategy } from '../../features/jobs/model.ts';

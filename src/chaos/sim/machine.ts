@@ -1,5 +1,6 @@
 import type { LeaseKey, RenewAckMessage } from '../../core/lease/types.ts';
-import type { Peer, PeerOptions } from '../../core/peer/peer.ts';
+import type { Peer } from '../../core/peer/peer.ts';
+import type { PeerOptions } from '../../core/peer/options.ts';
 import type { PeerEvent } from '../../core/peer/types.ts';
 import { dumpState } from '../../core/state/state.ts';
 import { NO_DEADLINE } from '../../model/boot-protocol.ts';

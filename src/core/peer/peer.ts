@@ -39,8 +39,6 @@ import type { PeerEffect, PeerEvent } from './types.ts';
 import type { PeerOptions } from './options.ts';
 import { versionController } from './version-gate.ts';
 
-export type { PeerOptions } from './types.ts';
-
 // One whole peer. Each part is a core or a desk of its own; this file puts them together, and says what they hear of each
 // other. It has no protocol of its own. What comes from outside goes to the reception.
 

@@ -11,7 +11,7 @@ import type { ClientProposal } from './types.ts';
 import type { LocalReplicasEffect } from './local-replicas.ts';
 import { VERSION_SETTING } from '../../model/cluster-version.ts';
 import { checkProposal } from './version-gate.ts';
-import type { Catalog } from '../state/descriptors.ts';
+import type { Catalog } from '../state/types.ts';
 
 // The way of an intent into the log and of its outcome back: from a local client, from another peer, or from the master core.
 

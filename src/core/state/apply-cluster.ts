@@ -1,19 +1,10 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { InvitationRecord, PeerRecord, TaskRecord } from '../../model/records.ts';
-import {
-  addEvent,
-  type Change,
-  type DecisionDraft,
-  decided,
-  deletePeer,
-  putPeer,
-  putTask,
-  withSlot,
-} from './change.ts';
+import { addEvent, type DecisionDraft, decided, deletePeer, putPeer, putTask, withSlot } from './change.ts';
 import { CLUSTER_KEY, invitationKey, settingKey, VERSION_KEY } from './keys.ts';
 import { OK, refused } from './results.ts';
-import type { ClusterState } from './types.ts';
+import type { Change, ClusterState } from './types.ts';
 import { clusterVersion, VERSION_SETTING } from '../../model/cluster-version.ts';
 
 // The cluster, its peers, invitations and settings.

@@ -23,14 +23,14 @@ import { RETENTION_VERSION } from '../../model/retention.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { shrinkage, withHold, withoutHold } from '../backup/holds.ts';
 import { type Retention, retained } from '../backup/retention.ts';
-import { addEvent, type Change, deleteDataSet, putDataSet } from './change.ts';
+import { addEvent, deleteDataSet, putDataSet } from './change.ts';
 import { seedsOfFeatures } from './descriptors.ts';
 import { epochIdOf } from './epoch-id.ts';
 import { peerName } from './peer-name.ts';
 import { isOpenProvisional } from './provisional.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import { taskNamed } from './task-named.ts';
-import type { ClusterState } from './types.ts';
+import type { Change, ClusterState } from './types.ts';
 
 // Applies the commands that change backups and branches. The central invariant: an existing slot's generation is never
 // below that of its newest backup, so a backup by the current replica can always become the newest.

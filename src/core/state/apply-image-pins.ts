@@ -1,7 +1,8 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { currentPins, describeVersions, MAX_PLATFORMS } from '../../model/image-pin.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
-import { addEvent, type Change, putTask } from './change.ts';
+import { addEvent, putTask } from './change.ts';
+import type { Change } from './types.ts';
 import { OK, refused } from './results.ts';
 
 /** Pins platforms that have no pin yet. The first proposal for a platform wins, and no container is replaced. */

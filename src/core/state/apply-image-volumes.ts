@@ -1,5 +1,6 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
-import { addEvent, type Change, putTask } from './change.ts';
+import { addEvent, putTask } from './change.ts';
+import type { Change } from './types.ts';
 import { OK, refused } from './results.ts';
 import { sameValue } from './stable.ts';
 

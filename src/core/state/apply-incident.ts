@@ -1,6 +1,7 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { INCIDENTS_PER_TASK, type IncidentKind, isIncidentKind } from '../../model/incidents.ts';
-import { addEvent, type Change, decided, putTask } from './change.ts';
+import { addEvent, decided, putTask } from './change.ts';
+import type { Change } from './types.ts';
 import { peerName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
 

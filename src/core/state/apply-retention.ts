@@ -3,7 +3,8 @@ import type { ApplyResult, Command } from '../../model/commands.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { thinnable } from '../backup/retention.ts';
 import { ownerOf } from './apply-data.ts';
-import { addEvent, type Change, putDataSet } from './change.ts';
+import { addEvent, putDataSet } from './change.ts';
+import type { Change } from './types.ts';
 import { peerName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
 

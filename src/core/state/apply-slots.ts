@@ -6,7 +6,7 @@ import type { PreviousReplica, SlotRecord, SlotState, TaskRecord } from '../../m
 import { RESTORE_REPORT_VERSION } from '../../model/restore-report.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { backupWithRelease, nextBase } from './apply-data.ts';
-import { addEvent, type Change, type DecisionDraft, decided, putTask, withSlot } from './change.ts';
+import { addEvent, type DecisionDraft, decided, putTask, withSlot } from './change.ts';
 import { canOwnGroup, groupOwner, splitsGroup } from './groups.ts';
 import { recordPin } from './host-pins.ts';
 import { peerName } from './peer-name.ts';
@@ -14,7 +14,7 @@ import { closeVictims, evictionRefusal, slotLabel } from './preemption.ts';
 import { hasLost } from './provisional.ts';
 import { OK, refused } from './results.ts';
 import { shortLeaseFor } from './short-lease.ts';
-import type { ClusterState } from './types.ts';
+import type { Change, ClusterState } from './types.ts';
 
 // Who runs a slot. The rules of fencing stand here: a generation is given once, to one node, and only when no other is open.
 

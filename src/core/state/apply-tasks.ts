@@ -8,7 +8,6 @@ import type { SlotRecord, SlotState, Submission, TaskRecord } from '../../model/
 import { checkDataSetLimit, dataSetsOf } from './apply-data.ts';
 import {
   addEvent,
-  type Change,
   type DecisionDraft,
   decided,
   deleteDataSet,
@@ -17,6 +16,7 @@ import {
   putVerdict,
   WHOLE_TASK,
 } from './change.ts';
+import type { Change } from './types.ts';
 import { replicationRefusal } from './replication-refusal.ts';
 import { afterRestart } from './restarts.ts';
 import { OK, refused } from './results.ts';

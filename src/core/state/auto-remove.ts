@@ -1,7 +1,7 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { taskRemove } from './apply-tasks.ts';
-import type { Change } from './change.ts';
+import type { Change } from './types.ts';
 
 /**
  * Removes an `autoRemove` task in the same log entry that ended or stopped it; `result` is that command's. The outcome is kept as

@@ -3,10 +3,10 @@ import { clusterSupports, FIRST_RELEASED_VERSION } from '../../model/cluster-ver
 import type { FeatureCommand } from '../../model/commands.ts';
 import { type Checked, CLOSED, Str } from '../../model/record-schemas.ts';
 import { RECORD_SCHEMAS } from '../../model/state-schemas.ts';
-import { type Catalog, defineCommand, defineRecord, type StateExtension, tableOf } from './descriptors.ts';
+import { defineCommand, defineRecord, type StateExtension, tableOf } from './descriptors.ts';
 import { CLUSTER_KEY, splitKey } from './keys.ts';
 import { OK, refused } from './results.ts';
-import type { StatePut } from './types.ts';
+import type { Catalog, StatePut } from './types.ts';
 
 // The record kinds and feature commands that this program knows.
 

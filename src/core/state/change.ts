@@ -1,5 +1,5 @@
-import { type BackupRecord, type DataSetId, type DataSetRecord, partsOfDataSet } from '../../model/backups.ts';
-import type { LogIndex, NodeId, TaskId, WallMs } from '../../model/ids.ts';
+import { type BackupRecord, type DataSetRecord, partsOfDataSet } from '../../model/backups.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type {
   ClusterEvent,
@@ -10,27 +10,12 @@ import type {
   TaskRecord,
 } from '../../model/records.ts';
 import { dataKey, decisionKey, eventKey, peerKey, slotKey, taskKey, taskMeta, verdictKey } from './keys.ts';
-import type { ClusterState, SlotRef, SlotText } from './types.ts';
+import type { Change, ClusterState, SlotRef, SlotText } from './types.ts';
 import { invalidateGroups } from './groups.ts';
 import { discardVolume } from './replicated-volumes.ts';
 
 // One command's change while it is made: the maps, their indexes and the durable puts move together, here and nowhere else.
 // Records are never changed in place (puts hand them to the store, which writes later); a new record replaces the old.
-
-export interface Change {
-  readonly state: ClusterState;
-  readonly index: LogIndex;
-  readonly by: NodeId;
-  readonly at: WallMs;
-  /** Last value per key wins. */
-  readonly puts: Map<string, unknown>;
-  readonly events: ClusterEvent[];
-  readonly tasks: Set<TaskId>;
-  readonly dataSets: Set<DataSetId>;
-  peersChanged: boolean;
-  /** The command changes several tasks, and has run `featureRefusal` on their final state already. */
-  readonly isChecked?: true;
-}
 
 export const slotText = (taskId: TaskId, slot: number): SlotText => `${taskId}/${slot}`;
 

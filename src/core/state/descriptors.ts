@@ -1,26 +1,13 @@
 import type { Static, TSchema } from 'typebox';
-import type { ApplyResult, Command, CommandMeta, FeatureCommand } from '../../model/commands.ts';
-import { type Checked, checker } from '../../model/record-schemas.ts';
-import type { Change } from './change.ts';
-import type { ClusterState } from './types.ts';
+import type { ApplyResult } from '../../model/commands.ts';
+import { checker } from '../../model/record-schemas.ts';
+import type { ApplyHook, Change, ClusterState, CommandDescriptor, RecordDescriptor } from './types.ts';
 import type { TaskId } from '../../model/ids.ts';
-import type { TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { Refusal } from './results.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 
 // How a kind of record or command is declared. One declaration covers storage, snapshots, validation, export and change notices.
-
-export interface RecordDescriptor {
-  /** Its keys are `PREFIX/ID`. */
-  readonly prefix: string;
-  /** First records version that has it. */
-  readonly since: number;
-  /** Included in `backup export --all`, and imported by `cluster restore`. */
-  readonly exported: boolean;
-  readonly schema: TSchema;
-  check(value: unknown): Checked<unknown>;
-}
 
 export interface RecordTable<T> extends RecordDescriptor {
   /** Iteration order differs between peers: a command must sort before its result depends on it. */
@@ -65,19 +52,6 @@ export function defineRecord<S extends TSchema>(definition: {
   };
 }
 
-export interface CommandDescriptor<T = unknown> {
-  readonly name: string;
-  /** First records version that has it. It is refused at proposal until the cluster is at that version. */
-  readonly since: number;
-  /** Refused when another peer forwards it: only the leader's controllers may decide it. */
-  readonly leaderOnly: boolean;
-  readonly schema: TSchema;
-  check(body: unknown): Checked<unknown>;
-  /** Deterministic, and must not throw. A refusal must leave the state unchanged, so check everything first. */
-  apply(change: Change, body: T): ApplyResult;
-  create(meta: CommandMeta, body: T): CommandMeta & FeatureCommand;
-}
-
 export function defineCommand<S extends TSchema>(definition: {
   readonly name: string;
   readonly schema: S;
@@ -97,42 +71,11 @@ export function defineCommand<S extends TSchema>(definition: {
   };
 }
 
-/** Runs after each successful command, in the same change, to keep a feature's records in step with others. Must be cheap. */
-export interface ApplyHook {
-  readonly since: number;
-  run(change: Change, command: Command): void;
-  /** May adjust the record of an accepted update that would replace the task's replicas, before it is stored. */
-  onTaskUpdate?(change: Change, before: TaskRecord, after: TaskRecord): TaskRecord;
-  /** May refuse a new or updated task before anything changes. */
-  checkTask?(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined;
-  /** What of this feature listens on a TCP port of every machine, such as `strategy web`. */
-  portOwner?(state: ClusterState, port: number): string | undefined;
-  /** The running batch job that a task belongs to. */
-  jobOf?(state: ClusterState, id: TaskId): BatchJob | undefined;
-  /** Whether this feature forbids evicting the task. */
-  neverYields?(task: TaskRecord): boolean;
-  /** The shipped files that this feature's records name, whether or not a task mounts them now. */
-  seedsInUse?(state: ClusterState): readonly string[];
-}
-
-export interface BatchJob {
-  readonly name: string;
-  readonly priority: number;
-  /** The tasks that stop when one of them is evicted. Undefined: the attempt continues, and its task moves like a service. */
-  readonly requeuedTasks: readonly TaskId[] | undefined;
-}
-
 /** What a feature adds to the replicated state machine. */
 export interface StateExtension {
   readonly records?: readonly RecordDescriptor[];
   readonly commands?: readonly CommandDescriptor[];
   readonly afterApply?: ApplyHook;
-}
-
-export interface Catalog {
-  readonly records: ReadonlyMap<string, RecordDescriptor>;
-  readonly commands: ReadonlyMap<string, CommandDescriptor>;
-  readonly hooks: readonly ApplyHook[];
 }
 
 /** The first objection of any feature to a new or updated task. */

@@ -6,9 +6,8 @@ import { LIMITS } from '../../model/limits.ts';
 import { CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
-import type { Change } from './change.ts';
 import { defineRecord } from './descriptors.ts';
-import type { ClusterState } from './types.ts';
+import type { Change, ClusterState } from './types.ts';
 
 // A replica that writes to a path of its machine stays there. Like its data, the pin belongs to the task's name and outlives the task.
 

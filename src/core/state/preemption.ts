@@ -2,11 +2,10 @@ import type { ApplyResult, Command } from '../../model/commands.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import type { TaskId } from '../../model/ids.ts';
 import type { SlotRecord, SlotState, TaskRecord } from '../../model/records.ts';
-import { type Change, type DecisionDraft, decided, putTask, withSlot } from './change.ts';
-import type { BatchJob } from './descriptors.ts';
+import { type DecisionDraft, decided, putTask, withSlot } from './change.ts';
 import { groupOwner, membersOf } from './groups.ts';
 import { refused } from './results.ts';
-import type { ClusterState } from './types.ts';
+import type { BatchJob, Change, ClusterState } from './types.ts';
 
 // The victims of an assignment are closed in its own log entry. So nobody is evicted in vain, and the room is never unreserved.
 

@@ -8,11 +8,10 @@ import { ChunkIdSchema, CLOSED, NodeIdSchema, Str, Whole } from '../../model/rec
 import type { TaskRecord } from '../../model/records.ts';
 import { REPLICATION_VERSION } from '../../model/task-replication.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
-import type { Change } from './change.ts';
 import { defineRecord } from './descriptors.ts';
 import { groupOwner } from './groups.ts';
 import { peerName } from './peer-name.ts';
-import type { ClusterState } from './types.ts';
+import type { Change, ClusterState } from './types.ts';
 
 // The records of replicated volumes, and what placement needs of them. features/replication has the commands and the safety argument.
 

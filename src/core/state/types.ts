@@ -1,6 +1,7 @@
+import type { TSchema } from 'typebox';
 import type { DataSetId, DataSetRecord } from '../../model/backups.ts';
 import type { DecodedCommand } from '../../model/command-codec.ts';
-import type { ApplyResult, Command } from '../../model/commands.ts';
+import type { ApplyResult, Command, CommandMeta, FeatureCommand } from '../../model/commands.ts';
 import type { ClusterId, LogIndex, NodeId, TaskId, WallMs } from '../../model/ids.ts';
 import type {
   ClusterEvent,
@@ -10,7 +11,9 @@ import type {
   SubmissionVerdict,
   TaskRecord,
 } from '../../model/records.ts';
-import type { Catalog } from './descriptors.ts';
+import type { Checked } from '../../model/record-schemas.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import type { Refusal } from './results.ts';
 
 // The replicated state machine: apply(state, index, command) changes the maps in place and says what changed. Everything
 // here is deterministic: the same log gives the same state, puts and results on every peer.
@@ -48,6 +51,76 @@ export interface ClusterState {
   readonly peerNames: Map<string, NodeId>;
   /** Refused and removed verdicts by the time they may be forgotten. */
   readonly forgetting: ForgetQueue;
+}
+
+export interface Change {
+  readonly state: ClusterState;
+  readonly index: LogIndex;
+  readonly by: NodeId;
+  readonly at: WallMs;
+  /** Last value per key wins. */
+  readonly puts: Map<string, unknown>;
+  readonly events: ClusterEvent[];
+  readonly tasks: Set<TaskId>;
+  readonly dataSets: Set<DataSetId>;
+  peersChanged: boolean;
+  /** The command changes several tasks, and has run `featureRefusal` on their final state already. */
+  readonly isChecked?: true;
+}
+
+export interface RecordDescriptor {
+  /** Its keys are `PREFIX/ID`. */
+  readonly prefix: string;
+  /** First records version that has it. */
+  readonly since: number;
+  /** Included in `backup export --all`, and imported by `cluster restore`. */
+  readonly exported: boolean;
+  readonly schema: TSchema;
+  check(value: unknown): Checked<unknown>;
+}
+
+export interface CommandDescriptor<T = unknown> {
+  readonly name: string;
+  /** First records version that has it. It is refused at proposal until the cluster is at that version. */
+  readonly since: number;
+  /** Refused when another peer forwards it: only the leader's controllers may decide it. */
+  readonly leaderOnly: boolean;
+  readonly schema: TSchema;
+  check(body: unknown): Checked<unknown>;
+  /** Deterministic, and must not throw. A refusal must leave the state unchanged, so check everything first. */
+  apply(change: Change, body: T): ApplyResult;
+  create(meta: CommandMeta, body: T): CommandMeta & FeatureCommand;
+}
+
+/** Runs after each successful command, in the same change, to keep a feature's records in step with others. Must be cheap. */
+export interface ApplyHook {
+  readonly since: number;
+  run(change: Change, command: Command): void;
+  /** May adjust the record of an accepted update that would replace the task's replicas, before it is stored. */
+  onTaskUpdate?(change: Change, before: TaskRecord, after: TaskRecord): TaskRecord;
+  /** May refuse a new or updated task before anything changes. */
+  checkTask?(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined;
+  /** What of this feature listens on a TCP port of every machine, such as `strategy web`. */
+  portOwner?(state: ClusterState, port: number): string | undefined;
+  /** The running batch job that a task belongs to. */
+  jobOf?(state: ClusterState, id: TaskId): BatchJob | undefined;
+  /** Whether this feature forbids evicting the task. */
+  neverYields?(task: TaskRecord): boolean;
+  /** The shipped files that this feature's records name, whether or not a task mounts them now. */
+  seedsInUse?(state: ClusterState): readonly string[];
+}
+
+export interface BatchJob {
+  readonly name: string;
+  readonly priority: number;
+  /** The tasks that stop when one of them is evicted. Undefined: the attempt continues, and its task moves like a service. */
+  readonly requeuedTasks: readonly TaskId[] | undefined;
+}
+
+export interface Catalog {
+  readonly records: ReadonlyMap<string, RecordDescriptor>;
+  readonly commands: ReadonlyMap<string, CommandDescriptor>;
+  readonly hooks: readonly ApplyHook[];
 }
 
 /** `TASKID/SLOT` */

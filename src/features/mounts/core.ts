@@ -1,6 +1,7 @@
 import { Type } from 'typebox';
 import type { FeatureCore } from '../../core/peer/feature.ts';
-import { addEvent, type Change, deleteDataSet, putDataSet } from '../../core/state/change.ts';
+import { addEvent, deleteDataSet, putDataSet } from '../../core/state/change.ts';
+import type { Change } from '../../core/state/types.ts';
 import { defineCommand, defineRecord } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
 import { type DataSetRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';

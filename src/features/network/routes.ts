@@ -1,6 +1,6 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
-import type { CommandDescriptor } from '../../core/state/descriptors.ts';
+import type { CommandDescriptor } from '../../core/state/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { CLOSED, Labels } from '../../model/record-schemas.ts';
 import { NetworkName } from '../../model/task-spec.ts';

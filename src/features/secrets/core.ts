@@ -1,6 +1,7 @@
 import { Type } from 'typebox';
 import type { FeatureCore } from '../../core/peer/feature.ts';
-import { addEvent, type Change } from '../../core/state/change.ts';
+import { addEvent } from '../../core/state/change.ts';
+import type { Change } from '../../core/state/types.ts';
 import { defineCommand } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
 import { CLOSED } from '../../model/record-schemas.ts';

@@ -4,7 +4,7 @@ import { DEFAULT_PEER_CONFIG, formCluster, makeWorld } from '../../../src/chaos/
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
-import type { CommandDescriptor } from '../../../src/core/state/descriptors.ts';
+import type { CommandDescriptor } from '../../../src/core/state/types.ts';
 import {
   applyChainCommand,
   deleteSessionCommand,

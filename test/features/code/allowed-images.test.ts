@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import type { Change } from '../../../src/core/state/change.ts';
+import type { Change } from '../../../src/core/state/types.ts';
 import { createState } from '../../../src/core/state/state.ts';
 import { allowedImages, changeAllowedImages, isAllowedImage } from '../../../src/features/code/core/allowed-images.ts';
 import { checkImageName } from '../../../src/features/code/schemas.ts';

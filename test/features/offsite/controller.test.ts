@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { createClusterView } from '../../../src/core/master/cluster-view.ts';
 import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import type { CommandDescriptor } from '../../../src/core/state/descriptors.ts';
+import type { CommandDescriptor } from '../../../src/core/state/types.ts';
 import { applyEntry, createState } from '../../../src/core/state/state.ts';
 import type { FeatureContext } from '../../../src/features/context.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';

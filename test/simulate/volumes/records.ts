@@ -1,8 +1,7 @@
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import type { CommandDescriptor } from '../../../src/core/state/descriptors.ts';
 import { replicatedVolumes, type VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
 import { apply, createState, nextGeneration } from '../../../src/core/state/state.ts';
-import type { ClusterState } from '../../../src/core/state/types.ts';
+import type { ClusterState, CommandDescriptor } from '../../../src/core/state/types.ts';
 import { replicationCore } from '../../../src/features/replication/core.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import type { Command } from '../../../src/model/commands.ts';

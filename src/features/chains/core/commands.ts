@@ -1,9 +1,9 @@
 import { Type } from 'typebox';
-import { addEvent, type Change } from '../../../core/state/change.ts';
+import { addEvent } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import { sameValue } from '../../../core/state/stable.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { CLOSED, NodeIdSchema, WallSchema } from '../../../model/record-schemas.ts';
 import { shippedRefusal } from '../../mounts/core.ts';

@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { WorkerLink } from '../../../adapters/worker/worker-link.ts';
-import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
+import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { checker } from '../../../model/record-schemas.ts';
 import { expectOk } from '../../../services/api/context.ts';

@@ -1,8 +1,7 @@
 import { Type } from 'typebox';
-import type { Change } from '../../../core/state/change.ts';
 import { defineCommand, defineRecord } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { CLOSED, NodeIdSchema, Str, Whole } from '../../../model/record-schemas.ts';
 import {
   CODE_LIMITS,

@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
-import { type ApplyHook, defineRecord } from '../../../core/state/descriptors.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import { defineRecord } from '../../../core/state/descriptors.ts';
+import type { ApplyHook, ClusterState } from '../../../core/state/types.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { HOST_PATHS_VERSION, isDataPath, isPerMachine, overlaps } from '../../../model/host-paths.ts';
 import { CLOSED } from '../../../model/record-schemas.ts';

@@ -1,7 +1,8 @@
 import { Type } from 'typebox';
 import { dataSetsOf } from '../../../core/state/apply-data.ts';
 import { taskDesire, taskRemove, taskSubmit, taskUpdate } from '../../../core/state/apply-tasks.ts';
-import { addEvent, type Change, deleteDataSet, putTask } from '../../../core/state/change.ts';
+import { addEvent, deleteDataSet, putTask } from '../../../core/state/change.ts';
+import type { Change } from '../../../core/state/types.ts';
 import { definitionVersion, EDITED_MEANWHILE } from '../../../core/state/definition-version.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';

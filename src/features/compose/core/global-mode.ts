@@ -1,7 +1,8 @@
 import { Type } from 'typebox';
 import type { ControllerContext, LeaderController } from '../../../core/peer/controllers.ts';
 import { addEvent, putTask } from '../../../core/state/change.ts';
-import { defineCommand, defineRecord, type ApplyHook } from '../../../core/state/descriptors.ts';
+import { defineCommand, defineRecord } from '../../../core/state/descriptors.ts';
+import type { ApplyHook } from '../../../core/state/types.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import { matchesConstraint, parseConstraint } from '../../../model/constraint.ts';
 import { type NodeId, taskId } from '../../../model/ids.ts';

@@ -1,10 +1,10 @@
 import { Type } from 'typebox';
 import { taskDesire, taskRemove } from '../../../core/state/apply-tasks.ts';
-import { addEvent, type Change, putTask } from '../../../core/state/change.ts';
+import { addEvent, putTask } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { type VolumeHold, volumeHolds } from '../../../core/state/volume-holds.ts';
 import { CLOSED, TaskIdSchema } from '../../../model/record-schemas.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
-import { type ApplyHook, defineCommand, defineRecord } from '../../../core/state/descriptors.ts';
+import { defineCommand, defineRecord } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { ApplyHook, ClusterState } from '../../../core/state/types.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import {
   ChunkIdSchema,

@@ -1,6 +1,5 @@
-import { addEvent, type Change, putTask } from '../../../core/state/change.ts';
-import type { ApplyHook } from '../../../core/state/descriptors.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import { addEvent, putTask } from '../../../core/state/change.ts';
+import type { ApplyHook, Change, ClusterState } from '../../../core/state/types.ts';
 import type { Command, RunReport } from '../../../model/commands.ts';
 import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';

@@ -1,6 +1,5 @@
-import type { Change } from '../../../core/state/change.ts';
 import { defineRecord } from '../../../core/state/descriptors.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import { arrayIndices } from '../model/array.ts';
 import {

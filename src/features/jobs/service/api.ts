@@ -1,4 +1,4 @@
-import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
+import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
 

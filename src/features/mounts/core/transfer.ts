@@ -1,9 +1,9 @@
 import { type Static, Type } from 'typebox';
-import { addEvent, type Change, putDataSet, putTask, withSlot } from '../../../core/state/change.ts';
+import { addEvent, putDataSet, putTask, withSlot } from '../../../core/state/change.ts';
 import { discardVolume, hasUnsavedWrites } from '../../../core/state/replicated-volumes.ts';
 import { type Refusal, refused } from '../../../core/state/results.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { type BackupRecord, type DataSetRecord, dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { taskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';

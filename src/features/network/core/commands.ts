@@ -1,9 +1,9 @@
 import { Type } from 'typebox';
 import type { FeatureCore } from '../../../core/peer/feature.ts';
-import { addEvent, type Change } from '../../../core/state/change.ts';
+import { addEvent } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { CLOSED, Labels } from '../../../model/record-schemas.ts';
 import { DEFAULT_NETWORK, isIngress, networkIssues, networkMode, networksOf } from '../../../model/task-network.ts';

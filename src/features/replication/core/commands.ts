@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import { addEvent, type Change } from '../../../core/state/change.ts';
+import { addEvent } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import {
@@ -15,7 +15,7 @@ import {
   type VolumeRecord,
 } from '../../../core/state/replicated-volumes.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
+import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import {
   DAMAGE_VERSION,

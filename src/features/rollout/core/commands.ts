@@ -1,10 +1,10 @@
 import { type Static, Type } from 'typebox';
 import { backupChoose, ownerOf } from '../../../core/state/apply-data.ts';
 import { taskUpdate } from '../../../core/state/apply-tasks.ts';
-import { addEvent, type Change, decided, putTask, WHOLE_TASK } from '../../../core/state/change.ts';
+import { addEvent, decided, putTask, WHOLE_TASK } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { backupOf, dataSetOf } from '../../../model/backups.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { LIMITS } from '../../../model/limits.ts';

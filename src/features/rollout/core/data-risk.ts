@@ -1,8 +1,7 @@
-import type { Change } from '../../../core/state/change.ts';
 import { groupOwner, membersOf } from '../../../core/state/groups.ts';
 import { pathsLeftBehind } from '../../../core/state/replicated-volumes.ts';
 import { sameValue } from '../../../core/state/stable.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { backupOf, type ChunkId, type DataSetId } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { SAFE_ROLLBACK_VERSION } from '../../../model/first-check.ts';

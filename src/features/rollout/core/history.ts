@@ -1,6 +1,6 @@
 import { backupPin } from '../../../core/state/apply-retention.ts';
-import { type Change, putDataSet } from '../../../core/state/change.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import { putDataSet } from '../../../core/state/change.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { type BackupRecord, backupOf, type ChunkId, type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';

@@ -1,5 +1,6 @@
 import { continueFrom, ownerOf } from '../../../core/state/apply-data.ts';
-import { type Change, putTask, withSlot } from '../../../core/state/change.ts';
+import { putTask, withSlot } from '../../../core/state/change.ts';
+import type { Change } from '../../../core/state/types.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { KeptData } from './data-risk.ts';
 

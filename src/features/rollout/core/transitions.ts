@@ -1,5 +1,5 @@
-import { type Change, putTask } from '../../../core/state/change.ts';
-import type { ApplyHook } from '../../../core/state/descriptors.ts';
+import { putTask } from '../../../core/state/change.ts';
+import type { ApplyHook, Change } from '../../../core/state/types.ts';
 import { newestBackup } from '../../../model/backups.ts';
 import { replacesImage } from '../../../model/image-pin.ts';
 import type { HeldVersion, TaskRecord, UpdateStatus } from '../../../model/records.ts';

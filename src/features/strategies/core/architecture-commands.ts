@@ -1,8 +1,8 @@
 import { Type } from 'typebox';
-import { addEvent, type Change } from '../../../core/state/change.ts';
+import { addEvent } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import { CLOSED } from '../../../model/record-schemas.ts';
 import { removeSeeds, shippedRefusal } from '../../mounts/core.ts';

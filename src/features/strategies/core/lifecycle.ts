@@ -1,7 +1,7 @@
 import { taskDesire } from '../../../core/state/apply-tasks.ts';
-import { addEvent, type Change } from '../../../core/state/change.ts';
+import { addEvent } from '../../../core/state/change.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';

@@ -1,8 +1,8 @@
 import { type Static, Type } from 'typebox';
-import { addEvent, type Change } from '../../../core/state/change.ts';
+import { addEvent } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { CLOSED, Null } from '../../../model/record-schemas.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { chains } from '../../chains/core.ts';

@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
-import { addEvent, type Change } from '../../../core/state/change.ts';
+import { addEvent } from '../../../core/state/change.ts';
+import type { Change } from '../../../core/state/types.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import { OK, refused } from '../../../core/state/results.ts';

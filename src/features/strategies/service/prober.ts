@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
-import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
+import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';

@@ -1,6 +1,5 @@
 import { Type } from 'typebox';
-import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { ClusterState, CommandDescriptor } from '../../../core/state/types.ts';
 import { parseConstraint } from '../../../model/constraint.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { didYouMean } from '../../../model/suggest.ts';
