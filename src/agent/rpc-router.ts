@@ -8,7 +8,8 @@ import { METHOD_WAITING, type WaitingTasksAsker } from '../services/remote/waiti
 import { bytePipe } from '../driver/byte-pipe.ts';
 import type { RpcHandler } from '../services/feature-service.ts';
 
-const noMethod = (method: string): TaskOrgError => new TaskOrgError('not_found', `no method ${method.slice(0, 64)}`);
+const noMethod = (method: string): TaskOrgError =>
+  new TaskOrgError('not_found', `no method ${method.slice(0, 64)}`, { kind: 'unknown_method' });
 
 /** What other peers ask of this one, each method handed to the part that knows it. */
 export function createRpcRouter(parts: {

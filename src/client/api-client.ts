@@ -6,6 +6,7 @@ import { type ErrorCode, type FieldIssue, TaskOrgError } from '../model/errors.t
 import { readTextFile } from '../adapters/host/text-file.ts';
 import { type Context, findContext } from './contexts.ts';
 import { defaultDataDir } from './local-peer.ts';
+import { receivedKind } from '../model/released/error-texts.ts';
 
 // The client's line to its peer: HTTP over the Unix socket in the data directory, or where TASKORG_HOST points.
 
@@ -248,9 +249,10 @@ async function readAll(response: IncomingMessage): Promise<string> {
 function errorOf(text: string, status: number): TaskOrgError {
   try {
     const { error } = JSON.parse(text) as {
-      error: { code: ErrorCode; message: string; hint?: string; details?: FieldIssue[] };
+      error: { code: ErrorCode; kind?: string; message: string; hint?: string; details?: FieldIssue[] };
     };
     return new TaskOrgError(error.code, error.message, {
+      kind: receivedKind(error.code, error.message, error.kind),
       ...(error.hint === undefined ? {} : { hint: error.hint }),
       details: error.details ?? [],
     });

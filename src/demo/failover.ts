@@ -179,8 +179,7 @@ export class FailoverDemo {
               `${nodeName(node)} is the first to suspect ${e.subject}: ${e.message.replace(/^[^(]*\(|\)$/g, '').replace(/; asked .*$/, '')}`,
             );
           if (e.type === 'node.dead') note(e.at, `dead${node}`, `${nodeName(node)} holds ${e.subject} dead`);
-          if (masterKilled && e.type === 'role' && e.message.includes('is leader'))
-            note(e.at, 'master', `${nodeName(node)} is the new master`);
+          if (masterKilled && e.role === 'leader') note(e.at, 'master', `${nodeName(node)} is the new master`);
         });
         return response;
       }),

@@ -9,9 +9,6 @@ const CLUSTER_FAULTS: ReadonlySet<ErrorCode> = new Set([
   'no_quorum',
 ]);
 
-/** How the engine reports a command or user that the image lacks. */
-const TASK_FAULT = /exec: \\?"|unable to find (user|group)|no command specified/i;
-
 /** Whether a failed start may succeed on another machine. Unknown causes count as the machine's: trying elsewhere costs little. */
-export const isMachineFault = ({ code, message }: TaskOrgError): boolean =>
-  !CLUSTER_FAULTS.has(code) && !TASK_FAULT.test(message);
+export const isMachineFault = ({ code, kind }: TaskOrgError): boolean =>
+  !CLUSTER_FAULTS.has(code) && kind !== 'bad_command';

@@ -97,13 +97,9 @@ function readFile(file: ConfigSources['file'], values: Values, issues: ConfigIss
     issues.push({ path: '', origin: file.path, message: `holds more than one document (${file.path})` });
   if (document === undefined) return;
   const at = document.placeOf;
-  const wrong = checkValue(PeerConfigSchema, document.value).filter((i) => !isMissing(i, document.value));
+  const wrong = checkValue(inFile(PeerConfigSchema), document.value);
   for (const issue of wrong)
-    issues.push({
-      ...issue,
-      origin: at(issue.path),
-      message: `${issue.message}${elsewhere(issue)} (${at(issue.path)})`,
-    });
+    issues.push({ ...issue, origin: at(issue.path), message: `${issue.message} (${at(issue.path)})` });
   for (const k of KEYS) {
     const value = lookUp(document, k.key);
     if (
@@ -114,17 +110,12 @@ function readFile(file: ConfigSources['file'], values: Values, issues: ConfigIss
   }
 }
 
-/** Every key has a default, so a missing one is not an issue. */
-function isMissing(issue: FieldIssue, document: unknown): boolean {
-  return issue.message.startsWith('is required') && isRecord(document);
-}
-
-/** An unknown key may stand in the wrong section. */
-function elsewhere(issue: FieldIssue): string {
-  if (!issue.message.startsWith('unknown field') || issue.message.includes('did you mean')) return '';
-  const name = issue.path.split('.').at(-1) ?? '';
-  const home = KEYS.find((k) => k.key.split('.').at(-1) === name);
-  return home === undefined ? '' : ` (did you mean ${home.key}?)`;
+/** A section as a file may write it: every key has a default, and an unknown key may belong to another section. */
+function inFile(schema: TSchema & { readonly properties?: Record<string, TSchema> }): TSchema {
+  if (schema.properties === undefined) return schema;
+  const properties = Object.fromEntries(Object.entries(schema.properties).map(([name, node]) => [name, inFile(node)]));
+  const pathOf = (name: string) => KEYS.find(({ key }) => key.split('.').at(-1) === name.split('.').at(-1))?.key;
+  return { ...schema, properties, required: [], pathOf };
 }
 
 function lookUp(document: SourceDocument, key: string): unknown {

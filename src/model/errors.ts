@@ -32,7 +32,33 @@ export type ErrorCode =
   | 'aborted'
   | 'internal';
 
+const KINDS = [
+  /** A system call failed because a disk is full, read-only or broken. */
+  'disk_error',
+  /** The chunk store has reached its quota. */
+  'over_quota',
+  /** No other machine stored a backup. */
+  'no_holder',
+  /** The image lacks the task's command or user. */
+  'bad_command',
+  /** The peer is not in the allow-list. */
+  'not_listed',
+  /** The peer does not have this RPC method. */
+  'unknown_method',
+  /** The name is a schedule's, not a job's. */
+  'is_schedule',
+  /** The `details` are fields of an architecture, not of the document that uses it. */
+  'in_architecture',
+] as const;
+/** Tells apart failures that have the same code, where a caller acts on the difference. */
+export type ErrorKind = (typeof KINDS)[number];
+export const knownKind = (value: unknown): ErrorKind | undefined => KINDS.find((kind) => kind === value);
+
+const MAX_CAUSE_DEPTH = 8;
+
 export interface ErrorOptionsEx {
+  /** By default that of the `cause`. */
+  readonly kind?: ErrorKind | undefined;
   readonly hint?: string;
   readonly retryable?: boolean;
   readonly cause?: unknown;
@@ -48,6 +74,7 @@ export interface FieldIssue {
 
 export class TaskOrgError extends Error {
   readonly code: ErrorCode;
+  readonly kind: ErrorKind | undefined;
   readonly retryable: boolean;
   readonly hint: string | undefined;
   readonly details: readonly FieldIssue[];
@@ -55,10 +82,27 @@ export class TaskOrgError extends Error {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });
     this.name = 'TaskOrgError';
     this.code = code;
+    this.kind = options.kind ?? kindOf(options.cause);
     this.retryable = options.retryable ?? false;
     this.hint = options.hint;
     this.details = options.details ?? [];
   }
+}
+
+/** The error itself and all that led to it, outermost first. */
+export function causesOf(error: unknown, depth = 0): (Error & { readonly code?: string })[] {
+  if (!(error instanceof Error) || depth > MAX_CAUSE_DEPTH) return [];
+  const causes: unknown[] = error instanceof AggregateError ? error.errors : [error.cause];
+  return [error, ...causes.flatMap((cause) => causesOf(cause, depth + 1))];
+}
+
+/** Whether a system error with one of these codes led to the error. */
+export const hasErrno = (error: unknown, ...codes: string[]): boolean =>
+  causesOf(error).some(({ code = '' }) => codes.includes(code));
+
+function kindOf(cause: unknown): ErrorKind | undefined {
+  const kind = cause instanceof Error && 'kind' in cause ? knownKind(cause.kind) : undefined;
+  return kind ?? (hasErrno(cause, 'ENOSPC', 'EDQUOT', 'EROFS', 'EIO') ? 'disk_error' : undefined);
 }
 
 export function toTaskOrgError(cause: unknown): TaskOrgError {

@@ -32,6 +32,8 @@ interface Node {
   readonly names?: string;
   /** Old or foreign names of properties, each with what to write instead. */
   readonly aliases?: Readonly<Record<string, string>>;
+  /** Of an unknown property that resembles no known one: its path, if it belongs elsewhere in the document. */
+  readonly pathOf?: (key: string) => string | undefined;
 }
 
 /** Most issues reported for one document: a wrong file should not print a book. */
@@ -149,7 +151,8 @@ function checkObject(schema: Node, value: Record<string, unknown>, path: string,
 function unknownKey(schema: Node, key: string, known: readonly string[]): string {
   const alias = schema.aliases !== undefined && Object.hasOwn(schema.aliases, key) ? schema.aliases[key] : undefined;
   const hint = alias === undefined ? didYouMean(key, known) : ` (write ${alias})`;
-  return `unknown field ${describeValue(key)}${hint}`;
+  const path = hint === '' ? schema.pathOf?.(key) : undefined;
+  return `unknown field ${describeValue(key)}${path === undefined ? hint : ` (did you mean ${path}?)`}`;
 }
 
 function checkString(schema: Node, value: unknown, wrong: (expected?: string) => undefined): undefined {

@@ -6,6 +6,7 @@ import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import { isEngineGone } from './engine-outage.ts';
 import type { StoppedContainers } from './stopped-containers.ts';
+import { hasErrno } from '../../model/errors.ts';
 
 const AGAIN_MS = 500;
 /** Attempts, each with a kill, before an engine that is gone is no longer waited for: containerd may still finish a start. */
@@ -14,7 +15,7 @@ const ATTEMPTS_WITHOUT_ENGINE = 16;
 /** The engine failed because of its disk, or that disk is read-only. */
 export function isDiskRefusal(error: unknown): boolean {
   // Node's own errors come from moving a layer, which may then be half done. Its data must not be backed up in that state.
-  if (/\b(ENOSPC|EDQUOT|EIO)\b/.test(String(error))) return false;
+  if (hasErrno(error, 'ENOSPC', 'EDQUOT', 'EIO')) return false;
   return /no space left|quota exceeded|read-only file system|input\/output error/i.test(String(error));
 }
 

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import { Agent } from 'node:http';
 import type { Duplex, Readable, Writable } from 'node:stream';
 import Docker from 'dockerode';
-import { TaskOrgError } from '../../model/errors.ts';
+import { type ErrorKind, TaskOrgError } from '../../model/errors.ts';
 
 // The connection under `dockerClient`: dockerode's modem with timeouts, cancellation and our errors.
 // Paths carry no version: every engine from 1.41 on
@@ -29,13 +29,18 @@ export interface Call {
   readonly newConnection?: boolean;
 }
 
+/** How the engine reports a command or user that the image lacks. */
+const BAD_COMMAND = /exec: \\?"|unable to find (user|group)|no command specified/i;
+
 /** An answer of the engine other than success. */
 export class EngineError extends Error {
   readonly status: number;
+  readonly kind: ErrorKind | undefined;
   constructor(status: number, message: string) {
     super(message);
     this.name = 'EngineError';
     this.status = status;
+    this.kind = BAD_COMMAND.test(message) ? 'bad_command' : undefined;
   }
 }
 

@@ -1,5 +1,5 @@
 import { readFileSync, statSync } from 'node:fs';
-import { type ErrorCode, TaskOrgError } from '../../model/errors.ts';
+import { causesOf, type ErrorCode, TaskOrgError } from '../../model/errors.ts';
 import type { DiskRefusal } from '../../ports/store.ts';
 
 const UNUSABLE = new Set([
@@ -24,6 +24,17 @@ function chain(error: unknown): { codes: Set<string>; text: string } {
   }
   return { codes, text: texts.join(': ') || String(error) };
 }
+
+const SYSTEM_TEXTS = { ENOSPC: /no space left/i, EDQUOT: /quota exceeded/i, EROFS: /read-only file system/i };
+
+/** The codes of the system errors that led to an error, including those that LevelDB keeps only as text. */
+export const systemCodes = (error: unknown): string[] =>
+  causesOf(error)
+    .filter((cause) => !(cause instanceof TaskOrgError))
+    .flatMap(({ code = '', message }) => [
+      code,
+      ...Object.entries(SYSTEM_TEXTS).flatMap(([name, text]) => (text.test(message) ? name : [])),
+    ]);
 
 export function isCorruption(error: unknown): boolean {
   const { codes, text } = chain(error);

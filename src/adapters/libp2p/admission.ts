@@ -6,6 +6,7 @@ import { ADMISSION_LABEL, errorCode } from '../../model/wire.ts';
 import type { FrameChannel } from './frame-channel.ts';
 import { FrameError } from './frame-reader.ts';
 import { decodePeerInfo, encodePeerInfo, type PeerInfo } from './peer-info.ts';
+import { NOT_LISTED, receivedKind } from '../../model/released/error-texts.ts';
 
 // Admission: run by the dialler of a connection before any other protocol is open on it. Noise has proven the PeerIds;
 // here both ends prove that they hold the same key, from the cluster's secret (members) or an invitation (joining):
@@ -155,7 +156,7 @@ export async function proveAsListener(
 }
 
 /** The refusal that tells a proven member that it was removed. */
-export const NOT_LISTED = 'not in the allow-list';
+export const notListed = (): TaskOrgError => new TaskOrgError('not_admitted', NOT_LISTED, { kind: 'not_listed' });
 
 /**
  * After the proofs of two members: each says `ok` once the other stands in its allow-list, `held` while it does not yet.
@@ -213,7 +214,8 @@ export class RemoteRefusal extends TaskOrgError {}
 export function throwIfRefused(message: Readonly<Record<string, unknown>>): void {
   if (message.t !== 'refused') return;
   const reason = typeof message.r === 'string' ? message.r.slice(0, 512) : 'no reason given';
-  throw new RemoteRefusal(errorCode(message.c), reason, { retryable: message.x === true });
+  const code = errorCode(message.c);
+  throw new RemoteRefusal(code, reason, { kind: receivedKind(code, reason), retryable: message.x === true });
 }
 
 /** Decodes one frame into a plain map. Throws FrameError('malformed'). */

@@ -59,7 +59,7 @@ export async function race(
     } catch (cause) {
       failures.push({
         address,
-        refused: isRefused(cause),
+        refused: (cause as NodeJS.ErrnoException | undefined)?.code === 'ECONNREFUSED',
         message: cause instanceof Error ? cause.message : String(cause),
       });
     } finally {
@@ -93,9 +93,4 @@ export async function race(
     signal.removeEventListener('abort', onAbort);
     clearTimeout(timer);
   }
-}
-
-function isRefused(cause: unknown): boolean {
-  if (!(cause instanceof Error)) return false;
-  return (cause as NodeJS.ErrnoException).code === 'ECONNREFUSED' || cause.message.includes('ECONNREFUSED');
 }

@@ -16,6 +16,7 @@ import { deadline } from './deadline.ts';
 import { FrameError, FrameReader, readUint32, type StreamData } from './frame-reader.ts';
 import { lazyWindow } from './lazy-window.ts';
 import { SendQueue } from './send-queue.ts';
+import { receivedKind } from '../../model/released/error-texts.ts';
 
 // The one long-lived stream between two peers: messages by channel, requests with ids, any number in flight.
 
@@ -297,10 +298,11 @@ export class FramedStream {
   }
 }
 
-/** An error as it crosses the wire: code, message, hint, retryable. Stack and cause stay at home. */
+/** An error as it crosses the wire: code, kind, message, hint, retryable. Stack and cause stay at home. */
 export function encodeError(error: TaskOrgError): Uint8Array {
   return encode({
     code: error.code,
+    ...(error.kind && { kind: error.kind }),
     message: error.message.slice(0, 1024),
     hint: error.hint?.slice(0, 1024) ?? null,
     retryable: error.retryable,
@@ -309,8 +311,10 @@ export function encodeError(error: TaskOrgError): Uint8Array {
 
 export function decodeError(payload: Uint8Array): TaskOrgError {
   try {
-    const { code, message, hint, retryable } = decode(payload) as Record<string, unknown>;
-    return new TaskOrgError(errorCode(code), typeof message === 'string' ? message : 'the peer gave no reason', {
+    const { code, kind, message, hint, retryable } = decode(payload) as Record<string, unknown>;
+    const text = typeof message === 'string' ? message : 'the peer gave no reason';
+    return new TaskOrgError(errorCode(code), text, {
+      kind: receivedKind(errorCode(code), text, kind),
       retryable: retryable === true,
       ...(typeof hint === 'string' ? { hint } : {}),
     });

@@ -10,7 +10,7 @@ import {
   type AdmissionMode,
   agree,
   invitationKey,
-  NOT_LISTED,
+  notListed,
   type Parties,
   proveAsDialler,
   proveAsListener,
@@ -136,7 +136,7 @@ export class AdmissionGate {
     for (const visitor of [...this.#visitors.values()]) {
       if (this.#hooks.isKnown(visitor.peer)) visitor.hold.resolve();
       else if (visitor.heldBy !== null && !this.#hooks.keys().some((key) => key.current && key.id === visitor.heldBy))
-        visitor.hold.reject(new TaskOrgError('not_admitted', NOT_LISTED));
+        visitor.hold.reject(notListed());
       else if (visitor.state === 'accepted' || visitor.state === 'admitted') this.#drop(visitor, 'struck_off');
     }
   }
@@ -240,7 +240,7 @@ export class AdmissionGate {
       proven = true;
       await this.#settle(visitor, channel, key, remote);
     } catch (cause) {
-      if (proven && cause instanceof TaskOrgError && cause.message === NOT_LISTED && this.#hooks.isKnown(visitor.peer))
+      if (proven && cause instanceof TaskOrgError && cause.kind === 'not_listed' && this.#hooks.isKnown(visitor.peer))
         this.#hooks.onStruck(visitor.peer);
       this.#refused(visitor, channel, cause);
     }
@@ -249,7 +249,7 @@ export class AdmissionGate {
   async #settle(visitor: Visitor, channel: FrameChannel, key: AdmissionKey, remote: PeerInfo): Promise<void> {
     // A removed peer may still know an older secret: only the current one buys time outside the allow-list.
     if (this.#hooks.isKnown(visitor.peer)) visitor.hold.resolve();
-    else if (!key.current) visitor.hold.reject(new TaskOrgError('not_admitted', NOT_LISTED));
+    else if (!key.current) visitor.hold.reject(notListed());
     else visitor.heldBy = key.id;
     const prolong = (): void => {
       if (visitor.prolonged) return;

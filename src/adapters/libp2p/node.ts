@@ -4,7 +4,7 @@ import { tcp } from '@libp2p/tcp';
 import { yamux } from '@libp2p/yamux';
 import type { Multiaddr } from '@multiformats/multiaddr';
 import { createLibp2p } from 'libp2p';
-import { TaskOrgError } from '../../model/errors.ts';
+import { hasErrno, TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { RawConnection, PreAuthLimits } from './pre-auth-limits.ts';
 import { encryption } from './encryption.ts';
@@ -93,13 +93,20 @@ export async function createNode(options: {
   return { libp2p, components };
 }
 
+/** libp2p keeps the system errors of its listeners only as text. */
+const listenErrors = (text: string): Error[] =>
+  [...text.matchAll(/\b(E[A-Z]+): (?:address not available (\S+?)(?::\d+)?$)?/gm)].map(([line, code, address]) =>
+    Object.assign(new Error(line), { code, address }),
+  );
+
 /** Starts it. Throws port_in_use or invalid_input for addresses it cannot listen on. */
 export async function startNode(node: BuiltNode, listen: readonly string[]): Promise<void> {
   try {
     await node.libp2p.start();
-  } catch (cause) {
-    const message = cause instanceof Error ? cause.message : String(cause);
-    if (message.includes('EADDRINUSE')) {
+  } catch (error) {
+    const message = error instanceof Error ? error.message : String(error);
+    const cause = new AggregateError([error, ...listenErrors(message)], message);
+    if (hasErrno(cause, 'EADDRINUSE')) {
       throw new TaskOrgError('port_in_use', `another program listens on ${listen.join(', ')}`, {
         hint: 'Choose another address with --listen (port 0 takes any free one), or stop the other program.',
         cause,

@@ -17,6 +17,7 @@ export type FromWorker =
 
 interface SentError {
   readonly code: string;
+  readonly kind: TaskOrgError['kind'];
   readonly message: string;
   readonly hint: string | undefined;
   readonly retryable: boolean;
@@ -24,13 +25,14 @@ interface SentError {
 }
 
 /** Structured clone would keep only an error's message and stack. */
-export const packError = ({ code, message, hint, retryable, details }: TaskOrgError): SentError => ({
+export const packError = ({ code, kind, message, hint, retryable, details }: TaskOrgError): SentError => ({
   code,
+  kind,
   message,
   hint,
   retryable,
   details,
 });
 
-export const unpackError = ({ code, message, hint, retryable, details }: SentError): TaskOrgError =>
-  new TaskOrgError(errorCode(code), message, { retryable, details, ...(hint === undefined ? {} : { hint }) });
+export const unpackError = ({ code, kind, message, hint, retryable, details }: SentError): TaskOrgError =>
+  new TaskOrgError(errorCode(code), message, { kind, retryable, details, ...(hint === undefined ? {} : { hint }) });

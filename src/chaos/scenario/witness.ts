@@ -5,7 +5,7 @@ import { freezerOf, isFrozen } from '../../adapters/process/fence-target.ts';
 import { type ReplicaName, parseReplicaId } from '../../core/reconcile/replica-id.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { followFile } from './follow-file.ts';
-import { EngineApi, type EngineEvent } from './hosts/engine-api.ts';
+import { EngineApi, type EngineEvent, EngineRefusal } from './hosts/engine-api.ts';
 import { BUSYBOX_IMAGE } from './hosts/image.ts';
 import type { RunBook, RunIdentity } from './run-book.ts';
 import type { TaskDocument } from './types.ts';
@@ -217,7 +217,7 @@ async function containerState(api: EngineApi, id: string): Promise<ContainerStat
   try {
     return ((await api.call('GET', `/containers/${id}/json`)) as { State: ContainerState }).State;
   } catch (error) {
-    if (String(error).includes(': 404 ')) return undefined;
+    if (error instanceof EngineRefusal && error.status === 404) return undefined;
     throw error;
   }
 }

@@ -17,6 +17,7 @@ export interface TextStack extends StackDraft {
   readonly services: string[];
   readonly values: StackValue[];
   readonly warnings: string[];
+  readonly unsetVariables: ReadonlyMap<string, string>;
 }
 
 /** A stack from Compose text alone. Pure: it reads neither this machine's files nor its environment. Throws invalid_input. */
@@ -47,5 +48,6 @@ export function stackFromText(
     services: [...project.allServices.keys()],
     values,
     warnings: [...diagnostics.warnings],
+    unsetVariables: diagnostics.unsetVariables,
   };
 }

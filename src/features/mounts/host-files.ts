@@ -1,7 +1,7 @@
 import { lstat, realpath } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { TaskOrgError } from '../../model/errors.ts';
+import { hasErrno, TaskOrgError } from '../../model/errors.ts';
 import { isWithin } from '../../model/host-access.ts';
 import { readManifest } from './manifest.ts';
 
@@ -59,7 +59,7 @@ async function findWriter(paths: readonly string[]): Promise<{ path: string; nam
   const { EngineApi } = await import('../../adapters/docker/engine-api.ts');
   const docker = dockerClient(new EngineApi(), { signal: AbortSignal.timeout(ENGINE_TIMEOUT_MS) });
   const containers = await docker.listContainers().catch((cause: Error) => {
-    if (/ENOENT|ECONNREFUSED/.test(`${cause.message} ${(cause.cause as Error | undefined)?.message}`)) return [];
+    if (hasErrno(cause, 'ENOENT', 'ECONNREFUSED')) return [];
     throw new TaskOrgError(
       'refused',
       `cannot tell whether a container writes to ${paths.join(', ')}: ${cause.message}`,

@@ -44,9 +44,6 @@ export const PROBE_PORT = 7454;
 /** Asks whether a machine has set up the service network. */
 export const METHOD_IS_CONNECTED = 'network.is-connected';
 
-/** Marks the service network's entries among a machine's problems. */
-export const PROBLEM_PREFIX = 'service network: ';
-
 /** The cluster-wide values that a peer's settings name. */
 export const initialConfig = ({ network: { domain, range, transport, port } }: PeerSettings): NetworkConfig => ({
   ...(domain !== '' && { domain }),

@@ -7,10 +7,11 @@ import type { FeatureContext } from '../context.ts';
 import { configure } from './core/commands.ts';
 import { type Service, serviceDirectory } from './core/directory.ts';
 import { configOf } from './core/records.ts';
-import { initialConfig, METHOD_IS_CONNECTED, PROBLEM_PREFIX } from './model.ts';
+import { initialConfig, METHOD_IS_CONNECTED } from './model.ts';
 import { networkRoutes } from './routes.ts';
 import type { ClosedPort } from './schemas.ts';
 import { coalesce } from './service/coalesce.ts';
+import { NETWORK_PROBLEM_PREFIX } from '../../model/released/error-texts.ts';
 
 const MAX_PROBLEMS = 16;
 
@@ -58,7 +59,9 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
     closedPorts: async () => reconciler?.closedPorts() ?? [],
     routes: (app, api) => networkRoutes(app, api, directory),
     problems: () =>
-      [...refusals, ...(reconciler?.problems ?? [])].slice(0, MAX_PROBLEMS).map((problem) => PROBLEM_PREFIX + problem),
+      [...refusals, ...(reconciler?.problems ?? [])]
+        .slice(0, MAX_PROBLEMS)
+        .map((problem) => NETWORK_PROBLEM_PREFIX + problem),
     preStart: async (replica, { signal, beforeRun }) => {
       if (reconciler !== undefined) return reconciler.attach(replica, signal, beforeRun);
       if (replica.spec.address === undefined) return replica;

@@ -8,7 +8,8 @@ import { Null } from '../../model/record-schemas.ts';
 import { BUILT_IN_NETWORKS } from './core/commands.ts';
 import type { Service } from './core/directory.ts';
 import { configOf, domainOf, machines, networks, subnetOf } from './core/records.ts';
-import { PROBLEM_PREFIX, Transport } from './model.ts';
+import { Transport } from './model.ts';
+import { networkProblemsIn } from '../../model/released/error-texts.ts';
 
 const OptionalText = Null(Type.String());
 
@@ -76,10 +77,7 @@ function networkProblems({ problems = [], faults = [] }: Partial<NodeFacts> = {}
   const own = faults.filter(
     ({ kind, affects }) => kind.startsWith('tunnel') || affects.some((one) => one !== 'storage'),
   );
-  return [
-    ...problems.filter((one) => one.startsWith(PROBLEM_PREFIX)).map((one) => one.slice(PROBLEM_PREFIX.length)),
-    ...own.map(describeFault),
-  ];
+  return [...networkProblemsIn(problems), ...own.map(describeFault)];
 }
 
 export function viewStatus(

@@ -10,8 +10,6 @@ import { whatIfView } from './task-data.ts';
 /** The last pass brings what was written during the one before: no more are made once one was as quick as that. */
 const PASSES = 4;
 const QUICK_MS = 1_000;
-/** Shortages that the other machines have, or probably share. Only the message tells, also from an earlier release. */
-const NOT_ONLY_LOCAL = /no other machine stored|of its quota/;
 
 /**
  * Restores the slot's data on the target while the replica still runs, so that the downtime covers only the last changes. `to`
@@ -37,7 +35,9 @@ export async function prefetchForMove(
       const isBackedUp = await data.backUpNow(set, state.node, signal).then(
         () => true,
         (error: unknown) => {
-          if (toTaskOrgError(error).code !== 'disk_full' || NOT_ONLY_LOCAL.test(String(error))) throw error;
+          const { code, kind } = toTaskOrgError(error);
+          // The other machines have these shortages, or probably share them.
+          if (code !== 'disk_full' || kind === 'no_holder' || kind === 'over_quota') throw error;
           return false;
         },
       );

@@ -236,6 +236,7 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
             index: 0,
             at: ctx.clock.wall(),
             type: 'role',
+            role: notice.role,
             subject: nodeName(peer, ctx.self),
             message: `term ${notice.term}: this peer is ${notice.role}; master ${notice.leader === null ? 'unknown' : nodeName(peer, notice.leader)}`,
           });

@@ -319,9 +319,10 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body, id)), id);
       const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
       const { peer } = ctx.driver;
+      const ofReplication = replicationWarnings(peer, submission.spec);
       const warnings = [
         ...reusedVolumeWarnings(peer.state().tasks.values(), submission.spec),
-        ...replicationWarnings(peer, submission.spec),
+        ...ofReplication,
         ...socketWarnings(submission.spec),
       ];
       return {
@@ -329,7 +330,7 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
         name: submission.spec.name,
         status: 'accepted',
         index,
-        ...(warnings.length > 0 ? { warnings } : {}),
+        ...(warnings.length > 0 ? { warnings, replicationWarnings: ofReplication } : {}),
       };
     },
   );

@@ -264,6 +264,7 @@ export const EventView = Type.Object({
   type: Type.String(),
   subject: Type.String(),
   message: Type.String(),
+  role: Type.Optional(Type.String({ description: "of a role event: the peer's new role, such as leader" })),
   restore: Type.Optional(RestoreReportView),
 });
 export type EventView = Static<typeof EventView>;
@@ -273,6 +274,7 @@ export const SubmitView = Type.Object({
   name: Type.String(),
   status: Type.String({ description: 'accepted | published' }),
   warnings: Type.Optional(Type.Array(Type.String())),
+  replicationWarnings: Type.Optional(Type.Array(Type.String(), { description: 'those of warnings about replication' })),
   index: Type.Number(),
 });
 export type SubmitView = Static<typeof SubmitView>;
@@ -295,6 +297,7 @@ export type StatsView = Static<typeof StatsView>;
 export const ErrorView = Type.Object({
   error: Type.Object({
     code: Type.String(),
+    kind: Type.Optional(Type.String({ description: 'tells apart some failures that have the same code' })),
     message: Type.String(),
     hint: Type.Optional(Type.String()),
     details: Type.Array(Type.Object({ path: Type.String(), message: Type.String() })),

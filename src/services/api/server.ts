@@ -76,6 +76,7 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
     void reply.status(STATUS[error.code] ?? 500).send({
       error: {
         code: error.code,
+        kind: error.kind,
         message: error.message,
         ...(error.hint ? { hint: error.hint } : {}),
         details: error.details,

@@ -1,4 +1,4 @@
-import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { type ErrorCode, knownKind, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { frame, splitFrames } from '../../model/framing.ts';
 
 // Frames of logs and exec streams, the same between peers and between client and peer:
@@ -20,19 +20,22 @@ export function encodeFrame(kind: FrameKind, body: Uint8Array | string = new Uin
   return frame(typeof body === 'string' ? new TextEncoder().encode(body) : body, new Uint8Array([kind]));
 }
 
-/** The last frame of a stream that failed: JSON `{code, message, hint?}`. */
+/** The last frame of a stream that failed: JSON `{code, kind?, message, hint?}`. */
 export function encodeError(cause: unknown): Uint8Array {
-  const { code, message, hint } = toTaskOrgError(cause);
-  return encodeFrame(FRAME.error, JSON.stringify({ code, message, ...(hint === undefined ? {} : { hint }) }));
+  const { code, kind, message, hint } = toTaskOrgError(cause);
+  return encodeFrame(FRAME.error, JSON.stringify({ code, kind, message, hint }));
 }
 
 /** The error of an error frame; whatever else stands in it is taken as its message. */
 export function errorOfFrame(body: Uint8Array): TaskOrgError {
   const text = new TextDecoder().decode(body);
   try {
-    const e = JSON.parse(text) as { code?: unknown; message?: unknown; hint?: unknown };
+    const e = JSON.parse(text) as { code?: unknown; kind?: unknown; message?: unknown; hint?: unknown };
     if (typeof e.code === 'string' && typeof e.message === 'string')
-      return new TaskOrgError(e.code as ErrorCode, e.message, typeof e.hint === 'string' ? { hint: e.hint } : {});
+      return new TaskOrgError(e.code as ErrorCode, e.message, {
+        kind: knownKind(e.kind),
+        ...(typeof e.hint === 'string' && { hint: e.hint }),
+      });
   } catch {
     // Falls through to the text itself.
   }

@@ -135,7 +135,12 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
 
 export function notStored(name: string, cause: unknown): TaskOrgError {
   const { code, message, retryable, hint = `check ${name}: task-org node ls` } = toTaskOrgError(cause);
-  return new TaskOrgError(code, `no other machine stored the backup; ${name}: ${message}`, { retryable, hint, cause });
+  return new TaskOrgError(code, `no other machine stored the backup; ${name}: ${message}`, {
+    kind: 'no_holder',
+    retryable,
+    hint,
+    cause,
+  });
 }
 
 async function waitAtMost(clock: Clock, work: Promise<unknown>, ms: number): Promise<void> {

@@ -92,6 +92,7 @@ function full(usage: ChunkUsage): TaskOrgError {
       ? `no new data is stored: ${gib(usage.freeBytes)} of the disk are free, ${gib(usage.ballastBytes)} are kept free`
       : `no new data is stored: the store uses ${gib(usage.usedBytes)} of its quota of ${gib(usage.quotaBytes)}`,
     {
+      kind: byBallast ? undefined : 'over_quota',
       retryable: true,
       hint: byBallast
         ? 'free some space on the disk of the data directory, or lower data.keepFree; data that is there is unharmed'

@@ -206,7 +206,9 @@ class PartCheck {
     if (stat === undefined) return 'is missing';
     if (stat.kind !== (entry.kind === 'same' ? 'file' : entry.kind)) return 'has another type';
     if (entry.kind === 'link' && linkTarget(directory, entry.name) !== targetOf(entry)) return 'has another target';
-    if (entry.kind === 'same' && this.#inodeAt(firstPathOf(entry)) !== stat.inode) return 'is no longer a hard link';
+    // An edit elsewhere in the tree may explain a broken hard link.
+    if (entry.kind === 'same' && !this.#job.keepEdits && this.#inodeAt(firstPathOf(entry)) !== stat.inode)
+      return 'is no longer a hard link';
     return '';
   }
 
@@ -220,8 +222,6 @@ class PartCheck {
   }
 
   #mismatch(path: string, what: string): void {
-    // An edit elsewhere in the tree may explain a broken hard link.
-    if (this.#job.keepEdits && what === 'is no longer a hard link') return;
     this.#found.mismatch ||= `${this.#part}/${printable(path)} ${what}`;
   }
 

@@ -1,8 +1,10 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { generateKeyPair } from '@libp2p/crypto/keys';
 import { expect, it, onTestFinished } from 'vitest';
 import { awaitedCondition } from '../../../src/adapters/host/start-wait.ts';
+import { createNode, startNode } from '../../../src/adapters/libp2p/node.ts';
 import { checkListenAddresses } from '../../../src/agent/prerequisites.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
 
@@ -29,4 +31,12 @@ it('waits for a listen address only if the transport cannot start without it', a
   expect(await awaited('/ip4/127.0.0.1/tcp/1', '/ip4/192.0.2.77/tcp/1')).toMatch(/^the address 192\.0\.2\.77,/);
   expect(await awaited('/ip4/127.0.0.1/tcp/1', '/ip6/2001:db8::7/tcp/1')).toBeUndefined();
   expect(await awaited('/dns4/nonsense/tcp/1')).toBeUndefined();
+});
+
+it('waits for an address that is lost between the check and the start of the transport', async () => {
+  const listen = ['/ip4/192.0.2.77/tcp/1'];
+  const node = await createNode({ privateKey: await generateKeyPair('Ed25519'), listen });
+  onTestFinished(() => node.libp2p.stop());
+  const awaited = await startNode(node, listen).catch((error) => awaitedCondition(error, '/'));
+  expect(awaited).toMatch(/^the address 192\.0\.2\.77,/);
 });

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { EngineError } from '../../../src/adapters/docker/engine-api.ts';
 import { isMachineFault } from '../../../src/driver/machine-fault.ts';
 import { type ErrorCode, TaskOrgError } from '../../../src/model/errors.ts';
 import { bench, wanted } from './machine.ts';
@@ -13,7 +14,7 @@ test.each<[ErrorCode, string, string]>([
   const b = bench();
   b.listing([]);
   b.desired([wanted(1)]);
-  const machineFault = isMachineFault(new TaskOrgError(code, error));
+  const machineFault = isMachineFault(new TaskOrgError(code, error, { cause: new EngineError(500, error) }));
   const states = [1, 2, 3].map(() => {
     b.until(b.now + 2000);
     b.run({ type: 'start-failed', replicaId: 't.0.1.1.1', error, retryable: true, machineFault });

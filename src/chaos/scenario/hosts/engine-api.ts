@@ -9,6 +9,14 @@ export interface EngineEvent {
   readonly timeNano: number;
 }
 
+export class EngineRefusal extends HostLabError {
+  readonly status: number;
+  constructor(status: number, message: string) {
+    super('failed', message);
+    this.status = status;
+  }
+}
+
 /** The Docker Engine's HTTP API, spoken plainly: what the reference measurements and witnesses need, and no more. */
 export class EngineApi {
   readonly #http: UnixHttp;
@@ -26,12 +34,12 @@ export class EngineApi {
     }
   }
 
-  /** JSON in, JSON out (undefined for an empty answer). Throws HostLabError('failed') with the engine's message on 4xx and 5xx. */
+  /** JSON in, JSON out (undefined for an empty answer). Throws EngineRefusal on 4xx and 5xx. */
   async call(method: string, path: string, body?: unknown, timeoutMs = 60_000): Promise<unknown> {
     const reply = await this.#http.request(method, path, { timeoutMs, ...(body === undefined ? {} : { body }) });
     const text = reply.body.toString('utf8').trim();
     if (reply.status >= 400)
-      throw new HostLabError('failed', `engine: ${method} ${path}: ${reply.status} ${text.slice(0, 500)}`);
+      throw new EngineRefusal(reply.status, `engine: ${method} ${path}: ${reply.status} ${text.slice(0, 500)}`);
     return text === '' ? undefined : JSON.parse(text);
   }
 

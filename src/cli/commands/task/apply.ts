@@ -7,6 +7,7 @@ import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { type Listing, print, printWarnings } from '../../../terminal/output.ts';
 import { readDocuments } from './documents.ts';
 import { waitForTask } from './wait.ts';
+import { isReplicationWarning } from '../../../model/released/error-texts.ts';
 
 export function applyCommand(program: Command): void {
   const command = program
@@ -43,10 +44,14 @@ export function applyCommand(program: Command): void {
           done = done === 'updated' ? 'updated and started' : 'started';
         }
       }
-      const { id, warnings = [] }: Pick<SubmitView, 'id' | 'warnings'> =
-        existing ?? (await client.json<SubmitView>('POST', '/v1/tasks', document));
+      const {
+        id,
+        warnings = [],
+        replicationWarnings,
+      }: Pick<SubmitView, 'id' | 'warnings' | 'replicationWarnings'> = existing ??
+      (await client.json<SubmitView>('POST', '/v1/tasks', document));
       // The other warnings are for people who come from docker run.
-      printWarnings(warnings.filter((warning) => warning.startsWith('replication ')));
+      printWarnings(replicationWarnings ?? warnings.filter(isReplicationWarning));
       ids.push(id);
       print(`${name} ${done}`);
     }

@@ -29,7 +29,7 @@ export function whyCommand(program: Command): void {
       return options.format === 'json' ? print(JSON.stringify(job)) : printJobWhy(task, job);
     const why = await ofTask.catch(async (cause: unknown) => {
       if (!hasCode(cause, 'not_found')) throw cause;
-      await ofJob.catch((error: Error) => error.message.includes('is a schedule') && Promise.reject(error));
+      await ofJob.catch((error: TaskOrgError) => error.kind === 'is_schedule' && Promise.reject(error));
       throw new TaskOrgError('not_found', `no task ${task}`, {
         cause,
         hint: `task-org ps -a lists them; if it was removed, task-org logs ${task} shows its output`,

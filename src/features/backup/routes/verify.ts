@@ -5,7 +5,6 @@ import { toTaskOrgError } from '../../../model/errors.ts';
 import type { TrialView } from '../../../services/api/schemas-data.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import { named, nodeName } from '../../../services/api/views.ts';
-import { METHOD_COMPARE } from '../service/remote-data.ts';
 import type { BackupApiContext } from './context.ts';
 
 const NEVER = new AbortController().signal;
@@ -40,8 +39,7 @@ async function compare(ctx: BackupApiContext, set: DataSetRecord): Promise<LiveC
   try {
     return await ctx.data.compareLive(set.id, on, NEVER);
   } catch (cause) {
-    const { message } = toTaskOrgError(cause);
-    const isUnknownMethod = toTaskOrgError(cause).code === 'not_found' && message.includes(METHOD_COMPARE);
-    return isUnknownMethod ? `${name} runs an older release` : `${name}: ${named(peer, message)}`;
+    const { kind, message } = toTaskOrgError(cause);
+    return kind === 'unknown_method' ? `${name} runs an older release` : `${name}: ${named(peer, message)}`;
   }
 }

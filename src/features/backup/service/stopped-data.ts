@@ -28,8 +28,8 @@ interface StoppedData {
 }
 
 function isDiskError(error: unknown): boolean {
-  const { code, message } = toTaskOrgError(error);
-  return code === 'disk_full' || code === 'store_failed' || /\b(ENOSPC|EDQUOT|EROFS|EIO)\b/.test(message);
+  const { code, kind } = toTaskOrgError(error);
+  return code === 'disk_full' || code === 'store_failed' || kind === 'disk_error';
 }
 
 /** 0 if it cannot be measured. */

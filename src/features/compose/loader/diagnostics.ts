@@ -13,8 +13,9 @@ const MAX_WARNINGS = 1000;
 /** Collects a project's errors and warnings, and remembers where each key was written. */
 export class Diagnostics {
   readonly warnings = new Set<string>();
+  /** By name, where each was first used. */
+  readonly unsetVariables = new Map<string, string>();
   readonly #errors: FieldIssue[] = [];
-  readonly #unset = new Set<string>();
   readonly #keys = new WeakMap<object, Map<string, Location>>();
   readonly #directory: string;
   readonly #maxSize: number;
@@ -55,8 +56,9 @@ export class Diagnostics {
   }
 
   unsetVariable(where: Location, name: string): void {
-    if (!this.#unset.has(name)) this.warn(where, `the variable ${name} is not set; using an empty value`);
-    this.#unset.add(name);
+    if (this.unsetVariables.has(name) || this.unsetVariables.size >= MAX_WARNINGS) return;
+    this.warn(where, `the variable ${name} is not set; using an empty value`);
+    this.unsetVariables.set(name, where());
   }
 
   /** Records a ValueError and returns undefined, so that one run reports every mistake. */

@@ -64,6 +64,7 @@ async function findJobs({ driver }: ApiContext, name: string): Promise<[JobRecor
   if (first) return [first, ...rest];
   throw schedules.get(driver.peer.state(), name)
     ? new TaskOrgError('not_found', `${name} is a schedule, not a job`, {
+        kind: 'is_schedule',
         hint: 'task-org job schedules shows its latest job',
       })
     : new TaskOrgError('not_found', `no job ${name}`, { hint: 'task-org job ls lists jobs' });

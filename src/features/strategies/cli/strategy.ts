@@ -85,7 +85,7 @@ function lifecycleCommands(group: Command): void {
   action(define, 'define faces.yaml', async (api, file: string) => {
     const source = await readDocument(file, StrategyDocument);
     const isAboutArchitecture = (error: unknown): boolean =>
-      error instanceof TaskOrgError && error.message.startsWith('architecture');
+      error instanceof TaskOrgError && error.kind === 'in_architecture';
     const { name } = await api
       .define(source.value as StrategyDocument)
       .catch((error: unknown) => located(error, source, () => !isAboutArchitecture(error)));

@@ -1,18 +1,19 @@
-import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
+import { type ErrorKind, type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
 import { checkValue, isRecord, joinPath, MAX_ISSUES } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { ArchitectureDocument, ArchitectureOutline, type ParameterValues } from '../model/documents.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
-import { mapTexts } from '../model/template.ts';
+import { type DraftIssue, mapTexts } from '../model/template.ts';
 import { type Draft, draftArchitecture } from './draft.ts';
 import { linkDraft, type Surroundings } from './link.ts';
 
-export function throwIssues(what: string, issues: readonly FieldIssue[]): void {
+export function throwIssues(what: string, issues: readonly FieldIssue[], kind?: ErrorKind): void {
   if (issues.length === 0) return;
   throw new TaskOrgError('invalid_input', `${what} is not as expected`, {
-    details: issues.slice(0, MAX_ISSUES),
+    kind,
+    details: issues.slice(0, MAX_ISSUES).map(({ path, message }) => ({ path, message })),
     hint: 'nothing was changed; fix the fields and try again',
   });
 }
@@ -64,9 +65,8 @@ export function readArchitecture(input: unknown): {
   const values = new Map(parameters.map(([name, value]) => [name, String(value ?? 1)]));
   const draft = draftArchitecture(document, document.name, values, issues);
   if (issues.length === 0) linkDraft(draft, { auxiliaries: undefined, hasServiceNetwork: false }, issues);
-  const isCertain = ({ path, message }: FieldIssue): boolean =>
-    /is not a (parameter|reference)|there is no entity/.test(message) ||
-    !open.some((one) => path.startsWith(one) || one.startsWith(`${path}[`));
+  const isCertain = ({ path, isUnknownName = false }: DraftIssue): boolean =>
+    isUnknownName || !open.some((one) => path.startsWith(one) || one.startsWith(`${path}[`));
   throwIssues(what, issues.filter(isCertain));
   const variants = draft.chain?.spec.handlers.flatMap((handler) => handler.variants) ?? [];
   const specs = [...draft.entities.map(({ spec }) => spec), ...variants.map(({ task }) => task)];
@@ -95,6 +95,6 @@ export function configureDraft(
     issues,
   );
   if (issues.length === 0) linkDraft(draft, around, issues);
-  throwIssues(`architecture ${document.name}, configured as ${name},`, issues);
+  throwIssues(`architecture ${document.name}, configured as ${name},`, issues, 'in_architecture');
   return draft;
 }

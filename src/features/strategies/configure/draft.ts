@@ -22,7 +22,7 @@ import {
 } from '../model/documents.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { Configuration, Entity } from '../model/records.ts';
-import { fillIn, mapTexts, markReferences } from '../model/template.ts';
+import { type DraftIssue, fillIn, mapTexts, markReferences } from '../model/template.ts';
 
 // From an architecture document and parameter values to task specs. References are marked, and link.ts resolves them.
 
@@ -45,7 +45,7 @@ export interface Draft extends Omit<Configuration, 'entities'> {
 interface Context {
   readonly name: string;
   readonly settings: ArchitectureSettings;
-  readonly issues: FieldIssue[];
+  readonly issues: DraftIssue[];
 }
 
 export const under = (path: string, issues: readonly FieldIssue[]): FieldIssue[] =>
@@ -119,7 +119,11 @@ function draftTasks(ctx: Context, tasks: NonNullable<ArchitectureDocument['tasks
     if (!parsed.ok || found.length > 0) return [];
     const taskOf = (field: string, entity: string): string => {
       if (!names.includes(entity))
-        issues.push({ path: `${path}.${field}`, message: `there is no entity ${entity}${didYouMean(entity, names)}` });
+        issues.push({
+          path: `${path}.${field}`,
+          message: `there is no entity ${entity}${didYouMean(entity, names)}`,
+          isUnknownName: true,
+        });
       return taskNameOf(ctx.name, entity);
     };
     const { name, group, dependsOn } = parsed.spec;
@@ -142,11 +146,12 @@ function draftCompose(ctx: Context, text: string, values: ReadonlyMap<string, st
   const env = [...values].map(([name, value]) => `${name}="${quote(value)}"\n`).join('');
   try {
     const stack = stackFromText({ compose: markReferences(text), env, name: ctx.name });
-    for (const warning of stack.warnings) {
-      const [, where, name] = /^(.*): the variable (\w+) is not set/.exec(warning) ?? [];
-      if (name)
-        issues.push({ path: `compose (${where})`, message: `${name} is not a parameter; declare it under parameters` });
-    }
+    for (const [name, where] of stack.unsetVariables)
+      issues.push({
+        path: `compose (${where})`,
+        message: `${name} is not a parameter; declare it under parameters`,
+        isUnknownName: true,
+      });
     for (const name of Object.keys(settings.services ?? {}).filter((one) => !stack.services.includes(one)))
       issues.push({
         path: `services.${name}`,

@@ -7,7 +7,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { CheckDocument } from '../model/documents.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { Check } from '../model/records.ts';
-import { type Mention, mapMentions, mapTexts, placeholder, referenceKey } from '../model/template.ts';
+import { type DraftIssue, mapMentions, mapTexts, type Mention, placeholder, referenceKey } from '../model/template.ts';
 import type { Draft, DraftEntity } from './draft.ts';
 
 // Resolves the references between entities, and refuses what could never start. It changes the drafts in place, because a
@@ -79,7 +79,7 @@ interface Link {
   readonly draft: Draft;
   readonly entity: DraftEntity;
   readonly around: Surroundings;
-  report(message: string): void;
+  report(message: string, about?: Pick<DraftIssue, 'isUnknownName'>): void;
 }
 
 function findTarget({ draft, entity, around, report }: Link, { text, auxiliary, entity: name }: Mention) {
@@ -89,7 +89,8 @@ function findTarget({ draft, entity, around, report }: Link, { text, auxiliary, 
     return void report(`${text}: there is no auxiliary ${auxiliary}; in a strategy, list it before its users`);
   const names = owner.entities.map((one) => one.name);
   const target = owner.entities.find((one) => one.name === name);
-  if (target === undefined) return void report(`${text}: there is no entity ${name}${didYouMean(name, names)}`);
+  if (target === undefined)
+    return void report(`${text}: there is no entity ${name}${didYouMean(name, names)}`, { isUnknownName: true });
   if (entity.phase === 'deploy' && target.phase === 'serve')
     return void report(`${text}: ${name} starts only at serve; move one of them to the other phase`);
   return { owner, target };
@@ -134,7 +135,7 @@ function resolveMention(link: Link, mention: Mention): string {
 function linkEntity(draft: Draft, entity: DraftEntity, around: Surroundings, issues: FieldIssue[]): void {
   const { env, command, args, ...others } = entity.spec;
   const linked = mapTexts({ env, command, args }, entity.path, (text, path) => {
-    const report = (message: string): void => void issues.push({ path, message });
+    const report: Link['report'] = (message, about) => void issues.push({ path, message, ...about });
     return mapMentions(text, (mention) => resolveMention({ draft, entity, around, report }, mention));
   });
   entity.spec = { ...entity.spec, ...linked };

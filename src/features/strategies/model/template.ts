@@ -41,8 +41,13 @@ export const markReferences = (text: string): string =>
     MENTION.test(expression ?? '') ? mark(expression ?? '') : all,
   );
 
+export interface DraftIssue extends FieldIssue {
+  /** It names a parameter or an entity that does not exist, which no value of a parameter changes. */
+  readonly isUnknownName?: boolean;
+}
+
 /** Fills in the parameters and marks the references. */
-export function fillIn(text: string, path: string, values: ReadonlyMap<string, string>, issues: FieldIssue[]): string {
+export function fillIn(text: string, path: string, values: ReadonlyMap<string, string>, issues: DraftIssue[]): string {
   return text.replace(EXPRESSION, (all, expression?: string) => {
     if (expression === undefined) return '${';
     if (MENTION.test(expression)) return mark(expression);
@@ -50,7 +55,8 @@ export function fillIn(text: string, path: string, values: ReadonlyMap<string, s
     const problem = expression.includes('.')
       ? 'is not a reference: expected ENTITY.address, .host, .port or .output'
       : `is not a parameter${didYouMean(expression, values.keys())}: declare it under parameters`;
-    if (value === undefined) issues.push({ path, message: `${all} ${problem}, or write $${all} for the text itself` });
+    if (value === undefined)
+      issues.push({ path, message: `${all} ${problem}, or write $${all} for the text itself`, isUnknownName: true });
     return value ?? all;
   });
 }

@@ -1,0 +1,63 @@
+import { encode } from '@ipld/dag-cbor';
+import { describe, expect, it } from 'vitest';
+import { notListed, throwIfRefused } from '../../src/adapters/libp2p/admission.ts';
+import { decodeError, encodeError } from '../../src/adapters/libp2p/framed-stream.ts';
+import { packError, unpackError } from '../../src/adapters/worker/messages.ts';
+import { type ErrorCode, type ErrorKind, TaskOrgError, toTaskOrgError } from '../../src/model/errors.ts';
+import { isReplicationWarning, networkProblemsIn, receivedKind } from '../../src/model/released/error-texts.ts';
+import * as frames from '../../src/services/remote/stream-frames.ts';
+import { notStored } from '../../src/storage/blobs/replicate.ts';
+
+const systemError = (code: string): Error => Object.assign(new Error('reworded'), { code });
+
+describe('the kind of an error', () => {
+  it('comes from its cause unless it is given', () => {
+    const overQuota = new TaskOrgError('disk_full', 'reworded', { kind: 'over_quota' });
+    expect(new TaskOrgError('refused', 'wrapped', { cause: overQuota }).kind).toBe('over_quota');
+    expect(notStored('b', overQuota).kind).toBe('no_holder');
+    for (const code of ['ENOSPC', 'EDQUOT', 'EROFS', 'EIO'])
+      expect(toTaskOrgError(new Error('wrapped', { cause: systemError(code) })).kind).toBe('disk_error');
+    expect(toTaskOrgError(systemError('EACCES')).kind).toBeUndefined();
+    expect(toTaskOrgError(new Error('cannot open the file EIO')).kind).toBeUndefined();
+  });
+
+  it('survives a worker, an RPC and a stream', () => {
+    const error = toTaskOrgError(systemError('EROFS'));
+    expect(unpackError(structuredClone(packError(error))).kind).toBe('disk_error');
+    expect(decodeError(encodeError(error)).kind).toBe('disk_error');
+    expect(frames.errorOfFrame(frames.encodeError(error).subarray(5)).kind).toBe('disk_error');
+  });
+
+  it('is dropped if a later version has added it', () => {
+    expect(decodeError(encode({ code: 'busy', kind: 'new', message: 'wait' })).kind).toBeUndefined();
+  });
+});
+
+describe('the texts of released versions', () => {
+  it.each<[ErrorCode, string, ErrorKind | undefined]>([
+    ['not_found', 'no method data.compare', 'unknown_method'],
+    ['not_found', 'nightly is a schedule, not a job', 'is_schedule'],
+    ['not_found', 'no job nightly', undefined],
+    ['disk_full', 'no other machine stored the backup; b: the disk is full', 'no_holder'],
+    ['disk_full', 'no new data is stored: the store uses 1.00 GiB of its quota of 1.00 GiB', 'over_quota'],
+    ['disk_full', 'no new data is stored: 0.10 GiB of the disk are free, 1.00 GiB are kept free', undefined],
+    ['invalid_input', 'architecture faces, configured as s-main, is not as expected', 'in_architecture'],
+    ['invalid_input', 'strategy s is not as expected', undefined],
+  ])('%s: %s', (code, message, kind) => {
+    expect(receivedKind(code, message)).toBe(kind);
+    expect(decodeError(encode({ code, message, hint: null, retryable: false })).kind).toBe(kind);
+  });
+
+  it('tell a removed member so, in both directions', () => {
+    expect(notListed().message).toBe('not in the allow-list');
+    const refusal = (r: string) => () => throwIfRefused({ t: 'refused', c: 'not_admitted', r });
+    expect(refusal('not in the allow-list')).toThrow(expect.objectContaining({ kind: 'not_listed' }));
+    expect(refusal('proof does not match')).toThrow(expect.objectContaining({ kind: undefined }));
+  });
+
+  it('mark warnings about replication and problems of the service network', () => {
+    expect(isReplicationWarning('replication of db does not cover /srv, a path of the machine')).toBe(true);
+    expect(isReplicationWarning('db gets the real Docker socket')).toBe(false);
+    expect(networkProblemsIn(['service network: nft is missing', 'the clock is wrong'])).toEqual(['nft is missing']);
+  });
+});
