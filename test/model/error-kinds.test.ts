@@ -1,5 +1,6 @@
 import { encode } from '@ipld/dag-cbor';
-import { describe, expect, it } from 'vitest';
+import type { FastifyInstance } from 'fastify';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { notListed, throwIfRefused } from '../../src/adapters/libp2p/admission.ts';
 import { decodeError, encodeError } from '../../src/adapters/libp2p/framed-stream.ts';
 import { packError, unpackError } from '../../src/adapters/worker/messages.ts';
@@ -7,6 +8,10 @@ import { type ErrorCode, type ErrorKind, TaskOrgError, toTaskOrgError } from '..
 import { isReplicationWarning, networkProblemsIn, receivedKind } from '../../src/model/released/error-texts.ts';
 import * as frames from '../../src/services/remote/stream-frames.ts';
 import { notStored } from '../../src/storage/blobs/replicate.ts';
+import { ApiClient } from '../../src/client/api-client.ts';
+import { errors } from '../../src/services/api/openapi.ts';
+import { createApi } from '../../src/services/api/server.ts';
+import { recordsApi } from '../fixtures/records-api.ts';
 
 const systemError = (code: string): Error => Object.assign(new Error('reworded'), { code });
 
@@ -26,6 +31,16 @@ describe('the kind of an error', () => {
     expect(unpackError(structuredClone(packError(error))).kind).toBe('disk_error');
     expect(decodeError(encodeError(error)).kind).toBe('disk_error');
     expect(frames.errorOfFrame(frames.encodeError(error).subarray(5)).kind).toBe('disk_error');
+  });
+
+  it('survives the HTTP API, with the same code and status', async () => {
+    const fail = () => Promise.reject(new TaskOrgError('not_found', 'reworded', { kind: 'is_schedule' }));
+    const routes = (app: FastifyInstance) => void app.get('/fail', { schema: { response: errors } }, fail);
+    const app = await createApi((await recordsApi()).ctx, [{ routes }]);
+    onTestFinished(() => app.close());
+    const client = new ApiClient({ host: await app.listen({ host: '127.0.0.1', port: 0 }) });
+    expect((await app.inject('/v1/fail')).statusCode).toBe(404);
+    await expect(client.get('/v1/fail')).rejects.toMatchObject({ code: 'not_found', kind: 'is_schedule' });
   });
 
   it('is dropped if a later version has added it', () => {

@@ -44,6 +44,8 @@ describe('architectures', () => {
     [{ parameters: { size: 1 }, tasks: [task('x', uses('sise'))] }, 'is not a parameter (did you mean size?)'],
     [{ parameters: { n: 'many' }, tasks: [task('x', { replicas: ref('n') })] }, 'tasks[0].replicas: expected a whole'],
     [{ parameters: { n: null }, tasks: [task('x', { memory: ref('n'), cpu: 1 })] }, 'tasks[0].cpu: unknown field'],
+    [{ parameters: { n: null }, tasks: [task('x', { user: ref('n') + ref('m') })] }, 'is not a parameter'],
+    [{ parameters: { n: null }, tasks: [task('x', { args: [ref('n') + ref('y.host')] })] }, 'there is no entity y'],
     [{ tasks: [task('x'), task('x')] }, 'tasks[1].name: x is given twice'],
     [{ tasks: [task('x')], requirements: { ram: '1g' } }, "requirements.ram: unknown field 'ram' (write memory)"],
     [{ tasks: [task('x'), task('y')], endpoint: { port: 80 } }, 'endpoint.entity: expected one of x, y'],
