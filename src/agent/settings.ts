@@ -1,7 +1,8 @@
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { type ConfigOrigin, type PeerSettings, resolveConfig } from '../model/config.ts';
+import { type ConfigOrigin, resolveConfig } from '../model/config.ts';
+import type { PeerSettings } from '../model/config-schema.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { readTextFile } from '../adapters/host/text-file.ts';
 

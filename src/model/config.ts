@@ -9,8 +9,6 @@ import { formatOf, readSource, type SourceDocument } from './yaml-source.ts';
 // The peer's config: flags before environment (TASKORG_*) before file before defaults. Every wrong or unknown key is an
 // error, all are said at once, each with where it stands.
 
-export { PeerConfigSchema, type PeerSettings } from './config-schema.ts';
-
 /** `flag`, `env`, `default`, or the file's path and line, `peer.yaml:12`. */
 export type ConfigOrigin = string;
 
@@ -279,11 +277,4 @@ function showValue(k: Key, value: unknown): string {
   if (k.schema.unit === 'duration') return formatDuration(Number(value));
   if (k.schema.unit === 'bytes') return formatBytes(Number(value));
   return typeof value === 'string' ? value : JSON.stringify(value);
-}
-
-/** The config's JSON Schema, for the documentation. Nothing is required: every key has a default. */
-export function configSchemaJson(): Readonly<Record<string, unknown>> {
-  return JSON.parse(
-    JSON.stringify(PeerConfigSchema, (key, value: unknown) => (key === 'required' ? undefined : value)),
-  ) as Record<string, unknown>;
 }

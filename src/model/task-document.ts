@@ -89,10 +89,6 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
   };
 }
 
-export function taskDocumentSchemaJson(): Readonly<Record<string, unknown>> {
-  return JSON.parse(JSON.stringify(TaskDocument)) as Record<string, unknown>;
-}
-
 type Doc = Partial<TaskDocument>;
 
 /** The fields without shape issues; of lists, the entries without (the others become null, so that places stay right). */

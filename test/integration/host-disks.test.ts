@@ -2,10 +2,10 @@ import { existsSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { untilLine } from '../../src/chaos/scenario/follow-file.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import type { DiskOptions } from '../../src/chaos/scenario/hosts/types.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
+import { untilLine } from '../fixtures/until-line.ts';
 
 const PREFIX = 'todisks';
 const DIRS = ['/var/lib/host-home', '/var/lib/docker'];

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { DEFAULT_CONSENSUS_CONFIG } from '../../src/core/consensus/types.ts';
 import { DEFAULT_LEASE_CONFIG } from '../../src/core/lease/types.ts';
 import { DEFAULT_MEMBERSHIP_CONFIG } from '../../src/core/membership/types.ts';
-import { configSchemaJson, resolveConfig, showConfig } from '../../src/model/config.ts';
+import { resolveConfig, showConfig } from '../../src/model/config.ts';
 
 const file = (text: string, path = 'peer.yaml'): { path: string; text: string } => ({ path, text });
 const messages = (sources: Parameters<typeof resolveConfig>[0]): string[] => {
@@ -142,5 +142,4 @@ it('is shown with origins, and without the token', () => {
   expect(lines).toContainEqual(expect.objectContaining({ key: 'reserved.memory', value: '512 MiB', origin: 'env' }));
   expect(JSON.stringify(lines)).not.toContain('torg1_secret');
   expect(lines.filter((l) => l.description === '')).toEqual([]);
-  expect(JSON.stringify(configSchemaJson())).not.toContain('"required"');
 });

@@ -1,10 +1,11 @@
 import fc from 'fast-check';
 import { Compile } from 'typebox/compile';
 import { describe, expect, it } from 'vitest';
-import { parseTaskDocument, taskDocumentSchemaJson } from '../../src/model/task-document.ts';
+import { parseTaskDocument } from '../../src/model/task-document.ts';
 import { parseTaskDocuments } from '../../src/model/task-document-text.ts';
 import { TaskSpec } from '../../src/model/task-spec.ts';
 import { taskSpec } from './fixtures.ts';
+import { TaskDocument } from '../../src/model/task-document-schema.ts';
 
 const spec = (doc: unknown): TaskSpec => {
   const r = parseTaskDocument(doc);
@@ -347,7 +348,7 @@ it('never throws, and what it takes fits the schema of the cluster', () => {
 });
 
 it('is documented by the same schema', () => {
-  const schema = taskDocumentSchemaJson() as {
+  const schema = JSON.parse(JSON.stringify(TaskDocument)) as {
     type: string;
     required: string[];
     properties: Record<string, { description?: string }>;

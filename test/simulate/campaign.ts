@@ -4,7 +4,6 @@ import { createRng, type Rng } from '../../src/model/random.ts';
 import { parseTaskDocument } from '../../src/model/task-document.ts';
 import { DEFAULT_REPLICATION } from '../../src/model/task-replication.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
-import { chooseBackup } from '../../src/chaos/sim/backups.ts';
 import type { Defect } from '../../src/chaos/sim/defects.ts';
 import { type FaultName, healAll, injectFault } from './faults.ts';
 import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
@@ -256,4 +255,18 @@ function changeOne(world: World, rng: Rng, at: Machine): void {
       restart: roll >= 0.68,
     });
   else world.propose(at, { type: 'slot.move', taskId, slot: 0, to: null });
+}
+
+/** An operator has a stopped task go on from some other backup or branch. False when there is none. */
+function chooseBackup(world: World, rng: Rng, at: Machine): boolean {
+  const state = at.peer?.state();
+  const set = rng.pick([...(state?.dataSets.values() ?? [])]);
+  const picked = set && rng.pick([...set.backups, ...set.branches]);
+  if (set === undefined || picked === undefined) return false;
+  world.propose(at, { type: 'task.desire', taskId: set.taskId, desired: 'stopped', restart: false }, () =>
+    world.propose(at, { type: 'backup.choose', set: set.id, root: picked.root }, () =>
+      world.propose(at, { type: 'task.desire', taskId: set.taskId, desired: 'running', restart: false }),
+    ),
+  );
+  return true;
 }

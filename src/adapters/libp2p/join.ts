@@ -20,8 +20,6 @@ import { localPeerInfo } from './peer-info.ts';
 // Joining: with nothing but a token, find a member of its cluster (the token's addresses, mDNS), prove the invitation,
 // ask, and take the grant over the connection that noise encrypts and the invitation has proven at both ends.
 
-export type { JoinInfo } from './join-messages.ts';
-
 const ROUND_PAUSE_MS = 300;
 const DIAL_MS = 3_000;
 const GRANT_BYTES = 1024 * 1024;

@@ -33,32 +33,3 @@ export function followFile(path: string, onLine: (line: string) => void): () => 
   drain();
   return stop;
 }
-
-/** Resolves with the first line that matches; rejects after `timeoutMs`, with the last lines seen. */
-export function untilLine(
-  path: string,
-  pattern: RegExp,
-  timeoutMs: number,
-): Promise<{ readonly line: string; readonly atMs: number }> {
-  return new Promise((resolve, reject) => {
-    const seen: string[] = [];
-    let done = false;
-    let stop = (): void => {};
-    const timer = setTimeout(() => {
-      done = true;
-      stop();
-      reject(new Error(`${path}: no line like ${pattern} within ${timeoutMs} ms; last lines:\n${seen.join('\n')}`));
-    }, timeoutMs);
-    stop = followFile(path, (line) => {
-      if (done) return;
-      seen.push(line);
-      if (seen.length > 10) seen.shift();
-      if (!pattern.test(line)) return;
-      done = true;
-      clearTimeout(timer);
-      // `stop` is not yet assigned when the line was there from the start
-      queueMicrotask(() => stop());
-      resolve({ line, atMs: Date.now() });
-    });
-  });
-}

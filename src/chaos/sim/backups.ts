@@ -185,17 +185,3 @@ export class SimBackups {
     });
   }
 }
-
-/** An operator has a stopped task go on from some other backup or branch. False when there is none. */
-export function chooseBackup(world: World, rng: Rng, at: Machine): boolean {
-  const state = at.peer?.state();
-  const set = rng.pick([...(state?.dataSets.values() ?? [])]);
-  const picked = set && rng.pick([...set.backups, ...set.branches]);
-  if (set === undefined || picked === undefined) return false;
-  world.propose(at, { type: 'task.desire', taskId: set.taskId, desired: 'stopped', restart: false }, () =>
-    world.propose(at, { type: 'backup.choose', set: set.id, root: picked.root }, () =>
-      world.propose(at, { type: 'task.desire', taskId: set.taskId, desired: 'running', restart: false }),
-    ),
-  );
-  return true;
-}

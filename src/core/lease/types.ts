@@ -1,5 +1,5 @@
 import type { Generation } from '../../model/generation.ts';
-import type { DurationMs, MonoMs, NodeId, TaskId } from '../../model/ids.ts';
+import type { DurationMs, MonoMs, TaskId } from '../../model/ids.ts';
 
 // Leases of exclusive slots (Gray & Cheriton 1989).
 
@@ -73,4 +73,3 @@ export interface HeldLease {
   /** undefined before the first acknowledged renewal: must not start. */
   readonly deadline: MonoMs | undefined;
 }
-export type { NodeId };

@@ -7,8 +7,6 @@ import type { LeaseKey } from '../lease/types.ts';
 import { formatReplicaId } from './replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from './types.ts';
 
-export { formatReplicaId as replicaIdOf } from './replica-id.ts';
-
 // One replica on this machine: what is wanted of it, what is known of it, and where it stands.
 
 export type Phase =

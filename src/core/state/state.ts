@@ -31,7 +31,6 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 
 export { dataSetsOf, nextBase, ownerOf } from './apply-data.ts';
 export { lastHolder, nextGeneration } from './apply-slots.ts';
-export { slotText } from './change.ts';
 export { hasLost } from './provisional.ts';
 export { createState, dumpState, restoreState, stateDigest } from './snapshot.ts';
 

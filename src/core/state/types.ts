@@ -2,7 +2,7 @@ import type { TSchema } from 'typebox';
 import type { DataSetId, DataSetRecord } from '../../model/backups.ts';
 import type { DecodedCommand } from '../../model/command-codec.ts';
 import type { ApplyResult, Command, CommandMeta, FeatureCommand } from '../../model/commands.ts';
-import type { ClusterId, LogIndex, NodeId, TaskId, WallMs } from '../../model/ids.ts';
+import type { LogIndex, NodeId, TaskId, WallMs } from '../../model/ids.ts';
 import type {
   ClusterEvent,
   ClusterRecord,
@@ -169,5 +169,3 @@ export interface UnreadableCommand {
   readonly type: 'unreadable';
   readonly error: string;
 }
-
-export type { ClusterId };

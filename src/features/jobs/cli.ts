@@ -1,4 +1,4 @@
-export type { FileShipper, ShipOptions } from './cli/submit.ts';
+export type { ShipOptions } from './cli/submit.ts';
 
 export const loadUpdateCommand = async () => (await import('./cli/update.ts')).updateCommand;
 export const loadJobCommands = async () => (await import('./cli/job.ts')).jobCommands;
