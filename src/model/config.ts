@@ -9,8 +9,6 @@ import { formatOf, readSource, type SourceDocument } from './yaml-source.ts';
 // The peer's config: flags before environment (TASKORG_*) before file before defaults. Every wrong or unknown key is an
 // error, all are said at once, each with where it stands.
 
-export { PeerConfigSchema, type PeerSettings } from './config-schema.ts';
-
 /** `flag`, `env`, `default`, or the file's path and line, `peer.yaml:12`. */
 export type ConfigOrigin = string;
 
@@ -97,13 +95,9 @@ function readFile(file: ConfigSources['file'], values: Values, issues: ConfigIss
     issues.push({ path: '', origin: file.path, message: `holds more than one document (${file.path})` });
   if (document === undefined) return;
   const at = document.placeOf;
-  const wrong = checkValue(PeerConfigSchema, document.value).filter((i) => !isMissing(i, document.value));
+  const wrong = checkValue(inFile(PeerConfigSchema), document.value);
   for (const issue of wrong)
-    issues.push({
-      ...issue,
-      origin: at(issue.path),
-      message: `${issue.message}${elsewhere(issue)} (${at(issue.path)})`,
-    });
+    issues.push({ ...issue, origin: at(issue.path), message: `${issue.message} (${at(issue.path)})` });
   for (const k of KEYS) {
     const value = lookUp(document, k.key);
     if (
@@ -114,17 +108,12 @@ function readFile(file: ConfigSources['file'], values: Values, issues: ConfigIss
   }
 }
 
-/** Every key has a default, so a missing one is not an issue. */
-function isMissing(issue: FieldIssue, document: unknown): boolean {
-  return issue.message.startsWith('is required') && isRecord(document);
-}
-
-/** An unknown key may stand in the wrong section. */
-function elsewhere(issue: FieldIssue): string {
-  if (!issue.message.startsWith('unknown field') || issue.message.includes('did you mean')) return '';
-  const name = issue.path.split('.').at(-1) ?? '';
-  const home = KEYS.find((k) => k.key.split('.').at(-1) === name);
-  return home === undefined ? '' : ` (did you mean ${home.key}?)`;
+/** A section as a file may write it: every key has a default, and an unknown key may belong to another section. */
+function inFile(schema: TSchema & { readonly properties?: Record<string, TSchema> }): TSchema {
+  if (schema.properties === undefined) return schema;
+  const properties = Object.fromEntries(Object.entries(schema.properties).map(([name, node]) => [name, inFile(node)]));
+  const pathOf = (name: string) => KEYS.find(({ key }) => key.split('.').at(-1) === name.split('.').at(-1))?.key;
+  return { ...schema, properties, required: [], pathOf };
 }
 
 function lookUp(document: SourceDocument, key: string): unknown {
@@ -288,11 +277,4 @@ function showValue(k: Key, value: unknown): string {
   if (k.schema.unit === 'duration') return formatDuration(Number(value));
   if (k.schema.unit === 'bytes') return formatBytes(Number(value));
   return typeof value === 'string' ? value : JSON.stringify(value);
-}
-
-/** The config's JSON Schema, for the documentation. Nothing is required: every key has a default. */
-export function configSchemaJson(): Readonly<Record<string, unknown>> {
-  return JSON.parse(
-    JSON.stringify(PeerConfigSchema, (key, value: unknown) => (key === 'required' ? undefined : value)),
-  ) as Record<string, unknown>;
 }

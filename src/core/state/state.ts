@@ -18,9 +18,9 @@ import { backupPin, backupThin } from './apply-retention.ts';
 import { slotIncident } from './apply-incident.ts';
 import { slotAssign, slotClose, slotDrop, slotEnd, slotMove, slotRelease } from './apply-slots.ts';
 import { taskDesire, taskRefuse, taskRemove, taskSubmit, taskUpdate } from './apply-tasks.ts';
-import { type Change, forgetVerdicts } from './change.ts';
+import { forgetVerdicts } from './change.ts';
 import { refused } from './results.ts';
-import type { Applied, ClusterState, ReadCommand } from './types.ts';
+import type { Applied, Change, ClusterState, ReadCommand } from './types.ts';
 import { readEntry } from './read-entry.ts';
 import { autoRemove } from './auto-remove.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
@@ -31,7 +31,6 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 
 export { dataSetsOf, nextBase, ownerOf } from './apply-data.ts';
 export { lastHolder, nextGeneration } from './apply-slots.ts';
-export { slotText } from './change.ts';
 export { hasLost } from './provisional.ts';
 export { createState, dumpState, restoreState, stateDigest } from './snapshot.ts';
 

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import type { PeerSettings } from '../../model/config-schema.ts';
 import { CLOSED, Whole } from '../../model/record-schemas.ts';
-import { Ipv4 } from '../../model/task-network.ts';
+import { Ipv4 } from '../../model/task-spec.ts';
 
 export const DEFAULT_DOMAIN = 'taskorg.internal';
 
@@ -43,9 +43,6 @@ export const GATEWAY_DNS_PORT = 7453;
 export const PROBE_PORT = 7454;
 /** Asks whether a machine has set up the service network. */
 export const METHOD_IS_CONNECTED = 'network.is-connected';
-
-/** Marks the service network's entries among a machine's problems. */
-export const PROBLEM_PREFIX = 'service network: ';
 
 /** The cluster-wide values that a peer's settings name. */
 export const initialConfig = ({ network: { domain, range, transport, port } }: PeerSettings): NetworkConfig => ({
