@@ -2,7 +2,6 @@ import {
   type BackupRecord,
   type DataSetRecord,
   type DataSize,
-  dataSetOf,
   newestBackup,
   partsOfDataSet,
 } from '../../model/backups.ts';
@@ -10,7 +9,7 @@ import type { DurationMs, NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { termsOf } from '../lease/terms.ts';
-import { activeVolume } from '../state/replicated-volumes.ts';
+import { dataLocation } from '../state/data-location.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Estimates what the loss of a slot's machine would mean: how many copies remain, and how long recovery takes.
@@ -31,10 +30,11 @@ export const copiesHeld = (
 ): number => backup.holders.filter((id) => id !== runsOn && isAlive(id)).length;
 
 /** How long a successor waits for the lease of the slot's replica: 0 if it has none. A short one counts only without a restore. */
-export function leaseWaitMs(state: ClusterState, { spec, slots }: TaskRecord, slot: number): number {
-  if (!isExclusive(spec)) return 0;
-  const volume = activeVolume(state, dataSetOf(spec.group ?? spec.name, spec.group === undefined ? slot : 0));
-  return (volume && slots[slot]?.shortLeaseMs) ?? termsOf(state.cluster).leaseMs;
+export function leaseWaitMs(state: ClusterState, task: TaskRecord, slot: number): number {
+  if (!isExclusive(task.spec)) return 0;
+  const record = task.slots[slot];
+  const shortMs = dataLocation(state, task, record).kind === 'replicated' ? record?.shortLeaseMs : undefined;
+  return shortMs ?? termsOf(state.cluster).leaseMs;
 }
 
 /** From a machine's death to the start elsewhere, without a lease or data: detection, decision and start. */

@@ -5,7 +5,7 @@ import type { ProvisionalKey } from '../../model/peer-messages.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { taskAt } from '../../model/task-update.ts';
-import { dataOf } from '../backup/data-locations.ts';
+import { dataLocation } from '../state/data-location.ts';
 import { slotText } from '../lease/keys.ts';
 import { type Condition, conditionOf, createFleet } from '../master/fleet.ts';
 import { placeOnCluster } from '../master/place-on-cluster.ts';
@@ -239,7 +239,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
         slot: l.slot.slot,
         spec: taskAt(l.task, l.slot.slot).spec,
         avoid: l.avoid,
-        ...dataOf(ctx.state, l.task, l.slot),
+        data: dataLocation(ctx.state, l.task, l.slot).places,
       }),
     );
     const found = placeOnCluster(ctx, requests, { fleet, isReachable: (id) => condition(id).kind === 'ok' });

@@ -1,7 +1,6 @@
-import { dataSetOf } from '../../model/backups.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { LeaseKey } from '../lease/types.ts';
-import { activeVolume } from '../state/replicated-volumes.ts';
+import { dataLocation } from '../state/data-location.ts';
 import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
@@ -32,12 +31,11 @@ export function mayCloseAt(m: MasterState, ctx: MasterContext, key: LeaseKey, no
 
 /** Whether a successor could start now and lose nothing. If not, a short lease is no reason to give the replica up sooner. */
 function hasOtherCopy(m: MasterState, ctx: MasterContext, key: LeaseKey, now: MonoMs): boolean {
-  const spec = ctx.state.tasks.get(key.taskId)?.spec;
-  const volume =
-    spec && activeVolume(ctx.state, dataSetOf(spec.group ?? spec.name, spec.group === undefined ? key.slot : 0));
+  const task = ctx.state.tasks.get(key.taskId);
+  const data = task && dataLocation(ctx.state, task, task.slots[key.slot]);
   const isUsable = (node: NodeId): boolean =>
     m.condition(ctx, node, now).kind !== 'lost' && ctx.state.peers.get(node)?.availability === 'active';
-  return volume?.inSync.some(isUsable) === true;
+  return data?.kind === 'replicated' && data.inSync.some(isUsable);
 }
 
 /** Since when a majority of the voters has been alive in this peer's view. Undefined if it is not. */

@@ -1,9 +1,7 @@
-import { dataSetOf } from '../../model/backups.ts';
 import { formatDuration } from '../../model/human-units.ts';
-import type { MonoMs } from '../../model/ids.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
-import { dataOf } from '../backup/data-locations.ts';
-import { activeVolume } from '../state/replicated-volumes.ts';
+import { dataLocation } from '../state/data-location.ts';
 import { type MasterState, nameOf } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
@@ -37,9 +35,9 @@ function awaitLastMachine(
   ctx: MasterContext,
   task: TaskRecord,
   slot: SlotRecord,
+  node: NodeId | undefined,
   now: MonoMs,
 ): boolean {
-  const node = dataOf(ctx.state, task, slot).data?.ranLast;
   if (node === undefined || m.condition(ctx, node, now).kind !== 'unsure') return false;
   m.wait(task, slot, `waits for ${nameOf(ctx, node)}, which has its newest data and does not answer`, []);
   m.wakes.setEarlier(`t${task.id}`, now + RECHECK_MS);
@@ -57,15 +55,16 @@ export function awaitNewestData(
   const { backup, name, onNodeLoss } = task.spec;
   const { state } = slot;
   if (backup === undefined || task.desired !== 'running') return false;
+  const data = dataLocation(ctx.state, task, slot);
   // Any copy that is in sync will do, and placement accepts no other.
-  if (activeVolume(ctx.state, dataSetOf(name, slot.slot)) !== undefined) return false;
-  if (state.kind === 'pending') return awaitLastMachine(m, ctx, task, slot, now);
+  if (data.kind === 'replicated') return false;
+  const node = data.places?.ranLast;
+  if (state.kind === 'pending') return awaitLastMachine(m, ctx, task, slot, node, now);
   if (m.unseenNodes.size === 0) return false;
   // A released slot was backed up in full, and `onNodeLoss: wait` waits without a limit anyway.
   const mayFailOver = state.kind === 'assigned' ? onNodeLoss !== 'wait' : state.kind === 'closed' && !state.released;
   // With a forced recovery the operator has decided to continue without the missing machines.
   if (!mayFailOver || slot.generation.epoch < (ctx.state.cluster?.epoch ?? 0)) return false;
-  const node = dataOf(ctx.state, task, slot).data?.ranLast;
   const waitMs = backup.powerCutWaitMs ?? DEFAULT_POWER_CUT_WAIT_MS;
   const until = m.masterSince + waitMs;
   if (node === undefined || !m.unseenNodes.has(node) || now >= until) return false;

@@ -1,7 +1,6 @@
-import { dataSetOf } from '../../model/backups.ts';
 import { isAffected } from '../../model/machine-faults.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
-import { activeVolume } from '../state/replicated-volumes.ts';
+import { dataLocation } from '../state/data-location.ts';
 import { faultMarker } from './reported-faults.ts';
 import type { MasterContext } from './types.ts';
 
@@ -26,12 +25,14 @@ export interface EvacuationLimit {
 /** Undefined unless the slot is being evacuated. */
 export function evacuationLimit(
   { state, facts, wall }: Pick<MasterContext, 'state' | 'facts' | 'wall'>,
-  { spec }: TaskRecord,
-  { slot, state: held }: SlotRecord,
+  task: TaskRecord,
+  slot: SlotRecord,
 ): EvacuationLimit | undefined {
+  const held = slot.state;
   if (held.kind !== 'closed' || !held.evacuate) return undefined;
-  const after = (ms: number): number => held.at + spec.stopGraceMs + ms - wall;
-  const hasOtherCopy = activeVolume(state, dataSetOf(spec.name, slot))?.inSync.some((node) => node !== held.node);
+  const after = (ms: number): number => held.at + task.spec.stopGraceMs + ms - wall;
+  const data = dataLocation(state, task, slot);
+  const hasOtherCopy = data.kind === 'replicated' && !data.isShared && data.inSync.some((node) => node !== held.node);
   if (hasOtherCopy && (held.move?.diskError || isAffected(facts.get(held.node), 'storage')))
     return { leftMs: after(REPLICATED_MS), outcome: 'fail-over' };
   return held.reason.includes(faultMarker('disk-full'))

@@ -1,7 +1,7 @@
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { dataOf } from '../backup/data-locations.ts';
+import { dataLocation } from '../state/data-location.ts';
 import { slotText } from '../lease/keys.ts';
 import type { Placement, PlacementRequest } from '../scheduling/types.ts';
 import { jobOf } from '../state/preemption.ts';
@@ -34,7 +34,7 @@ export const requestOf = (state: ClusterState, one: TaskSlot, mayEvict = false):
   slot: one.slot.slot,
   avoid: new Map(),
   ...claimOf(state, one, mayEvict),
-  ...dataOf(state, one.task, { ...one.slot, state: { kind: 'pending', reason: '' } }),
+  data: dataLocation(state, one.task, { ...one.slot, state: { kind: 'pending', reason: '' } }).places,
 });
 
 /** `lost`: without the members of groups, which follow their owners. */

@@ -1,9 +1,11 @@
+import { dataSetOf } from '../../model/backups.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import { slotText } from '../lease/keys.ts';
 import { type PlaceOptions, place } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
+import { dataSetLocation } from '../state/data-location.ts';
 import { withHostPins } from '../state/host-pins.ts';
-import { withInSyncCopies } from '../state/replicated-volumes.ts';
+import { peerName } from '../state/peer-name.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createFleet, type Fleet } from './fleet.ts';
 import { withGroups } from './groups.ts';
@@ -50,6 +52,14 @@ export const freeOn = ({ cpus, memoryBytes, gpus, used }: Candidate) => ({
   memoryBytes: memoryBytes - used.memoryBytes,
   gpus: gpus - used.gpus,
 });
+
+/** By name, because the request may be for a task that is only planned. */
+function withInSyncCopies(state: ClusterState, request: PlacementRequest): PlacementRequest {
+  const data = dataSetLocation(state, dataSetOf(request.spec.name, request.slot));
+  if (data.kind !== 'replicated') return request;
+  const names = data.inSync.map((node) => peerName(state, node)).join(', ');
+  return { ...request, inSync: { nodes: data.inSync, names } };
+}
 
 /** Placement for the master, the caretaker and what-if alike. Returns the results by `TASK.SLOT`, and reserves them in `fleet`. */
 export function placeOnCluster(

@@ -2,7 +2,6 @@ import type { Command } from '../../model/commands.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { dataOf } from '../backup/data-locations.ts';
 import { slotText } from '../lease/keys.ts';
 import type { Placement, PlacementRequest } from '../scheduling/types.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
@@ -23,7 +22,7 @@ import { claimOf, describeEviction, inPlacementOrder, residentsOf } from './pree
 import { groupOutage, unfencedMember, withRunningMembers } from './groups.ts';
 import { keepsContainers } from '../state/restarts.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
-import { pathsLeftBehind } from '../state/replicated-volumes.ts';
+import { dataLocation } from '../state/data-location.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { evacuationLimit } from './evacuation.ts';
 
@@ -109,7 +108,7 @@ function dataNow(
   ctx: MasterContext,
   { task, slot, text }: PendingPlacement,
 ): Pick<PlacementRequest, 'data'> {
-  const { data } = dataOf(ctx.state, task, slot);
+  const data = dataLocation(ctx.state, task, slot).places;
   const ahead = m.ahead.get(text);
   if (data === undefined) return {};
   return { data: ahead === undefined ? data : { ...data, ahead } };
@@ -149,8 +148,7 @@ function targetOf(
   if (hasWaited && state.move === undefined && ctx.state.peers.get(state.node)?.availability === 'active')
     return { target: { to: state.node, from: state.node, must: true } };
   // A service that was stopped or has exited prefers the machine that has its container's files, or its volumes without backup.
-  const hasLocalFiles =
-    keepsContainers(task.spec) || (task.spec.backup === undefined && pathsLeftBehind(ctx.state, task).length > 0);
+  const hasLocalFiles = keepsContainers(task.spec) || dataLocation(ctx.state, task, slot).leftBehind.length > 0;
   const stoppedOn = state.kind === 'pending' && hasLocalFiles ? lastHolder(task, slot) : undefined;
   if (stoppedOn !== undefined) return { target: { to: stoppedOn, from: stoppedOn, must: false } };
   if (!('move' in state) || state.move === undefined) return {};
@@ -160,7 +158,7 @@ function targetOf(
 
 /** A clause for the reason of an assignment that leaves volumes without backup on another machine; otherwise empty. */
 function leftBehind(ctx: MasterContext, { task, slot }: PendingPlacement, to: NodeId): string {
-  const paths = pathsLeftBehind(ctx.state, task);
+  const paths = dataLocation(ctx.state, task, slot).leftBehind;
   const from = paths.length === 0 ? undefined : lastHolder(task, slot);
   if (from === undefined || from === to) return '';
   return `; starts without its data in ${paths.join(', ')}, which has no backup and stays on ${nameOf(ctx, from)}`;

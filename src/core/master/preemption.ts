@@ -7,7 +7,7 @@ import { taskAt } from '../../model/task-update.ts';
 import type { Evictable, PlacementRequest } from '../scheduling/types.ts';
 import { groupOwner } from '../state/groups.ts';
 import { effectivePriority, jobOf, PREEMPTION_VERSION, withPriority } from '../state/preemption.ts';
-import { pathsLeftBehind } from '../state/replicated-volumes.ts';
+import { dataLocation } from '../state/data-location.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { Fleet } from './fleet.ts';
 
@@ -63,7 +63,7 @@ function neverYields(state: ClusterState, task: TaskRecord): boolean {
     (onNodeLoss === 'wait' && !isRetriedByJob(state, task)) ||
     mode === 'global' ||
     oneOff !== undefined ||
-    pathsLeftBehind(state, task).length > 0 ||
+    dataLocation(state, task).leftBehind.length > 0 ||
     state.catalog.hooks.some((hook) => hook.neverYields?.(task))
   );
 }

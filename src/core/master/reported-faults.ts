@@ -7,7 +7,7 @@ import { withRunningMembers } from './groups.ts';
 import { type MasterState, nameOf } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
-import { pathsLeftBehind } from '../state/replicated-volumes.ts';
+import { dataLocation } from '../state/data-location.ts';
 
 // When a slot leaves a machine that reports a fault (model/machine-faults.ts).
 
@@ -84,7 +84,7 @@ export function faultVerdict(
   if (specs.some(({ oneOff }) => oneOff)) return { ...verdict, stays: 'a one-off task must not be interrupted' };
   const bound = tasks.map(whyBoundToMachine).find((why) => why !== undefined);
   if (bound !== undefined) return { ...verdict, stays: bound };
-  const unprotected = tasks.find((one) => pathsLeftBehind(ctx.state, one).length > 0)?.spec.name;
+  const unprotected = tasks.find((one) => dataLocation(ctx.state, one).leftBehind.length > 0)?.spec.name;
   if (unprotected !== undefined) return { ...verdict, stays: `the volumes of ${unprotected} have no backup` };
   const leftMs = pauseLeftMs(m, ctx, at, fault);
   if (leftMs <= 0) return verdict;

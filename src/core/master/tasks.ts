@@ -7,7 +7,7 @@ import { assertNever, type MonoMs, monoMs, type NodeId, type TaskId } from '../.
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { owesHandOver } from '../backup/hand-over.ts';
-import { dataOf } from '../backup/data-locations.ts';
+import { dataLocation } from '../state/data-location.ts';
 import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { isAddedSlot } from '../state/apply-data.ts';
@@ -199,7 +199,7 @@ function leavingFrom(
   const limit = evacuationLimit(ctx, task, slot);
   if (limit?.outcome === 'fail-over' && limit.leftMs <= 0) return undefined;
   if (isAddedSlot(slot)) return scaledAwayOn(m, ctx, task, slot, now);
-  const node = dataOf(ctx.state, task, slot).data?.ranLast;
+  const node = dataLocation(ctx.state, task, slot).places?.ranLast;
   if (node === undefined || m.condition(ctx, node, now).kind !== 'ok') return undefined;
   if (state.kind === 'closed' && (state.released || ctx.wall - state.at > task.spec.stopGraceMs + LEAVING_MS))
     return undefined;

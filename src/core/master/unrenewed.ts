@@ -1,7 +1,6 @@
-import { dataSetOf } from '../../model/backups.ts';
 import type { MonoMs } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
-import { activeVolume } from '../state/replicated-volumes.ts';
+import { dataLocation } from '../state/data-location.ts';
 import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
@@ -19,11 +18,12 @@ export function isUnrenewed(
   now: MonoMs,
 ): boolean {
   const { slot, state, generation } = record;
-  const volume = state.kind === 'assigned' ? activeVolume(ctx.state, dataSetOf(task.spec.name, slot)) : undefined;
-  if (volume === undefined || state.kind !== 'assigned') return false;
+  if (state.kind !== 'assigned') return false;
+  const data = dataLocation(ctx.state, task, record);
+  if (data.kind !== 'replicated' || data.isShared) return false;
   const { waitMs } = ctx.granter;
   const expiresAt = ctx.granter.expiresAt({ taskId: task.id, slot, generation }, now);
-  const alive = volume.inSync.filter((node) => m.condition(ctx, node, now).kind === 'ok');
+  const alive = data.inSync.filter((node) => m.condition(ctx, node, now).kind === 'ok');
   if (expiresAt > now || alive.length < 2 || !alive.includes(state.node)) m.unrenewedSince.delete(record);
   else if (!m.unrenewedSince.has(record)) m.unrenewedSince.set(record, now);
   const since = Math.max(m.unrenewedSince.get(record) ?? now, m.masterSince);

@@ -2,11 +2,12 @@ import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts'
 import type { DurationMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { copiesHeld, type DataDistance, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
+import { type DataDistance, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { Placement, Rejection } from '../scheduling/types.ts';
+import { dataLocation, dataSetLocation } from '../state/data-location.ts';
 import { jobOf, slotLabel } from '../state/preemption.ts';
-import { activeVolume, intactCopies, pathsLeftBehind, replicatedVolumes } from '../state/replicated-volumes.ts';
+import { replicatedVolumes } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
 import { type FailoverPlan, planFailover, requestOf } from './failover-plan.ts';
@@ -202,17 +203,14 @@ function dataLeft(
   { task, slot }: TaskSlot,
   isLeft: (id: NodeId) => boolean,
 ): { readonly kind: Loss['data']; readonly stuck: boolean } {
-  const { backup, name, group } = task.spec;
-  const shared = group === undefined ? undefined : activeVolume(state, dataSetOf(group, 0));
-  if (shared !== undefined && intactCopies(shared).some(isLeft)) return { kind: 'in-sync', stuck: false };
-  if (backup === undefined)
-    return { kind: pathsLeftBehind(state, task).length > 0 ? 'only-there' : 'none', stuck: false };
-  const newest = newestBackup(state.dataSets.get(dataSetOf(name, slot.slot)));
-  const hasBackup = newest !== undefined && copiesHeld(newest, isLeft, null) > 0;
-  const volume = activeVolume(state, dataSetOf(name, slot.slot));
-  if (volume !== undefined && intactCopies(volume).some(isLeft)) return { kind: 'in-sync', stuck: false };
-  if (volume !== undefined) return { kind: hasBackup ? 'backup-only' : 'only-there', stuck: true };
-  return hasBackup ? { kind: 'elsewhere', stuck: false } : { kind: 'only-there', stuck: newest !== undefined };
+  const data = dataLocation(state, task, slot);
+  if (data.kind === 'replicated' && data.intact.some(isLeft)) return { kind: 'in-sync', stuck: false };
+  // The loss of a group's volume is reported with its owner.
+  if (data.kind === 'none' || (data.kind === 'replicated' && data.isShared))
+    return { kind: data.leftBehind.length > 0 ? 'only-there' : 'none', stuck: false };
+  const hasBackup = data.newest?.holders.some(isLeft) === true;
+  if (data.kind === 'replicated') return { kind: hasBackup ? 'backup-only' : 'only-there', stuck: true };
+  return hasBackup ? { kind: 'elsewhere', stuck: false } : { kind: 'only-there', stuck: data.newest !== undefined };
 }
 
 function whyNot(
@@ -234,12 +232,13 @@ function onlyThere(state: ClusterState, node: NodeId, isLeft: (id: NodeId) => bo
   const running = new Set(runningOn(state, node).map((v) => dataSetOf(v.task.spec.name, v.slot.slot)));
   const replicated = [...replicatedVolumes.all(state).keys()] as DataSetId[];
   return [...new Set([...(state.heldData.get(node) ?? []), ...replicated])].filter((id) => {
-    const volume = activeVolume(state, id);
-    const intact = volume === undefined ? [] : intactCopies(volume);
-    // A damaged copy is no better than the other members.
-    if (running.has(id) || (intact.includes(node) ? intact : volume?.inSync)?.some(isLeft)) return false;
-    if (volume?.inSync.includes(node)) return true;
-    const newest = newestBackup(state.dataSets.get(id));
-    return newest?.holders.includes(node) === true && copiesHeld(newest, isLeft, null) === 0;
+    if (running.has(id)) return false;
+    const data = dataSetLocation(state, id);
+    if (data.kind === 'replicated') {
+      // A damaged copy is no better than the other members.
+      if ((data.intact.includes(node) ? data.intact : data.inSync).some(isLeft)) return false;
+      if (data.inSync.includes(node)) return true;
+    }
+    return data.newest?.holders.includes(node) === true && !data.newest.holders.some(isLeft);
   });
 }

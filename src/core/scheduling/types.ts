@@ -56,7 +56,7 @@ export interface PlacementRequest {
   /** Requests with the same id are placed all or not at all; with `colocate`, on one machine. */
   readonly group?: { readonly id: string; readonly colocate: boolean };
   /** Absent: it has no data that follows it. */
-  readonly data?: DataPlaces;
+  readonly data?: DataPlaces | undefined;
   /** If it fits nowhere, lower priorities make room. */
   readonly mayEvict?: boolean;
 }

@@ -1,20 +1,14 @@
 import { type Static, Type } from 'typebox';
-import { type BackupRecord, type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import { type BackupRecord, type DataSetId, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { formatGeneration } from '../../model/generation.ts';
-import type { NodeId } from '../../model/ids.ts';
-import { MEMBER_VOLUMES, unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { ChunkIdSchema, CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
-import type { TaskRecord } from '../../model/records.ts';
 import { REPLICATION_VERSION } from '../../model/task-replication.ts';
-import type { PlacementRequest } from '../scheduling/types.ts';
 import type { Change } from './change.ts';
 import { defineRecord } from './descriptors.ts';
-import { groupOwner } from './groups.ts';
-import { peerName } from './peer-name.ts';
 import type { ClusterState } from './types.ts';
 
-// The records of replicated volumes, and what placement needs of them. features/replication has the commands and the safety argument.
+// The records of replicated volumes. features/replication has the commands and the safety argument.
 
 export const MAX_LISTED_COPIES = 8;
 export const RandomIdSchema = Type.String({ pattern: '^[0-9a-f]{32}$' });
@@ -105,32 +99,9 @@ export function activeVolume(state: ClusterState, set: DataSetId): VolumeRecord 
   return choice === '' || choice === volume.active.chosen ? volume : undefined;
 }
 
-/** The members that are not known to be damaged. Only these are reported as in sync, although the task may start on any member. */
-export const intactCopies = ({ inSync, damage }: VolumeRecord): readonly NodeId[] =>
-  damage === undefined ? inSync : inSync.filter((node) => damage.nodes?.includes(node) === false);
-
 /** Whether the slot's volume may hold more than its newest backup. */
 export function hasUnsavedWrites(state: ClusterState, set: DataSetId): boolean {
   const volume = activeVolume(state, set);
   if (volume === undefined) return false;
   return volume.saved?.term !== volume.term || volume.saved.root !== newestBackup(state.dataSets.get(set))?.root;
-}
-
-/** Mount paths whose data exists on one machine only. A group's data holds those of its members if it is replicated or has a volume for them. */
-export function pathsLeftBehind(state: ClusterState, task: TaskRecord): string[] {
-  const { group } = task.spec;
-  const owner = groupOwner(state, task.spec)?.spec;
-  const isCovered =
-    (group !== undefined && replicatedVolumes.get(state, dataSetOf(group, 0))?.active !== undefined) ||
-    (owner?.backup !== undefined && owner.volumes.some(({ name }) => name === MEMBER_VOLUMES));
-  return isCovered ? [] : unprotectedPaths(task);
-}
-
-/** Restricts a slot with an active volume to the machines that are in sync. */
-export function withInSyncCopies(state: ClusterState, request: PlacementRequest): PlacementRequest {
-  if (replicatedVolumes.all(state).size === 0) return request;
-  const volume = activeVolume(state, dataSetOf(request.spec.name, request.slot));
-  if (volume === undefined) return request;
-  const names = volume.inSync.map((node: NodeId) => peerName(state, node)).join(', ');
-  return { ...request, inSync: { nodes: volume.inSync, names } };
 }

@@ -4,9 +4,10 @@ import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { taskAt } from '../../model/task-update.ts';
 import type { CopyStatus, VolumeStatus } from '../../model/volume-status.ts';
+import { dataSetLocation } from './data-location.ts';
 import { groupOwner } from './groups.ts';
 import { peerName } from './peer-name.ts';
-import { activeVolume, intactCopies, type VolumeRecord } from './replicated-volumes.ts';
+import { activeVolume, type VolumeRecord } from './replicated-volumes.ts';
 import type { ClusterState } from './types.ts';
 
 // The one place that decides how a slot's replication is reported. The records say which copies are in sync; the primary's
@@ -60,7 +61,8 @@ export function replicationHealth(
   const runsOn = held?.kind === 'assigned' && isAlive(held.node) ? held.node : null;
   // A caller may have kept the status from before a failover.
   const status = runsOn !== null && runsOn === (volume?.primary ?? runsOn) ? sources.statuses.get(set) : undefined;
-  const inSync = volume === undefined ? [] : intactCopies(volume).filter(isAlive);
+  const data = dataSetLocation(state, set);
+  const inSync = data.kind === 'replicated' ? data.intact.filter(isAlive) : [];
   const others = status?.copies.filter(({ node }) => isAlive(node)) ?? [];
   const catchingUp = others
     .filter((copy) => copy.state !== 'connecting' && volume?.inSync.includes(copy.node) !== true)

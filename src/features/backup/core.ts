@@ -2,8 +2,7 @@ import type { SlotKey } from '../../core/lease/types.ts';
 import { whatIf } from '../../core/master/what-if.ts';
 import type { ControllerContext, LeaderController, Prefetch } from '../../core/peer/controllers.ts';
 import type { FeatureCore } from '../../core/peer/feature.ts';
-import { activeVolume } from '../../core/state/replicated-volumes.ts';
-import { dataSetOf } from '../../model/backups.ts';
+import { dataLocation } from '../../core/state/data-location.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
@@ -32,7 +31,7 @@ function* targets(ctx: ControllerContext, dead: NodeId, handled: ReadonlyMap<str
   for (const { task, slot, to, data } of whatIf({ ...ctx, isAlive, voters: ctx.consensus.membership.voters }, dead)
     .losses) {
     // Its next machine has an in-sync copy, and restores no backup.
-    if (activeVolume(ctx.state, dataSetOf(task.spec.name, slot)) !== undefined) continue;
+    if (dataLocation(ctx.state, task, task.slots[slot]).kind === 'replicated') continue;
     const key = assignmentKey(task, slot);
     if (key !== undefined && !handled.has(key) && to !== null && data !== 'only-there')
       yield { slot: { taskId: task.id, slot }, node: to };

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
+import { dataLocation } from '../../core/state/data-location.ts';
 import { imagesIn } from '../../core/state/image-references.ts';
-import { hasUnsavedWrites, pathsLeftBehind } from '../../core/state/replicated-volumes.ts';
+import { hasUnsavedWrites } from '../../core/state/replicated-volumes.ts';
 import { taskNamed } from '../../core/state/task-named.ts';
 import { withoutHold } from '../../core/state/volume-holds.ts';
 import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
@@ -187,7 +188,7 @@ function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number
     // The queue is not exported, so a restore must not run the command of the job that has the volumes now.
     desired: holdsSharedVolumes(spec) ? 'stopped' : task.desired,
     ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
-    unprotectedPaths: pathsLeftBehind(ctx.driver.peer.state(), task),
+    unprotectedPaths: [...dataLocation(ctx.driver.peer.state(), task).leftBehind],
     ...(seeds.length > 0 && { seeds }),
     data: spec.backup === undefined ? [] : task.slots.map(({ slot }) => viewSlot(ctx, dataSetOf(spec.name, slot))),
   };

@@ -1,4 +1,4 @@
-import { pathsLeftBehind } from '../../core/state/replicated-volumes.ts';
+import { dataLocation } from '../../core/state/data-location.ts';
 import { taskNamed } from '../../core/state/task-named.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -133,7 +133,7 @@ function imageVolumeMoves(
   const targets = [...spec.volumes.map(({ path }) => path), ...(spec.binds ?? []).map(({ target }) => target)];
   const used = paths.filter((path) => !targets.includes(path));
   if (from === to || used.length === 0 || spec.service === undefined) return [];
-  if (pathsLeftBehind(state, task).some((path) => used.includes(path))) {
+  if (dataLocation(state, task).leftBehind.some((path) => used.includes(path))) {
     // Without a new owner it stays on its machine.
     if (spec.group === undefined && !moves.some((move) => move.to === member)) return [];
     throw new TaskOrgError(

@@ -1,4 +1,4 @@
-import { activeVolume } from '../../core/state/replicated-volumes.ts';
+import { dataSetLocation } from '../../core/state/data-location.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import { dataSetOf } from '../../model/backups.ts';
 import { clusterSupports, clusterVersion } from '../../model/cluster-version.ts';
@@ -68,8 +68,9 @@ export function withDefaultReplication(
 
 /** The record of a volume outlives its task, but does not have the task's settings. */
 function policyOfData(state: ClusterState, { name }: TaskSpec): ReplicationPolicy | undefined {
-  const copies = activeVolume(state, dataSetOf(name, 0))?.inSync.length;
-  if (copies === undefined) return undefined;
+  const data = dataSetLocation(state, dataSetOf(name, 0));
+  if (data.kind !== 'replicated') return undefined;
+  const copies = data.inSync.length;
   return { ...DEFAULT_REPLICATION, copies: Math.min(MAX_COPIES, Math.max(DEFAULT_REPLICATION.copies, copies)) };
 }
 

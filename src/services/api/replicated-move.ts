@@ -1,7 +1,5 @@
 import { placeElsewhere } from '../../core/master/what-if.ts';
-import { activeVolume } from '../../core/state/replicated-volumes.ts';
 import { replicationHealth } from '../../core/state/replication-health.ts';
-import { dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
@@ -18,12 +16,12 @@ export async function replicatedMoveTarget(
   ctx: Pick<ApiContext, 'driver' | 'volumes'>,
   task: TaskRecord,
   slot: SlotRecord,
+  inSync: readonly NodeId[],
   to: NodeId | null,
 ): Promise<NodeId | null> {
   const { peer } = ctx.driver;
   const { name } = task.spec;
   const place = (on: NodeId | undefined) => placeElsewhere(whatIfView(ctx.driver), task, slot, on);
-  const inSync = activeVolume(peer.state(), dataSetOf(name, slot.slot))?.inSync ?? [];
   if (to === null ? inSync.some((node) => place(node).ok) : inSync.includes(to)) return to;
 
   const health = replicationHealth(replicationSources(peer, await askPrimaries(ctx)), task, slot.slot);

@@ -15,7 +15,7 @@ import { ChangeView } from './schemas.ts';
 import { findNode, findTask } from './views.ts';
 import { groupOwner, membersOf } from '../../core/state/groups.ts';
 import { pinningPaths } from '../../core/state/host-pins.ts';
-import { activeVolume, pathsLeftBehind } from '../../core/state/replicated-volumes.ts';
+import { dataLocation } from '../../core/state/data-location.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 
 const TELL_MS = 5_000;
@@ -76,13 +76,14 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
       if (cancel) return await move(state.node);
       if (!withoutData)
         for (const one of [task, ...membersOf(peer.state(), task.spec.name)]) expectDataGoesAlong(peer.state(), one);
-      if (activeVolume(peer.state(), dataSetOf(task.spec.name, slot)) !== undefined) {
+      const data = dataLocation(peer.state(), task, record);
+      if (data.kind === 'replicated') {
         // Saved memory is part of a backup, and this move restores none.
         if (memory)
           throw new TaskOrgError('refused', `${task.spec.name} has replicated volumes, so its memory cannot be moved`, {
             hint: 'leave out --memory',
           });
-        return await move(await replicatedMoveTarget(ctx, task, record, target));
+        return await move(await replicatedMoveTarget(ctx, task, record, data.inSync, target));
       }
       const ahead = await prefetchForMove(ctx, task, record, target);
       // The machine that runs it is told before the move stops it there.
@@ -106,7 +107,7 @@ function expectDataGoesAlong(state: ClusterState, task: TaskRecord): void {
         hint: `copy the files yourself, then: task-org migrate ${name} --to NODE --without-data`,
       },
     );
-  const paths = pathsLeftBehind(state, task);
+  const paths = dataLocation(state, task).leftBehind;
   if (paths.length === 0) return;
   if (group !== undefined)
     throw new TaskOrgError('refused', `${paths.join(', ')} of ${name} would stay behind`, {

@@ -8,7 +8,7 @@ import {
 } from '../../core/backup/recovery-estimate.ts';
 import type { WhatIfView } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
-import { activeVolume, intactCopies } from '../../core/state/replicated-volumes.ts';
+import { dataSetLocation } from '../../core/state/data-location.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
@@ -48,10 +48,10 @@ function recoveryMsOf(
   task: TaskRecord | undefined,
   look: LastBackup | undefined,
 ): number | null {
-  const volume = activeVolume(peer.state(), set);
+  const data = dataSetLocation(peer.state(), set);
   const leaseMs = task === undefined ? 0 : leaseWaitMs(peer.state(), task, partsOfDataSet(set).slot);
-  if (volume === undefined) return expectedRecoveryMs(known, leaseMs, look?.standbys);
-  return intactCopies(volume).filter(isThere(peer)).length < 2 ? null : recoveryMs(leaseMs, 'ready', 0, known);
+  if (data.kind === 'backup') return expectedRecoveryMs(known, leaseMs, look?.standbys);
+  return data.intact.filter(isThere(peer)).length < 2 ? null : recoveryMs(leaseMs, 'ready', 0, known);
 }
 
 /** `task` undefined: it was removed. */

@@ -9,7 +9,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ReplicaFact } from '../../model/facts.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, type NodeId, type TaskId } from '../../model/ids.ts';
-import { pathsLeftBehind } from '../../core/state/replicated-volumes.ts';
+import { dataLocation } from '../../core/state/data-location.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.ts';
 import { stableEndpoints } from '../../model/task-network.ts';
 import { taskAt } from '../../model/task-update.ts';
@@ -269,7 +269,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     slots,
     data: viewTaskData(l.peer, l.looks, task),
     imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
-    unprotected: pathsLeftBehind(l.peer.state(), task),
+    unprotected: [...dataLocation(l.peer.state(), task).leftBehind],
     ...(l.offsite && { offsite: l.offsite(task) }),
   };
 }

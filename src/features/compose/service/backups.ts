@@ -1,7 +1,7 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { dataSetsOf } from '../../../core/state/apply-data.ts';
-import { pathsLeftBehind } from '../../../core/state/replicated-volumes.ts';
+import { dataLocation } from '../../../core/state/data-location.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
@@ -109,7 +109,7 @@ async function dataOf(api: ApiContext, name: string) {
       .filter((slot) => !slots.includes(slot))
       .map(({ id }) => `${id} is left out: it has no backup, and does not run`),
     ...tasks.flatMap((task) => {
-      const paths = [...pathsLeftBehind(state, task), ...writtenHostPaths(task.spec)];
+      const paths = [...dataLocation(state, task).leftBehind, ...writtenHostPaths(task.spec)];
       return paths.length === 0 ? [] : `${paths.join(', ')} of ${task.spec.name} is left out: it is not backed up`;
     }),
   ];

@@ -1,4 +1,4 @@
-import { activeVolume } from '../../../core/state/replicated-volumes.ts';
+import { dataSetLocation } from '../../../core/state/data-location.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
@@ -131,7 +131,9 @@ export async function deploy(
 /** Until every machine is upgraded, replication does not follow a volume to another task. */
 function endedReplication(state: ClusterState, stack: string, steps: readonly PlanStep[]): string[] {
   const former = dataOwnersOf(state, stack).find(
-    (name) => activeVolume(state, dataSetOf(name, 0)) && !steps.some(({ spec }) => spec.name === name && spec.backup),
+    (name) =>
+      dataSetLocation(state, dataSetOf(name, 0)).kind === 'replicated' &&
+      !steps.some(({ spec }) => spec.name === name && spec.backup),
   );
   if (former === undefined) return [];
   return steps

@@ -1,6 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { dataOf } from '../../../core/backup/data-locations.ts';
-import { activeVolume } from '../../../core/state/replicated-volumes.ts';
+import { dataLocation, dataSetLocation } from '../../../core/state/data-location.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf } from '../../../model/backups.ts';
@@ -106,7 +105,8 @@ export async function planRegrouping(
 function inheritReplication(state: ClusterState, spec: TaskSpec, document: unknown, moves: readonly Move[]): TaskSpec {
   const source = moves.find(
     ({ from, to }) =>
-      to === spec.name && (taskNamed(state, from)?.spec.replication ?? activeVolume(state, dataSetOf(from, 0))),
+      to === spec.name &&
+      (taskNamed(state, from)?.spec.replication ?? dataSetLocation(state, dataSetOf(from, 0)).kind === 'replicated'),
   )?.from;
   if (source === undefined || spec.replication !== undefined) return spec;
   const inherited = withDefaultReplication(state, { ...spec, name: source }, document, taskNamed(state, source)?.spec);
@@ -159,9 +159,8 @@ export async function deployWithTransfer(
 function lastMachine({ driver: { peer } }: ApiContext, name: string) {
   const state = peer.state();
   const task = taskNamed(state, name);
-  const slot = task?.slots[0];
-  if (task === undefined || slot === undefined || activeVolume(state, dataSetOf(name, 0))) return undefined;
-  const node = dataOf(state, task, slot).data?.ranLast;
+  const data = task && dataLocation(state, task);
+  const node = data?.kind === 'backup' ? data.places?.ranLast : undefined;
   const machine = node && state.peers.get(node);
   if (machine === undefined || node === peer.self || peer.members().get(machine.nodeId)?.status === 'alive')
     return machine?.nodeId;

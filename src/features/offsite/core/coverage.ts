@@ -1,5 +1,5 @@
 import { groupOwner } from '../../../core/state/groups.ts';
-import { pathsLeftBehind } from '../../../core/state/replicated-volumes.ts';
+import { dataLocation } from '../../../core/state/data-location.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { OffsiteCopyView } from '../../../model/offsite-views.ts';
@@ -93,7 +93,7 @@ export function coverageOf(state: ClusterState, wall: number): Coverage {
       if (task.spec.oneOff) return none('a one-off task is not backed up');
       // A member's data is in its owner's backups.
       const both = [task, groupOwner(state, task.spec) ?? []].flat();
-      const paths = both.flatMap((one) => pathsLeftBehind(state, one));
+      const paths = both.flatMap((one) => dataLocation(state, one).leftBehind);
       return best({
         names: both.map(({ spec }) => spec.name),
         createdAt: Math.max(...both.map(({ acceptedAt }) => acceptedAt)),

@@ -1,9 +1,8 @@
 import { mkdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { dataOf } from '../../../core/backup/data-locations.ts';
 import { DEFAULT_COPIES } from '../../../core/backup/recovery-estimate.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import { activeVolume } from '../../../core/state/replicated-volumes.ts';
+import { dataLocation } from '../../../core/state/data-location.ts';
 import { type DataPart, type DataSetId, type DataSize, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { inBackup, isBelow } from '../../../model/data-paths.ts';
@@ -127,8 +126,9 @@ async function commit(ctx: Context, sets: Stored[], signal: AbortSignal): Promis
 async function saveLastWrites({ driver, backup }: Context, set: DataSetId, signal: AbortSignal): Promise<void> {
   const state = driver.peer.state();
   const owner = ownerOf(state, set);
-  if (owner?.task.desired !== 'stopped' || activeVolume(state, set) !== undefined) return;
-  const node = dataOf(state, owner.task, owner.slot).data?.ranLast;
+  if (owner?.task.desired !== 'stopped') return;
+  const data = dataLocation(state, owner.task, owner.slot);
+  const node = data.kind === 'backup' ? data.places?.ranLast : undefined;
   if (node === undefined || !isThere(driver.peer)(node)) return;
   await backup.remote.saveStopped(set, node, signal);
   expectOk(await driver.readCurrent(), 'restore');

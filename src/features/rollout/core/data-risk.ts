@@ -1,6 +1,6 @@
 import type { Change } from '../../../core/state/change.ts';
 import { groupOwner, membersOf } from '../../../core/state/groups.ts';
-import { pathsLeftBehind } from '../../../core/state/replicated-volumes.ts';
+import { dataLocation } from '../../../core/state/data-location.ts';
 import { sameValue } from '../../../core/state/stable.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { backupOf, type ChunkId, type DataSetId } from '../../../model/backups.ts';
@@ -138,7 +138,9 @@ function obstacleToRestore(
 ): string | undefined {
   const { spec } = task;
   const written = writtenPaths(task, spec);
-  const unprotected = [...writtenHostPaths(spec), ...pathsLeftBehind(state, task)].filter((p) => written.includes(p));
+  const unprotected = [...writtenHostPaths(spec), ...dataLocation(state, task).leftBehind].filter((p) =>
+    written.includes(p),
+  );
   if (unprotected.length > 0) return `no backup holds ${listed(unprotected)}`;
   if (restore === undefined) return 'there is no backup from before the update';
   if (rollout.isSuccessor) return 'it followed an update that had not completed';

@@ -1,0 +1,92 @@
+import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
+import { sameGeneration } from '../../model/generation.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { MEMBER_VOLUMES, unprotectedPaths } from '../../model/image-volumes.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import type { DataPlaces } from '../scheduling/types.ts';
+import { lastHolder } from './apply-slots.ts';
+import { groupOwner } from './groups.ts';
+import { activeVolume, replicatedVolumes } from './replicated-volumes.ts';
+import type { ClusterState } from './types.ts';
+
+// Where a slot's data is, and where the slot may start. It reads the records only: the caller knows which machines are alive.
+
+/** It continues from the newest backup, on any machine. */
+interface InBackup {
+  readonly kind: 'backup';
+  readonly newest: BackupRecord | undefined;
+}
+
+/** It continues from a copy of its volume, and nowhere else. */
+interface InVolume {
+  readonly kind: 'replicated';
+  readonly newest: BackupRecord | undefined;
+  /** The machines on which it may start. */
+  readonly inSync: readonly NodeId[];
+  /** Those of them that are not known to be damaged. Only these are reported as in sync. */
+  readonly intact: readonly NodeId[];
+  /** The volume is that of its group's owner, whose placement the slot follows. */
+  readonly isShared: boolean;
+}
+
+export type DataLocation = {
+  /** Mount paths whose data exists on one machine only, and stays there if the slot moves. Empty unless the kind is `none`. */
+  readonly leftBehind: readonly string[];
+  /** For ranking machines. Undefined without a backup policy of its own. */
+  readonly places: DataPlaces | undefined;
+} & ({ readonly kind: 'none' } | InBackup | InVolume);
+
+const NO_PATHS: readonly string[] = [];
+const NO_DATA: DataLocation = { kind: 'none', leftBehind: NO_PATHS, places: undefined };
+
+/** `leftBehind` is the same for all slots of a task. A task without a backup policy cannot have a volume of its own. */
+export function dataLocation(
+  state: ClusterState,
+  task: TaskRecord,
+  slot: SlotRecord | undefined = task.slots[0],
+): DataLocation {
+  const { name, group, backup, volumes } = task.spec;
+  if (backup !== undefined) {
+    const stored = dataSetLocation(state, dataSetOf(name, slot?.slot ?? 0));
+    return { ...stored, leftBehind: NO_PATHS, places: slot && placesOf(task, slot, stored.newest) };
+  }
+  if (group !== undefined) {
+    const set = dataSetOf(group, 0);
+    const stored = dataSetLocation(state, set);
+    if (stored.kind === 'replicated') return { ...stored, isShared: true, leftBehind: NO_PATHS, places: undefined };
+    // The volume will be filled again from the backup that an operator has chosen.
+    if (replicatedVolumes.get(state, set)?.active !== undefined) return NO_DATA;
+    const owner = groupOwner(state, task.spec)?.spec;
+    if (owner?.backup !== undefined && owner.volumes.some((volume) => volume.name === MEMBER_VOLUMES)) return NO_DATA;
+  }
+  if (volumes.length === 0 && task.imageVolumes === undefined) return NO_DATA;
+  return { kind: 'none', leftBehind: unprotectedPaths(task), places: undefined };
+}
+
+/** The part of the answer that outlives a task. */
+export function dataSetLocation(state: ClusterState, set: DataSetId): InBackup | InVolume {
+  const newest = newestBackup(state.dataSets.get(set));
+  const volume = activeVolume(state, set);
+  if (volume === undefined) return { kind: 'backup', newest };
+  const { inSync, damage } = volume;
+  const intact = damage === undefined ? inSync : inSync.filter((node) => damage.nodes?.includes(node) === false);
+  return { kind: 'replicated', newest, inSync, intact, isShared: false };
+}
+
+function placesOf(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | undefined): DataPlaces {
+  const places = {
+    ranLast: ranLast(task, slot, newest),
+    holders: newest?.holders ?? [],
+    sizeBytes: newest?.sizeBytes ?? 0,
+  };
+  // The slot moved and has not been backed up since, so its previous machine still has the data restored.
+  const hasMoved = newest !== undefined && !newest.chosen && newest.source !== places.ranLast;
+  return hasMoved ? { ...places, ahead: newest.source } : places;
+}
+
+/** The machine whose data is usable as it is: it ran the last generation, and no operator chose other data. */
+function ranLast(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | undefined): NodeId | undefined {
+  const ofLast = newest !== undefined && sameGeneration(newest.generation, slot.generation);
+  if (ofLast && newest.chosen) return undefined;
+  return lastHolder(task, slot) ?? (ofLast ? newest.source : undefined);
+}
