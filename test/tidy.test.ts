@@ -51,7 +51,7 @@ const importsIn = (file: string, text: string): Import[] =>
     .filter((spec) => spec.startsWith('.'))
     .map((spec) => [file, targetOf(file, spec)]);
 
-const ENTRY_FILE = /^(model|schemas|document|core|service|client|cli|restore|worker|sidecar)\.ts$/;
+const ENTRY_FILE = /^(model|schemas|document|core|service|client|text|cli|restore|worker|sidecar)\.ts$/;
 /** A file beside the features' folders counts as a feature, so that a cycle through a registration list is found. */
 const featureOf = (file: string): string | undefined => /^src\/features\/([^/]+)/.exec(file)?.[1];
 

@@ -11,7 +11,7 @@ import type { PeerServices } from './peer-services.ts';
 import type { AgentPeer } from './peer.ts';
 import type { LoadedSettings } from './settings.ts';
 import type { FeatureServices } from '../features/services.ts';
-import { offsiteViews } from '../features/offsite/service.ts';
+import { FeatureViews } from '../services/api/feature-views.ts';
 import { admitSpec } from '../features/secrets/service.ts';
 
 /** Starts the features' services, then the client API. */
@@ -29,14 +29,11 @@ export async function openApi(deps: {
   const { dataDir } = deps.loaded();
   const { clock, random, credentials, transport } = deps.adapters;
   const { driver } = deps.peer;
-  const { backup, images, replication: volumes, all } = deps.features;
+  const { backup, images, replication, all } = deps.features;
   const { remote, views, waiting, openStream, makeToken } = deps.others;
   const { self } = transport;
   const { clusterId, dataKeys } = credentials.current();
-  const offsite = offsiteViews(
-    () => driver.peer.state(),
-    () => clock.wall(),
-  );
+  const featureViews = new FeatureViews(all.flatMap((feature) => feature.views ?? []));
   let metrics: ApiContext['metrics'] | undefined;
   const ctx: ApiContext = {
     version: VERSION,
@@ -45,8 +42,8 @@ export async function openApi(deps: {
     driver,
     remote,
     data: backup.remote,
-    volumes,
-    offsite,
+    views: featureViews,
+    inSyncTarget: replication.inSyncTarget,
     logs: deps.features.logs,
     images: images.operations,
     dataKeys,
@@ -63,7 +60,7 @@ export async function openApi(deps: {
     misconduct: () => transport.misconduct(),
     metrics: async () => {
       const { createMetrics } = await import('../services/api/metrics.ts');
-      metrics ??= createMetrics({ driver, transport, dataChecks: backup.dataChecks, volumes, offsite });
+      metrics ??= createMetrics({ driver, transport, dataChecks: backup.dataChecks, views: featureViews });
       return await metrics();
     },
     makeToken,

@@ -15,7 +15,7 @@ import type { HostAccess } from '../model/host-access.ts';
 import { emulatedPlatforms } from '../adapters/host/emulation.ts';
 import { clusterSupports, clusterVersion } from '../model/cluster-version.ts';
 import { REPLICATION_VERSION } from '../model/task-replication.ts';
-import { missingForReplication } from '../features/replication/client.ts';
+import { missingForReplication } from '../features/replication/service.ts';
 import { withFaults } from '../core/peer/with-faults.ts';
 import { chooseChecks, startMachineMonitor } from './machine-monitor.ts';
 

@@ -121,8 +121,9 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => {
         const volumeCommands = await (await import('../features/backup/cli.ts')).loadVolumeCommands();
         const { importDockerCommand } = await import('../features/mounts/cli.ts');
-        const { convertCommand, verifyCommand } = await import('../features/replication/cli.ts');
-        return (program) => volumeCommands(program, importDockerCommand, convertCommand, verifyCommand);
+        const { convertCommand, VOLUME_LIST_HOOK, verifyCommand } = await import('../features/replication/cli.ts');
+        return (program) =>
+          volumeCommands(program, VOLUME_LIST_HOOK, importDockerCommand, convertCommand, verifyCommand);
       },
     ],
     [

@@ -5,6 +5,7 @@ import type { MachineCheck } from '../ports/machine-check.ts';
 import type { BeforeEndHook, PreStartHook } from '../ports/replica-hooks.ts';
 import type { StreamServer } from '../ports/transport.ts';
 import type { ApiContext } from './api/context.ts';
+import type { ViewHook } from './api/feature-views.ts';
 
 /** A part of the peer RPC. Both return undefined for a method that is not theirs. */
 export interface RpcHandler {
@@ -18,6 +19,7 @@ export interface FeatureService extends RpcHandler {
   routes?(app: FastifyInstance, api: ApiContext): void;
   /** Adds routes outside `/v1`, and hooks for all routes. */
   rootRoutes?(app: FastifyInstance, api: ApiContext): void;
+  readonly views?: ViewHook;
   /** Called once all routes can answer. */
   onApiReady?(): Promise<void>;
   readonly preStart?: PreStartHook;

@@ -1,7 +1,7 @@
 import type { ApiClient } from '../client/api-client.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import type { TaskSpec } from '../model/task-spec.ts';
-import { describeProgress } from '../services/api/replication-text.ts';
+import { describeProgress } from '../services/api/copies-text.ts';
 import type { SlotView, TaskDetail, TaskView } from '../services/api/schemas.ts';
 import { note, print, printError } from './output.ts';
 import { Poll } from './poll.ts';

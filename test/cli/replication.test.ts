@@ -5,6 +5,7 @@ import { psCommand } from '../../src/cli/commands/task/ps.ts';
 import { ApiClient } from '../../src/client/api-client.ts';
 import { whatIf } from '../../src/core/master/what-if.ts';
 import { lsCommand } from '../../src/features/backup/cli/volume/ls.ts';
+import { VOLUME_LIST_HOOK } from '../../src/features/replication/cli.ts';
 import { allSlotData, viewVolume, viewWhatIf } from '../../src/services/api/views-data.ts';
 import { copyStatus, N1, N2, N3, replicatedCluster } from '../fixtures/replicated-cluster.ts';
 
@@ -12,17 +13,18 @@ afterEach(() => void vi.restoreAllMocks());
 
 /** Runs a listing against made-up records. Returns its first row by column title, and its warnings. */
 async function list(args: string[], options?: Parameters<typeof replicatedCluster>[0]) {
-  const { driver, view, statuses, taskView } = replicatedCluster(options);
+  const { driver, view, views, taskView } = replicatedCluster(options);
   const { peer } = driver;
   const answers: Record<string, unknown> = {
     '/v1/tasks?all=false': { items: [taskView()] },
-    '/v1/volumes': { items: allSlotData(peer).map((slot) => viewVolume(peer, new Map(), statuses, slot)) },
+    '/v1/volumes': { items: allSlotData(peer).map((slot) => viewVolume(peer, new Map(), views, slot)) },
     '/v1/nodes/n1/what-if': viewWhatIf(peer, new Map(), 'n1', whatIf(view, N1)),
   };
   vi.spyOn(ApiClient.prototype, 'get').mockImplementation(async (path) => answers[path]);
   const [stdout, stderr] = [process.stdout, process.stderr].map((to) => vi.spyOn(to, 'write').mockReturnValue(true));
   const program = new Command().option('--host <host>', '', 'unix:/nonexistent/api.sock');
-  for (const add of [psCommand, lsCommand, whatIfCommand]) add(program);
+  for (const add of [psCommand, whatIfCommand]) add(program);
+  lsCommand(program, VOLUME_LIST_HOOK);
   await program.parseAsync(args, { from: 'user' });
   const [out = '', warnings] = [stdout, stderr].map((spy) => spy?.mock.calls.map(([text]) => text).join(''));
   vi.restoreAllMocks();

@@ -5,9 +5,9 @@ import { pins, targets } from './model.ts';
 import { createAttempts } from './service/attempts.ts';
 import { offsiteRoutes } from './service/routes.ts';
 import { createRpc } from './service/rpc.ts';
+import { offsiteViews } from './service/views.ts';
 
 export { createLiveRestoreService } from './restore/routes.ts';
-export { offsiteViews } from './service/views.ts';
 
 export function createOffsiteService(ctx: FeatureContext, blobs: Pick<BlobService, 'register'>): FeatureService {
   const { peer } = ctx.driver;
@@ -20,6 +20,10 @@ export function createOffsiteService(ctx: FeatureContext, blobs: Pick<BlobServic
   });
   return {
     routes: (app, api) => offsiteRoutes(app, { ...api, rpc }),
+    views: offsiteViews(
+      () => peer.state(),
+      () => ctx.clock.wall(),
+    ),
     onRequest: rpc.onRequest,
     // A runner is a client of this peer's API.
     onApiReady: async () => {

@@ -1,1 +1,3 @@
+export { addReplicationOptions, type ReplicationOptions, replicationDocument } from './cli/options.ts';
+export { warnOfReplication } from './cli/warnings.ts';
 export { missingForReplication } from './requirements.ts';

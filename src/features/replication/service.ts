@@ -4,17 +4,21 @@ import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
 import { type DataSetId, dataSetOf } from '../../model/backups.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
-import type { VolumeStatuses } from '../../ports/volume-statuses.ts';
+import type { ApiContext } from '../../services/api/context.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { BackupService, MountedVolumes } from '../backup/service.ts';
 import type { FeatureContext } from '../context.ts';
 import { copiesDir, dataRootOf } from './server/control.ts';
 import { convertRoutes } from './routes/convert.ts';
 import { volumeRoutes } from './routes/volumes.ts';
+import { inSyncTarget } from './service/move-target.ts';
 import type { RunningReplication } from './service/running.ts';
 import type { ServerLink } from './service/server-link.ts';
+import { replicationViews, type VolumeStatuses } from './service/views.ts';
 
-export interface ReplicationService extends FeatureService, VolumeStatuses {
+export { missingForReplication } from './requirements.ts';
+
+export interface ReplicationService extends FeatureService, Pick<ApiContext, 'inSyncTarget'> {
   /** The backup service's hooks, extended by replicated volumes. */
   readonly hooks: DataHooks;
   /** The replica of a group's owner, with the directory that its data is in now. */
@@ -76,6 +80,10 @@ export function createReplicationService(
     ...replica,
     dataRoot: dataRootOf(ctx.dataDir, setOf(replica)),
   });
+  const statuses: VolumeStatuses = {
+    statuses: () => volumes.link?.statuses() ?? [],
+    statusesOn: async (nodes) => (await running()).statusesOn(nodes),
+  };
   return {
     hooks: {
       ...backup.hooks,
@@ -89,8 +97,8 @@ export function createReplicationService(
     },
     preStart: async (replica) => (replica.spec.replication === undefined ? replica : withRoot(replica)),
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
-    statuses: () => volumes.link?.statuses() ?? [],
-    statusesOn: async (nodes) => (await running()).statusesOn(nodes),
+    views: replicationViews(ctx.driver.peer, statuses),
+    inSyncTarget: (...move) => inSyncTarget(ctx.driver, statuses, ...move),
     routes: (app, api) => {
       convertRoutes(app, api);
       volumeRoutes(app, api, running);

@@ -5,7 +5,6 @@ import type { TaskRecord } from '../../model/records.ts';
 import { socketWarnings } from '../../model/task-socket-view.ts';
 import { type ApiContext, commitAndApply, expectOk } from '../../services/api/context.ts';
 import { errors, TaskParam } from '../../services/api/openapi.ts';
-import { replicationWarnings } from '../../services/api/replication-warnings.ts';
 import { findTask } from '../../services/api/views.ts';
 import { hiddenVolumeWarnings } from '../../services/api/volume-warnings.ts';
 import { Definition, EditRequest, EditView } from './schemas.ts';
@@ -34,7 +33,7 @@ async function editTask(api: ApiContext, name: string, { text, version, dryRun }
   const warnings = [
     ...droppedVolumeWarnings([edited]),
     ...hiddenVolumeWarnings(task, spec),
-    ...replicationWarnings(api.driver.peer, spec),
+    ...api.views.warnings(spec),
     ...socketWarnings(spec),
   ];
   const meta = { by: api.self, at: api.clock.wall() };

@@ -1,12 +1,11 @@
 import type { Writable } from 'node:stream';
 import type { OffsiteProblemView } from '../../model/offsite-views.ts';
-import { offsiteProblemsField } from '../../services/api/offsite-view.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import type { ClusterView, NodeView, TaskView } from '../../services/api/schemas.ts';
 import type { LastLooks } from '../../services/api/task-data.ts';
 import { look, nodeName, viewEvent, viewNode, viewTask, type WaitingTasks } from '../../services/api/views.ts';
 import { quorumOf } from '../../services/api/quorum.ts';
-import { askPrimaries, type StatusesBySet } from '../../services/api/replication-view.ts';
+import type { FeatureViews } from '../../services/api/feature-views.ts';
 import { mergeEvents, type PageEvent } from './event-order.ts';
 import type { Failover } from './failover.ts';
 import type { MemberHistory } from './member-history.ts';
@@ -42,7 +41,7 @@ export class ClusterWatch {
   #sent = new Map<string, string>();
   #waiting: WaitingTasks = new Map();
   #backups: LastLooks = new Map();
-  #volumes: StatusesBySet = new Map();
+  #views: FeatureViews;
   #heartbeat: NodeJS.Timeout | undefined;
   #scheduled: NodeJS.Timeout | undefined;
   #nextAt = 0;
@@ -51,6 +50,7 @@ export class ClusterWatch {
   constructor(api: ApiContext, history: MemberHistory) {
     this.#api = api;
     this.#history = history;
+    this.#views = api.views;
   }
 
   get isFull(): boolean {
@@ -92,25 +92,25 @@ export class ClusterWatch {
     this.changed();
     if (this.#isAsking) return;
     this.#isAsking = true;
-    const [waiting, backups, volumes] = await Promise.allSettled([
+    const [waiting, backups, views] = await Promise.allSettled([
       this.#api.waiting(null),
       this.#api.data.looks(),
-      askPrimaries(this.#api),
+      this.#api.views.ask(),
     ]);
     this.#isAsking = false;
     if (waiting.status === 'fulfilled') this.#waiting = waiting.value;
     if (backups.status === 'fulfilled') this.#backups = backups.value;
-    if (volumes.status === 'fulfilled') this.#volumes = volumes.value;
+    if (views.status === 'fulfilled') this.#views = views.value;
   }
 
   #send(): void {
     const {
       driver: { peer },
       clock,
-      offsite,
     } = this.#api;
     const state = peer.state();
-    const context = { ...look(peer, this.#waiting, this.#backups, this.#volumes), offsite: offsite.copies() };
+    const views = this.#views;
+    const context = { ...look(peer, this.#waiting, this.#backups, views), taskFields: views.taskFields() };
     const tasks = [...state.tasks.values()].map((record) => viewTask(context, record));
     const before = this.#sent;
     this.#sent = new Map(tasks.map((task) => [task.id, JSON.stringify(task)]));
@@ -126,7 +126,7 @@ export class ClusterWatch {
       removed: [...before.keys()].filter((id) => !this.#sent.has(id)),
       events: mergeEvents(events, this.#history.events),
       failover,
-      ...offsiteProblemsField(offsite),
+      ...views.problemFields(),
     };
     const line = JSON.stringify(update);
     for (const [watcher, isCurrent] of this.#watchers) {

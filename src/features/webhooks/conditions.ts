@@ -1,7 +1,8 @@
 import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetRecord, dataSetOf } from '../../model/backups.ts';
 import type { OffsiteProblemView } from '../../model/offsite-views.ts';
-import { describeDifference, describeProgress } from '../../services/api/replication-text.ts';
+import { describeDifference } from '../replication/text.ts';
+import { describeProgress } from '../../services/api/copies-text.ts';
 import type { NodeView, TaskView } from '../../services/api/schemas.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
 import type { TaskRecord } from '../../model/records.ts';

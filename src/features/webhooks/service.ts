@@ -1,7 +1,6 @@
 import { BACKUP_CHECKS_VERSION } from '../../model/backup-checks.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { askPrimaries } from '../../services/api/replication-view.ts';
 import type { LastLooks } from '../../services/api/task-data.ts';
 import { look, viewNode, viewTask } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
@@ -39,14 +38,14 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
 
   async function conditions(api: ApiContext): Promise<Alert[]> {
     if (checks++ % BACKUPS_EVERY_CHECKS === 0) lastBackups = await api.data.looks();
-    const view = look(peer, new Map(), lastBackups, await askPrimaries(api));
+    const view = look(peer, new Map(), lastBackups, await api.views.ask());
     const { peers, tasks, dataSets } = peer.state();
     const nodes = [...peers.keys()].map((id) => viewNode(peer, id, clock.mono()));
     return [
       ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
       ...nodes.flatMap(machineAlerts),
       ...nodes.flatMap(faultAlerts),
-      ...api.offsite.problems().flatMap(offsiteAlerts),
+      ...(api.views.problemFields().offsiteProblems ?? []).flatMap(offsiteAlerts),
       ...(clusterSupports(peer.state(), FAULTS_VERSION) ? [...tasks.values()].flatMap(waitingAlerts) : []),
       ...[...tasks.values()].flatMap((task) => {
         const shown = viewTask(view, task);

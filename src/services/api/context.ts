@@ -5,26 +5,16 @@ import type { PeerDriver } from '../../driver/peer-driver.ts';
 import type { Command } from '../../model/commands.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId, TaskId } from '../../model/ids.ts';
-import type { OffsiteCopyView, OffsiteProblemView } from '../../model/offsite-views.ts';
-import type { TaskRecord } from '../../model/records.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { Clock, RandomSource } from '../../ports/clock.ts';
 import type { KeptLogs } from '../../ports/kept-logs.ts';
 import type { Log } from '../../ports/log.ts';
 import type { TaskBackups } from '../../ports/task-backups.ts';
 import type { Misconduct, RejectedPeer, Transport } from '../../ports/transport.ts';
-import type { VolumeStatuses } from '../../ports/volume-statuses.ts';
+import type { FeatureViews } from './feature-views.ts';
 import type { RemoteReplicas } from '../remote/remote-replicas.ts';
 import type { ChangeView } from './schemas.ts';
-
-/** The state of off-site backups, from the records and the clock. */
-export interface OffsiteViews {
-  /** Undefined without a target. Good for one answer only. */
-  copies(): ((task: TaskRecord) => OffsiteCopyView) | undefined;
-  problems(): OffsiteProblemView[];
-  /** Prometheus text. */
-  metrics(): Promise<string>;
-}
 
 /** What the routes need of the agent. */
 export interface ApiContext {
@@ -35,8 +25,14 @@ export interface ApiContext {
   readonly remote: RemoteReplicas;
   readonly logs: KeptLogs;
   readonly data: TaskBackups;
-  readonly volumes: VolumeStatuses;
-  readonly offsite: OffsiteViews;
+  readonly views: FeatureViews;
+  /** The target to record for the move of a slot that can only start on `inSync`. Null: the master chooses among those. */
+  readonly inSyncTarget: (
+    task: TaskRecord,
+    slot: SlotRecord,
+    inSync: readonly NodeId[],
+    to: NodeId | null,
+  ) => Promise<NodeId | null>;
   /** Pins the image that a spec's tag names now. `before`: the spec that it replaces. */
   readonly images: { resolve(spec: TaskSpec, before?: TaskSpec): Promise<TaskSpec> };
   /** Checks a submitted spec against allow-lists and secrets, and encrypts a stack's env. */

@@ -1,10 +1,7 @@
 import { collectDefaultMetrics, Counter, Gauge, Registry } from 'prom-client';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import type { Transport } from '../../ports/transport.ts';
-import type { VolumeStatuses } from '../../ports/volume-statuses.ts';
-import type { OffsiteViews } from './context.ts';
-import { replicationMetrics } from './replication-metrics.ts';
-import { replicationSources } from './replication-view.ts';
+import type { FeatureViews } from './feature-views.ts';
 import { faultsOf } from './fault-view.ts';
 
 /** Prometheus text: what the peer holds, sends and rejects. Gathered only when asked for. */
@@ -12,8 +9,7 @@ export function createMetrics(deps: {
   readonly driver: PeerDriver;
   readonly transport: Transport;
   readonly dataChecks: Readonly<Record<string, number>>;
-  readonly volumes: VolumeStatuses;
-  readonly offsite: OffsiteViews;
+  readonly views: FeatureViews;
 }): () => Promise<string> {
   let registry: Registry | undefined;
   const make = (): Registry => {
@@ -92,8 +88,6 @@ export function createMetrics(deps: {
   };
   return async () => {
     registry ??= make();
-    const mounted = new Map(deps.volumes.statuses().map((status) => [status.set, status]));
-    const ofVolumes = await replicationMetrics(replicationSources(deps.driver.peer, mounted));
-    return (await registry.metrics()) + ofVolumes + (await deps.offsite.metrics());
+    return (await registry.metrics()) + (await deps.views.metrics());
   };
 }

@@ -9,7 +9,6 @@ import type { NodeId } from '../../model/ids.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { replicatesByDefault } from './default-replication.ts';
-import { offsiteProblemsField } from './offsite-view.ts';
 import { errors, NodeParam, query } from './openapi.ts';
 import { hasMajorityWithout, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
 import { recoveryRoutes } from './routes-recovery.ts';
@@ -94,7 +93,7 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
         },
         rejected: ctx.rejectedPeers().map((one) => ({ ...one, peer: nodeName(peer, one.peer) })),
         misconduct: viewMisconduct(peer, ctx.misconduct()),
-        ...offsiteProblemsField(ctx.offsite),
+        ...ctx.views.problemFields(),
         oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
       };
     },

@@ -8,7 +8,6 @@ import type { NodeId, TaskId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { prefetchForMove } from './prefetch-for-move.ts';
-import { replicatedMoveTarget } from './replicated-move.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { errors, TaskParam } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
@@ -83,7 +82,7 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
           throw new TaskOrgError('refused', `${task.spec.name} has replicated volumes, so its memory cannot be moved`, {
             hint: 'leave out --memory',
           });
-        return await move(await replicatedMoveTarget(ctx, task, record, data.inSync, target));
+        return await move(await ctx.inSyncTarget(task, record, data.inSync, target));
       }
       const ahead = await prefetchForMove(ctx, task, record, target);
       // The machine that runs it is told before the move stops it there.

@@ -2,7 +2,6 @@ import { isDeepStrictEqual } from 'node:util';
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { blockedHere } from '../../core/master/slots.ts';
-import { groupOwner } from '../../core/state/groups.ts';
 import { sameValue } from '../../core/state/stable.ts';
 import { taskNamed } from '../../core/state/task-named.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
@@ -18,10 +17,7 @@ import type { TaskSpec } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { withDefaultReplication } from './default-replication.ts';
 import { withDefaultRetention } from './default-retention.ts';
-import { offsiteProblemsField } from './offsite-view.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
-import { askPrimaries, explainReplication } from './replication-view.ts';
-import { replicationWarnings } from './replication-warnings.ts';
 import { ChangeView, SubmitView, TaskDetail, TaskList, type TaskView, VerdictView, WhyView } from './schemas.ts';
 import { stopInOrder, untilGone } from './stop-task.ts';
 import { isThere } from './task-data.ts';
@@ -101,13 +97,12 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     });
   /** One task, with every machine's reason when it waits. */
   const lookAtOne = async (task: TaskRecord): Promise<Look> => {
-    const { replication } = (groupOwner(peer.state(), task.spec) ?? task).spec;
     const answers = await Promise.all([
       waits(ctx, task) || isStuck(task) ? ctx.waiting(task.id) : new Map(),
       task.spec.backup === undefined ? new Map() : ctx.data.looks(),
-      replication === undefined ? new Map() : askPrimaries(ctx),
+      ctx.views.ask(task),
     ]);
-    return { ...look(peer, ...answers), offsite: ctx.offsite.copies() };
+    return { ...look(peer, ...answers), taskFields: ctx.views.taskFields() };
   };
 
   app.get<{ Querystring: { all?: boolean } }>(
@@ -123,11 +118,11 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
     async (request) => {
       const waiting = [...peer.state().tasks.values()].some((task) => waits(ctx, task)) ? ctx.waiting(null) : new Map();
-      const answers = await Promise.all([waiting, ctx.data.looks(), askPrimaries(ctx)]);
-      const l = { ...look(peer, ...answers), offsite: ctx.offsite.copies() };
+      const answers = await Promise.all([waiting, ctx.data.looks(), ctx.views.ask()]);
+      const l = { ...look(peer, ...answers), taskFields: ctx.views.taskFields() };
       const items = [...peer.state().tasks.values()].map((t) => viewTask(l, t));
       const shown = request.query.all === false ? items.filter((t) => !ended(t)) : items;
-      return { ...listing(ctx, shown), ...offsiteProblemsField(ctx.offsite) };
+      return { ...listing(ctx, shown), ...ctx.views.problemFields() };
     },
   );
 
@@ -163,11 +158,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const spec = await ctx.images.resolve(parseTask(ctx, request.body, undefined, task.spec), task.spec);
       if (isDeepStrictEqual(stored(spec), stored(task.spec)))
         return { index: peer.state().applied, copies: 0, changed: false };
-      const warnings = [
-        ...hiddenVolumeWarnings(task, spec),
-        ...replicationWarnings(peer, spec),
-        ...socketWarnings(spec),
-      ];
+      const warnings = [...hiddenVolumeWarnings(task, spec), ...ctx.views.warnings(spec), ...socketWarnings(spec)];
       const change = await proposeOrThrow(ctx, `task ${task.spec.name}`, {
         type: 'task.update',
         taskId: task.id,
@@ -260,7 +251,6 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       ]);
       const view = viewTask(l, task);
       const cause = (isStuck(task) ? viewWaiting(l, task)?.reason : undefined) ?? view.error;
-      const replication = explainReplication(l.replication, task, l.waiting.get(task.id)?.rejections ?? []);
       const faults = new Set(
         view.slots.flatMap(({ node, nodeId, fault }) =>
           [...(fault ? [fault] : []), ...(nodeId === null ? [] : delayFaults(peer, nodeId as NodeId))].map(
@@ -275,7 +265,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
         rejections: (viewWaiting(l, task)?.rejections ?? []).map((r) => r.reason),
         ...(faults.size > 0 && { faults: [...faults] }),
         ...(view.data?.error && { backup: view.data.error }),
-        ...(replication.length > 0 && { replication }),
+        ...l.views.whyFields(task, l.waiting.get(task.id)?.rejections ?? []),
         decisions: viewDecisions(peer, task),
         ...(lastOutput && { lastOutput }),
       };
@@ -321,7 +311,7 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const { peer } = ctx.driver;
       const warnings = [
         ...reusedVolumeWarnings(peer.state().tasks.values(), submission.spec),
-        ...replicationWarnings(peer, submission.spec),
+        ...ctx.views.warnings(submission.spec),
         ...socketWarnings(submission.spec),
       ];
       return {

@@ -17,7 +17,7 @@ import { formatGeneration } from '../../model/generation.ts';
 import { volumesOf } from '../../model/image-volumes.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
-import { replicationField, replicationSources, type StatusesBySet } from './replication-view.ts';
+import type { FeatureViews } from './feature-views.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
 import { findTask, named, nodeName } from './views.ts';
@@ -136,7 +136,7 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
 export function viewVolume(
   peer: Peer,
   looks: LastLooks,
-  statuses: StatusesBySet,
+  views: FeatureViews,
   { id, set, task, slot }: SlotData,
 ): VolumeView {
   const held = task?.slots[slot]?.state;
@@ -152,7 +152,7 @@ export function viewVolume(
     sizeBytes: newest?.sizeBytes ?? 0,
     backups: set?.backups.length ?? 0,
     ...viewSlotData(peer, looks, id, set, task),
-    ...(task && replicationField(replicationSources(peer, statuses), task, slot)),
+    ...(task && views.slotFields(task, slot)),
   };
 }
 

@@ -4,7 +4,6 @@ import { owesHandOver } from '../../core/backup/hand-over.ts';
 import type { Waiting } from '../../core/master/types.ts';
 import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
-import type { ReplicationSources } from '../../core/state/replication-health.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ReplicaFact } from '../../model/facts.ts';
 import { formatGeneration } from '../../model/generation.ts';
@@ -15,10 +14,10 @@ import { stableEndpoints } from '../../model/task-network.ts';
 import { taskAt } from '../../model/task-update.ts';
 import type { Misconduct } from '../../ports/transport.ts';
 import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
-import type { ApiContext, OffsiteViews } from './context.ts';
+import type { ApiContext } from './context.ts';
 import { nodeCondition } from './node-condition.ts';
 import { quorumOf } from './quorum.ts';
-import { replicationField, replicationSources, type StatusesBySet } from './replication-view.ts';
+import { FeatureViews, type TaskFields } from './feature-views.ts';
 import { restoreField } from './restore-view.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
@@ -39,22 +38,22 @@ export interface Look {
   readonly provisional: ReturnType<typeof provisionalReplicas>;
   /** How the last backup of running replicas went. */
   readonly looks: LastLooks;
-  readonly replication: ReplicationSources;
-  readonly offsite?: ReturnType<OffsiteViews['copies']>;
+  readonly views: FeatureViews;
+  readonly taskFields?: TaskFields;
 }
 
 export function look(
   peer: Look['peer'],
   waiting: WaitingTasks,
   looks: LastLooks = new Map(),
-  statuses: StatusesBySet = new Map(),
+  views: FeatureViews = new FeatureViews(),
 ): Look {
   const replicas = new Map<NodeId, ReadonlyMap<string, ReplicaFact>>();
   return {
     peer,
     waiting,
     looks,
-    replication: replicationSources(peer, statuses),
+    views,
     provisional: provisionalReplicas(peer),
     replicaOf: (node, key) => {
       let known = replicas.get(node);
@@ -218,7 +217,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     ...restoreField(provisional ? undefined : (dataOwner(l.peer, task)?.slots[0] ?? slot).restore, (id) =>
       nodeName(l.peer, id),
     ),
-    ...replicationField(l.replication, task, slot.slot),
+    ...l.views.slotFields(task, slot.slot),
   };
 }
 
@@ -270,7 +269,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     data: viewTaskData(l.peer, l.looks, task),
     imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
     unprotected: [...dataLocation(l.peer.state(), task).leftBehind],
-    ...(l.offsite && { offsite: l.offsite(task) }),
+    ...l.taskFields?.(task),
   };
 }
 

@@ -1,7 +1,8 @@
 import type { StrategyView } from '../../features/strategies/schemas.ts';
 import type { Failover } from '../../features/web/client.ts';
 import type { NodeLoad } from '../../model/facts.ts';
-import { describeCopies, taskLosesNothing, worstReplication } from '../../services/api/replication-text.ts';
+import { taskLosesNothing, worstReplication } from '../../features/replication/text.ts';
+import { describeCopies } from '../../services/api/copies-text.ts';
 import type { NodeView, SlotView, TaskView } from '../../services/api/schemas.ts';
 import { Exposure, exposureOf, WhatIf } from '../components/exposure.tsx';
 import { Choice } from '../components/forms.tsx';

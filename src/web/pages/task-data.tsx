@@ -1,5 +1,5 @@
 import type { RevisionView } from '../../features/rollout/schemas.ts';
-import { describeCopies } from '../../services/api/replication-text.ts';
+import { describeCopies } from '../../services/api/copies-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import type { BackupView } from '../../services/api/schemas-data.ts';
 import { Exposure } from '../components/exposure.tsx';

@@ -1,4 +1,4 @@
-import { worstReplication } from '../../services/api/replication-text.ts';
+import { worstReplication } from '../../features/replication/text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import { Exposure } from '../components/exposure.tsx';
 import { Choice, Search } from '../components/forms.tsx';

@@ -1,4 +1,4 @@
-import { describeCopies } from '../../services/api/replication-text.ts';
+import { describeCopies } from '../../services/api/copies-text.ts';
 import type { TrialView, VolumeView } from '../../services/api/schemas-data.ts';
 import { Action, Search } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link, Loaded } from '../components/layout.tsx';

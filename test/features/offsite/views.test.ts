@@ -9,7 +9,7 @@ import { parseJobDocument } from '../../../src/features/jobs/document.ts';
 import type { JobSpec } from '../../../src/features/jobs/model.ts';
 import * as commands from '../../../src/features/offsite/core/commands.ts';
 import { attemptOf, type Check, type Snapshot, targets } from '../../../src/features/offsite/model.ts';
-import { offsiteViews } from '../../../src/features/offsite/service.ts';
+import { offsiteViews } from '../../../src/features/offsite/service/views.ts';
 import { offsiteAlerts } from '../../../src/features/webhooks/conditions.ts';
 import { whatIfSite } from '../../../src/features/what-if/core.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
@@ -99,8 +99,8 @@ function site(version = 9) {
     fail: (name: string, kind: 'backup' | 'verify', error = UNREACHABLE) =>
       run(name, kind, () => {}, { kind: 'failed', error }),
     loss: (name: string) => whatIfSite(state, clock.now).items.find((one) => one.name === name),
-    problems: () => views.problems().map(({ target, kind }) => `${target} ${kind}`),
-    alerts: () => views.problems().flatMap(offsiteAlerts),
+    problems: () => (views.problemFields?.().offsiteProblems ?? []).map(({ target, kind }) => `${target} ${kind}`),
+    alerts: () => (views.problemFields?.().offsiteProblems ?? []).flatMap(offsiteAlerts),
   };
 }
 
@@ -110,7 +110,7 @@ describe('the off-site copy', () => {
   it('adds nothing to a cluster without a target, which would lose everything', async () => {
     const s = site();
     s.task('db', DATA);
-    expect([s.views.copies(), s.views.problems(), await s.views.metrics()]).toEqual([undefined, [], '']);
+    expect([s.views.taskFields?.(), s.views.problemFields?.(), await s.views.metrics?.()]).toEqual([undefined, {}, '']);
     expect(s.loss('db')).toMatchObject({ state: 'none', dataAt: null, reason: 'there is no off-site target' });
   });
 
@@ -242,7 +242,7 @@ it('has the metrics that the manual lists, for the targets that exist', async ()
   s.target('b');
   const dataAt = s.backUp('a');
   s.fail('b', 'backup');
-  const text = await s.views.metrics();
+  const text = (await s.views.metrics?.()) ?? '';
   const listed = readFileSync('docs/metrics.md', 'utf8').match(/taskorg_offsite_\w+/g);
   expect(new Set(text.match(/taskorg_offsite_\w+/g))).toEqual(new Set(listed));
   expect(text.split('\n')).toEqual(
@@ -254,5 +254,5 @@ it('has the metrics that the manual lists, for the targets that exist', async ()
     ]),
   );
   s.apply(commands.removeTarget.create({ by: nodeId('n1'), at: wallMs(s.clock.now) }, { name: 'b' }));
-  expect(await s.views.metrics()).not.toContain('target="b"');
+  expect(await s.views.metrics?.()).not.toContain('target="b"');
 });

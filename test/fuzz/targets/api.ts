@@ -1,6 +1,8 @@
 import type { FastifyInstance } from 'fastify';
+import { replicationViews } from '../../../src/features/replication/service/views.ts';
 import { monoMs, wallMs } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
+import { FeatureViews } from '../../../src/services/api/feature-views.ts';
 import { createApi } from '../../../src/services/api/server.ts';
 import { type ApiContext, createNoticeBus } from '../../../src/services/api/context.ts';
 import { makeSpec } from '../../simulate/campaign.ts';
@@ -55,7 +57,9 @@ function context(): ApiContext {
     configShown: () => [],
     notices: createNoticeBus(),
     metrics: async () => '',
-    offsite: { copies: () => undefined, problems: () => [] },
+    views: new FeatureViews([
+      replicationViews(peer as never, { statuses: () => [], statusesOn: async () => new Map() }),
+    ]),
     needs: async () => ({ images: [], seeds: [], dataOwners: [] }),
     waiting: async () => new Map(),
     viewsOfPeers: async () => new Map(),

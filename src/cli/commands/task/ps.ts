@@ -1,17 +1,13 @@
 import type { Command } from 'commander';
-import {
-  describeCopies,
-  summarizeReplication,
-  taskLosesNothing,
-  worstReplication,
-} from '../../../services/api/replication-text.ts';
-import { describeOffsiteCopy } from '../../../services/api/offsite-text.ts';
+import { summarizeReplication, taskLosesNothing, worstReplication } from '../../../features/replication/text.ts';
+import { describeCopies } from '../../../services/api/copies-text.ts';
+import { describeOffsiteCopy } from '../../../features/offsite/text.ts';
 import type { TaskList, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import { age, applyFilters, type Column, type ListOptions, printList, shortId } from '../../../terminal/output.ts';
 import { warnOfBackups, warnOfOffsite } from './backup-warnings.ts';
 import { warnOfBranches } from './branch-warnings.ts';
-import { warnOfReplication } from './replication-warnings.ts';
+import { warnOfReplication } from '../../../features/replication/client.ts';
 import { warnOfTaskFaults } from '../fault-warnings.ts';
 
 const addressPrefix = (ip: string | undefined): string =>

@@ -7,7 +7,7 @@ import {
   addReplicationOptions,
   type ReplicationOptions,
   replicationDocument,
-} from '../../../terminal/replication-options.ts';
+} from '../../../features/replication/client.ts';
 import { addContainerOptions, containerDocument } from './container-options.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
 import { addNetworkOptions, type NetworkOptions, networkDocument } from './network-options.ts';

@@ -11,7 +11,6 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { proposeOrThrow } from '../../../services/api/context.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
-import { askPrimaries } from '../../../services/api/replication-view.ts';
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
@@ -72,8 +71,8 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       },
     },
     async (request) => {
-      const [looks, statuses] = await Promise.all([ctx.data.looks(), askPrimaries(ctx)]);
-      return listing(slots(request.query.task).map((s) => viewVolume(peer, looks, statuses, s)));
+      const [looks, views] = await Promise.all([ctx.data.looks(), ctx.views.ask()]);
+      return listing(slots(request.query.task).map((s) => viewVolume(peer, looks, views, s)));
     },
   );
 
@@ -90,7 +89,7 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const slot = findSlot(peer, request.params.volume);
       const { id, set } = slot;
       return {
-        ...viewVolume(peer, await ctx.data.looks(), await askPrimaries(ctx), slot),
+        ...viewVolume(peer, await ctx.data.looks(), await ctx.views.ask(), slot),
         drill: set?.drilled === undefined ? null : viewDrill(peer, id, set.drilled),
         kept: viewBackups(peer, slot),
       };

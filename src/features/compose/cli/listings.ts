@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
-import { summarizeReplication } from '../../../services/api/replication-text.ts';
+import { summarizeReplication } from '../../replication/text.ts';
 import type { SlotView } from '../../../services/api/schemas.ts';
 import { clientAction, collect, listOptions } from '../../../terminal/command.ts';
 import {

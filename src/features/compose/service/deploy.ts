@@ -5,7 +5,6 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
-import { replicationWarnings } from '../../../services/api/replication-warnings.ts';
 import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
 import type { Transfer } from '../../mounts/core.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
@@ -91,7 +90,7 @@ export async function deploy(
   expectNoOneOffInterrupted(peer.state(), plan.steps);
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap(socketWarnings));
-  warnings.push(...specs.flatMap((spec) => replicationWarnings(peer, spec, specs)));
+  warnings.push(...specs.flatMap((spec) => api.views.warnings(spec, specs)));
   if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
   if (request.dryRun || plan.steps.some(({ action, spec }) => action === 'create' && holdsData(spec))) {
     const untouched = deployed.filter((spec) => !plan.steps.some((step) => step.spec.name === spec.name));

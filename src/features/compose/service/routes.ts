@@ -3,7 +3,6 @@ import { Type } from 'typebox';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, query } from '../../../services/api/openapi.ts';
-import { askPrimaries } from '../../../services/api/replication-view.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
@@ -59,8 +58,8 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
       const isWaiting = findStack(api, name).some(({ slots }) =>
         slots.some(({ state }) => state.kind === 'pending' || state.kind === 'closed'),
       );
-      const [waiting, statuses] = await Promise.all([isWaiting ? api.waiting(null) : new Map(), askPrimaries(api)]);
-      return viewStack(look(peer, waiting, new Map(), statuses), name, findStack(api, name));
+      const [waiting, views] = await Promise.all([isWaiting ? api.waiting(null) : new Map(), api.views.ask()]);
+      return viewStack(look(peer, waiting, new Map(), views), name, findStack(api, name));
     },
   );
 }

@@ -1,5 +1,5 @@
 import type { ClusterState } from '../../../core/state/types.ts';
-import type { OffsiteViews } from '../../../services/api/context.ts';
+import type { ViewHook } from '../../../services/api/feature-views.ts';
 import { coverageOf } from '../core/coverage.ts';
 import { offsiteProblems } from '../core/problems.ts';
 import { staleAfterMs } from '../core/schedule.ts';
@@ -39,8 +39,15 @@ async function metricsOf(state: ClusterState, wall: number): Promise<string> {
   return await registry.metrics();
 }
 
-export const offsiteViews = (state: () => ClusterState, wall: () => number): OffsiteViews => ({
-  copies: () => (targets.all(state()).size === 0 ? undefined : coverageOf(state(), wall()).ofTask),
-  problems: () => offsiteProblems(state(), wall()),
+export const offsiteViews = (state: () => ClusterState, wall: () => number): ViewHook => ({
+  taskFields: () => {
+    if (targets.all(state()).size === 0) return undefined;
+    const { ofTask } = coverageOf(state(), wall());
+    return (task) => ({ offsite: ofTask(task) });
+  },
+  problemFields: () => {
+    const problems = offsiteProblems(state(), wall());
+    return problems.length > 0 ? { offsiteProblems: problems } : {};
+  },
   metrics: () => metricsOf(state(), wall()),
 });

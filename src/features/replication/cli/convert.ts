@@ -3,15 +3,12 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { REPLICATED_BACKUP_EVERY_MS, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { describeProgress } from '../../../services/api/copies-text.ts';
 import type { SlotView, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { bytes, note, print, printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
-import {
-  addReplicationOptions,
-  type ReplicationOptions,
-  replicationDocument,
-} from '../../../terminal/replication-options.ts';
+import { addReplicationOptions, type ReplicationOptions, replicationDocument } from './options.ts';
 import { waitForUpdate } from '../../rollout/client.ts';
 import type { ConvertView } from '../routes/convert.ts';
 
@@ -106,7 +103,7 @@ async function prepare(client: ApiClient, spec: TaskSpec, { id, name, replicatio
 function describe({ state, error, replication }: SlotView): string {
   if (state !== 'running' || replication === undefined) return error ? `${state}: ${error}` : state;
   if (replication.state === 'in-sync') return `in sync on ${replication.inSync.join(', ')}`;
-  const progress = replication.catchingUp.map(({ node, percent }) => `${node} ${Math.floor(percent)}%`).join(', ');
+  const progress = describeProgress(replication);
   return [replication.state.replace('-', ' '), progress || replication.reason].filter(Boolean).join(': ');
 }
 

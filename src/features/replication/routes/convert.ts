@@ -16,7 +16,7 @@ import { type ApiContext, commitAndApply } from '../../../services/api/context.t
 import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
-import { replicationMachines, replicationWarnings } from '../../../services/api/replication-warnings.ts';
+import { replicationMachines, replicationWarnings } from '../service/warnings.ts';
 import { findTask } from '../../../services/api/views.ts';
 
 const ConvertRequest = Type.Required(Type.Pick(TaskDocument, ['replication']), { additionalProperties: false });

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../../client/api-client.ts';
-import { describeCopies } from '../../../../services/api/replication-text.ts';
+import { describeCopies } from '../../../../services/api/copies-text.ts';
 import type { BackupView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
 import {

@@ -2,10 +2,11 @@ import type { Command } from 'commander';
 import { branchCommands } from './branches.ts';
 import { cpCommand } from './cp.ts';
 import { archiveCommands } from './archive.ts';
-import { lsCommand } from './ls.ts';
+import { lsCommand, type VolumeListHook } from './ls.ts';
 import { rmCommand } from './rm.ts';
 
-export function volumeCommands(program: Command, ...others: ((volume: Command) => void)[]): void {
+export function volumeCommands(program: Command, hook: VolumeListHook, ...others: ((volume: Command) => void)[]): void {
   const volume = program.command('volume').description('manage volumes and branches');
-  for (const add of [lsCommand, branchCommands, cpCommand, archiveCommands, ...others, rmCommand]) add(volume);
+  lsCommand(volume, hook);
+  for (const add of [branchCommands, cpCommand, archiveCommands, ...others, rmCommand]) add(volume);
 }

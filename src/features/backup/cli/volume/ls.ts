@@ -1,18 +1,30 @@
 import type { Command } from 'commander';
-import { losesNothing, replicationProblems, summarizeReplication } from '../../../../services/api/replication-text.ts';
 import type { VolumeView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
-import { age, bytes, type Listing, type ListOptions, print, printList } from '../../../../terminal/output.ts';
+import {
+  age,
+  bytes,
+  type Column,
+  type Listing,
+  type ListOptions,
+  print,
+  printList,
+} from '../../../../terminal/output.ts';
 import { copiesOf } from '../backup/ls.ts';
 import { SEED_PATTERN } from '../../../../model/task-mounts.ts';
 
 const trial = (at: number | null, error: string): string => (error === '' ? age(at) : `FAILED ${age(at)}`);
 
-const replicationOf = ({ replication }: VolumeView): string => (replication ? summarizeReplication(replication) : '');
-const errorOf = ({ replication, error }: VolumeView): string =>
-  [...(replication ? replicationProblems(replication) : []), error].filter((one) => one !== '').join('; ');
+/** What a feature that keeps further copies of a volume adds to its row. */
+export interface VolumeListHook {
+  /** Shown if any row has a value. */
+  readonly column: Column<VolumeView>;
+  losesNothing(volume: VolumeView): boolean;
+  problems(volume: VolumeView): string[];
+}
 
-export function lsCommand(volume: Command): void {
+export function lsCommand(volume: Command, hook: VolumeListHook): void {
+  const errorOf = (v: VolumeView): string => [...hook.problems(v), v.error].filter((one) => one !== '').join('; ');
   const ls = listOptions(volume.command('ls [task]').description('list the data of tasks, also of removed ones'));
   ls.addHelpText(
     'after',
@@ -33,10 +45,10 @@ export function lsCommand(volume: Command): void {
           width: 24,
         },
         { title: 'SIZE', value: (v) => bytes(v.sizeBytes) },
-        ...(listing.items.some(replicationOf) ? [{ title: 'REPLICATION', value: replicationOf }] : []),
+        ...(listing.items.some(hook.column.value) ? [hook.column] : []),
         {
           title: 'RECOVERY POINT',
-          value: (v) => (losesNothing(v.replication) ? 'now' : age(v.recoveryPointAt) || 'none'),
+          value: (v) => (hook.losesNothing(v) ? 'now' : age(v.recoveryPointAt) || 'none'),
         },
         { title: 'COPIES', value: copiesOf },
         { title: 'BRANCHES', value: (v) => String(v.branches) },

@@ -1,8 +1,7 @@
 import { Counter, Gauge, Registry } from 'prom-client';
-import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
-import { type ReplicationSources, replicationHealth } from '../../core/state/replication-health.ts';
-import { dataSetOf } from '../../model/backups.ts';
-import type { VolumeStatus } from '../../model/volume-status.ts';
+import { type ReplicationSources, replicationHealth } from '../core/health.ts';
+import { dataSetOf } from '../../../model/backups.ts';
+import type { VolumeStatus } from '../../../model/volume-status.ts';
 
 type Reading = readonly [name: string, help: string, read: (status: VolumeStatus) => number];
 
@@ -27,9 +26,8 @@ const OF_PRIMARY: readonly Reading[] = [
   ['taskorg_volume_repaired_pieces_total', 'pieces that differed and were repaired', (s) => s.repairedPieces],
 ];
 
-/** Prometheus text; empty without replicated volumes. `sources.statuses`: the volumes that are mounted on this machine. */
+/** Prometheus text. `sources.statuses`: the volumes that are mounted on this machine. */
 export async function replicationMetrics(sources: ReplicationSources): Promise<string> {
-  if (replicatedVolumes.all(sources.state).size === 0) return '';
   // A new registry for each scrape, so that a volume that has moved or was removed leaves no series behind.
   const registry = new Registry();
   const metric = (name: string, help: string) => {

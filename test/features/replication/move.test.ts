@@ -1,16 +1,17 @@
 import Fastify from 'fastify';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { changeMembers } from '../../src/features/replication/core/commands.ts';
-import { planRebalance } from '../../src/features/rollout/core/rebalance.ts';
-import type { ApiContext } from '../../src/services/api/context.ts';
-import { moveRoutes } from '../../src/services/api/routes-moves.ts';
-import { assign, submit } from '../core/state/fixtures.ts';
-import { copyStatus, N1, N2, N3, replicatedCluster } from '../fixtures/replicated-cluster.ts';
-import { taskSpec } from '../model/fixtures.ts';
+import { changeMembers } from '../../../src/features/replication/core/commands.ts';
+import { inSyncTarget } from '../../../src/features/replication/service/move-target.ts';
+import { planRebalance } from '../../../src/features/rollout/core/rebalance.ts';
+import type { ApiContext } from '../../../src/services/api/context.ts';
+import { moveRoutes } from '../../../src/services/api/routes-moves.ts';
+import { assign, submit } from '../../core/state/fixtures.ts';
+import { copyStatus, N1, N2, N3, replicatedCluster } from '../../fixtures/replicated-cluster.ts';
+import { taskSpec } from '../../model/fixtures.ts';
 
 /** Returns the target that is proposed, or the refusal. A prefetch would begin with a backup. */
 async function migrate(body: object, options?: Parameters<typeof replicatedCluster>[0]) {
-  const { driver, statuses } = replicatedCluster(options);
+  const { driver, volumes } = replicatedCluster(options);
   const propose = vi.fn().mockResolvedValue({ ok: true, result: { ok: true }, index: 1, copies: 3 });
   const backUpNow = vi.fn();
   const app = Fastify();
@@ -19,7 +20,7 @@ async function migrate(body: object, options?: Parameters<typeof replicatedClust
     driver: { ...driver, propose },
     clock: { wall: () => 0, mono: () => 0 },
     data: { backUpNow },
-    volumes: { statusesOn: async () => statuses },
+    inSyncTarget: inSyncTarget.bind(null, driver, volumes),
   } as unknown as ApiContext);
   app.setErrorHandler((error: Error, _request, reply) =>
     reply

@@ -1,6 +1,7 @@
-import type { ReplicationView } from './schemas-data.ts';
+import { describeCopies, describeProgress } from '../../services/api/copies-text.ts';
+import type { ReplicationView } from '../../services/api/schemas-data.ts';
 
-// The wording of replication that the CLI, the page and alerts share. The page bundles this file, so it imports only types.
+// The wording of replication that the CLI, the page and alerts share. The page bundles this file, so it imports only types and wording.
 
 const WORST_FIRST = ['degraded', 'catching-up', 'starting', 'in-sync'];
 
@@ -21,13 +22,6 @@ export const losesNothing = (view: ReplicationView | undefined): boolean => (vie
 
 export const taskLosesNothing = ({ slots }: Slots): boolean =>
   slots.length > 0 && slots.every(({ replication }) => losesNothing(replication));
-
-export const describeProgress = ({ catchingUp }: ReplicationView): string =>
-  catchingUp.map(({ node, percent }) => `${node} ${percent}%`).join(', ');
-
-/** `1 of 2`. There can be more than wanted: during a move, and once a task has stopped, when its own machine counts too. */
-export const describeCopies = (held: number, wanted: number, separator = ' of '): string =>
-  held > wanted ? `${held} (${wanted} wanted)` : `${held}${separator}${wanted}`;
 
 /** For a table: `in sync 2/2`, `catching up 1/2 (node3 40%)`. */
 export function summarizeReplication(view: ReplicationView): string {

@@ -1,31 +1,57 @@
-import type { Peer } from '../../core/peer/peer.ts';
-import type { Rejection } from '../../core/scheduling/types.ts';
-import { groupOwner } from '../../core/state/groups.ts';
-import { peerName } from '../../core/state/peer-name.ts';
-import { activeVolume, replicatedVolumes } from '../../core/state/replicated-volumes.ts';
-import { type ReplicationSources, replicationHealth } from '../../core/state/replication-health.ts';
-import { dataSetOf } from '../../model/backups.ts';
-import type { NodeId } from '../../model/ids.ts';
-import type { TaskRecord } from '../../model/records.ts';
-import type { ApiContext } from './context.ts';
-import { replicationProblems, summarizeReplication } from './replication-text.ts';
-import type { ReplicationView } from './schemas-data.ts';
-import { isThere } from './task-data.ts';
+import type { Peer } from '../../../core/peer/peer.ts';
+import type { Rejection } from '../../../core/scheduling/types.ts';
+import { groupOwner } from '../../../core/state/groups.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
+import { activeVolume, replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
+import { type ReplicationSources, replicationHealth } from '../core/health.ts';
+import { dataSetOf } from '../../../model/backups.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import type { ViewHook } from '../../../services/api/feature-views.ts';
+import type { VolumeStatus } from '../../../model/volume-status.ts';
+import { replicationWarnings } from './warnings.ts';
+import { replicationProblems, summarizeReplication } from '../text.ts';
+import type { ReplicationView } from '../../../services/api/schemas-data.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 
-export type StatusesBySet = ReplicationSources['statuses'];
+type StatusesBySet = ReplicationSources['statuses'];
 type Sight = Pick<Peer, 'self' | 'state' | 'facts' | 'members'>;
+
+export interface VolumeStatuses {
+  /** The volumes that are mounted on this machine. Updated every second while anything changes. */
+  statuses(): readonly VolumeStatus[];
+  /** The volumes that are mounted on these machines, by data set. A machine that does not answer in time is left out. */
+  statusesOn(nodes: readonly NodeId[]): Promise<StatusesBySet>;
+}
 
 /** `why` lists the latest of these, because damage and restarts are soon over. */
 const EXPLAINING_EVENTS = new Set(['dropped', 'damaged', 'repaired', 'restarted'].map((type) => `replication.${type}`));
 const EXPLAINED_EVENTS = 4;
+const NO_STATUSES: StatusesBySet = new Map();
+
+export const replicationViews = (peer: Sight, volumes: VolumeStatuses): ViewHook<StatusesBySet> => ({
+  ask: async (task) => {
+    const owner = task && (groupOwner(peer.state(), task.spec) ?? task);
+    return owner && owner.spec.replication === undefined ? NO_STATUSES : await askPrimaries(peer, volumes);
+  },
+  slotFields: (task, slot, statuses = NO_STATUSES) => replicationField(replicationSources(peer, statuses), task, slot),
+  whyFields: (task, rejections, statuses = NO_STATUSES) => {
+    const replication = explainReplication(replicationSources(peer, statuses), task, rejections);
+    return replication.length > 0 ? { replication } : {};
+  },
+  warnings: (spec, others) => replicationWarnings(peer, spec, others),
+  metrics: async () => {
+    if (replicatedVolumes.all(peer.state()).size === 0) return '';
+    const { replicationMetrics } = await import('./metrics.ts');
+    const mounted = new Map(volumes.statuses().map((status) => [status.set, status]));
+    return await replicationMetrics(replicationSources(peer, mounted));
+  },
+});
 
 /** Asks the live primaries, and nobody if no volume is replicated. */
-export async function askPrimaries({
-  driver,
-  volumes,
-}: Pick<ApiContext, 'driver' | 'volumes'>): Promise<StatusesBySet> {
-  const primaries = new Set([...replicatedVolumes.all(driver.peer.state()).values()].map(({ primary }) => primary));
-  const alive = [...primaries].filter(isThere(driver.peer));
+export async function askPrimaries(peer: Sight, volumes: VolumeStatuses): Promise<StatusesBySet> {
+  const primaries = new Set([...replicatedVolumes.all(peer.state()).values()].map(({ primary }) => primary));
+  const alive = [...primaries].filter(isThere(peer));
   return alive.length === 0 ? new Map() : await volumes.statusesOn(alive);
 }
 
@@ -42,7 +68,7 @@ export const replicationSources = (peer: Sight, statuses: StatusesBySet): Replic
 });
 
 /** The `replication` field of a slot or a volume; nothing without replication. */
-export function replicationField(
+function replicationField(
   sources: ReplicationSources,
   task: TaskRecord,
   slot: number,
@@ -71,7 +97,7 @@ export function replicationField(
 }
 
 /** The lines of `why` about a task's replicated volumes. `rejections`: of the master's last attempt to place it. */
-export function explainReplication(
+function explainReplication(
   sources: ReplicationSources,
   task: TaskRecord,
   rejections: readonly Pick<Rejection, 'filter'>[],

@@ -1,24 +1,19 @@
-import { groupOwner } from '../../core/state/groups.ts';
-import type { ClusterState } from '../../core/state/types.ts';
-import type { NodeFacts } from '../../model/facts.ts';
-import { writtenHostPaths } from '../../model/host-access.ts';
-import type { NodeId } from '../../model/ids.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
+import { groupOwner } from '../../../core/state/groups.ts';
+import { writtenHostPaths } from '../../../model/host-access.ts';
+import type { Peer } from '../../../core/peer/peer.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
 
-interface Peer {
-  state(): ClusterState;
-  facts(): ReadonlyMap<NodeId, NodeFacts>;
-}
+type Sight = Pick<Peer, 'state' | 'facts'>;
 
 /** How many machines can hold a copy of a replicated volume. */
-export const replicationMachines = (peer: Peer): number =>
+export const replicationMachines = (peer: Sight): number =>
   [...peer.state().peers.values()].filter(
     ({ nodeId, witness, availability }) =>
       !witness && availability === 'active' && peer.facts().get(nodeId)?.resources.canReplicate === true,
   ).length;
 
 /** Where a task gets less than it asks for. `others`: the specs that are deployed with it. */
-export function replicationWarnings(peer: Peer, spec: TaskSpec, others: readonly TaskSpec[] = []): string[] {
+export function replicationWarnings(peer: Sight, spec: TaskSpec, others: readonly TaskSpec[] = []): string[] {
   const owner = others.find(({ name }) => name === spec.group) ?? groupOwner(peer.state(), spec)?.spec ?? spec;
   if (owner.replication === undefined) return [];
   const warnings = writtenHostPaths(spec).map(

@@ -1,4 +1,4 @@
-import { replicationProblems } from '../../../services/api/replication-text.ts';
+import { replicationProblems } from '../text.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { note } from '../../../terminal/output.ts';
 

@@ -1,17 +1,13 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it, vi } from 'vitest';
-import { createState } from '../../src/core/state/state.ts';
-import { describeRestore } from '../../src/model/restore-report.ts';
-import { replicationMetrics } from '../../src/services/api/replication-metrics.ts';
-import {
-  replicationProblems,
-  summarizeReplication,
-  taskLosesNothing,
-} from '../../src/services/api/replication-text.ts';
-import { askPrimaries, explainReplication } from '../../src/services/api/replication-view.ts';
-import type { ReplicationView } from '../../src/services/api/schemas-data.ts';
-import { choose, commit, desire, submit, taken } from '../core/state/fixtures.ts';
-import { copyStatus, N1, N2, N3, replicatedCluster } from '../fixtures/replicated-cluster.ts';
+import { createState } from '../../../src/core/state/state.ts';
+import { describeRestore } from '../../../src/model/restore-report.ts';
+import { replicationProblems, summarizeReplication, taskLosesNothing } from '../../../src/features/replication/text.ts';
+import { FeatureViews } from '../../../src/services/api/feature-views.ts';
+import { replicationViews } from '../../../src/features/replication/service/views.ts';
+import type { ReplicationView } from '../../../src/services/api/schemas-data.ts';
+import { choose, commit, desire, submit, taken } from '../../core/state/fixtures.ts';
+import { copyStatus, N1, N2, N3, replicatedCluster } from '../../fixtures/replicated-cluster.ts';
 
 type Options = Parameters<typeof replicatedCluster>[0];
 const shown = (options: Options) => replicatedCluster(options).taskView().slots[0]?.replication as ReplicationView;
@@ -109,19 +105,26 @@ describe("a slot's replication", () => {
 
 it('only live primaries are asked for their status', async () => {
   const volumes = { statuses: () => [], statusesOn: vi.fn(async () => new Map()) };
-  await askPrimaries({ driver: replicatedCluster({ dead: [N1] }).driver, volumes });
-  await askPrimaries({ driver: replicatedCluster().driver, volumes });
+  await replicationViews(replicatedCluster({ dead: [N1] }).driver.peer, volumes).ask?.();
+  await replicationViews(replicatedCluster().driver.peer, volumes).ask?.();
   expect(volumes.statusesOn.mock.calls).toEqual([[[N1]]]);
+});
+
+it('shows what the primary reports once it has been asked, which a task without replication never does', async () => {
+  const { driver, volumes, run, task } = replicatedCluster({ status: { usedBytes: 7 } });
+  run(submit('web'));
+  const views = new FeatureViews([replicationViews(driver.peer, volumes)]);
+  const usedBytes = (seen: FeatureViews) => seen.slotFields(task('db'), 0).replication?.usedBytes;
+  const asked = await Promise.all([views.ask(), views.ask(task('db')), views.ask(task('web'))]);
+  expect([views, ...asked].map(usedBytes)).toEqual([undefined, 7, 7, undefined]);
+  expect(views.slotFields(task('db'), 0).replication?.state).toBe('in-sync');
 });
 
 describe('why', () => {
   const why = (options: Options, filters: string[] = []) => {
     const cluster = replicatedCluster(options);
-    return explainReplication(
-      cluster.seen().replication,
-      cluster.task('db'),
-      filters.map((filter) => ({ filter })),
-    );
+    const rejections = filters.map((filter) => ({ filter }));
+    return cluster.views.whyFields(cluster.task('db'), rejections).replication ?? [];
   };
   const wayOut = [
     'volume db.0: its data is on n1, n2, and the task waits until it can run there',
@@ -146,13 +149,13 @@ describe('why', () => {
 });
 
 describe('metrics', () => {
-  const sources = replicatedCluster({
+  const { views, driver, volumes } = replicatedCluster({
     dead: [N2],
     status: { copies: [copyStatus(N3)], stalledMs: 1500, flushes: 7 },
-  }).seen().replication;
+  });
 
   it('have the values of the records and the primary', async () => {
-    expect((await replicationMetrics(sources)).split('\n')).toEqual(
+    expect((await views.metrics()).split('\n')).toEqual(
       expect.arrayContaining([
         'taskorg_volume_copies_in_sync{volume="db.0"} 1',
         'taskorg_volume_copies_wanted{volume="db.0"} 2',
@@ -164,9 +167,10 @@ describe('metrics', () => {
   });
 
   it('are those that the manual lists, and none without replicated volumes', async () => {
-    const exposed = (await replicationMetrics(sources)).match(/(?<=^# TYPE )\w+/gm);
+    const exposed = (await views.metrics()).match(/(?<=^# TYPE )\w+/gm);
     const listed = readFileSync('docs/metrics.md', 'utf8').match(/taskorg_volume_\w+/g);
     expect(exposed?.sort()).toEqual(listed?.sort());
-    expect(await replicationMetrics({ ...sources, state: createState() })).toBe('');
+    const empty = createState();
+    expect(await replicationViews({ ...driver.peer, state: () => empty }, volumes).metrics?.()).toBe('');
   });
 });

@@ -1,0 +1,12 @@
+// Wording about copies of data that the command line and the page share. The page bundles this file, so it imports nothing.
+
+interface Resyncs {
+  readonly catchingUp: readonly { readonly node: string; readonly percent: number }[];
+}
+
+export const describeProgress = ({ catchingUp }: Resyncs): string =>
+  catchingUp.map(({ node, percent }) => `${node} ${percent}%`).join(', ');
+
+/** `1 of 2`. There can be more than wanted: during a move, and once a task has stopped, when its own machine counts too. */
+export const describeCopies = (held: number, wanted: number, separator = ' of '): string =>
+  held > wanted ? `${held} (${wanted} wanted)` : `${held}${separator}${wanted}`;

@@ -1,0 +1,70 @@
+import type { Rejection } from '../../core/scheduling/types.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import type { SlotView, TaskList, TaskView, WhyView } from './schemas.ts';
+
+type Rejections = readonly Pick<Rejection, 'filter'>[];
+type SlotFields = Partial<SlotView>;
+export type TaskFields = (task: TaskRecord) => Partial<TaskView>;
+type ProblemFields = Partial<Omit<TaskList, 'items'>>;
+
+/** What a feature adds to the common views. Each field must be in the view's schema, or it is not sent. */
+export interface ViewHook<Report = unknown> {
+  /** Asks other machines for what the records lack. `task`: no other will be shown. */
+  ask?(task?: TaskRecord): Promise<Report>;
+  /** Of a slot and of its volume. Without `report`, from the records alone. */
+  slotFields?(task: TaskRecord, slot: number, report?: Report): SlotFields;
+  /** Called once for each answer, so that its tasks can share work. */
+  taskFields?(): TaskFields | undefined;
+  /** `rejections`: of the master's last attempt to place the task. */
+  whyFields?(task: TaskRecord, rejections: Rejections, report?: Report): Partial<WhyView>;
+  /** Of the task list, the cluster's status and the page's updates. */
+  problemFields?(): ProblemFields;
+  /** About a spec that is submitted. `others`: the specs that are deployed with it. */
+  warnings?(spec: TaskSpec, others: readonly TaskSpec[]): string[];
+  /** Prometheus text. */
+  metrics?(): Promise<string>;
+}
+
+const merged = <T extends object>(parts: readonly (T | undefined)[]): T => Object.assign({}, ...parts);
+
+/** The hooks of all features together, in the order of their services. */
+export class FeatureViews {
+  readonly #hooks: readonly ViewHook[];
+  readonly #reports: readonly unknown[];
+
+  constructor(hooks: readonly ViewHook[] = [], reports: readonly unknown[] = []) {
+    this.#hooks = hooks;
+    this.#reports = reports;
+  }
+
+  /** The same views, with what other machines report now. */
+  async ask(task?: TaskRecord): Promise<FeatureViews> {
+    return new FeatureViews(this.#hooks, await Promise.all(this.#hooks.map((hook) => hook.ask?.(task))));
+  }
+
+  slotFields(task: TaskRecord, slot: number): SlotFields {
+    return merged(this.#hooks.map((hook, i) => hook.slotFields?.(task, slot, this.#reports[i])));
+  }
+
+  taskFields(): TaskFields {
+    const all = this.#hooks.map((hook) => hook.taskFields?.());
+    return (task) => merged(all.map((fieldsOf) => fieldsOf?.(task)));
+  }
+
+  whyFields(task: TaskRecord, rejections: Rejections): Partial<WhyView> {
+    return merged(this.#hooks.map((hook, i) => hook.whyFields?.(task, rejections, this.#reports[i])));
+  }
+
+  problemFields(): ProblemFields {
+    return merged(this.#hooks.map((hook) => hook.problemFields?.()));
+  }
+
+  warnings(spec: TaskSpec, others: readonly TaskSpec[] = []): string[] {
+    return this.#hooks.flatMap((hook) => hook.warnings?.(spec, others) ?? []);
+  }
+
+  async metrics(): Promise<string> {
+    return (await Promise.all(this.#hooks.map((hook) => hook.metrics?.() ?? ''))).join('');
+  }
+}
