@@ -4,6 +4,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { errors } from './openapi.ts';
 import { RecoveryView } from './schemas.ts';
+import { isThere } from './task-data.ts';
 import { findNode, nodeName, viewConflicts } from './views.ts';
 
 // A cluster whose majority is gone for good, and recoveries that meet.
@@ -36,7 +37,7 @@ export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
     async (request) => {
       const dead = (request.body.dead ?? []).map((name) => findNode(peer, name));
-      const alive = dead.find((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
+      const alive = dead.find(isThere(peer));
       if (alive !== undefined)
         throw new TaskOrgError('refused', `${nodeName(peer, alive)} is alive: it cannot be named dead`);
       if (request.body.force !== true)

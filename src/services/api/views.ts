@@ -20,7 +20,7 @@ import { quorumOf } from './quorum.ts';
 import { FeatureViews, type TaskFields } from './feature-views.ts';
 import { restoreField } from './restore-view.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
-import { type LastLooks, viewTaskData } from './task-data.ts';
+import { isThere, type LastLooks, viewTaskData } from './task-data.ts';
 import { activeFault, faultsOf, viewFault } from './fault-view.ts';
 
 // Records and facts, put together as people and programs see them. Read-only.
@@ -75,7 +75,7 @@ export const nodeName = (peer: Names, id: NodeId): string =>
 const PEER_ID = /12D3KooW[1-9A-HJ-NP-Za-km-z]{44}/g;
 export const named = (peer: Names, text: string): string => text.replace(PEER_ID, (id) => nodeName(peer, id as NodeId));
 
-export function nodeRole(peer: Peer, id: NodeId): string {
+function nodeRole(peer: Peer, id: NodeId): string {
   const m = peer.consensus().membership;
   if (peer.leader() === id) return 'master';
   if (peer.state().peers.get(id)?.witness) return 'witness';
@@ -388,7 +388,7 @@ export function oldestFactMs(peer: Peer, now: MonoMs): number {
 
 export function knowledge(peer: Peer): { peers: number; of: number; appliedIndex: number; hasQuorum: boolean } {
   const ids = [...peer.state().peers.keys()];
-  const reachable = ids.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive').length;
+  const reachable = ids.filter(isThere(peer)).length;
   return { peers: reachable, of: ids.length, appliedIndex: peer.state().applied, hasQuorum: quorumOf(peer).ok };
 }
 

@@ -1,4 +1,4 @@
-import type { FromCopy, ToCopy } from '../../../src/features/replication/model.ts';
+import type { FromCopy, ToCopy } from '../../../src/features/replication/core/messages.ts';
 import type { Copy } from './copy.ts';
 import { BLOCK_BYTES, GEOMETRY } from './disk.ts';
 import type { Machine } from './machine.ts';

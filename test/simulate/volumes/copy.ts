@@ -3,11 +3,9 @@ import {
   type CopyEvent,
   type CopyState,
   createCopy,
-  type FromCopy,
   stepCopy,
-  type ToCopy,
-  type Write,
-} from '../../../src/features/replication/model.ts';
+} from '../../../src/features/replication/core/copy.ts';
+import type { FromCopy, ToCopy, Write } from '../../../src/features/replication/core/messages.ts';
 import { assertNever } from '../../../src/model/ids.ts';
 import { blocksOf, encode, GEOMETRY } from './disk.ts';
 import type { Machine } from './machine.ts';

@@ -1,4 +1,5 @@
-import { type CopyHeader, type Digest, EMPTY_HEADER, type Write } from '../../../src/features/replication/model.ts';
+import { type CopyHeader, EMPTY_HEADER } from '../../../src/features/replication/core/copy.ts';
+import type { Digest, Write } from '../../../src/features/replication/core/messages.ts';
 import type { Rng } from '../../../src/model/random.ts';
 
 // A block holds one number: 0 for zeros, a positive one that names a write, or the complement of that once it is corrupted.

@@ -1,4 +1,5 @@
-import { type CopyPlan, EMPTY_HEADER, isPromotable } from '../../../src/features/replication/model.ts';
+import { EMPTY_HEADER, isPromotable } from '../../../src/features/replication/core/copy.ts';
+import type { CopyPlan } from '../../../src/features/replication/core/primary-state.ts';
 import type { NodeId } from '../../../src/model/ids.ts';
 import { Copy, type CopyClient } from './copy.ts';
 import { blocksOf, Disk } from './disk.ts';

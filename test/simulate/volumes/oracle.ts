@@ -1,4 +1,5 @@
-import { isPromotable, type Write } from '../../../src/features/replication/model.ts';
+import { isPromotable } from '../../../src/features/replication/core/copy.ts';
+import type { Write } from '../../../src/features/replication/core/messages.ts';
 import { InvariantViolation } from '../../../src/chaos/sim/invariant-violation.ts';
 import { BLOCKS, blocksOf, type Disk, uncorrupted } from './disk.ts';
 import type { Machine } from './machine.ts';

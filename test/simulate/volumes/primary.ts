@@ -1,14 +1,11 @@
 import type { VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
-import {
-  createPrimary,
-  type Digest,
-  type FromCopy,
-  nextTick,
-  type PrimaryEffect,
-  type PrimaryEvent,
-  type PrimaryState,
-  stepPrimary,
-} from '../../../src/features/replication/model.ts';
+import type { Digest, FromCopy } from '../../../src/features/replication/core/messages.ts';
+import type {
+  PrimaryEffect,
+  PrimaryEvent,
+  PrimaryState,
+} from '../../../src/features/replication/core/primary-state.ts';
+import { createPrimary, nextTick, stepPrimary } from '../../../src/features/replication/core/primary.ts';
 import { assertNever, type NodeId } from '../../../src/model/ids.ts';
 import { Connection } from './connection.ts';
 import { Copy } from './copy.ts';

@@ -1,4 +1,5 @@
-import { FIRST_HEADER, PRIMARY_CONFIG, type PrimaryConfig } from '../../../src/features/replication/model.ts';
+import { FIRST_HEADER } from '../../../src/features/replication/core/copy.ts';
+import { PRIMARY_CONFIG, type PrimaryConfig } from '../../../src/features/replication/core/primary-state.ts';
 import type { NodeId } from '../../../src/model/ids.ts';
 import { createRng, type Rng } from '../../../src/model/random.ts';
 import { createEventHeap } from '../../../src/chaos/sim/event-heap.ts';

@@ -14,7 +14,7 @@ import { errors, query, TaskDocumentBody, TaskParam } from '../../../services/ap
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
-import { findTask, knowledge, oldestFactMs } from '../../../services/api/views.ts';
+import { findTask, listing } from '../../../services/api/views.ts';
 import {
   allSlotData,
   findBackup,
@@ -42,11 +42,6 @@ const BackupId = Type.String({ description: 'id, or a unique start or end of it 
 
 export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
-  const listing = <T>(items: T[]) => ({
-    items,
-    seenBy: knowledge(peer),
-    oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
-  });
   const slots = (task: string | undefined) => (task === undefined ? allSlotData(peer) : findSlots(peer, task));
 
   app.get<{ Querystring: { task?: string } }>(
@@ -58,7 +53,11 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
         response: { 200: listOf(BackupView), ...errors },
       },
     },
-    (request) => listing(slots(request.query.task).flatMap((s) => viewBackups(peer, s))),
+    (request) =>
+      listing(
+        ctx,
+        slots(request.query.task).flatMap((s) => viewBackups(peer, s)),
+      ),
   );
 
   app.get<{ Querystring: { task?: string } }>(
@@ -72,7 +71,10 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
     async (request) => {
       const [looks, views] = await Promise.all([ctx.data.looks(), ctx.views.ask()]);
-      return listing(slots(request.query.task).map((s) => viewVolume(peer, looks, views, s)));
+      return listing(
+        ctx,
+        slots(request.query.task).map((s) => viewVolume(peer, looks, views, s)),
+      );
     },
   );
 

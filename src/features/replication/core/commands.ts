@@ -26,7 +26,7 @@ import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 
 // The commands that change a volume's record. Each names the id and the revision or term that it expects.
 
-const SetSchema = Type.Unsafe<DataSetId>(Str(128));
+export const SetSchema = Type.Unsafe<DataSetId>(Str(128));
 
 /** The machine that the slot is assigned to. */
 export function assignedTo(state: ClusterState, set: DataSetId): NodeId | undefined {

@@ -2,11 +2,11 @@ import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { groupOwner } from '../../../core/state/groups.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
-import { clusterSupports } from '../../../model/cluster-version.ts';
+import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { CLOSED } from '../../../model/record-schemas.ts';
-import { DEFAULT_REPLICATION, REPLICATION_VERSION, ReplicationPolicy } from '../../../model/task-replication.ts';
+import { DEFAULT_REPLICATION, ReplicationPolicy } from '../../../model/task-replication.ts';
 import { VolumeStatus } from '../../../model/volume-status.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, TaskParam } from '../../../services/api/openapi.ts';
@@ -40,10 +40,7 @@ export function volumeRoutes(app: FastifyInstance, api: ApiContext, running: () 
       },
     },
     async ({ params, body: { to, sizeBytes } }) => {
-      if (!clusterSupports(api.driver.peer.state(), REPLICATION_VERSION))
-        throw new TaskOrgError('refused', 'replication needs every machine to be upgraded', {
-          hint: 'task-org node ls shows the versions',
-        });
+      expectReplicationSupported(api.driver.peer.state());
       const policy = to === 'none' ? null : { ...DEFAULT_REPLICATION, ...(sizeBytes !== undefined && { sizeBytes }) };
       for (const { set, node } of assignedSlots(api, params.task))
         await (await running()).ask(node, 'volumes.prepare', { set, policy });

@@ -1,16 +1,15 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { activeVolume, RandomIdSchema } from '../../../core/state/replicated-volumes.ts';
-import type { DataSetId } from '../../../model/backups.ts';
 import { encodeCbor, readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
-import { CLOSED, checker, Null, Str, Whole } from '../../../model/record-schemas.ts';
+import { CLOSED, checker, Null, Whole } from '../../../model/record-schemas.ts';
 import { ReplicationPolicy } from '../../../model/task-replication.ts';
 import { VolumeStatus } from '../../../model/volume-status.ts';
 import { directListen } from '../../../storage/transfer/direct-server.ts';
-import { assignedTo } from '../core/commands.ts';
+import { assignedTo, SetSchema } from '../core/commands.ts';
 import { missingForReplication } from '../requirements.ts';
 import { dataRootOf } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
@@ -23,7 +22,6 @@ const PORT_OFFSET = 3;
 /** A prepared conversion that is not carried out is given up after this time. */
 const PREPARED_MS = 3_600_000;
 
-const SetSchema = Type.Unsafe<DataSetId>(Str(128));
 const Nothing = Type.Object({}, CLOSED);
 
 function method<Question extends TSchema, Answer extends TSchema>(
