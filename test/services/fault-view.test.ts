@@ -4,6 +4,7 @@ import { monoMs, taskId } from '../../src/model/ids.ts';
 import type { MachineFault } from '../../src/model/machine-faults.ts';
 import type { TaskRecord } from '../../src/model/records.ts';
 import { delayFaults } from '../../src/services/api/fault-view.ts';
+import { FeatureViews } from '../../src/services/api/feature-views.ts';
 import { createMetrics } from '../../src/services/api/metrics.ts';
 import { look, viewNode, viewTask } from '../../src/services/api/views.ts';
 import { A, B } from '../core/lease/fixtures.ts';
@@ -40,8 +41,7 @@ function seenWith(fault: MachineFault) {
       driver,
       transport,
       dataChecks: {},
-      volumes: { statuses: () => [] },
-      offsite: { metrics: () => '' },
+      views: new FeatureViews(),
     } as never),
   };
 }
