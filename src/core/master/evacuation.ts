@@ -1,8 +1,7 @@
-import { dataSetOf } from '../../model/backups.ts';
 import { isAffected } from '../../model/machine-faults.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
-import { activeVolume } from '../state/replicated-volumes.ts';
 import { closeCause } from '../state/causes.ts';
+import { dataLocation } from '../state/data-location.ts';
 import type { MasterContext } from './types.ts';
 
 // How long the hand-over of a machine that cannot run a slot is awaited, and what follows without one. Progress extends that time.
@@ -26,16 +25,17 @@ export interface EvacuationLimit {
 /** Undefined unless the slot is being evacuated. */
 export function evacuationLimit(
   { state, facts, wall }: Pick<MasterContext, 'state' | 'facts' | 'wall'>,
-  { spec }: TaskRecord,
-  record: SlotRecord,
+  task: TaskRecord,
+  slot: SlotRecord,
 ): EvacuationLimit | undefined {
-  const { slot, state: held } = record;
+  const held = slot.state;
   if (held.kind !== 'closed' || !held.evacuate) return undefined;
-  const after = (ms: number): number => held.at + spec.stopGraceMs + ms - wall;
-  const hasOtherCopy = activeVolume(state, dataSetOf(spec.name, slot))?.inSync.some((node) => node !== held.node);
+  const after = (ms: number): number => held.at + task.spec.stopGraceMs + ms - wall;
+  const data = dataLocation(state, task, slot);
+  const hasOtherCopy = data.kind === 'replicated' && !data.isShared && data.inSync.some((node) => node !== held.node);
   if (hasOtherCopy && (held.move?.diskError || isAffected(facts.get(held.node), 'storage')))
     return { leftMs: after(REPLICATED_MS), outcome: 'fail-over' };
-  const cause = closeCause(state, record);
+  const cause = closeCause(state, slot);
   return cause?.kind === 'fault' && cause.fault === 'disk-full'
     ? { leftMs: after(FULL_DISK_MS), outcome: 'resume' }
     : { leftMs: after(LEAVING_MS), outcome: 'fail-over' };

@@ -4,24 +4,23 @@ import { owesHandOver } from '../../core/backup/hand-over.ts';
 import type { Waiting } from '../../core/master/types.ts';
 import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
-import type { ReplicationSources } from '../../core/state/replication-health.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ReplicaFact } from '../../model/facts.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, type NodeId, type TaskId } from '../../model/ids.ts';
-import { pathsLeftBehind } from '../../core/state/replicated-volumes.ts';
+import { dataLocation } from '../../core/state/data-location.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.ts';
 import { stableEndpoints } from '../../model/task-network.ts';
 import { taskAt } from '../../model/task-update.ts';
 import type { Misconduct } from '../../ports/transport.ts';
 import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
-import type { ApiContext, OffsiteViews } from './context.ts';
+import type { ApiContext } from './context.ts';
 import { nodeCondition } from './node-condition.ts';
 import { quorumOf } from './quorum.ts';
-import { replicationField, replicationSources, type StatusesBySet } from './replication-view.ts';
+import { FeatureViews, type TaskFields } from './feature-views.ts';
 import { restoreField } from './restore-view.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
-import { type LastLooks, viewTaskData } from './task-data.ts';
+import { isThere, type LastLooks, viewTaskData } from './task-data.ts';
 import { activeFault, faultsOf, viewFault } from './fault-view.ts';
 
 // Records and facts, put together as people and programs see them. Read-only.
@@ -39,22 +38,22 @@ export interface Look {
   readonly provisional: ReturnType<typeof provisionalReplicas>;
   /** How the last backup of running replicas went. */
   readonly looks: LastLooks;
-  readonly replication: ReplicationSources;
-  readonly offsite?: ReturnType<OffsiteViews['copies']>;
+  readonly views: FeatureViews;
+  readonly taskFields?: TaskFields;
 }
 
 export function look(
   peer: Look['peer'],
   waiting: WaitingTasks,
   looks: LastLooks = new Map(),
-  statuses: StatusesBySet = new Map(),
+  views: FeatureViews = new FeatureViews(),
 ): Look {
   const replicas = new Map<NodeId, ReadonlyMap<string, ReplicaFact>>();
   return {
     peer,
     waiting,
     looks,
-    replication: replicationSources(peer, statuses),
+    views,
     provisional: provisionalReplicas(peer),
     replicaOf: (node, key) => {
       let known = replicas.get(node);
@@ -76,7 +75,7 @@ export const nodeName = (peer: Names, id: NodeId): string =>
 const PEER_ID = /12D3KooW[1-9A-HJ-NP-Za-km-z]{44}/g;
 export const named = (peer: Names, text: string): string => text.replace(PEER_ID, (id) => nodeName(peer, id as NodeId));
 
-export function nodeRole(peer: Peer, id: NodeId): string {
+function nodeRole(peer: Peer, id: NodeId): string {
   const m = peer.consensus().membership;
   if (peer.leader() === id) return 'master';
   if (peer.state().peers.get(id)?.witness) return 'witness';
@@ -218,7 +217,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     ...restoreField(provisional ? undefined : (dataOwner(l.peer, task)?.slots[0] ?? slot).restore, (id) =>
       nodeName(l.peer, id),
     ),
-    ...replicationField(l.replication, task, slot.slot),
+    ...l.views.slotFields(task, slot.slot),
   };
 }
 
@@ -269,8 +268,8 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     slots,
     data: viewTaskData(l.peer, l.looks, task),
     imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
-    unprotected: pathsLeftBehind(l.peer.state(), task),
-    ...(l.offsite && { offsite: l.offsite(task) }),
+    unprotected: [...dataLocation(l.peer.state(), task).leftBehind],
+    ...l.taskFields?.(task),
   };
 }
 
@@ -390,7 +389,7 @@ export function oldestFactMs(peer: Peer, now: MonoMs): number {
 
 export function knowledge(peer: Peer): { peers: number; of: number; appliedIndex: number; hasQuorum: boolean } {
   const ids = [...peer.state().peers.keys()];
-  const reachable = ids.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive').length;
+  const reachable = ids.filter(isThere(peer)).length;
   return { peers: reachable, of: ids.length, appliedIndex: peer.state().applied, hasQuorum: quorumOf(peer).ok };
 }
 

@@ -11,11 +11,10 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { proposeOrThrow } from '../../../services/api/context.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
-import { askPrimaries } from '../../../services/api/replication-view.ts';
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
-import { findTask, knowledge, oldestFactMs } from '../../../services/api/views.ts';
+import { findTask, listing } from '../../../services/api/views.ts';
 import {
   allSlotData,
   findBackup,
@@ -43,11 +42,6 @@ const BackupId = Type.String({ description: 'id, or a unique start or end of it 
 
 export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
-  const listing = <T>(items: T[]) => ({
-    items,
-    seenBy: knowledge(peer),
-    oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
-  });
   const slots = (task: string | undefined) => (task === undefined ? allSlotData(peer) : findSlots(peer, task));
 
   app.get<{ Querystring: { task?: string } }>(
@@ -59,7 +53,11 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
         response: { 200: listOf(BackupView), ...errors },
       },
     },
-    (request) => listing(slots(request.query.task).flatMap((s) => viewBackups(peer, s))),
+    (request) =>
+      listing(
+        ctx,
+        slots(request.query.task).flatMap((s) => viewBackups(peer, s)),
+      ),
   );
 
   app.get<{ Querystring: { task?: string } }>(
@@ -72,8 +70,11 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       },
     },
     async (request) => {
-      const [looks, statuses] = await Promise.all([ctx.data.looks(), askPrimaries(ctx)]);
-      return listing(slots(request.query.task).map((s) => viewVolume(peer, looks, statuses, s)));
+      const [looks, views] = await Promise.all([ctx.data.looks(), ctx.views.ask()]);
+      return listing(
+        ctx,
+        slots(request.query.task).map((s) => viewVolume(peer, looks, views, s)),
+      );
     },
   );
 
@@ -90,7 +91,7 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const slot = findSlot(peer, request.params.volume);
       const { id, set } = slot;
       return {
-        ...viewVolume(peer, await ctx.data.looks(), await askPrimaries(ctx), slot),
+        ...viewVolume(peer, await ctx.data.looks(), await ctx.views.ask(), slot),
         drill: set?.drilled === undefined ? null : viewDrill(peer, id, set.drilled),
         kept: viewBackups(peer, slot),
       };

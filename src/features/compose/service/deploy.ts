@@ -1,11 +1,10 @@
-import { activeVolume } from '../../../core/state/replicated-volumes.ts';
+import { dataSetLocation } from '../../../core/state/data-location.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
-import { replicationWarnings } from '../../../services/api/replication-warnings.ts';
 import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
 import type { Transfer } from '../../mounts/core.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
@@ -91,7 +90,7 @@ export async function deploy(
   expectNoOneOffInterrupted(peer.state(), plan.steps);
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap(socketWarnings));
-  warnings.push(...specs.flatMap((spec) => replicationWarnings(peer, spec, specs)));
+  warnings.push(...specs.flatMap((spec) => api.views.warnings(spec, specs)));
   if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
   if (request.dryRun || plan.steps.some(({ action, spec }) => action === 'create' && holdsData(spec))) {
     const untouched = deployed.filter((spec) => !plan.steps.some((step) => step.spec.name === spec.name));
@@ -131,7 +130,9 @@ export async function deploy(
 /** Until every machine is upgraded, replication does not follow a volume to another task. */
 function endedReplication(state: ClusterState, stack: string, steps: readonly PlanStep[]): string[] {
   const former = dataOwnersOf(state, stack).find(
-    (name) => activeVolume(state, dataSetOf(name, 0)) && !steps.some(({ spec }) => spec.name === name && spec.backup),
+    (name) =>
+      dataSetLocation(state, dataSetOf(name, 0)).kind === 'replicated' &&
+      !steps.some(({ spec }) => spec.name === name && spec.backup),
   );
   if (former === undefined) return [];
   return steps
