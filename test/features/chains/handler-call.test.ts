@@ -2,23 +2,34 @@ import { once } from 'node:events';
 import { createServer as createHttpServer } from 'node:http';
 import { type AddressInfo, createServer, type Server } from 'node:net';
 import { buffer } from 'node:stream/consumers';
+import { setImmediate } from 'node:timers/promises';
 import { expect, onTestFinished, test } from 'vitest';
+import { DEFAULT_MEDIA_TYPE } from '../../../src/features/chains/model/messages.ts';
 import { HandlerClient } from '../../../src/features/chains/service/handler-call.ts';
-import { ResponseParser } from '../../../src/features/chains/service/response-parser.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 
 const OK = 'HTTP/1.1 200 OK\r\n';
 const CHUNKED = `${OK}Transfer-Encoding: chunked\r\n\r\n`;
 
-/** The connection closes after the text. */
-function parse(text: string, step: number): string {
-  const parser = new ResponseParser(8);
-  let result: ReturnType<ResponseParser['push']>;
-  for (let at = 0; at < text.length && result === undefined; at += step)
-    result = parser.push(Buffer.from(text.slice(at, at + step)));
-  result ??= parser.end();
-  if (typeof result === 'string') return result;
-  return [result.status, result.type, `${result.body}`, result.isReusable && 'reusable'].filter(Boolean).join(' ');
+/** Answers two calls with `text`, `step` bytes at a time. The connection closes after it if `closes`. */
+async function parse(text: string, step: number, closes: boolean): Promise<string> {
+  let connections = 0;
+  const server = createServer({ noDelay: true }, (socket) => {
+    connections++;
+    socket.on('error', () => {});
+    socket.on('data', async () => {
+      for (let at = 0; at < text.length; at += step, await setImmediate()) socket.write(text.slice(at, at + step));
+      if (closes) socket.end();
+    });
+  });
+  const client = await clientOf(server);
+  const request = { path: '/', headers: {}, packet: { body: Buffer.alloc(0) }, maxBytes: 8, timeoutMs: 30_000 };
+  const answer = await client.call(request);
+  if (answer.kind !== 'answer') return answer.kind;
+  await setImmediate();
+  expect(await client.call(request)).toEqual(answer);
+  const type = answer.type !== DEFAULT_MEDIA_TYPE && answer.type;
+  return [answer.status, type, `${answer.body}`, connections === 1 && 'reusable'].filter(Boolean).join(' ');
 }
 
 test.each([
@@ -41,13 +52,14 @@ test.each([
   [`${OK}Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n`, 'broken'],
   ['+OK\r\n\r\n', 'broken'],
   ['', 'broken'],
-])('reads %j however it is split', (text, expected) => {
-  for (const step of [1, 2, 7, 1000]) expect(parse(text, step)).toBe(expected);
+])('reads %j however it is split', async (text, expected) => {
+  const closes = !/content-length|chunked| 204 /i.test(text) || expected === 'broken';
+  for (const step of [1, 2, 7, 1000]) expect(await parse(text, step, closes)).toBe(expected);
 });
 
-test('limits the head, and does not reuse a connection with surplus bytes', () => {
-  expect(parse(`${OK}${'A: b\r\n'.repeat(3000)}\r\n`, 1000)).toBe('broken');
-  expect(parse(`${OK}Content-Length: 1\r\n\r\nab`, 1000)).toBe('200 a');
+test('limits the head, and does not reuse a connection with surplus bytes', async () => {
+  expect(await parse(`${OK}${'Name: value\r\n'.repeat(3000)}\r\n`, 1000, false)).toBe('broken');
+  expect(await parse(`${OK}Content-Length: 1\r\n\r\nab`, 1000, false)).toBe('200 a');
 });
 
 async function clientOf(server: Server): Promise<HandlerClient> {

@@ -4,7 +4,6 @@ import { encodeFrame, readFrames } from '../../../src/features/chains/frames.ts'
 import { ChainSpec } from '../../../src/features/chains/model.ts';
 import { parseChainDocument } from '../../../src/features/chains/document.ts';
 import { Message } from '../../../src/features/chains/model/messages.ts';
-import { ResponseParser } from '../../../src/features/chains/service/response-parser.ts';
 import { checker } from '../../../src/model/record-schemas.ts';
 import { bytesOf, FuzzFailure, type FuzzTarget, LIMIT_MS, textOf } from '../target.ts';
 
@@ -26,22 +25,6 @@ const frames: FuzzTarget = {
     for await (const { header } of readFrames(Readable.from([bytes.subarray(0, 3), bytes.subarray(3)])))
       if (!checkMessage(header).ok) return 'refused';
     return 'accepted';
-  },
-};
-
-const response: FuzzTarget = {
-  name: 'chain-response',
-  grammar: 'bytes',
-  seeds: ['Content-Length: 2\r\n\r\nab', 'Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n'].map((rest) =>
-    bytesOf(`HTTP/1.1 200 OK\r\n${rest}`),
-  ),
-  weight: 1,
-  maxBytes: 64 * 1024,
-  limitMs: LIMIT_MS,
-  refusal: () => false,
-  decode: (bytes) => {
-    const parser = new ResponseParser(1024);
-    return typeof (parser.push(Buffer.from(bytes)) ?? parser.end()) === 'string' ? 'refused' : 'accepted';
   },
 };
 
@@ -76,4 +59,4 @@ const document: FuzzTarget = {
   },
 };
 
-export const chainTargets = (): FuzzTarget[] => [frames, response, document];
+export const chainTargets = (): FuzzTarget[] => [frames, document];

@@ -1,15 +1,12 @@
 import { randomUUID } from 'node:crypto';
-import { connect, isIPv6, type Socket } from 'node:net';
+import { Agent, type IncomingMessage, request } from 'node:http';
 import type { Endpoint } from '../../../model/endpoint.ts';
 import { DEFAULT_MEDIA_TYPE, type Packet } from '../model/messages.ts';
-import { type Parsed, ResponseParser } from './response-parser.ts';
 
-// The HTTP request that gives one packet to one replica. The client of node:http takes three times as much CPU time.
+// The HTTP request that gives one packet to one replica.
 
 /** Shorter than the keep-alive time of common servers, so that they do not close a connection just as it is used. */
 const KEEP_ALIVE_MS = 1000;
-/** Shared by all connections: each read is parsed before the next. */
-const READ_BUFFER = Buffer.allocUnsafeSlow(256 * 1024);
 
 export interface HandlerRequest {
   readonly path: string;
@@ -28,74 +25,67 @@ export type HandlerAnswer =
 export const mediaType = (text: string | undefined): string =>
   text && /^[ -~]{1,256}$/.test(text) ? text : DEFAULT_MEDIA_TYPE;
 
-interface Connection {
-  readonly socket: Socket;
-  call:
-    | { readonly parser: ResponseParser; finish(result: NonNullable<Parsed> | 'refused' | 'timeout'): void }
-    | undefined;
-}
-
 /** Calls one replica. Idle connections close by themselves. */
 export class HandlerClient {
   readonly #endpoint: Endpoint;
-  readonly #host: string;
-  readonly #idle: Connection[] = [];
+  readonly #agent = new Agent({ keepAlive: true, timeout: KEEP_ALIVE_MS });
 
   constructor(endpoint: Endpoint) {
     this.#endpoint = endpoint;
-    this.#host = `${isIPv6(endpoint.host) ? `[${endpoint.host}]` : endpoint.host}:${endpoint.port}`;
   }
 
   /** Never rejects. */
   call({ path, headers, packet, maxBytes, timeoutMs }: HandlerRequest): Promise<HandlerAnswer> {
-    const target = path.toWellFormed().replace(/[^!-~]+/g, encodeURIComponent);
-    let head = `POST ${target} HTTP/1.1\r\nHost: ${this.#host}\r\nConnection: keep-alive\r\nAccept-Encoding: identity\r\n`;
-    for (const [name, value] of Object.entries(headers)) head += `${name}: ${value}\r\n`;
-    head += `content-type: ${mediaType(packet.type)}\r\ncontent-length: ${packet.body.length}\r\n\r\n`;
-    const connection = this.#idle.pop() ?? this.#connect();
-    const { socket } = connection;
-    return new Promise((resolve) => {
-      const finish: NonNullable<Connection['call']>['finish'] = (result) => {
-        clearTimeout(timer);
-        connection.call = undefined;
-        // A handler may answer before it has read the whole packet.
-        if (typeof result === 'object' && result.isReusable && socket.writableLength === 0) this.#idle.push(connection);
-        else socket.destroy();
-        if (typeof result === 'string') resolve({ kind: result });
-        else resolve({ kind: 'answer', status: result.status, type: mediaType(result.type), body: result.body });
-      };
-      const timer = setTimeout(finish, timeoutMs, 'timeout');
-      connection.call = { parser: new ResponseParser(maxBytes), finish };
-      socket.cork();
-      socket.write(head, 'latin1');
-      socket.write(packet.body);
-      socket.uncork();
+    const { promise, resolve } = Promise.withResolvers<HandlerAnswer>();
+    const outgoing = request({
+      host: this.#endpoint.host,
+      port: this.#endpoint.port,
+      agent: this.#agent,
+      method: 'POST',
+      path: path.toWellFormed().replace(/[^!-~]+/g, encodeURIComponent),
+      headers: {
+        'Accept-Encoding': 'identity',
+        ...headers,
+        'content-type': mediaType(packet.type),
+        'content-length': packet.body.length,
+      },
+      // A handler may be a shell script that ends its lines without CR.
+      insecureHTTPParser: true,
     });
+    const finish = (answer: HandlerAnswer): void => {
+      clearTimeout(timer);
+      // A handler may answer before it has read the whole packet.
+      if (answer.kind !== 'answer' || outgoing.writableLength > 0) outgoing.destroy();
+      resolve(answer);
+    };
+    const timer = setTimeout(finish, timeoutMs, { kind: 'timeout' });
+    let response: IncomingMessage | undefined;
+    outgoing.on('response', (incoming) => readAnswer((response = incoming), maxBytes, finish));
+    outgoing.on('error', ({ syscall }: NodeJS.ErrnoException) => {
+      if (!response?.complete) finish({ kind: syscall === 'connect' ? 'refused' : 'broken' });
+    });
+    outgoing.on('close', () => response ?? finish({ kind: 'broken' }));
+    outgoing.end(packet.body);
+    return promise;
   }
+}
 
-  #connect(): Connection {
-    const discard = (): void => {
-      const index = this.#idle.indexOf(connection);
-      if (index >= 0) this.#idle.splice(index, 1);
-      socket.destroy();
-    };
-    const onRead = (length: number): boolean => {
-      const { call } = connection;
-      const result = call?.parser.push(READ_BUFFER.subarray(0, length));
-      if (call === undefined) discard();
-      else if (result !== undefined) call.finish(result);
-      return true;
-    };
-    const { host, port } = this.#endpoint;
-    const socket = connect({ host, port, noDelay: true, onread: { buffer: READ_BUFFER, callback: onRead } });
-    const connection: Connection = { socket, call: undefined };
-    socket.setTimeout(KEEP_ALIVE_MS).on('timeout', () => connection.call ?? discard());
-    socket.on('end', () => (connection.call ? connection.call.finish(connection.call.parser.end()) : discard()));
-    socket.on('error', ({ syscall }: NodeJS.ErrnoException) =>
-      connection.call ? connection.call.finish(syscall === 'connect' ? 'refused' : 'broken') : discard(),
-    );
-    return connection;
-  }
+function readAnswer(response: IncomingMessage, maxBytes: number, finish: (answer: HandlerAnswer) => void): void {
+  const { statusCode: status = 0, headers } = response;
+  const parts: Buffer[] = [];
+  let sizeBytes = 0;
+  response.on('error', () => finish({ kind: 'broken' }));
+  response.on('data', (part: Buffer) => {
+    sizeBytes += part.length;
+    if (sizeBytes > maxBytes) finish({ kind: 'too_large' });
+    else parts.push(part);
+  });
+  response.on('end', () =>
+    finish({ kind: 'answer', status, type: mediaType(headers['content-type']), body: Buffer.concat(parts) }),
+  );
+  // The lenient parser accepts both headers together, although they disagree about where the body ends.
+  if (headers['content-length'] && headers['transfer-encoding']) finish({ kind: 'broken' });
+  else if (Number(headers['content-length']) > maxBytes) finish({ kind: 'too_large' });
 }
 
 /** The input of a join: multipart/form-data (RFC 7578) with one file per input, named after its handler. */
