@@ -21,6 +21,7 @@ import { bytesOfName, printableOf } from '../../src/model/file-names.ts';
 import { type Packable, packFiles, readFiles } from '../../src/services/archive/pack.ts';
 import { tarHeader } from '../../src/services/archive/tar-header.ts';
 import { unpackFiles } from '../../src/services/archive/unpack.ts';
+import { tarOf as pageTarOf } from '../../src/web/tar.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { all } from '../fixtures/trees.ts';
 
@@ -204,6 +205,15 @@ describe.skipIf(lacks('linux', 'program:tar'))('unusual files', () => {
     const header = tarHeader({ ...entry, sizeBytes: 2 ** 33 + 1 });
     const shown = sh('tar -tv --numeric-owner 2>/dev/null || true', dir, header).toString();
     expect(shown).toMatch(/^-{10} 3000000000\/7 +8589934593 /);
+  });
+
+  it('keep a long name in an archive of the page', async () => {
+    const to = fresh('page');
+    const name = `${'é'.repeat(100)}.txt`;
+    const archive = pageTarOf([{ name, content: new Blob(['text']), mode: 0o755 }]);
+    await unpackFiles(Readable.from([await archive.bytes()]), to, {}, never);
+    expect(readFileSync(join(to, name), 'utf8')).toBe('text');
+    expect(statSync(join(to, name)).mode & 0o777).toBe(0o755);
   });
 
   it('keep their names in an archive of an earlier release, which has pax records', async () => {

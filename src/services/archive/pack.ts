@@ -4,7 +4,8 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { bytesOfName, printableOf } from '../../model/file-names.ts';
-import { END_BYTES, type Packable, paddingAfter, storedBytesOf, tarHeader } from './tar-header.ts';
+import { END_BYTES, paddingAfter } from '../../model/tar.ts';
+import { type Packable, storedBytesOf, tarHeader } from './tar-header.ts';
 
 // Streams files of a backup or of this machine's disk as a tar archive. Each entry is followed by its content, in pieces.
 

@@ -1,11 +1,6 @@
 import { Readable } from 'node:stream';
-import {
-  checksumOf,
-  type Packable,
-  paddingAfter,
-  storedBytesOf,
-  tarHeader,
-} from '../../../src/services/archive/tar-header.ts';
+import { checksumOf, paddingAfter } from '../../../src/model/tar.ts';
+import { type Packable, storedBytesOf, tarHeader } from '../../../src/services/archive/tar-header.ts';
 import { readTar } from '../../../src/services/archive/tar-reader.ts';
 import { FuzzFailure, type FuzzTarget, LIMIT_MS, type Verdict } from '../target.ts';
 

@@ -1,5 +1,6 @@
 import type { ChunkId } from '../../../model/backups.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
+import { BLOCK_BYTES, END_BYTES, headerBlock, paddingAfter, TYPES, utf8 } from '../../../model/tar.ts';
 import type { BlockStream, ImageOutline, LayerOutline } from '../../../ports/images.ts';
 import { damaged, digestOf, jsonBytes, manifestOf } from './image-manifest.ts';
 import { layersOf } from './saved-image.ts';
@@ -7,8 +8,6 @@ import { layersOf } from './saved-image.ts';
 // Writes an archive that `docker load` accepts on every engine: an OCI layout for those that use containerd, plus a
 // `manifest.json` for the others (20.10 or later). Layers that the engine already has may be omitted, because it does not read
 // their files.
-
-const BLOCK = 512;
 
 type ReadBlock = (block: ChunkId) => Promise<Uint8Array>;
 
@@ -56,7 +55,7 @@ export async function* imageArchive(
   yield* file('oci-layout', jsonBytes({ imageLayoutVersion: '1.0.0' }));
   yield* file('index.json', jsonBytes(index));
   yield* file('manifest.json', jsonBytes(legacyManifest));
-  yield new Uint8Array(2 * BLOCK);
+  yield new Uint8Array(END_BYTES);
 }
 
 /** Returns the number of blocks read. */
@@ -97,21 +96,7 @@ function* file(path: string, bytes: Uint8Array): Generator<Uint8Array, void, und
 }
 
 const padding = (sizeBytes: number): readonly Uint8Array[] =>
-  sizeBytes % BLOCK === 0 ? [] : [new Uint8Array(BLOCK - (sizeBytes % BLOCK))];
+  sizeBytes % BLOCK_BYTES === 0 ? [] : [paddingAfter(sizeBytes)];
 
-/** A ustar header for a regular file. Sizes of 8 GiB or more use GNU's binary form. */
-function header(path: string, sizeBytes: number): Uint8Array {
-  const block = Buffer.alloc(BLOCK);
-  block.write(path, 0, 100, 'utf8');
-  block.write('0000644\x000000000\x000000000\x00', 100, 'latin1');
-  if (sizeBytes < 8 ** 11) block.write(`${sizeBytes.toString(8).padStart(11, '0')}\x00`, 124, 'latin1');
-  else {
-    block[124] = 0x80;
-    block.writeBigUInt64BE(BigInt(sizeBytes), 128);
-  }
-  block.write('00000000000\x00        0', 136, 'latin1');
-  block.write('ustar\x0000', 257, 'latin1');
-  const sum = block.reduce((total, byte) => total + byte, 0);
-  block.write(`${sum.toString(8).padStart(6, '0')}\x00 `, 148, 'latin1');
-  return block;
-}
+const header = (path: string, sizeBytes: number): Uint8Array =>
+  headerBlock('ustar', { type: TYPES.file, name: utf8(path), sizeBytes, mode: 0o644 });

@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
+import { END_BYTES, headerBlock, NAME_BYTES, paddingAfter, TYPES, utf8 } from '../../../model/tar.ts';
 import { requireTool } from './requirements.ts';
 import { HostLabError } from './types.ts';
 
@@ -11,43 +12,26 @@ export type TarEntry =
   | { readonly kind: 'directory'; readonly path: string; readonly mode: number }
   | { readonly kind: 'symlink'; readonly path: string; readonly target: string };
 
-const BLOCK = 512;
-
 /**
  * A POSIX ustar archive, owned by root, times zero, so that equal content gives equal bytes. Paths and link targets up
  * to 100 characters; throws HostLabError('bad_option') beyond.
  */
 export function buildTar(entries: readonly TarEntry[]): Buffer {
-  const parts: Buffer[] = [];
+  const parts: Uint8Array[] = [];
   for (const entry of entries) {
     const data = entry.kind === 'file' ? entry.data : Buffer.alloc(0);
-    parts.push(header(entry, data.length), data, Buffer.alloc((BLOCK - (data.length % BLOCK)) % BLOCK));
+    parts.push(header(entry, data.length), data, paddingAfter(data.length));
   }
-  return Buffer.concat([...parts, Buffer.alloc(2 * BLOCK)]);
+  return Buffer.concat([...parts, Buffer.alloc(END_BYTES)]);
 }
 
-function header(entry: TarEntry, size: number): Buffer {
-  const path = entry.kind === 'directory' ? `${entry.path}/` : entry.path;
-  const target = entry.kind === 'symlink' ? entry.target : '';
-  if (Buffer.byteLength(path) > 100 || Buffer.byteLength(target) > 100)
-    throw new HostLabError('bad_option', `tar: a name of over 100 bytes: ${path}`);
-  const block = Buffer.alloc(BLOCK);
-  const octal = (value: number, offset: number, length: number): void => {
-    block.write(`${value.toString(8).padStart(length - 1, '0')}\0`, offset, 'ascii');
-  };
-  block.write(path, 0, 'utf8');
-  octal(entry.kind === 'symlink' ? 0o777 : entry.mode, 100, 8);
-  octal(0, 108, 8); // uid
-  octal(0, 116, 8); // gid
-  octal(size, 124, 12);
-  octal(0, 136, 12); // mtime
-  block.write(entry.kind === 'file' ? '0' : entry.kind === 'symlink' ? '2' : '5', 156, 'ascii');
-  block.write(target, 157, 'utf8');
-  block.write('ustar\x0000', 257, 'binary');
-  block.fill(0x20, 148, 156); // the checksum counts its own field as blanks
-  const sum = block.reduce((total, byte) => total + byte, 0);
-  block.write(`${sum.toString(8).padStart(6, '0')}\0 `, 148, 'ascii');
-  return block;
+function header(entry: TarEntry, sizeBytes: number): Uint8Array {
+  const name = utf8(entry.kind === 'directory' ? `${entry.path}/` : entry.path);
+  const link = utf8(entry.kind === 'symlink' ? entry.target : '');
+  if (Math.max(name.length, link.length) > NAME_BYTES)
+    throw new HostLabError('bad_option', `tar: a name of over ${NAME_BYTES} bytes: ${entry.path}`);
+  const [type, mode] = entry.kind === 'symlink' ? [TYPES.link, 0o777] : [TYPES[entry.kind], entry.mode];
+  return headerBlock('ustar', { type, name, link, sizeBytes, mode });
 }
 
 /** A `docker load`-able archive of one layer. Made without an engine and without a registry. */
