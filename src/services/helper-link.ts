@@ -4,6 +4,7 @@ import { connect, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
+import { pollUntil } from '../driver/retry.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import type { Log } from '../ports/log.ts';
 
@@ -67,8 +68,9 @@ export class HelperLink<Request extends object, Status extends { readonly id: nu
   /** Waits until the configuration given so far is in effect. Throws timeout. */
   async applied(): Promise<Status> {
     const id = this.#request?.id ?? 1;
-    for (const deadline = performance.now() + TIMEOUT_MS; performance.now() < deadline; await delay(POLL_MS))
-      if (this.#status && this.#status.id >= id) return this.#status;
+    const applied = () => this.#status && this.#status.id >= id && this.#status;
+    const status = await pollUntil(applied, { everyMs: POLL_MS, timeoutMs: TIMEOUT_MS });
+    if (status) return status;
     throw new TaskOrgError('timeout', `the ${this.#helper.name} of this peer does not respond`, {
       retryable: true,
       hint: "see the peer's log",

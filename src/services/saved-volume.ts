@@ -1,6 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import type { Peer } from '../core/peer/peer.ts';
 import { hasUnsavedWrites } from '../core/state/replicated-volumes.ts';
+import { pollUntil } from '../driver/retry.ts';
 import { type DataSetId, partsOfDataSet } from '../model/backups.ts';
 import { TaskOrgError } from '../model/errors.ts';
 
@@ -10,11 +10,9 @@ const POLL_MS = 50;
 
 /** For work that builds on a stopped slot's newest backup. Throws refused if its replicated volume may have later writes. */
 export async function requireSaved(peer: Pick<Peer, 'state'>, set: DataSetId, signal: AbortSignal): Promise<void> {
-  for (let waitedMs = 0; hasUnsavedWrites(peer.state(), set); waitedMs += POLL_MS) {
-    if (waitedMs >= UNMOUNT_MS)
-      throw new TaskOrgError('refused', `the replicated volume of ${set} may have writes that its last backup lacks`, {
-        hint: `start ${partsOfDataSet(set).taskName} as it was, stop it again, and retry`,
-      });
-    await delay(POLL_MS, undefined, { signal });
-  }
+  const isSaved = (): boolean => !hasUnsavedWrites(peer.state(), set);
+  if (!(await pollUntil(isSaved, { everyMs: POLL_MS, timeoutMs: UNMOUNT_MS, signal })))
+    throw new TaskOrgError('refused', `the replicated volume of ${set} may have writes that its last backup lacks`, {
+      hint: `start ${partsOfDataSet(set).taskName} as it was, stop it again, and retry`,
+    });
 }

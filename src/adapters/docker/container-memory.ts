@@ -2,7 +2,7 @@ import { hash } from 'node:crypto';
 import { constants } from 'node:fs';
 import { mkdir, open, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
+import { retry } from '../../driver/retry.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
@@ -40,18 +40,15 @@ export async function saveMemory(api: EngineApi, of: Program, dir: string, signa
   const saved = join(await checkpointsOf(api, of.Id), NAME);
   for (const old of [dir, saved]) await rm(old, { recursive: true, force: true });
   const call = { method: 'POST', path: `/containers/${of.Id}/checkpoints`, timeoutMs: SAVE_MS, signal } as const;
-  for (let tries = 1; ; tries++) {
-    try {
-      await api.call({ ...call, body: { CheckpointID: NAME, Exit: false } });
-      break;
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      // What containerd had of the last one, which may have been called off, goes a moment later.
-      if (tries === SAVE_TRIES || !/already exists/.test(error.message))
-        throw new TaskOrgError('refused', await reasonOf(error), { cause: error });
-      await delay(SAVE_AGAIN_MS, undefined, { signal });
-    }
-  }
+  await retry(() => api.call({ ...call, body: { CheckpointID: NAME, Exit: false } }), {
+    attempts: SAVE_TRIES,
+    pauseMs: SAVE_AGAIN_MS,
+    signal,
+    // What containerd had of the last one, which may have been called off, goes a moment later.
+    retryIf: (error) => error instanceof EngineError && /already exists/.test(error.message),
+  }).catch(async (error: unknown) => {
+    throw error instanceof EngineError ? new TaskOrgError('refused', await reasonOf(error), { cause: error }) : error;
+  });
   await rename(saved, dir);
   await writeFile(join(dir, PROGRAM), programOf(of), { flag: 'wx' });
 }

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { constants } from 'node:os';
-import { setTimeout as delay } from 'node:timers/promises';
+import { pollUntil } from '../../driver/retry.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { cgroupPids } from '../process/cgroup-fs.ts';
@@ -44,8 +44,7 @@ export async function stopWithoutEngine(
   } catch {
     return; // It has exited, or this user may not signal it.
   }
-  const deadline = performance.now() + graceMs;
-  while (isAlive(target) === true && performance.now() < deadline) await delay(POLL_MS, undefined, { signal });
+  await pollUntil(() => isAlive(target) !== true, { everyMs: POLL_MS, timeoutMs: graceMs, signal });
 }
 
 /** Docker accepts `SIGINT`, `INT`, `2` and `SIGRTMIN+3`. */

@@ -1,6 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { DesiredReplica, ObservedReplica, ReplicaId } from '../../core/reconcile/types.ts';
+import { retry } from '../../driver/retry.ts';
 import { wallMs } from '../../model/ids.ts';
 import { isReproducible } from '../../model/task-mounts.ts';
 import type { Log } from '../../ports/log.ts';
@@ -89,13 +89,11 @@ async function removeOwnVolumes(api: EngineApi, owner: Owner, replica: DesiredRe
   const { Volumes } = await api.call<{ Volumes: { Name: string }[] | null }>({ method: 'GET', path: '/volumes' });
   for (const { Name } of Volumes ?? []) {
     if (!copies.includes(Name) && !prefixes.some((prefix) => Name.startsWith(prefix))) continue;
-    for (let attempt = 1; ; attempt++)
-      try {
-        await api.call({ method: 'DELETE', path: `/volumes/${encodeURIComponent(Name)}` });
-        break;
-      } catch (error) {
-        if (!(error instanceof EngineError) || error.status !== 409 || attempt === VOLUME_ATTEMPTS) throw error;
-        await delay(VOLUME_RETRY_MS, undefined, { ref: false });
-      }
+    await retry(() => api.call({ method: 'DELETE', path: `/volumes/${encodeURIComponent(Name)}` }), {
+      attempts: VOLUME_ATTEMPTS,
+      pauseMs: VOLUME_RETRY_MS,
+      ref: false,
+      retryIf: (error) => error instanceof EngineError && error.status === 409,
+    });
   }
 }

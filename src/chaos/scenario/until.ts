@@ -1,4 +1,4 @@
-import { setTimeout as delay } from 'node:timers/promises';
+import { pollUntil } from '../../driver/retry.ts';
 
 /**
  * Asks again and again until the answer is something: for other people's programs, which offer nothing to wait on.
@@ -11,18 +11,17 @@ export async function until<T>(
   everyMs = 50,
   isFinal: (error: unknown) => boolean = () => false,
 ): Promise<T> {
-  const deadline = Date.now() + timeoutMs;
   let last: unknown;
-  for (;;) {
+  const askOnce = async () => {
     try {
-      const answer = await ask();
-      if (answer !== undefined && answer !== false) return answer;
+      return await ask();
     } catch (error) {
       if (isFinal(error)) throw error;
       last = error;
+      return undefined;
     }
-    if (Date.now() > deadline)
-      throw new Error(`not within ${timeoutMs} ms: ${what}${last instanceof Error ? ` (${last.message})` : ''}`);
-    await delay(everyMs);
-  }
+  };
+  const answer = await pollUntil<T>(askOnce, { everyMs, timeoutMs });
+  if (answer !== undefined) return answer;
+  throw new Error(`not within ${timeoutMs} ms: ${what}${last instanceof Error ? ` (${last.message})` : ''}`);
 }

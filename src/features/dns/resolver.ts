@@ -1,5 +1,5 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import dnsPacket, { type Answer } from 'dns-packet';
+import { pollUntil } from '../../driver/retry.ts';
 import { isLoopback } from '../../model/endpoint.ts';
 import { ZoneIndex } from './core-lookup.ts';
 import { Forwarder } from './forwarder.ts';
@@ -94,8 +94,10 @@ export class Resolver {
   async #awaitClient(client: string): Promise<boolean> {
     if (this.#waiting >= NEW_CLIENT.maxQueries) return false;
     this.#waiting++;
-    const deadline = performance.now() + NEW_CLIENT.waitMs;
-    while (!this.#config.index.hasClient(client) && performance.now() < deadline) await delay(NEW_CLIENT.pollMs);
+    await pollUntil(() => this.#config.index.hasClient(client), {
+      everyMs: NEW_CLIENT.pollMs,
+      timeoutMs: NEW_CLIENT.waitMs,
+    });
     this.#waiting--;
     return this.#config.index.hasClient(client);
   }

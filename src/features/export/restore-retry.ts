@@ -1,7 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises';
-import { toTaskOrgError } from '../../model/errors.ts';
+import { retry } from '../../driver/retry.ts';
+import { hasCode, toTaskOrgError } from '../../model/errors.ts';
 
-const ELECTION_ERRORS = new Set(['no_master', 'no_quorum', 'not_master']);
 const ATTEMPTS = 10;
 const PAUSE_MS = 3000;
 
@@ -11,14 +10,10 @@ export async function throughElections<T>(
   say: (text: string) => void,
   pauseMs = PAUSE_MS,
 ): Promise<T> {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await restore();
-    } catch (error) {
-      const { code, message } = toTaskOrgError(error);
-      if (!ELECTION_ERRORS.has(code) || attempt === ATTEMPTS) throw error;
-      say(`${message}; trying again`);
-      await delay(pauseMs);
-    }
-  }
+  return await retry(restore, {
+    attempts: ATTEMPTS,
+    pauseMs,
+    retryIf: (error) => hasCode(error, 'no_master', 'no_quorum', 'not_master'),
+    beforeRetry: (error) => say(`${toTaskOrgError(error).message}; trying again`),
+  });
 }

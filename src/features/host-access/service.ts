@@ -1,6 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { pathReports } from '../../core/master/host-paths.ts';
 import { sameValue } from '../../core/state/stable.ts';
+import { pollUntil } from '../../driver/retry.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import {
   bindGrants,
@@ -83,8 +83,7 @@ export function createHostAccessService({
     const isAlive = (id: NodeId): boolean => peer.members().get(id)?.status === 'alive';
     const others = () => pathReports({ state, facts: peer.facts() }, isAlive).filter(({ id }) => id !== peer.self);
     const isPending = (): boolean => others().some((machine) => machine.isAlive && isUnreported(machine, source));
-    for (let waitedMs = 0; waitedMs < REPORT_WAIT_MS && isPending(); waitedMs += REPORT_POLL_MS)
-      await delay(REPORT_POLL_MS);
+    await pollUntil(() => !isPending(), { everyMs: REPORT_POLL_MS, timeoutMs: REPORT_WAIT_MS });
     return creationObstacle(others(), source);
   }
 

@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises';
+import { retry } from '../../driver/retry.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -49,14 +49,12 @@ export async function leave(ctx: FeatureContext, force: boolean): Promise<void> 
 /** Runs on a member that stays, since the one that leaves must not choose the next secret. */
 export async function removeMember(api: ApiContext, nodeId: NodeId): Promise<Uint8Array> {
   await proposeOrThrow(api, 'node leave', { type: 'peer.remove', nodeId });
-  for (let attempt = 1; ; attempt++) {
-    try {
-      await api.rotateSecret();
-      return new Uint8Array();
-    } catch (error) {
-      api.log.warn({ attempt, error: String(error) }, 'cluster secret not rotated after a member left');
-      if (attempt === ROTATION_ATTEMPTS) throw error;
-      await sleep(1000);
-    }
-  }
+  let failures = 0;
+  const rotate = () =>
+    api.rotateSecret().catch((error: unknown) => {
+      api.log.warn({ attempt: ++failures, error: String(error) }, 'cluster secret not rotated after a member left');
+      throw error;
+    });
+  await retry(rotate, { attempts: ROTATION_ATTEMPTS, pauseMs: 1000 });
+  return new Uint8Array();
 }

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ipOf } from '../../adapters/libp2p/address-book.ts';
 import { interfaceAddresses } from '../../adapters/libp2p/mdns.ts';
+import { pollUntil } from '../../driver/retry.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
@@ -95,10 +96,9 @@ export class Pairing {
         throw cause.code === 'not_admitted' ? new TaskOrgError('refused', cause.message, { hint }) : cause;
       },
     );
-    for (const timeout = AbortSignal.timeout(ADMIT_TIMEOUT_MS); !timeout.aborted; await sleep(100)) {
-      const member = this.#ctx.driver.peer.state().peers.get(machine.id as NodeId);
-      if (member) return { id: machine.id, name: member.name };
-    }
+    const findMember = () => this.#ctx.driver.peer.state().peers.get(machine.id as NodeId);
+    const member = await pollUntil(findMember, { everyMs: 100, timeoutMs: ADMIT_TIMEOUT_MS });
+    if (member) return { id: machine.id, name: member.name };
     throw new TaskOrgError('timeout', `${machine.name} accepted the code but has not joined yet`, {
       hint: "read its log; it must reach this machine's peer port, and the clocks must agree",
     });

@@ -1,6 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
+import { pollUntil } from '../../driver/retry.ts';
 import { encodeCbor, readMessage } from '../../model/cbor.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -67,11 +67,8 @@ export class PortCheck {
   /** Null if this peer's records do not reach `index`, so that it may not know of a port yet. */
   async #answer(index: number): Promise<ClosedPort[] | null> {
     const { driver, clock } = this.#ctx;
-    const deadline = clock.mono() + CATCH_UP.waitMs;
-    while (driver.peer.state().applied < index) {
-      if (clock.mono() > deadline) return null;
-      await delay(CATCH_UP.pollMs);
-    }
+    const policy = { everyMs: CATCH_UP.pollMs, timeoutMs: CATCH_UP.waitMs, clock };
+    if (!(await pollUntil(() => driver.peer.state().applied >= index, policy))) return null;
     return (await this.#closedHere()).slice(0, MAX_PORTS);
   }
 }

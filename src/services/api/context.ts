@@ -1,7 +1,7 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import type { Waiting } from '../../core/master/types.ts';
 import type { ClientResult, PeerNotice } from '../../core/peer/types.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
+import { pollUntil } from '../../driver/retry.ts';
 import type { Command } from '../../model/commands.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId, TaskId } from '../../model/ids.ts';
@@ -120,6 +120,5 @@ const APPLY_WAIT_MS = 5000;
 /** Throws unless the command is committed. Also waits until this peer has applied it, so that the next read sees the change. */
 export async function commitAndApply({ driver, clock }: ApiContext, what: string, command: Command): Promise<void> {
   const { index } = expectOk(await driver.propose(command), what);
-  const deadline = clock.mono() + APPLY_WAIT_MS;
-  while (driver.peer.state().applied < index && clock.mono() < deadline) await delay(5);
+  await pollUntil(() => driver.peer.state().applied >= index, { everyMs: 5, timeoutMs: APPLY_WAIT_MS, clock });
 }

@@ -1,6 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
+import { pollUntil } from '../../driver/retry.ts';
 import { dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { sameGeneration } from '../../model/generation.ts';
@@ -123,7 +123,5 @@ async function leaves({ driver, clock }: ApiContext, task: TaskId, { slot, gener
     const now = driver.peer.state().tasks.get(task)?.slots[slot];
     return now?.state.kind === 'assigned' && sameGeneration(now.generation, generation);
   };
-  const until = clock.mono() + LEAVES_MS;
-  while (isThere() && clock.mono() < until) await delay(LOOK_MS);
-  return !isThere();
+  return (await pollUntil(() => !isThere(), { everyMs: LOOK_MS, timeoutMs: LEAVES_MS, clock })) ?? false;
 }

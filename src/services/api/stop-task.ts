@@ -1,6 +1,6 @@
-import { setTimeout as pause } from 'node:timers/promises';
 import type { MemberStatus } from '../../core/membership/types.ts';
 import { longestGraceMs } from '../../core/state/restarts.ts';
+import { pollUntil } from '../../driver/retry.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
@@ -21,7 +21,6 @@ export async function stopInOrder(ctx: ApiContext, task: TaskRecord): Promise<vo
 /** Waits until no reachable machine has a replica of the task. Their final backups are recorded by then. */
 export async function untilGone({ driver, clock }: ApiContext, task: TaskRecord): Promise<void> {
   const { peer } = driver;
-  const until = clock.mono() + longestGraceMs(peer.state().tasks.get(task.id) ?? task) + LAST_BACKUP_MS;
   // A busy machine is often suspected, and soon counts as alive or as dead.
   const mayAnswer = (status: MemberStatus | undefined): boolean => status === 'alive' || status === 'suspect';
   const isLeft = (): boolean =>
@@ -30,11 +29,9 @@ export async function untilGone({ driver, clock }: ApiContext, task: TaskRecord)
         (node === peer.self || mayAnswer(peer.members().get(node)?.status)) &&
         copies.some((c) => c.taskId === task.id && c.state !== 'finished' && c.state !== 'failed'),
     );
-  while (isLeft()) {
-    if (clock.mono() > until)
-      throw new TaskOrgError('timeout', `task ${task.spec.name} does not stop`, {
-        hint: `task-org ps -a; then the same again`,
-      });
-    await pause(LOOK_MS);
-  }
+  const timeoutMs = longestGraceMs(peer.state().tasks.get(task.id) ?? task) + LAST_BACKUP_MS;
+  if (!(await pollUntil(() => !isLeft(), { everyMs: LOOK_MS, timeoutMs, clock })))
+    throw new TaskOrgError('timeout', `task ${task.spec.name} does not stop`, {
+      hint: `task-org ps -a; then the same again`,
+    });
 }

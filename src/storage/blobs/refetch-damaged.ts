@@ -1,5 +1,6 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { retry } from '../../driver/retry.ts';
 import type { ChunkId, DataPart } from '../../model/backups.ts';
 import { unreadableChunk } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
@@ -28,18 +29,21 @@ export async function withRefetch<T>(
   work: () => Promise<T>,
   onProgress: (text: string) => void = () => {},
 ): Promise<T> {
-  for (let tries = 1; ; tries++)
-    try {
-      return await work();
-    } catch (error) {
-      const { code, retryable, message } = toTaskOrgError(error);
-      const mayHelp = (code === 'internal' && retryable) || unreadableChunk(error) !== undefined;
-      if (root === undefined || !mayHelp || tries === TRIES || signal.aborted) throw error;
+  if (root === undefined) return await work();
+  return await retry(work, {
+    attempts: TRIES,
+    retryIf: (error) => {
+      const { code, retryable } = toTaskOrgError(error);
+      return !signal.aborted && ((code === 'internal' && retryable) || unreadableChunk(error) !== undefined);
+    },
+    beforeRetry: (error) => {
+      const { message } = toTaskOrgError(error);
       deps.log.warn({ root, error: message }, 'a backup cannot be read here: what is damaged is fetched again');
       // Verifying a large snapshot takes minutes.
       onProgress('checking its data, of which a part is damaged here');
-      await verifySnapshot(deps, root, signal);
-    }
+      return verifySnapshot(deps, root, signal);
+    },
+  });
 }
 
 /**
@@ -49,14 +53,8 @@ export async function withRefetch<T>(
 export function refetchingTrees(deps: Deps): DataTrees {
   const { trees } = deps;
 
-  async function retrying<T>(root: ChunkId, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
-    for (let tries = 1; ; tries++)
-      try {
-        return await work();
-      } catch (error) {
-        await refetch(deps, [root], error, tries, signal);
-      }
-  }
+  const retrying = <T>(root: ChunkId, signal: AbortSignal, work: () => Promise<T>): Promise<T> =>
+    retry(work, { beforeRetry: (error, tries) => refetch(deps, [root], error, tries, signal) });
 
   /** A snapshot yields the same items each time, so those that were delivered are skipped. */
   async function* resuming<T>(roots: readonly ChunkId[], signal: AbortSignal, open: () => AsyncIterable<T>) {

@@ -1,3 +1,4 @@
+import { retry } from '../../driver/retry.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { CaptureRequest } from '../../ports/data-trees.ts';
 
@@ -44,18 +45,12 @@ export class Pause {
   async #resumeNow(): Promise<void> {
     // Otherwise a pause still in progress could take effect after the resume.
     await this.#paused?.catch(() => undefined);
-    for (let tries = 1; ; tries++) {
-      try {
-        await this.#freeze.resume();
-        this.lastedMs = performance.now() - this.#began;
-        return;
-      } catch (cause) {
-        if (tries < RESUME_TRIES) continue;
-        throw new TaskOrgError('runtime_failed', 'the replica could not be resumed after its data was read', {
-          hint: 'unpause its container by hand, or restart the task',
-          cause,
-        });
-      }
-    }
+    await retry(async () => this.#freeze.resume(), { attempts: RESUME_TRIES }).catch((cause: unknown) => {
+      throw new TaskOrgError('runtime_failed', 'the replica could not be resumed after its data was read', {
+        hint: 'unpause its container by hand, or restart the task',
+        cause,
+      });
+    });
+    this.lastedMs = performance.now() - this.#began;
   }
 }

@@ -14,8 +14,8 @@ import {
 } from 'node:fs';
 import { createRequire } from 'node:module';
 import { basename, join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { readText } from '../../../adapters/host/sysfs.ts';
+import { pollUntil } from '../../../driver/retry.ts';
 import { mustRun } from './command.ts';
 import { LAB_PATH } from './requirements.ts';
 import { type DiskOptions, type FileSystem, HostLabError } from './types.ts';
@@ -210,15 +210,13 @@ async function detach(loop: LoopDevice): Promise<void> {
 /** Resolves when the old file system is gone from the kernel: two at once on one image would damage it. */
 async function release(loop: LoopDevice): Promise<void> {
   await detach(loop);
-  const deadline = Date.now() + RELEASE_TIMEOUT_MS;
-  while (loopDevices().some(({ device, sequence }) => device === loop.device && sequence === loop.sequence)) {
-    if (Date.now() > deadline)
-      throw new HostLabError(
-        'failed',
-        `${loop.device} (${loop.image}) is still in use: close the files that are open on a host's disk before its power cut`,
-      );
-    await delay(5);
-  }
+  const isFree = () =>
+    !loopDevices().some(({ device, sequence }) => device === loop.device && sequence === loop.sequence);
+  if (!(await pollUntil(isFree, { everyMs: 5, timeoutMs: RELEASE_TIMEOUT_MS })))
+    throw new HostLabError(
+      'failed',
+      `${loop.device} (${loop.image}) is still in use: close the files that are open on a host's disk before its power cut`,
+    );
 }
 
 /** Mount namespaces created since the mount have a copy of it. Removing the directory unmounts those too. */

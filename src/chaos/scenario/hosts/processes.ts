@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { setTimeout as delay } from 'node:timers/promises';
 import { readText } from '../../../adapters/host/sysfs.ts';
+import { pollUntil } from '../../../driver/retry.ts';
 import type { InterfaceCounters } from './types.ts';
 import { HostLabError } from './types.ts';
 
@@ -40,12 +40,8 @@ export function signalPid(pid: number, signal: NodeJS.Signals): boolean {
 
 /** Resolves when the process is gone and reaped. Linux has no wait for a stranger's child short of a pidfd, so /proc is asked. */
 export async function untilGone(pid: number, timeoutMs = 20_000): Promise<void> {
-  const deadline = Date.now() + timeoutMs;
-  while (existsSync(`/proc/${pid}`)) {
-    if (Date.now() > deadline)
-      throw new HostLabError('failed', `process ${pid} (${commandName(pid)}) does not die within ${timeoutMs} ms`);
-    await delay(2);
-  }
+  if (!(await pollUntil(() => !existsSync(`/proc/${pid}`), { everyMs: 2, timeoutMs })))
+    throw new HostLabError('failed', `process ${pid} (${commandName(pid)}) does not die within ${timeoutMs} ms`);
 }
 
 /** Proportional and resident set of a process, bytes; zeros when it is gone. */

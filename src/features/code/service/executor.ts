@@ -1,7 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { WorkerLink } from '../../../adapters/worker/worker-link.ts';
+import { retry } from '../../../driver/retry.ts';
 import type { Command } from '../../../model/commands.ts';
-import { toTaskOrgError } from '../../../model/errors.ts';
+import { hasCode, toTaskOrgError } from '../../../model/errors.ts';
 import type { FeatureContext } from '../../context.ts';
 import { activeRuns, failAttempt, finishRun, markRunning } from '../core/commands.ts';
 import { CODE_LIMITS, isAssigned, type Run } from '../model.ts';
@@ -28,15 +29,8 @@ export function createExecutor(
   const meta = () => ({ by: peer.self, at: clock.wall() });
 
   /** Machines that are away may return, so waiting for them does not use up an attempt. */
-  async function whenReachable<T>(work: () => Promise<T>, mayReturn: () => boolean, signal: AbortSignal): Promise<T> {
-    for (;;) {
-      try {
-        return await work();
-      } catch (error) {
-        if (toTaskOrgError(error).code !== 'unreachable' || !mayReturn()) throw error;
-        await delay(RETRY_MS, undefined, { signal });
-      }
-    }
+  function whenReachable<T>(work: () => Promise<T>, mayReturn: () => boolean, signal: AbortSignal): Promise<T> {
+    return retry(work, { pauseMs: RETRY_MS, signal, retryIf: (error) => hasCode(error, 'unreachable') && mayReturn() });
   }
 
   async function execute(run: Run, signal: AbortSignal): Promise<Finished> {

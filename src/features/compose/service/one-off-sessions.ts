@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { pollUntil } from '../../../driver/retry.ts';
 import { readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { taskId } from '../../../model/ids.ts';
@@ -61,12 +62,9 @@ export class OneOffSessions {
 
   async #untilClient(replica: DesiredReplica, signal: AbortSignal): Promise<Client> {
     const { clock } = this.#ctx;
-    for (const deadline = clock.mono() + CLIENT_WAIT_MS; clock.mono() < deadline; ) {
-      const client = this.#clients.get(replica.taskId);
-      if (client !== undefined) return client;
-      await delay(POLL_MS, undefined, { signal });
-    }
-    return await this.#fail(replica, 'it was not started, because no client attached to it');
+    const policy = { everyMs: POLL_MS, timeoutMs: CLIENT_WAIT_MS, clock, signal };
+    const client = await pollUntil(() => this.#clients.get(replica.taskId), policy);
+    return client ?? (await this.#fail(replica, 'it was not started, because no client attached to it'));
   }
 
   async #fail({ taskId: id, slot, generation }: DesiredReplica, error: string): Promise<never> {

@@ -1,8 +1,8 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { dataOf } from '../../../core/backup/data-locations.ts';
 import { activeVolume } from '../../../core/state/replicated-volumes.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
+import { retry } from '../../../driver/retry.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command } from '../../../model/commands.ts';
@@ -114,12 +114,9 @@ function inheritReplication(state: ClusterState, spec: TaskSpec, document: unkno
 }
 
 async function retrying<T>({ clock }: ApiContext, work: () => Promise<T>): Promise<T> {
-  for (const until = clock.mono() + RETRY.forMs; ; await delay(RETRY.pauseMs))
-    try {
-      return await work();
-    } catch (error) {
-      if (!toTaskOrgError(error).retryable || clock.mono() > until) throw error;
-    }
+  const until = clock.mono() + RETRY.forMs;
+  const retryIf = (error: unknown): boolean => toTaskOrgError(error).retryable && clock.mono() <= until;
+  return await retry(work, { pauseMs: RETRY.pauseMs, retryIf });
 }
 
 /**

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
-import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
+import { retry } from '../../../driver/retry.ts';
 import { hasCode } from '../../../model/errors.ts';
 import { note } from '../../../terminal/output.ts';
 import { describeJob, jobPath, untilJobEnds } from '../client/wait.ts';
@@ -13,14 +13,11 @@ export { describeJob, jobPath };
 /** Repeats the request, under one id, while the master changes. */
 async function postOnce<T>(client: ApiClient, path: string, query: Record<string, string>, body?: unknown): Promise<T> {
   const id = randomUUID();
-  for (let tries = 1; ; tries++) {
-    try {
-      return await client.json<T>('POST', `${path}?${new URLSearchParams({ ...query, id })}`, body);
-    } catch (error) {
-      if (tries === SUBMIT_TRIES || !hasCode(error, 'no_master', 'timeout')) throw error;
-      await delay(250);
-    }
-  }
+  return await retry(() => client.json<T>('POST', `${path}?${new URLSearchParams({ ...query, id })}`, body), {
+    attempts: SUBMIT_TRIES,
+    pauseMs: 250,
+    retryIf: (error) => hasCode(error, 'no_master', 'timeout'),
+  });
 }
 
 export const postJob = (client: ApiClient, document: unknown): Promise<JobAccepted> =>

@@ -9,6 +9,7 @@ import {
   type VolumeDamage,
   type VolumeRecord,
 } from '../../../core/state/replicated-volumes.ts';
+import { pollUntil, retry } from '../../../driver/retry.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -62,9 +63,8 @@ export class Mounter {
       `a change of the replicated volume of ${set}`,
       command.create({ by: driver.peer.self, at: clock.wall() }, body),
     );
-    for (const until = clock.mono() + APPLY_MS; !isApplied(this.recordOf(set)); await delay(POLL_MS))
-      if (clock.mono() > until)
-        throw new TaskOrgError('no_quorum', `the record of ${set} has not arrived here`, { retryable: true });
+    if (!(await pollUntil(() => isApplied(this.recordOf(set)), { everyMs: POLL_MS, timeoutMs: APPLY_MS, clock })))
+      throw new TaskOrgError('no_quorum', `the record of ${set} has not arrived here`, { retryable: true });
   }
 
   /** The mount, if this machine has the current one. Waits while it is being opened, resumed or closed. */
@@ -89,14 +89,11 @@ export class Mounter {
         signal,
       );
     const mountId = randomId();
-    for (let attempt = 1; ; attempt++)
-      try {
-        await this.#beginTerm(set, mountId);
-        break;
-      } catch (error) {
-        if (attempt === ATTEMPTS || (error as TaskOrgError).code !== 'refused') throw error;
-        await this.#ctx.driver.readCurrent();
-      }
+    await retry(() => this.#beginTerm(set, mountId), {
+      attempts: ATTEMPTS,
+      retryIf: (error) => (error as TaskOrgError).code === 'refused',
+      beforeRetry: () => this.#ctx.driver.readCurrent(),
+    });
     await this.#open(set, mountId, 'mount', signal);
   }
 

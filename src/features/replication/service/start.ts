@@ -1,6 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { activeVolume, choiceOf } from '../../../core/state/replicated-volumes.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { pollUntil } from '../../../driver/retry.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
@@ -77,8 +77,7 @@ async function fill(ctx: ReplicationContext, set: DataSetId, start: Start & { re
     const targets = volume && mounter.planner.settingsFor(set, volume, link.mounts).plan.targets;
     return targets?.some((node) => !volume?.inSync.includes(node)) === true;
   };
-  for (const until = clock.mono() + FIRST_COPIES_MS; isShort() && clock.mono() < until; )
-    await delay(POLL_MS, undefined, { signal });
+  await pollUntil(() => !isShort(), { everyMs: POLL_MS, timeoutMs: FIRST_COPIES_MS, clock, signal });
   await mounter.commit(set, activateVolume, { set, mountId, chosen }, (volume) => volume?.active !== undefined);
   ctx.prepared.delete(set);
 }
