@@ -1,8 +1,9 @@
+import { inParallel } from '../../driver/in-parallel.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 import { type Content, contentsOf } from './contents.ts';
-import { inParallel } from './repository/objects.ts';
+import { REQUESTS_AT_ONCE } from './repository/objects.ts';
 import { DamagedData } from './repository/reader.ts';
 import type { Losses } from './repository/types.ts';
 import type { OpenSnapshot, Source } from './source.ts';
@@ -20,7 +21,7 @@ export const idsOf = async ({ reader }: OpenSnapshot, { list, blocks }: Content)
 /** Throws refused if a chunk or a chunk list is missing. */
 export async function checkPresent(source: Source, contents: readonly Content[], onStep: OnStep): Promise<void> {
   let isComplete = true;
-  await inParallel(contents, async ({ list }) => {
+  await inParallel(contents, REQUESTS_AT_ONCE, async ({ list }) => {
     if (!(await source.reader.isPresent(list))) isComplete = false;
   });
   if (!isComplete) throw await damageError(source, contents, onStep);

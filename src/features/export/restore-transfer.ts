@@ -1,4 +1,5 @@
 import type { ApiClient } from '../../client/api-client.ts';
+import { inParallel } from '../../driver/in-parallel.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { formatBytes } from '../../model/human-units.ts';
@@ -7,7 +8,7 @@ import type { ProgressReporter } from '../../terminal/progress.ts';
 import type { Content } from './contents.ts';
 import { downloadCache } from './download-cache.ts';
 import type { ImageHead } from './import-frames.ts';
-import { inParallel } from './repository/objects.ts';
+import { REQUESTS_AT_ONCE } from './repository/objects.ts';
 import { DamagedData } from './repository/reader.ts';
 import { checkPresent, damageError, idsOf } from './restore-check.ts';
 import { missingOnPeer, sendChunks } from './send-chunks.ts';
@@ -103,7 +104,11 @@ export function createTransfer(
         return undefined;
       });
       const distinct = [...new Map(contents.map((content) => [content.list, content])).values()];
-      await inParallel(distinct, async (content) => void needed.set(content.list, await unsent(content)));
+      await inParallel(
+        distinct,
+        REQUESTS_AT_ONCE,
+        async (content) => void needed.set(content.list, await unsent(content)),
+      );
       await checkSpace(distinct);
       for (const content of distinct) {
         progress.step(`reading ${content.label}`);

@@ -1,4 +1,5 @@
 import type { ApiClient } from '../../client/api-client.ts';
+import { inParallel } from '../../driver/in-parallel.ts';
 import { type ChunkId, chunkId } from '../../model/backups.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
 import { writtenHostPaths } from '../../model/host-access.ts';
@@ -142,15 +143,12 @@ async function backUpNow(client: ApiClient, tasks: readonly TaskView[], { progre
   );
   if (running.length > 0) progress.step(`backing up ${running.length} running`);
   const failed = new Map<string, string>();
-  const next = running.values();
-  const worker = async (): Promise<void> => {
-    for (const { set, path } of next)
-      await client.json('POST', path, undefined, signal).catch((error: unknown) => {
-        signal?.throwIfAborted();
-        failed.set(set, toTaskOrgError(error).message);
-      });
-  };
-  await Promise.all(Array.from({ length: BACKUPS_AT_ONCE }, worker));
+  await inParallel(running, BACKUPS_AT_ONCE, ({ set, path }) =>
+    client.json('POST', path, undefined, signal).catch((error: unknown) => {
+      signal?.throwIfAborted();
+      failed.set(set, toTaskOrgError(error).message);
+    }),
+  );
   return failed;
 }
 

@@ -1,4 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { inParallel } from '../../driver/in-parallel.ts';
 import { backoffMs } from '../../model/backoff.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { LastOutput } from '../../model/last-output.ts';
@@ -106,14 +107,12 @@ export class LogReader implements KeptLogs {
 
   /** Oldest first. */
   async #find(selector: RunSelector, signal: AbortSignal, isLocal = false): Promise<Found[]> {
-    const queue = isLocal ? [this.#deps.self] : [...this.#deps.machines()];
+    const queue = isLocal ? [this.#deps.self] : this.#deps.machines().toReversed();
     const copies: { node: NodeId; info: RunInfo; end: number }[] = [];
-    const work = async (): Promise<void> => {
-      for (let node = queue.pop(); node !== undefined; node = queue.pop())
-        for (const copy of await this.#deps.ask(node, LIST, selector, signal).catch(() => []))
-          copies.push({ node, ...copy });
-    };
-    await Promise.all(Array.from({ length: PARALLEL_REQUESTS }, work));
+    await inParallel(queue, PARALLEL_REQUESTS, async (node) => {
+      for (const copy of await this.#deps.ask(node, LIST, selector, signal).catch(() => []))
+        copies.push({ node, ...copy });
+    });
     const found = new Map<string, Found>();
     // A run that goes on is newest on its own machine. After a power cut, a copy may be longer.
     const rank = ({ node, info, end }: (typeof copies)[number]): number =>

@@ -1,5 +1,6 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { inParallel } from '../../driver/in-parallel.ts';
 import type { Log } from '../../ports/log.ts';
 import { LOG_LIMITS, type RunInfo } from './model.ts';
 import { RunFile } from './run-file.ts';
@@ -24,18 +25,15 @@ export class LogStore {
 
   async #load(): Promise<void> {
     const names = await readdir(this.#dir).catch(() => []);
-    const work = async (): Promise<void> => {
-      for (let name = names.pop(); name !== undefined; name = names.pop()) {
-        if (this.#runs.has(name)) continue;
-        const path = join(this.#dir, name);
-        const run = await RunFile.load(path).catch((error: NodeJS.ErrnoException) => error);
-        if (run instanceof RunFile && run.info.id === name) this.#runs.set(name, run);
-        else if (run instanceof Error && run.syscall)
-          this.#log.warn({ path, error: String(run) }, 'a log cannot be read');
-        else await rm(path, { force: true }).catch(() => {});
-      }
-    };
-    await Promise.all(Array.from({ length: PARALLEL_LOADS }, work));
+    await inParallel(names.reverse(), PARALLEL_LOADS, async (name) => {
+      if (this.#runs.has(name)) return;
+      const path = join(this.#dir, name);
+      const run = await RunFile.load(path).catch((error: NodeJS.ErrnoException) => error);
+      if (run instanceof RunFile && run.info.id === name) this.#runs.set(name, run);
+      else if (run instanceof Error && run.syscall)
+        this.#log.warn({ path, error: String(run) }, 'a log cannot be read');
+      else await rm(path, { force: true }).catch(() => {});
+    });
   }
 
   get(id: string): RunFile | undefined {

@@ -1,3 +1,4 @@
+import { inParallel } from '../../driver/in-parallel.ts';
 import { Poll } from '../../terminal/poll.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { ServiceStatus } from '../install/client.ts';
@@ -67,15 +68,12 @@ class Report {
     step: (machine: Machine) => Promise<unknown>,
     parallel = PARALLEL,
   ): Promise<Machine[]> {
-    const queue = machines.values();
-    const work = async (): Promise<void> => {
-      for (const machine of queue)
-        await step(machine).catch((cause: unknown) => {
-          const { message, hint } = toTaskOrgError(cause);
-          this.set(machine, 'failed', hint === undefined ? message : `${message}; ${hint}`);
-        });
-    };
-    await Promise.all(Array.from({ length: parallel }, work));
+    await inParallel(machines, parallel, (machine) =>
+      step(machine).catch((cause: unknown) => {
+        const { message, hint } = toTaskOrgError(cause);
+        this.set(machine, 'failed', hint === undefined ? message : `${message}; ${hint}`);
+      }),
+    );
     return machines.filter((machine) => this.#results.get(machine)?.result !== 'failed');
   }
 }

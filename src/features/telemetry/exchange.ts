@@ -1,4 +1,5 @@
 import { type Static, type TSchema, Type } from 'typebox';
+import { inParallel } from '../../driver/in-parallel.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -87,17 +88,14 @@ export class TelemetryExchange {
 
   /** Copies are read for live machines too: they hold the seconds before a power cut. */
   async query(selection: Selection): Promise<Samples & { unreachable: NodeId[] }> {
-    const queue = [...this.#ctx.driver.peer.state().peers.keys()];
+    const queue = [...this.#ctx.driver.peer.state().peers.keys()].reverse();
     const unreachable: NodeId[] = [];
     let merged: Samples = { samples: [], truncated: false };
-    const work = async (): Promise<void> => {
-      for (let id = queue.pop(); id !== undefined; id = queue.pop()) {
-        const answer = await this.#read(id, selection).catch(() => undefined);
-        if (answer) merged = mergeSamples(merged, answer, id, selection.limit);
-        else unreachable.push(id);
-      }
-    };
-    await Promise.all(Array.from({ length: PARALLEL_READS }, work));
+    await inParallel(queue, PARALLEL_READS, async (id) => {
+      const answer = await this.#read(id, selection).catch(() => undefined);
+      if (answer) merged = mergeSamples(merged, answer, id, selection.limit);
+      else unreachable.push(id);
+    });
     return { ...merged, unreachable };
   }
 

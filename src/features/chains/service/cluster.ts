@@ -1,5 +1,6 @@
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
+import { inParallel } from '../../../driver/in-parallel.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { didYouMean } from '../../../model/suggest.ts';
@@ -38,15 +39,11 @@ export async function connect(transport: Transport, to: NodeId): Promise<void> {
 export async function askPeers(peer: Peer, transport: Transport, method: string, text: string, timeoutMs: number) {
   const queue = [...peer.state().peers.keys()].filter((id) => id !== peer.self && isThere(peer)(id));
   const answers: string[] = [];
-  const work = async (): Promise<void> => {
-    for (let id = queue.pop(); id !== undefined; id = queue.pop()) {
-      const to = id;
-      await connect(transport, to)
-        .then(() => transport.request(to, method, Buffer.from(text), { timeoutMs }))
-        .then((answer) => answers.push(Buffer.from(answer).toString()))
-        .catch(() => {});
-    }
-  };
-  await Promise.all(Array.from({ length: 16 }, work));
+  await inParallel(queue.reverse(), 16, (to) =>
+    connect(transport, to)
+      .then(() => transport.request(to, method, Buffer.from(text), { timeoutMs }))
+      .then((answer) => answers.push(Buffer.from(answer).toString()))
+      .catch(() => {}),
+  );
   return answers;
 }

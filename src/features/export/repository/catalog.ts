@@ -1,3 +1,4 @@
+import { inParallel } from '../../../driver/in-parallel.ts';
 import { isChunkName } from '../../../storage/chunks/layout.ts';
 import { STORED_BYTES } from '../../../storage/chunks/sealing.ts';
 import {
@@ -14,7 +15,7 @@ import {
 } from './encoding.ts';
 import { type Key, plainKey } from './entries.ts';
 import { KeyTable } from './key-table.ts';
-import { inParallel, type Objects } from './objects.ts';
+import { REQUESTS_AT_ONCE, type Objects } from './objects.ts';
 
 /** A pack, or a loose chunk of version 1, which counts as an indexed pack with one entry. */
 export interface Pack {
@@ -116,7 +117,7 @@ export class Catalog {
     const unknown = this.packs.filter(
       (pack) => pack.contents === undefined && this.#tried.get(pack) !== pack.sizeBytes,
     );
-    await inParallel(unknown, async (pack) => {
+    await inParallel(unknown, REQUESTS_AT_ONCE, async (pack) => {
       const { sizeBytes = 0 } = pack;
       const length = Math.min(sizeBytes, TRAILER_BYTES);
       const tail =
@@ -150,7 +151,7 @@ export class Catalog {
     const names = (await this.objects.list('condemned')).map(({ name }) => name);
     forgetOthers(this.condemnations, names);
     const unread = names.filter((name) => CONDEMNATION_NAME.test(name) && !this.condemnations.has(name));
-    await inParallel(unread, async (name) => {
+    await inParallel(unread, REQUESTS_AT_ONCE, async (name) => {
       const bytes = await this.objects.read(name);
       // A truncated one can be ignored: its pruner has yet to list the manifests.
       const condemnation = bytes && decodeCondemnation(bytes);
@@ -163,7 +164,7 @@ export class Catalog {
     const names = (await this.objects.list('index')).map(({ name }) => name);
     forgetOthers(this.indexes, names);
     const unread = names.filter((name) => INDEX_NAME.test(name) && !this.indexes.get(name)?.length);
-    await inParallel(unread, async (index) => {
+    await inParallel(unread, REQUESTS_AT_ONCE, async (index) => {
       const bytes = await this.objects.read(index);
       const packs = ((bytes && decodeIndex(bytes)) ?? []).map(({ name, table }) => {
         const pack = Object.assign(this.#pack(name), { isIndexed: true });

@@ -1,7 +1,8 @@
+import { inParallel } from '../../../driver/in-parallel.ts';
 import type { Catalog, Pack } from './catalog.ts';
 import { encodeIndex, type PackTable, ROW_BYTES, randomName } from './encoding.ts';
 import { KEY_BYTES } from './entries.ts';
-import { inParallel } from './objects.ts';
+import { REQUESTS_AT_ONCE } from './objects.ts';
 
 /** A consolidated index has about this many entries, in 2 MB. One that is still half full is left alone. */
 const INDEX_ENTRIES = 100_000;
@@ -28,7 +29,7 @@ export async function consolidateIndexes(catalog: Catalog, beforeWrite: () => Pr
     await objects.write(`index/${randomName()}`, encodeIndex(tables));
   }
   const unused = [...merged, ...indexes.filter(({ packs }) => packs.length === 0)];
-  await inParallel(unused, ({ name }) => objects.remove(name));
+  await inParallel(unused, REQUESTS_AT_ONCE, ({ name }) => objects.remove(name));
 }
 
 function tableOf(catalog: Catalog, pack: Pack): Buffer {

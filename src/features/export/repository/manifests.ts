@@ -1,7 +1,8 @@
+import { inParallel } from '../../../driver/in-parallel.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { damaged, decodeManifest } from '../manifest.ts';
 import { randomName } from './encoding.ts';
-import { inParallel, type Objects } from './objects.ts';
+import { REQUESTS_AT_ONCE, type Objects } from './objects.ts';
 import type { BrokenSnapshot, Header, Snapshot, Snapshots } from './types.ts';
 
 // manifests/TIME-RANDOM            a manifest
@@ -81,7 +82,7 @@ export async function readManifest(objects: Objects, name: string): Promise<Snap
 /** Reads the committed manifests of these names. Omits those that a pruner has removed since they were listed. */
 export async function readCommitted(objects: Objects, names: readonly string[]): Promise<Snapshots> {
   const found = new Map<string, Snapshot | BrokenSnapshot | undefined>();
-  await inParallel(names, async (name) => void found.set(name, await readManifest(objects, name)));
+  await inParallel(names, REQUESTS_AT_ONCE, async (name) => void found.set(name, await readManifest(objects, name)));
   const absent = names.filter((name) => found.get(name) === undefined);
   const still = absent.length === 0 ? [] : (await listManifests(objects)).committed;
   for (const name of absent)

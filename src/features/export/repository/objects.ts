@@ -2,7 +2,7 @@ import { hasCode, ignoreNotFound, TaskOrgError } from '../../../model/errors.ts'
 import type { ByteRange, ObjectStore, StoredObject } from '../../../ports/object-store.ts';
 
 /** Small requests in flight. */
-const REQUESTS_AT_ONCE = 8;
+export const REQUESTS_AT_ONCE = 8;
 
 export const HEADER = 'export.json';
 
@@ -60,18 +60,4 @@ export function objectsOf(store: ObjectStore, signal: AbortSignal): Objects {
     },
     remove: (name) => store.remove(name, signal),
   };
-}
-
-/** Works on several items at once. After a failure it starts no more, and throws when the others have ended. */
-export async function inParallel<T>(items: Iterable<T>, work: (item: T) => Promise<void>): Promise<void> {
-  const queue = [...items].values();
-  const failures: unknown[] = [];
-  const worker = async (): Promise<void> => {
-    for (const item of queue) {
-      if (failures.length > 0) return;
-      await work(item).catch((error: unknown) => failures.push(error));
-    }
-  };
-  await Promise.all(Array.from({ length: REQUESTS_AT_ONCE }, worker));
-  if (failures.length > 0) throw failures[0];
 }

@@ -1,3 +1,4 @@
+import { inParallel } from '../../../driver/in-parallel.ts';
 import { hasCode, toTaskOrgError } from '../../../model/errors.ts';
 import type { About } from '../manifest.ts';
 import { Catalog, isSafe, type Pack } from './catalog.ts';
@@ -16,7 +17,7 @@ import {
   readManifest,
   timeOf,
 } from './manifests.ts';
-import { inParallel, type Objects } from './objects.ts';
+import { REQUESTS_AT_ONCE, type Objects } from './objects.ts';
 import { PackWriter } from './pack-writer.ts';
 import { readEntries } from './read-entries.ts';
 import type { Header, Pruned, PruneOptions, Snapshot } from './types.ts';
@@ -105,17 +106,17 @@ async function removeSnapshots(
     if (isOurs || timeOf(newest) - timeOf(name) > FOREIGN_UPLOAD_MS) superseded.push(name);
   }
   if (expired.length + superseded.length + leftovers.length > 0) await options.beforeDelete?.();
-  await inParallel(expired, async ({ name }) => {
+  await inParallel(expired, REQUESTS_AT_ONCE, async ({ name }) => {
     if (hasMarker(name)) await objects.remove(name + COMMITTED);
     await objects.remove(name);
     tally.removedSnapshots++;
   });
   if (superseded.length > 0) await probe(objects);
-  await inParallel(superseded, async (name) => {
+  await inParallel(superseded, REQUESTS_AT_ONCE, async (name) => {
     await objects.write(name + ABANDONED, []);
     await objects.remove(name);
   });
-  await inParallel(leftovers, objects.remove);
+  await inParallel(leftovers, REQUESTS_AT_ONCE, objects.remove);
   return kept;
 }
 
@@ -194,7 +195,7 @@ async function removeChunks(
       await objects.remove(condemnation).catch(() => {});
       throw error;
     }
-    await inParallel(dispensable(catalog, live.keys, chosen), async (pack) => {
+    await inParallel(dispensable(catalog, live.keys, chosen), REQUESTS_AT_ONCE, async (pack) => {
       await objects.remove(pack.name);
       tally.freedBytes += pack.sizeBytes ?? 0;
       pack.sizeBytes = undefined;
@@ -208,7 +209,7 @@ async function removeChunks(
     ([, { names, isFinished }]) => isFinished && !names.some((name) => catalog.exists(name)),
   );
   const unused = [...lists.map(({ name }) => name), ...settled.map(([name]) => name), ...catalog.leftovers];
-  await inParallel(unused, objects.remove);
+  await inParallel(unused, REQUESTS_AT_ONCE, objects.remove);
   await consolidateIndexes(catalog, () => probe(objects));
 }
 

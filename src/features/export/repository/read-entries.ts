@@ -1,6 +1,7 @@
+import { inParallel } from '../../../driver/in-parallel.ts';
 import type { Catalog, Pack, Place } from './catalog.ts';
 import { type CheckedEntry, checkEntry, type Key } from './entries.ts';
-import { inParallel } from './objects.ts';
+import { REQUESTS_AT_ONCE } from './objects.ts';
 
 /** Entries are read in batches of this size, with one request for each run of neighbours in a pack. */
 const BATCH_BYTES = 8 * 1024 * 1024;
@@ -64,7 +65,7 @@ async function readBatch(catalog: Catalog, keys: readonly Key[]): Promise<readon
       hasVanished = false;
       await catalog.refresh();
     }
-    await inParallel(runsOf(places), async ({ pack, offset, length, members }) => {
+    await inParallel(runsOf(places), REQUESTS_AT_ONCE, async ({ pack, offset, length, members }) => {
       const bytes = await catalog.objects.read(pack.name, { offset, length });
       hasVanished ||= bytes === undefined;
       for (const { want, offset: at, length: size } of members) {
