@@ -1,5 +1,6 @@
 import type { BackupRecord, ChunkId, DataSetRecord } from '../../model/backups.ts';
-import type { NodeId } from '../../model/ids.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { MemberView } from '../membership/types.ts';
 import type { ClusterState } from '../state/types.ts';
 
 export interface Repair {
@@ -28,6 +29,18 @@ export function repairNeeded(
     return missing > 0 ? [{ root, missing, from }] : [];
   });
 }
+
+/** A holder that has been down for less than this is not replaced, because it still has its chunks when it returns. */
+const REPLACE_AFTER_MS = 10_000;
+
+/** Whether a machine's copies still count. */
+export const isPresent = (member: Pick<MemberView, 'status' | 'since'> | undefined, now: MonoMs): boolean =>
+  member !== undefined &&
+  (member.status === 'alive' || (member.status !== 'left' && now - member.since < REPLACE_AFTER_MS));
+
+/** The one live holder that makes the missing copies, so that no agreement is needed: `preferred`, or else the lowest id. */
+export const repairerAmong = (alive: readonly NodeId[], preferred: NodeId | null = null): NodeId | undefined =>
+  alive.find((id) => id === preferred) ?? alive.toSorted()[0];
 
 export const backupsHeldBy = (state: Pick<ClusterState, 'dataSets' | 'heldData'>, node: NodeId): BackupRecord[] =>
   [...(state.heldData.get(node) ?? [])].flatMap((id) => {

@@ -35,6 +35,9 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
     await transfer().finally(() => initialTransfers.delete(`${key} ${to}`));
   }
 
+  const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
+  const currentCandidates = () => storeCandidates(peer.state(), peer.facts(), isAlive);
+
   /** By key and machine. */
   const confirmed = new Map<string, Confirmed>();
 
@@ -71,8 +74,7 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
   }
 
   const keepCopies: Replication['keepCopies'] = async (content, { key, copies, attempts, ...placement }, signal) => {
-    const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
-    const candidates = storeCandidates(peer.state(), peer.facts(), isAlive);
+    const candidates = currentCandidates();
     const previous = new Set(placement.previous);
     const holders = new Set<NodeId>();
     const tried = new Set<NodeId>([peer.self]);
@@ -115,16 +117,23 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
     return [peer.self, ...holders];
   };
 
-  const addHolders: Replication['addHolders'] = async (snapshot, key, targets, signal) => {
+  const addHolders: Replication['addHolders'] = async (snapshot, { key, missing, except, onFailure }, signal) => {
+    const exclude = new Set(except ? [...snapshot.holders, except] : snapshot.holders);
+    const targets = holdersFor(key, currentCandidates(), onFailure ? Number.POSITIVE_INFINITY : missing, exclude);
     const push = (to: NodeId) => exchange.push(snapshot.root, to, signal);
     const added: NodeId[] = [];
     const begun = clock.mono();
     for (const to of targets) {
-      if (isReceiving(key, to)) continue;
-      // A failed push may have set a damaged chunk aside; this replaces it for the next attempt.
-      await get(snapshot, signal);
-      await asInitialTransfer(key, to, () => push(to));
-      added.push(to);
+      if (added.length === missing || isReceiving(key, to)) continue;
+      try {
+        // A failed push may have set a damaged chunk aside; this replaces it for the next attempt.
+        await get(snapshot, signal);
+        await asInitialTransfer(key, to, () => push(to));
+        added.push(to);
+      } catch (error) {
+        if (onFailure === undefined || signal.aborted) throw error;
+        onFailure(to, error);
+      }
     }
     await renewPins(begun, () => Promise.all(added.map(push)));
     return added;

@@ -31,8 +31,8 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'> {
    * this one first; they may be fewer than requested. Throws only if machines were tried and all failed, with the last failure as `cause`.
    */
   keepCopies(content: Content, placement: Placement, signal: AbortSignal): Promise<NodeId[]>;
-  /** Copies a snapshot to the given machines, except those that are already receiving the data of `key`. Returns the new holders. */
-  addHolders(snapshot: StoredSnapshot, key: string, to: readonly NodeId[], signal: AbortSignal): Promise<NodeId[]>;
+  /** Copies a snapshot to the best machines that lack it, except those that are already receiving the data of `key`. Returns them. */
+  addHolders(snapshot: StoredSnapshot, shortage: Shortage, signal: AbortSignal): Promise<NodeId[]>;
   /** Declares what a feature still needs. A blob is released when no user lists it any more. */
   register(user: BlobUser): void;
   /** Whether any user has data, so that collecting is worthwhile. */
@@ -71,6 +71,14 @@ export interface Placement {
   readonly changes?: ChunkChanges | undefined;
   /** Limits how many machines are tried, and for how long each. */
   readonly attempts?: { readonly max: number; readonly timeoutMs: number };
+}
+
+export interface Shortage extends Pick<Placement, 'key'> {
+  readonly missing: number;
+  /** A machine whose copy would not count. */
+  readonly except?: NodeId | null;
+  /** With it, a machine that fails is replaced by the next best. Without it, the first failure is thrown. */
+  readonly onFailure?: (to: NodeId, error: unknown) => void;
 }
 
 /** A feature that keeps blobs. */

@@ -128,6 +128,19 @@ it('damaged chunks are fetched again from a holder', async () => {
   expect(withChunks('a', (files) => bytes.equals(files.load(chunks[0])))).toBe(true);
 });
 
+it('a repair goes on to the next machine only if it is told of failures, and never to the excepted one', async () => {
+  const snapshot = await putFile(bytesOf(1_000, 8), 0);
+  const shortage = { key: 'bytes', missing: 1 };
+  const [best] = await a.addHolders(snapshot, shortage, never);
+  const other = withoutCopy(['a', best as string]);
+  expect(await a.addHolders(snapshot, { ...shortage, missing: 2, except: best ?? null }, never)).toEqual([other]);
+  await cluster.machines.close(best as string);
+  await expect(a.addHolders(snapshot, shortage, never)).rejects.toMatchObject({ code: 'unreachable' });
+  const failed: string[] = [];
+  expect(await a.addHolders(snapshot, { ...shortage, onFailure: (to) => failed.push(to) }, never)).toEqual([other]);
+  expect(failed).toEqual([best]);
+});
+
 it('replaces a machine that fails with the next, within the allowed attempts', async () => {
   const chunks = [putBytes(bytesOf(1_000, 7))];
   const placement = { key: 'bytes', copies: 1 };

@@ -1,23 +1,15 @@
-import { holdersFor, storeCandidates } from '../../../core/backup/holders.ts';
 import { DEFAULT_COPIES, runsOn as runnerOf } from '../../../core/backup/recovery-estimate.ts';
-import { backupsHeldBy, type Repair, repairNeeded } from '../../../core/backup/repair.ts';
+import { isPresent, repairerAmong, backupsHeldBy, type Repair, repairNeeded } from '../../../core/backup/repair.ts';
 import type { DataSetRecord } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import type { BackupContext } from './context.ts';
 
-/** A holder that has been down for less than this is not replaced, because it still has its chunks when it returns. */
-const REPLACE_AFTER_MS = 10_000;
-
-/**
- * Copies backups that have lost a holder to another machine. One live holder is responsible for each backup: the one
- * that runs the replica, or else the one with the lowest id.
- */
+/** Copies backups that have lost a holder to another machine. The holder that runs the replica does so, if there is one. */
 export async function repairBackups(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { peer, clock, log } = ctx;
   const healthy = new Set<NodeId>([peer.self]);
-  for (const [id, member] of peer.members())
-    if (member.status === 'alive' || (member.status !== 'left' && clock.mono() - member.since < REPLACE_AFTER_MS))
-      healthy.add(id);
+  for (const [id, member] of peer.members()) if (isPresent(member, clock.mono())) healthy.add(id);
   for (const set of peer.state().dataSets.values()) {
     signal.throwIfAborted();
     await repairSet(ctx, set, healthy, signal).catch((error: unknown) =>
@@ -56,13 +48,9 @@ async function repairSet(
   const needed = repairNeeded(set, healthy, task?.spec.backup?.copies ?? DEFAULT_COPIES, runsOn);
   const stranded = needed.length === 0 ? strandedHere(ctx, set, healthy) : [];
   for (const { root, missing, from } of [...needed, ...stranded]) {
-    const alive = from.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive').sort();
-    const responsible = runsOn !== null && alive.includes(runsOn) ? runsOn : alive[0];
-    if (responsible !== peer.self) continue;
-    const candidates = storeCandidates(peer.state(), peer.facts(), (id) => peer.members().get(id)?.status === 'alive');
-    const exclude = new Set(runsOn === null || stranded.length > 0 ? from : [...from, runsOn]);
-    const targets = holdersFor(set.id, candidates, missing, exclude);
-    const added = await blobs.addHolders({ root, holders: from }, set.id, targets, signal);
+    if (repairerAmong(from.filter(isThere(peer)), runsOn) !== peer.self) continue;
+    const except = stranded.length > 0 ? null : runsOn;
+    const added = await blobs.addHolders({ root, holders: from }, { key: set.id, missing, except }, signal);
     if (added.length === 0) continue;
     const holders = [...from, ...added];
     const done = await ctx.propose({

@@ -1,3 +1,4 @@
+import { repairerAmong } from '../../../core/backup/repair.ts';
 import type { NodeId } from '../../../model/ids.ts';
 
 export const COPIES = 2;
@@ -15,6 +16,6 @@ export function repairOf(
   health: HolderHealth,
 ): { readonly by: NodeId; readonly missing: number } | undefined {
   const missing = COPIES - holders.filter(health.counts).length;
-  const [by] = holders.filter(health.isAlive).sort();
+  const by = repairerAmong(holders.filter(health.isAlive));
   return missing > 0 && by !== undefined ? { by, missing } : undefined;
 }

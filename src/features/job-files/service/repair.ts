@@ -1,7 +1,8 @@
-import { holdersFor, storeCandidates } from '../../../core/backup/holders.ts';
+import { isPresent } from '../../../core/backup/repair.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import { commit } from '../../../services/commit.ts';
 import { startRounds } from '../../../services/rounds.ts';
 import type { BlobService, StoredSnapshot } from '../../../storage/blobs/types.ts';
@@ -9,8 +10,6 @@ import type { FeatureContext } from '../../context.ts';
 import { type HolderHealth, repairOf } from '../core/repair.ts';
 
 const ROUND_MS = 5000;
-/** A holder that has been down for less than this is not replaced, because it still has its chunks when it returns. */
-const REPLACE_AFTER_MS = 10_000;
 
 type RecordedSnapshot = StoredSnapshot & { readonly id: string };
 
@@ -24,31 +23,19 @@ export interface SnapshotRecords {
 export function startRepair(ctx: FeatureContext, blobs: BlobService, tables: readonly SnapshotRecords[]) {
   const { driver, clock, log } = ctx;
   const { peer } = driver;
-  const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
+  const isAlive = isThere(peer);
   const health: HolderHealth = {
     isAlive,
-    counts: (id) => {
-      const member = peer.members().get(id);
-      const isBrieflyAway =
-        member !== undefined && member.status !== 'left' && clock.mono() - member.since < REPLACE_AFTER_MS;
-      return peer.state().peers.get(id)?.availability === 'active' && (isAlive(id) || isBrieflyAway);
-    },
+    counts: (id) =>
+      peer.state().peers.get(id)?.availability === 'active' &&
+      (isAlive(id) || isPresent(peer.members().get(id), clock.mono())),
   };
 
   async function repair(table: SnapshotRecords, snapshot: RecordedSnapshot, missing: number): Promise<void> {
     const { id, root, holders } = snapshot;
-    const candidates = storeCandidates(peer.state(), peer.facts(), isAlive);
-    const targets = holdersFor(root, candidates, candidates.length, new Set(holders));
-    const added: NodeId[] = [];
-    for (const target of targets) {
-      if (added.length === missing) break;
-      try {
-        added.push(...(await blobs.addHolders(snapshot, root, [target], signal)));
-      } catch (error) {
-        signal.throwIfAborted();
-        log.warn({ id, to: target, error: String(error) }, 'a machine did not store its copy of job files');
-      }
-    }
+    const onFailure = (to: NodeId, error: unknown): void =>
+      log.warn({ id, to, error: String(error) }, 'a machine did not store its copy of job files');
+    const added = await blobs.addHolders(snapshot, { key: root, missing, onFailure }, signal);
     if (added.length === 0) return;
     // A holder that is down stays listed, because it may return when the others are gone.
     const members = holders.filter((one) => peer.state().peers.has(one));
