@@ -11,8 +11,6 @@ import { emptyScanCache, loadScanCache, type Mounts } from './scan-cache.ts';
 import { loadSegmentedCache, needsRewrite, openSegmentedCache } from './segmented-cache.ts';
 import { NeedsFullScan } from './tree.ts';
 
-export type { CaptureJob };
-
 // Captures one snapshot on a worker thread:
 // 1. Scan and read what changed, repeating while much changes. A scan that finds no change proves one instant, and needs no
 // pause.

@@ -1,9 +1,8 @@
 import { closeSync, constants, fstatSync, lstatSync, openSync, readlinkSync } from 'node:fs';
 import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
-import type { TreeChange } from '../../ports/data-trees.ts';
+import { type DataPart, type TreeChange } from '../../ports/data-trees.ts';
 import { type Entry, entriesOf, LoadedChunks, partNamed, type Piece, piecesOf, readRoot } from './index-reader.ts';
-import type { RestoreJob } from './restore.ts';
 import { readerOf } from './read-at.ts';
 import type { Part } from './snapshot-format.ts';
 import { printable } from '../../model/file-names.ts';
@@ -124,7 +123,11 @@ export function compareNames(a: string, b: string): number {
 }
 
 /** Describes the first difference between a snapshot and the directories, or returns ''. */
-export function differenceOnDisk(job: RestoreJob, chunks: ChunkLoader, guard: () => void): string {
+export function differenceOnDisk(
+  job: { readonly root: ChunkId; readonly parts: readonly DataPart[] },
+  chunks: ChunkLoader,
+  guard: () => void,
+): string {
   const loaded = new LoadedChunks(chunks);
   for (const part of readRoot(chunks, job.root).parts) {
     const dir = job.parts.find((p) => p.name === part.name)?.path;

@@ -20,7 +20,7 @@ import type {
   UpdateResult,
 } from '../../ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
-import type { CaptureJob } from './capture.ts';
+import type { CaptureJob } from './capture-run.ts';
 import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { RestoredTree, RestoreJob } from './restore.ts';
 import { Pause } from './pause.ts';

@@ -6,7 +6,8 @@ import type { LiveRequest, TreeChange, TreeEntry, TreeFile, UpdateResult } from 
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
 import { Chunker } from '../chunks/chunker.ts';
 import { Moved, serve } from '../../adapters/worker/serve.ts';
-import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
+import type { CaptureJob } from './capture-run.ts';
+import { captureTrees, type Stage } from './capture.ts';
 import { ChangeTrackers } from './change-tracker.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';

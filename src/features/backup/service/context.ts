@@ -10,7 +10,7 @@ import type { Log } from '../../../ports/log.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
 import type { BackgroundGate } from './background-gate.ts';
-import type { ReuseChecks } from './reused-data.ts';
+import type { ReuseChecks } from './reuse-checks.ts';
 import type { SetLocks } from './set-locks.ts';
 import type { UnconfirmedBackups } from './unconfirmed-backups.ts';
 

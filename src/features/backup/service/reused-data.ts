@@ -1,4 +1,3 @@
-import type { Scrub } from '../../../core/backup/recovery-estimate.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { backupOf, type ChunkId, type DataPart, type DataSetId, LAYER_PARTS } from '../../../model/backups.ts';
@@ -16,30 +15,6 @@ const RESTART_CHECK_BYTES = 256 * 1024 * 1024;
 /** A replica is starting (`start`), or about to in a failover or a move (`soon`). Or a standby is refreshed (`run`) or scrubbed. */
 export type Purpose = 'start' | 'soon' | 'run' | 'scrub';
 export const isBackground = (purpose: Purpose): boolean => purpose === 'run' || purpose === 'scrub';
-
-/** A standby's last refresh: the size that it reached, and its duration. */
-export interface Refresh {
-  readonly sizeBytes: number;
-  readonly ms: number;
-}
-
-interface Validity {
-  readonly root: ChunkId;
-  readonly until: number;
-}
-
-export class ReuseChecks {
-  /** Data that was checked or written moments ago, until a monotonic time. */
-  readonly valid = new Map<DataSetId, Validity>();
-  /** What the last scrub of each standby measured. */
-  readonly scrubs = new Map<DataSetId, Scrub>();
-  /** The data sets that this machine could take over. `refreshed` is undefined without a standby. */
-  readonly candidates = new Map<DataSetId, { readonly until: number; refreshed: Refresh | undefined }>();
-  /** The work on a large standby that is in progress. */
-  background: { readonly set: DataSetId; readonly cancel: AbortController; readonly done: Promise<void> } | undefined;
-  /** Since the agent started. */
-  readonly counts = { checked_bytes: 0, repaired_files: 0, unchecked_files: 0, replaced_data_sets: 0 };
-}
 
 interface Restored {
   readonly set: DataSetId;

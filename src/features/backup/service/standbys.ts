@@ -6,7 +6,7 @@ import { unlessPostponed } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 import { isInUse, removeData } from './orphaned-data.ts';
 import { prefetchData } from './restore.ts';
-import type { Refresh } from './reused-data.ts';
+import type { Refresh } from './reuse-checks.ts';
 import { couldTakeOver, isLarge, isWithinLimit } from './standby-policy.ts';
 import { hasRoom } from './standby-space.ts';
 

@@ -6,7 +6,7 @@ import type { DataSetId } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { DataTrees } from '../../../ports/data-trees.ts';
 import type { BackupContext } from './context.ts';
-import { ReuseChecks } from './reused-data.ts';
+import { ReuseChecks } from './reuse-checks.ts';
 
 // A replicated volume holds a slot's data together with its stamp, so both move between machines as one. Backups and restores work
 // on it through a context of its own. Background work on this machine's disk, which may delete data, never gets that context.

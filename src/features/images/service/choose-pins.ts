@@ -1,5 +1,7 @@
+import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { type ImagePin, type ImageVersion, MAX_PLATFORMS } from '../../../model/image-pin.ts';
+import { platformOf } from '../../../model/platform.ts';
 
 // Decides which image a tag refers to when machines disagree. Pure.
 
@@ -41,4 +43,15 @@ function choosePin(old: ImagePin | undefined, found: readonly TaggedImage[]): Im
   // Only the machine that pulled an image knows its registry digest.
   const pulled = found.find(({ fingerprint, repoDigest }) => fingerprint === chosen.fingerprint && repoDigest);
   return { ...pinOf(pulled ?? chosen, chosen.node), newestSeenAt: Math.max(chosen.builtAt, old?.newestSeenAt ?? 0) };
+}
+
+export function wrongPlatform(image: string, versions: readonly { platform: string }[], arch: string): TaskOrgError {
+  const platforms = [...new Set(versions.map(({ platform }) => platform))].join(', ');
+  return new TaskOrgError(
+    'image_missing',
+    `${image} is built for ${platforms}, which a ${platformOf(arch)} machine cannot run`,
+    {
+      hint: `docker build --platform ${platformOf(arch)}`,
+    },
+  );
 }

@@ -1,6 +1,5 @@
 import { isPinnedReference } from '../../../model/image-pin.ts';
 import { canRun, platformInConfig } from '../../../model/platform.ts';
-import { wrongPlatform } from './image-tags.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import { unreadableChunk } from '../../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
@@ -15,6 +14,7 @@ import { blocksOf, type ImageStore, type ImageOutline } from '../../../ports/ima
 import type { Log } from '../../../ports/log.ts';
 import type { Transport } from '../../../ports/transport.ts';
 import { slices } from '../../../storage/transfer/chunk-exchange.ts';
+import { wrongPlatform } from './choose-pins.ts';
 import { fetchBlocks } from './fetch-blocks.ts';
 import {
   type StreamingImage,

@@ -7,11 +7,11 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { IMAGE_PINS_SINCE, ImageVersion, pinnedReference } from '../../../model/image-pin.ts';
 import { isTag, shortImageId } from '../../../model/image-reference.ts';
-import { bestFor, platformOf } from '../../../model/platform.ts';
+import { bestFor } from '../../../model/platform.ts';
 import { checker } from '../../../model/record-schemas.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import type { Transport } from '../../../ports/transport.ts';
-import { newestFirst, type TaggedImage } from './choose-pins.ts';
+import { wrongPlatform, newestFirst, type TaggedImage } from './choose-pins.ts';
 import { Wanted } from './image-exchange.ts';
 import type { OnProgress } from './image-fetcher.ts';
 import type { ImageOperations } from './image-operations.ts';
@@ -157,15 +157,4 @@ async function push(
   if (there?.fingerprint === wanted.fingerprint) return '';
   await retagOn(deps, { image, version: wanted, to }, onProgress, signal);
   return there === undefined ? '' : `${shortImageId(wanted.id)} replaces ${shortImageId(there.id)}`;
-}
-
-export function wrongPlatform(image: string, versions: readonly { platform: string }[], arch: string): TaskOrgError {
-  const platforms = [...new Set(versions.map(({ platform }) => platform))].join(', ');
-  return new TaskOrgError(
-    'image_missing',
-    `${image} is built for ${platforms}, which a ${platformOf(arch)} machine cannot run`,
-    {
-      hint: `docker build --platform ${platformOf(arch)}`,
-    },
-  );
 }

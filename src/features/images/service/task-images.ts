@@ -18,9 +18,9 @@ import type { Clock } from '../../../ports/clock.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import type { Log } from '../../../ports/log.ts';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
-import { choosePins, newestFirst, pinOf } from './choose-pins.ts';
+import { wrongPlatform, choosePins, newestFirst, pinOf } from './choose-pins.ts';
 import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
-import { type ImageTags, wrongPlatform } from './image-tags.ts';
+import type { ImageTags } from './image-tags.ts';
 
 const REGISTRY_LOOKUP_MS = 10_000;
 /** How long a start waits for its pin to be committed. */
