@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { type ClientRequest, type IncomingMessage, request } from 'node:http';
 import type { RequestOptions } from 'node:https';
 import { join } from 'node:path';
+import { text as readAll } from 'node:stream/consumers';
 import { type ErrorCode, type FieldIssue, TaskOrgError } from '../model/errors.ts';
 import { readTextFile } from '../adapters/host/text-file.ts';
 import { type Context, findContext } from './contexts.ts';
@@ -236,13 +237,6 @@ export class ApiClient {
     if ((response.statusCode ?? 500) >= 400) throw errorOf(await readAll(response), response.statusCode ?? 500);
     return response;
   }
-}
-
-async function readAll(response: IncomingMessage): Promise<string> {
-  let text = '';
-  response.setEncoding('utf8');
-  for await (const chunk of response) text += chunk as string;
-  return text;
 }
 
 function errorOf(text: string, status: number): TaskOrgError {

@@ -2,19 +2,26 @@ import { encode } from '@ipld/dag-cbor';
 import { expect, it } from 'vitest';
 import { createState } from '../../src/core/state/state.ts';
 import type { DataSetId, DataSetRecord } from '../../src/model/backups.ts';
-import { createRemoteData, METHOD_TRY } from '../../src/features/backup/service/remote-data.ts';
+import { createRemoteData } from '../../src/features/backup/service/remote-data.ts';
 
 /** Its first backup had just been recorded: the holder that was to try it said that nothing was kept. */
 it('a holder that is asked to try a backup looks at the records of now', async () => {
   const state = createState();
   const id = 'data.0' as DataSetId;
   const given = {
-    ctx: { peer: { state: () => state }, clock: {} },
-    current: async () => {
-      state.dataSets.set(id, { id, backups: [], branches: [] } as unknown as DataSetRecord);
-      return true;
+    ctx: {
+      peer: { state: () => state },
+      clock: {},
+      catchUp: async () => {
+        state.dataSets.set(id, { id, backups: [], branches: [] } as unknown as DataSetRecord);
+        return true;
+      },
     },
   } as unknown as Parameters<typeof createRemoteData>[0];
-  const answer = createRemoteData(given).onRequest(METHOD_TRY, encode({ set: id }), AbortSignal.timeout(10_000));
+  const answer = createRemoteData(given).onRequest(
+    'data.try-restore',
+    encode({ set: id }),
+    AbortSignal.timeout(10_000),
+  );
   await expect(answer).rejects.toThrow('data.0 has no backup yet');
 });

@@ -222,4 +222,4 @@ export class Fleet {
   }
 }
 
-export class SubmissionRefused extends Error {}
+class SubmissionRefused extends Error {}

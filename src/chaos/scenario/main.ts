@@ -88,7 +88,7 @@ function stopWhenInterrupted(stage: ScenarioStage): () => void {
 }
 
 /** By name from the scenarios that come with the program, or by path. Throws invalid_input with every wrong field, or not_found. */
-export function loadScenario(nameOrPath: string): ScenarioDocument {
+function loadScenario(nameOrPath: string): ScenarioDocument {
   const own = join(scenarioDirectory(), `${nameOrPath}.yaml`);
   const path = existsSync(own) ? own : nameOrPath;
   if (!existsSync(path))

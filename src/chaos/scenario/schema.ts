@@ -35,7 +35,7 @@ const OneTarget = Type.Union(
   },
 );
 
-export const FAULT_NAMES = [
+const FAULT_NAMES = [
   'kill',
   'kill-master',
   'kill-agent',
@@ -160,7 +160,7 @@ const Expectations = Type.Object(
   closed,
 );
 
-export const ScenarioSchema = Type.Object(
+const ScenarioSchema = Type.Object(
   {
     name: Type.String({ pattern: '^[a-z0-9][a-z0-9-]{0,62}$' }),
     description: Type.String(),

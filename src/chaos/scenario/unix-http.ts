@@ -1,4 +1,5 @@
 import { Agent, request as httpRequest, type IncomingMessage, type OutgoingHttpHeaders } from 'node:http';
+import { buffer } from 'node:stream/consumers';
 
 export interface UnixReply {
   readonly status: number;
@@ -30,9 +31,7 @@ export class UnixHttp {
     const deadline = AbortSignal.timeout(options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
     const signal = options.signal ? AbortSignal.any([deadline, options.signal]) : deadline;
     const response = await this.#open(method, path, options, signal);
-    const parts: Buffer[] = [];
-    for await (const part of response) parts.push(part as Buffer);
-    return { status: response.statusCode ?? 0, body: Buffer.concat(parts) };
+    return { status: response.statusCode ?? 0, body: await buffer(response) };
   }
 
   /** Calls `onValue` with every JSON line of an endless answer; resolves when the other side ends it or `signal` aborts. */

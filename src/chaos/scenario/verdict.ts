@@ -141,7 +141,7 @@ export function isSettled(accepted: ReadonlyMap<string, number>, runs: readonly 
 }
 
 /** Replicas that ended though nothing had been done to their machine since they started. */
-export function movedHealthy(runs: readonly ReplicaRun[], faults: readonly DoneFault[]): readonly string[] {
+function movedHealthy(runs: readonly ReplicaRun[], faults: readonly DoneFault[]): readonly string[] {
   return runs
     .filter((run) => run.endedAtMs !== null)
     .filter(
@@ -158,7 +158,7 @@ export function movedHealthy(runs: readonly ReplicaRun[], faults: readonly DoneF
 }
 
 /** Slots whose node, generation or start differ from before. */
-export function changedSlots(before: readonly TaskStatus[], after: readonly TaskStatus[]): readonly string[] {
+function changedSlots(before: readonly TaskStatus[], after: readonly TaskStatus[]): readonly string[] {
   return before.flatMap((task) => {
     const now = after.find((one) => one.name === task.name);
     return task.slots

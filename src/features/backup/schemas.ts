@@ -5,7 +5,7 @@ import { BackupView } from '../../services/api/schemas-data.ts';
 // Bodies of the routes that back up and restore a whole stack.
 
 /** As many as fit in one command. */
-export const MAX_STACK_SETS = 256;
+const MAX_STACK_SETS = 256;
 
 const warnings = Type.Array(Type.String(), { description: 'such as data that no backup covers' });
 

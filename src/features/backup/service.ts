@@ -7,6 +7,7 @@ import type { ChunkId, TakenBackup } from '../../model/backups.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
+import { backupRoutes } from './routes/index.ts';
 import { BackgroundGate } from './service/background-gate.ts';
 import { createBackupScheduler } from './service/backup-scheduler.ts';
 import { backupBlobUser } from './service/blob-user.ts';
@@ -26,7 +27,6 @@ import { type AgentDrills, type DrillDeps, openDrills } from './service/start-dr
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { MovedVolumes } from './routes/context.ts';
-import { backupRoutes } from './routes/index.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
@@ -68,11 +68,10 @@ export async function createBackupService(
   movedVolumes: MovedVolumes,
 ): Promise<BackupService> {
   const { dataDir, driver, transport, clock, log } = deps;
-  const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
   const ctx: BackupContext = {
     peer: driver.peer,
     propose: driver.propose,
-    catchUp: current,
+    catchUp: async () => (await driver.readCurrent()).ok,
     runtime: deps.runtime,
     blobs,
     trees: blobs.trees,
@@ -98,10 +97,10 @@ export async function createBackupService(
   const reporter = createRestoreReporter(ctx, coverage, closing.signal);
   const scheduler = createBackupScheduler(ctx, reporter);
   blobs.register(backupBlobUser(ctx, scheduler.isBackingUp));
-  const maintenance = startMaintenance(ctx, { current, isBackingUp: scheduler.isBackingUp });
-  const liveChecks = startLiveChecks(ctx, scheduler, current);
-  const drills = openDrills(deps, ctx, current, drillDeps);
-  const remote = createRemoteData({ ctx, scheduler, drills, transport, current });
+  const maintenance = startMaintenance(ctx, scheduler.isBackingUp);
+  const liveChecks = startLiveChecks(ctx, scheduler, ctx.catchUp);
+  const drills = openDrills(deps, ctx, drillDeps);
+  const remote = createRemoteData({ ctx, scheduler, drills, transport });
   deps.notices.subscribe(({ type }) => {
     if (type === 'replicas-changed' || type === 'tasks-changed') scheduler.replicasChanged();
   });
@@ -113,9 +112,9 @@ export async function createBackupService(
     hooks: scheduler,
     volumeData: createVolumeData(ctx, scheduler, reporter),
     groupWriters: groupWriters(ctx),
-    withLock: (...args) => ctx.locks.urgent(...args),
+    withLock: ctx.locks.urgent,
     startsFrom: (replica, root) => startsFrom(ctx, replica, root),
-    betweenBackups: (...args) => ctx.locks.run(...args),
+    betweenBackups: ctx.locks.run,
     captureChange: (...args) => captureChange(ctx, ...args),
     routes: (app, api) => backupRoutes(app, { ...api, movedVolumes, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>

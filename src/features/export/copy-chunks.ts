@@ -15,7 +15,7 @@ import type { RepositoryWriter } from './repository/types.ts';
 // Copies snapshots and images from the cluster to a repository. What the cluster cannot supply is an expected outcome, and is
 // returned. An error of the repository is thrown.
 
-export interface Unavailable {
+interface Unavailable {
   readonly reason: string;
 }
 

@@ -3,7 +3,7 @@ import { readMessage } from '../../model/cbor.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type Frame, splitFrames } from '../../model/framing.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { Bytes, ChunkIdSchema, CLOSED, checker, Whole } from '../../model/record-schemas.ts';
+import { type Checked, Bytes, ChunkIdSchema, CLOSED, checker, Whole } from '../../model/record-schemas.ts';
 import { bytesOf } from '../../services/api/openapi.ts';
 
 // The body of an import: a header frame that includes the keys, then one frame for each chunk.
@@ -31,24 +31,15 @@ const ImageMessage = Type.Object(
   CLOSED,
 );
 export type ImageHead = Static<typeof ImageMessage>;
-const SnapshotHead = checker(SnapshotMessage);
-const ImageHead = checker(ImageMessage);
 
-type Source = AsyncIterable<Uint8Array>;
+const readerOf =
+  <T>(check: (value: unknown) => Checked<T>, what: string) =>
+  async (source: AsyncIterable<Uint8Array>): Promise<readonly [T, AsyncIterable<Frame>]> => {
+    const frames = splitFrames(source, { prefixBytes: 0, maxBodyBytes: MAX_HEAD_BYTES });
+    const first = await frames.next();
+    if (first.done === true) throw new TaskOrgError('invalid_input', 'the body is empty');
+    return [readMessage(first.value.body, check, what), frames];
+  };
 
-export async function readSnapshot(source: Source): Promise<readonly [SnapshotHead, AsyncIterable<Frame>]> {
-  const [head, chunks] = await headOf(source);
-  return [readMessage(head, SnapshotHead, 'the description of a snapshot'), chunks];
-}
-
-export async function readImage(source: Source): Promise<readonly [ImageHead, AsyncIterable<Frame>]> {
-  const [head, blocks] = await headOf(source);
-  return [readMessage(head, ImageHead, 'the description of an image'), blocks];
-}
-
-async function headOf(source: Source): Promise<readonly [Uint8Array, AsyncIterable<Frame>]> {
-  const frames = splitFrames(source, { prefixBytes: 0, maxBodyBytes: MAX_HEAD_BYTES });
-  const first = await frames.next();
-  if (first.done === true) throw new TaskOrgError('invalid_input', 'the body is empty');
-  return [first.value.body, frames];
-}
+export const readSnapshot = readerOf<SnapshotHead>(checker(SnapshotMessage), 'the description of a snapshot');
+export const readImage = readerOf<ImageHead>(checker(ImageMessage), 'the description of an image');

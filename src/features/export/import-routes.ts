@@ -19,8 +19,6 @@ import { commitRoutes, type SnapshotDeps, stagingRoutes } from './snapshot-route
 export type ExportDeps = SnapshotDeps & Pick<JobFilesService, 'upload'> & Pick<MountService, 'replaceParts'>;
 export type ExportApiContext = ApiContext & ExportDeps;
 
-export { FRAMES_TYPE };
-
 export function importRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
   seedImportRoute(app, ctx);
   jobInputsImportRoute(app, ctx);

@@ -4,6 +4,7 @@ import { decodeCbor, encodeCbor } from '../../model/cbor.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import {
+  type Checked,
   Bytes,
   ChunkIdSchema,
   CLOSED,
@@ -165,11 +166,7 @@ export function decodeManifest(bytes: Uint8Array, name: string): SealedManifest 
   };
 }
 
-type Check<T> = (
-  value: unknown,
-) => { readonly ok: true; readonly value: T } | { readonly ok: false; readonly error: string };
-
-function decode<T>(bytes: Uint8Array, check: Check<T>, name: string): T {
+function decode<T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>, name: string): T {
   const decoded = decodeCbor(bytes, MAX_BYTES);
   const checked = decoded.ok ? check(decoded.value) : decoded;
   if (!checked.ok) throw damaged(name, checked.error);

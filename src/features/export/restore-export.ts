@@ -14,7 +14,7 @@ import { contentsOf } from './contents.ts';
 import type { ExportedTask, Manifest } from './manifest.ts';
 import { isEverything, type Selection, select } from './restore-selection.ts';
 import { createTransfer, type Transfer } from './restore-transfer.ts';
-import type { ExportView } from './routes.ts';
+import type { ExportView } from './view.ts';
 import type { Source } from './source.ts';
 
 // Restores an export. Every check runs first, which includes reading all data, then settings and images are imported. Each task

@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../client/api-client.ts';
 import { inParallel } from '../../driver/in-parallel.ts';
 import type { ChunkId } from '../../model/backups.ts';
-import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { formatBytes } from '../../model/human-units.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 import type { ProgressReporter } from '../../terminal/progress.ts';
@@ -99,10 +99,7 @@ export function createTransfer(
     prepare: async (contents) => {
       await checkPresent(source, contents, progress.step);
       const inDoubt = new Map<ChunkId, Set<ChunkId>>();
-      space = await client.get<ImportSpace>('/v1/import/space').catch((error: unknown) => {
-        if (toTaskOrgError(error).code !== 'not_found') throw error;
-        return undefined;
-      });
+      space = await client.get<ImportSpace>('/v1/import/space').catch(ignoreNotFound);
       const distinct = [...new Map(contents.map((content) => [content.list, content])).values()];
       await inParallel(
         distinct,

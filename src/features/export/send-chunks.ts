@@ -6,6 +6,7 @@ import { encodeCbor } from '../../model/cbor.ts';
 import { frame } from '../../model/framing.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
+import { slices } from '../../storage/transfer/chunk-exchange.ts';
 import { FRAMES_TYPE, type ImageHead, type SnapshotHead } from './import-frames.ts';
 
 /** Sends a snapshot or an image to one of the import routes, and returns the answer. */
@@ -30,9 +31,7 @@ export async function sendChunks<T>(
 /** The chunks that the peer has neither received in an earlier attempt nor in its own store. */
 export async function missingOnPeer(client: ApiClient, ids: readonly ChunkId[]): Promise<ChunkId[]> {
   const missing: ChunkId[] = [];
-  for (let i = 0; i < ids.length; i += LIMITS.chunkIdsPerCall) {
-    const chunks = ids.slice(i, i + LIMITS.chunkIdsPerCall);
+  for (const chunks of slices(ids, LIMITS.chunkIdsPerCall))
     missing.push(...(await client.json<{ chunks: ChunkId[] }>('POST', '/v1/import/missing', { chunks })).chunks);
-  }
   return missing;
 }

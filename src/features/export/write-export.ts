@@ -21,7 +21,7 @@ import { stacksIn } from './restore-selection.ts';
 /** Concurrent backup requests, across all machines. */
 const BACKUPS_AT_ONCE = 4;
 
-export interface HeldRoot {
+interface HeldRoot {
   readonly root: ChunkId;
   readonly holders: readonly string[];
 }

@@ -58,7 +58,7 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'> {
 
 type Holders = { readonly holders: readonly NodeId[] };
 export type StoredSnapshot = Holders & { readonly root: ChunkId };
-export type StoredBlob = StoredSnapshot | (Holders & { readonly chunks: readonly ChunkId[] });
+type StoredBlob = StoredSnapshot | (Holders & { readonly chunks: readonly ChunkId[] });
 
 export interface Placement {
   /** Ranks the machines, so that successive versions of the same data go to the same ones. */

@@ -15,7 +15,7 @@ export interface ChunkSizes {
   readonly maxBytes: number;
 }
 
-export const CHUNK_SIZES: ChunkSizes = {
+const CHUNK_SIZES: ChunkSizes = {
   minBytes: 64 * 1024,
   averageBytes: 256 * 1024,
   maxBytes: LIMITS.chunkBytes,

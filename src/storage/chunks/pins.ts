@@ -12,7 +12,7 @@ import { storeError } from './layout.ts';
 
 /** Pins that expire within the same span share a file. */
 const SPAN_MS = 10 * 60_000;
-export const LEASE_MAX_MS = 24 * 3_600_000;
+const LEASE_MAX_MS = 24 * 3_600_000;
 
 export class Pins {
   readonly #host: StoreHost;

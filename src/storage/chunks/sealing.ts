@@ -18,7 +18,7 @@ const AT = { codec: 1, length: 2, keyId: 6, content: 14, sealed: 46 } as const;
 const GCM_TAG_BYTES = 16;
 /** A fixed nonce is safe, because each key encrypts one message. */
 const NONCE = new Uint8Array(12);
-export const SEALING_BYTES = AT.sealed + GCM_TAG_BYTES;
+const SEALING_BYTES = AT.sealed + GCM_TAG_BYTES;
 /** Largest stored form. */
 export const STORED_BYTES = LIMITS.chunkBytes + SEALING_BYTES;
 
@@ -31,7 +31,7 @@ const SAMPLES = 4096;
 const ALIKE = 1.06 / 256;
 
 /** Detects compressed or encrypted data in microseconds, where trying zstd would take a millisecond. */
-export function looksRandom(bytes: Uint8Array): boolean {
+function looksRandom(bytes: Uint8Array): boolean {
   if (bytes.length < 2 * SAMPLES) return false;
   const counts = new Uint32Array(256);
   // An even step could hit the same column of every record of 2, 4, 8... bytes.

@@ -16,11 +16,11 @@ const VERSION = 1;
 /** A data set's parts are its volumes and its work directory. */
 export const MAX_PARTS = 64;
 /** Children of one index chunk. At 32 bytes each, they fit easily into a chunk. */
-export const MAX_BELOW = 8192;
+const MAX_BELOW = 8192;
 /** With a hundred children per branch, this allows more files than any disk holds. */
 export const MAX_LEVELS = 8;
 /** Limits on the rows of a leaf, the pieces of a row, and the chunks that a leaf refers to. */
-export const MAX_ROWS = 4096;
+const MAX_ROWS = 4096;
 export const MAX_PIECES = 4096;
 const MAX_CHUNKS = 16_384;
 const MAX_XATTRS = 256;
@@ -85,7 +85,7 @@ const Leaf = Type.Object(
 );
 export type Root = Static<typeof Root>;
 export type Part = Root['parts'][number];
-export type Branch = Static<typeof Branch>;
+type Branch = Static<typeof Branch>;
 export type Leaf = Static<typeof Leaf>;
 export type Row = Leaf['rows'][number];
 

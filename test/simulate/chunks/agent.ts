@@ -118,7 +118,7 @@ export class Agent implements Endpoint {
       ? { ...this.ctx, blobs: earlyPushBlobs() }
       : this.#maintenanceContext();
     maintenance.blobs.register(backupBlobUser(maintenance, isBackingUp));
-    this.maintain = createRounds(maintenance, { current, isBackingUp }, NEVER);
+    this.maintain = createRounds(maintenance, isBackingUp, NEVER);
     this.scheduler.replicasChanged();
   }
 

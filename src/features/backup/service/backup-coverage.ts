@@ -19,6 +19,7 @@ import {
 } from '../../../model/record-schemas.ts';
 import { RESTORE_REPORT_VERSION } from '../../../model/restore-report.ts';
 import type { Transport } from '../../../ports/transport.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import type { BackupContext } from './context.ts';
 
 // Tracks until when each backup was up to date. The holders keep this in memory for the report after a failover
@@ -88,7 +89,6 @@ export function createBackupCoverage(
     return method === METHOD_COVERAGE ? onQuestion(payload) : undefined;
   }
 
-  const isReachable = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
   const request = async (to: NodeId, method: string, payload: Uint8Array): Promise<Uint8Array> =>
     await ((to === peer.self && onRequest(method, payload, to)) ||
       transport.request(to, method, payload, { timeoutMs: TIMEOUT_MS }));
@@ -98,7 +98,7 @@ export function createBackupCoverage(
     announce: (set, coverage, at, holders) => {
       if (!clusterSupports(peer.state(), RESTORE_REPORT_VERSION)) return;
       const payload = encode({ set, coverage: { ...coverage, agoMs: ago(at) } });
-      for (const to of holders.filter(isReachable)) request(to, METHOD_COVERED, payload).catch(() => {});
+      for (const to of holders.filter(isThere(peer))) request(to, METHOD_COVERED, payload).catch(() => {});
     },
     collect: async (set, node, holders) => {
       const master = peer.leader();
@@ -112,7 +112,7 @@ export function createBackupCoverage(
           isMaster: to === master,
         };
       };
-      const asked = [...new Set([peer.self, master ?? peer.self, ...holders])].filter(isReachable);
+      const asked = [...new Set([peer.self, master ?? peer.self, ...holders])].filter(isThere(peer));
       const answers = await Promise.allSettled(asked.map(ask));
       return answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
     },

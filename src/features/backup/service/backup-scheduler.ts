@@ -62,7 +62,7 @@ export interface BackupScheduler extends DataHooks {
   stop(): Promise<void>;
 }
 
-export interface LastCapture {
+interface LastCapture {
   readonly backup: BackupRecord;
   /** The backup has everything written before this. Later than its `at` if the data has not changed since. */
   readonly since: Instant;

@@ -11,6 +11,7 @@ import type { Runtime, RuntimeEvent } from '../../../ports/runtime.ts';
 import type { Sandbox } from '../../../ports/sandbox.ts';
 import type { HealthChecker } from '../../../driver/runtime-driver.ts';
 import type { Sandboxes } from '../../../driver/sandboxes.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import { partsOf } from './image-parts.ts';
 import { hasAllVolumes } from './restore.ts';
 import type { BackupContext } from './context.ts';
@@ -114,8 +115,7 @@ async function restoreInSandbox(
   const { peer, blobs, clock } = ctx;
   const runner = runsOn(peer.state(), set);
   const holders = backup.holders.filter((id) => id !== runner);
-  const hasHolder = holders.some((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
-  if (!hasHolder) throw new TaskOrgError('not_found', 'no other machine in reach holds its data');
+  if (!holders.some(isThere(peer))) throw new TaskOrgError('not_found', 'no other machine in reach holds its data');
   const { availableBytes } = await blobs.usage(signal);
   if (backup.sizeBytes > availableBytes)
     throw new TaskOrgError('disk_full', `that machine lacks the resources for a second replica of ${set.id}`, {

@@ -19,18 +19,12 @@ const ROUNDS_PER_SCRUB = 6;
 /** Bytes verified per scrub. At this rate a terabyte takes about six weeks, and the disk stays mostly idle. */
 const SCRUB_BYTES = 16 * 1024 * 1024;
 
-interface MaintenanceDeps {
-  /** Resolves with whether the local records include every commit made before the call. */
-  readonly current: () => Promise<boolean>;
-  readonly isBackingUp: () => boolean;
-}
-
-export function startMaintenance(ctx: BackupContext, deps: MaintenanceDeps): { stop(): Promise<void> } {
+export function startMaintenance(ctx: BackupContext, isBackingUp: () => boolean): { stop(): Promise<void> } {
   const { signal, stop } = startRounds({ clock: ctx.clock, pauseMs: ROUND_MS }, work, (error) =>
     ctx.log.warn({ error: String(error) }, 'data maintenance failed; retrying later'),
   );
   const trials = createTrials(ctx, signal);
-  const runRound = createRounds(ctx, deps, signal);
+  const runRound = createRounds(ctx, isBackingUp, signal);
   let round = 0;
 
   async function work(): Promise<void> {
@@ -67,7 +61,7 @@ async function writeDeferredStamps({ local, locks }: BackupContext, signal: Abor
 /** Returns a function that runs one round. It yields false if there is no data or the records may be stale. */
 export function createRounds(
   ctx: BackupContext,
-  deps: MaintenanceDeps,
+  isBackingUp: () => boolean,
   signal: AbortSignal,
 ): (due: { readonly scrub: boolean; readonly collect: boolean }) => Promise<boolean> {
   const refreshStandbys = createStandbys(ctx, signal);
@@ -96,7 +90,7 @@ export function createRounds(
       (due.collect && ctx.blobs.inUse()) || ctx.peer.state().dataSets.size > 0 || (await ctx.local.stamps()).length > 0;
     // Move or delete data only on current records: a holder that has just returned does not know about its successor
     // yet.
-    if (!keepsData || !(await deps.current())) return false;
+    if (!keepsData || !(await ctx.catchUp())) return false;
     // First, because the other steps may fail for lack of space.
     await thin().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));
     await reconcileOrphanedData(ctx, signal);
@@ -105,7 +99,7 @@ export function createRounds(
     await checkHoldings(due.scrub);
     await repairBackups(ctx, signal);
     if (due.scrub || due.collect) await scrub(due.collect);
-    if (due.collect && !deps.isBackingUp()) await ctx.blobs.collect(signal);
+    if (due.collect && !isBackingUp()) await ctx.blobs.collect(signal);
     return true;
   };
 }

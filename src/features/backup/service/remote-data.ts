@@ -1,6 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
-import { type Static, Type } from 'typebox';
+import { Type } from 'typebox';
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import { prefetchData } from './restore.ts';
 import { fullySavedSets, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
@@ -36,15 +37,8 @@ import type { TaskBackups } from '../../../ports/task-backups.ts';
 
 // Peer requests for operations that must run on a particular machine: the one that runs the replica, or a holder.
 
-export const METHOD_STATUSES = 'data.looks';
-export const METHOD_BACK_UP = 'data.back-up';
-export const METHOD_CHECKPOINT = 'data.checkpoint';
-export const METHOD_KEEP_MEMORY = 'data.keep-memory';
-export const METHOD_PREFETCH = 'data.lay-ahead';
-export const METHOD_TRY = 'data.try-restore';
 export const METHOD_COMPARE = 'data.compare-live';
-export const METHOD_DRILL = 'data.drill';
-const METHOD_SAVE_STOPPED = 'data.save-stopped';
+const METHOD_STATUSES = 'data.looks';
 const METHOD_STANDBYS = 'data.standbys';
 const STATUS_TIMEOUT_MS = 400;
 /** Limit on the data sets in one response, at about 100 bytes each. */
@@ -65,12 +59,8 @@ const StatusAnswer = checker(
     { maxItems: MAX_STATUSES },
   ),
 );
-const BackedUp = Type.Object({ root: ChunkIdSchema });
-const BackedUpAnswer = checker(BackedUp);
+const BackedUpAnswer = checker(Type.Object({ root: ChunkIdSchema }));
 const DoneAnswer = checker(Type.Object({}));
-const TrialAnswer = checker(VerifiedSchema);
-const CompareAnswer = checker(LiveCheckSchema);
-const DrillAnswer = checker(DrillSchema);
 
 export interface RemoteData extends TaskBackups {
   /** A trial restore of the newest backup, on a machine that holds it. */
@@ -88,12 +78,10 @@ export function createRemoteData(deps: {
   readonly scheduler: Pick<BackupScheduler, 'statuses' | 'backUpNow' | 'keepMemory' | 'lastCapture' | 'rescan'>;
   readonly drills: { run(set: DataSetId): Promise<Drill> };
   readonly transport: Transport;
-  /** Waits until the local records are current. Resolves with false if that cannot be confirmed. */
-  readonly current: () => Promise<boolean>;
 }): RemoteData {
   const { ctx, scheduler, drills, transport } = deps;
   const { peer, clock } = ctx;
-  const isAlive = (node: NodeId): boolean => node === peer.self || peer.members().get(node)?.status === 'alive';
+  const isAlive = isThere(peer);
 
   async function ownStatuses(): Promise<{ set: DataSetId; agoMs: number | null; error: string; isFinal?: boolean }[]> {
     const stopped = (await fullySavedSets(ctx)).map((set) => ({ set, agoMs: null, error: '', isFinal: true }));
@@ -159,26 +147,42 @@ export function createRemoteData(deps: {
     return found;
   }
 
-  async function ask<T>(
-    to: NodeId,
+  const handlers = new Map<string, (payload: Uint8Array, signal: AbortSignal) => Promise<unknown>>([
+    [METHOD_STATUSES, ownStatuses],
+    [METHOD_STANDBYS, async () => ownStandbys()],
+  ]);
+
+  /** Serves `method` with `work`, and returns the function that runs it on any machine. */
+  function operation<T>(
     method: string,
-    set: DataSetId,
     check: (value: unknown) => Checked<T>,
-    signal: AbortSignal,
-  ): Promise<T> {
-    // Large data takes long. A dead machine is detected sooner, when its connection closes.
-    const options = { timeoutMs: LIMITS.dataWorkMs, signal };
-    const bytes = await transport.request(to, method, encode({ set }), options);
-    const decoded = decodeCbor(bytes, LIMITS.rpcFrameBytes);
-    const checked = decoded.ok ? check(decoded.value) : decoded;
-    if (!checked.ok) throw new TaskOrgError('internal', `another machine's answer is not understood: ${checked.error}`);
-    return checked.value;
+    work: (set: DataSetId, signal: AbortSignal) => Promise<NoInfer<T>>,
+  ) {
+    handlers.set(method, (payload, signal) =>
+      work(readMessage(payload, SetQuestion, 'the name of a data set', LIMITS.rpcFrameBytes).set, signal),
+    );
+    return async (set: DataSetId, on: NodeId, signal: AbortSignal): Promise<T> => {
+      if (on === peer.self) return await work(set, signal);
+      // Large data takes long. A dead machine is detected sooner, when its connection closes.
+      const bytes = await transport.request(on, method, encode({ set }), { timeoutMs: LIMITS.dataWorkMs, signal });
+      const decoded = decodeCbor(bytes, LIMITS.rpcFrameBytes);
+      const checked = decoded.ok ? check(decoded.value) : decoded;
+      if (!checked.ok)
+        throw new TaskOrgError('internal', `another machine's answer is not understood: ${checked.error}`);
+      return checked.value;
+    };
+  }
+
+  /** An operation without a result. */
+  function action(method: string, work: (set: DataSetId, signal: AbortSignal) => Promise<void>) {
+    const run = operation(method, DoneAnswer, (set, signal) => work(set, signal).then(() => ({})));
+    return async (...args: Parameters<typeof run>): Promise<void> => void (await run(...args));
   }
 
   async function tryHere(id: DataSetId, signal: AbortSignal): Promise<VerifiedRestore> {
     // The requester may know a backup that the local records lack. Without a quorum, the newest one known here is
     // tried.
-    const isCurrent = await deps.current();
+    const isCurrent = await ctx.catchUp();
     const set = peer.state().dataSets.get(id);
     if (!isCurrent && newestBackup(set) === undefined)
       throw new TaskOrgError('no_quorum', 'the machine that holds the backup does not have its record yet', {
@@ -189,12 +193,16 @@ export function createRemoteData(deps: {
   }
 
   async function saveHere(set: DataSetId, signal: AbortSignal): Promise<void> {
-    if (!(await deps.current())) throw new TaskOrgError('no_quorum', 'no master answers', { retryable: true });
+    if (!(await ctx.catchUp())) throw new TaskOrgError('no_quorum', 'no master answers', { retryable: true });
     await saveStopped(ctx, set, signal);
   }
 
-  const setIn = (payload: Uint8Array): DataSetId =>
-    readMessage(payload, SetQuestion, 'the name of a data set', LIMITS.rpcFrameBytes).set;
+  const backUpHere = async (set: DataSetId, memory: boolean) => ({
+    root: (await scheduler.backUpNow(set, memory)).root,
+  });
+  const backUp = operation('data.back-up', BackedUpAnswer, (set) => backUpHere(set, false));
+  const checkpoint = operation('data.checkpoint', BackedUpAnswer, (set) => backUpHere(set, true));
+  const tryOn = operation('data.try-restore', checker(VerifiedSchema), tryHere);
 
   return {
     looks: async () => {
@@ -212,45 +220,19 @@ export function createRemoteData(deps: {
         ]),
       );
     },
-    backUpNow: async (set, on, signal, memory = false) => {
-      if (on === peer.self) return (await scheduler.backUpNow(set, memory)).root;
-      const method = memory ? METHOD_CHECKPOINT : METHOD_BACK_UP;
-      return (await ask<Static<typeof BackedUp>>(on, method, set, BackedUpAnswer, signal)).root;
-    },
-    keepMemory: async (set, on, signal) => {
-      if (on === peer.self) await scheduler.keepMemory(set);
-      else await ask(on, METHOD_KEEP_MEMORY, set, DoneAnswer, signal);
-    },
-    prefetchData: async (set, on, signal) => {
-      if (on === peer.self) await prefetchData(ctx, set, signal, 'soon');
-      else await ask(on, METHOD_PREFETCH, set, DoneAnswer, signal);
-    },
-    tryRestore: async (set, signal) => {
+    backUpNow: async (set, on, signal, memory = false) => (await (memory ? checkpoint : backUp)(set, on, signal)).root,
+    keepMemory: action('data.keep-memory', (set) => scheduler.keepMemory(set)),
+    prefetchData: action('data.lay-ahead', (set, signal) => prefetchData(ctx, set, signal, 'soon')),
+    tryRestore: (set, signal) => {
       const runner = runsOn(peer.state(), set);
-      const holders = (newestBackup(set)?.holders ?? []).filter(
-        (id) => id === peer.self || peer.members().get(id)?.status === 'alive',
-      );
-      const on = holders.find((id) => id !== runner) ?? holders[0] ?? peer.self;
-      return on === peer.self ? tryHere(set.id, signal) : ask(on, METHOD_TRY, set.id, TrialAnswer, signal);
+      const holders = newestBackup(set)?.holders.filter(isAlive) ?? [];
+      return tryOn(set.id, holders.find((id) => id !== runner) ?? holders[0] ?? peer.self, signal);
     },
-    compareLive: (set, on, signal) =>
-      on === peer.self ? checkLive(ctx, scheduler, set, signal) : ask(on, METHOD_COMPARE, set, CompareAnswer, signal),
-    drill: (set, on, signal) => (on === peer.self ? drills.run(set) : ask(on, METHOD_DRILL, set, DrillAnswer, signal)),
-    saveStopped: async (set, on, signal) => {
-      await (on === peer.self ? saveHere(set, signal) : ask(on, METHOD_SAVE_STOPPED, set, DoneAnswer, signal));
-    },
-    onRequest: (method, payload, signal) => {
-      if (method === METHOD_SAVE_STOPPED) return saveHere(setIn(payload), signal).then(() => encode({}));
-      if (method === METHOD_STATUSES) return ownStatuses().then(encode);
-      if (method === METHOD_BACK_UP || method === METHOD_CHECKPOINT)
-        return scheduler.backUpNow(setIn(payload), method === METHOD_CHECKPOINT).then(({ root }) => encode({ root }));
-      if (method === METHOD_KEEP_MEMORY) return scheduler.keepMemory(setIn(payload)).then(() => encode({}));
-      if (method === METHOD_STANDBYS) return Promise.resolve(encode(ownStandbys()));
-      if (method === METHOD_PREFETCH) return prefetchData(ctx, setIn(payload), signal, 'soon').then(() => encode({}));
-      if (method === METHOD_TRY) return tryHere(setIn(payload), signal).then((verified) => encode({ ...verified }));
-      if (method === METHOD_COMPARE) return checkLive(ctx, scheduler, setIn(payload), signal).then(encode);
-      if (method === METHOD_DRILL) return drills.run(setIn(payload)).then((drilled) => encode({ ...drilled }));
-      return undefined;
-    },
+    compareLive: operation(METHOD_COMPARE, checker(LiveCheckSchema), (set, signal) =>
+      checkLive(ctx, scheduler, set, signal),
+    ),
+    drill: operation('data.drill', checker(DrillSchema), (set) => drills.run(set)),
+    saveStopped: action('data.save-stopped', saveHere),
+    onRequest: (method, payload, signal) => handlers.get(method)?.(payload, signal).then(encode),
   };
 }

@@ -21,7 +21,6 @@ export type DrillDeps = Required<Pick<DrillTools, 'bringImage' | 'withAccess'>>;
 export function openDrills(
   { dataDir, clusterId, supervisor }: FeatureContext,
   ctx: BackupContext,
-  isCurrent: () => Promise<boolean>,
   deps: DrillDeps,
 ): AgentDrills {
   const { clock, log } = ctx;
@@ -43,7 +42,7 @@ export function openDrills(
     run: async (id) => {
       // The requester may have just taken a backup, so catch up first. Without a quorum the result could not be
       // recorded.
-      if (!(await isCurrent()))
+      if (!(await ctx.catchUp()))
         throw new TaskOrgError('no_quorum', 'no majority is in reach: a drill could not be recorded', {
           retryable: true,
           hint: 'task-org cluster status shows the master and the quorum',

@@ -2,6 +2,7 @@ import { nextTrial } from '../../../core/backup/trials.ts';
 import { type BackupRecord, type DataSetRecord, newestBackup, type VerifiedRestore } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import { unlessPostponed } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 
@@ -81,8 +82,7 @@ export function createTrials(
   let running: Promise<void> | undefined;
 
   async function next(): Promise<void> {
-    const isAlive = (id: typeof peer.self): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
-    const set = nextTrial(peer.state(), peer.self, isAlive, clock.wall(), MAX_AUTOMATIC_BYTES);
+    const set = nextTrial(peer.state(), peer.self, isThere(peer), clock.wall(), MAX_AUTOMATIC_BYTES);
     if (set === undefined) return;
     const begun = clock.mono();
     const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);

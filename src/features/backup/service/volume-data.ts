@@ -33,7 +33,7 @@ import { memberRoot, moveMembersIn } from './volume-members.ts';
 /** The passes of a prefetch end once one was this quick. */
 const PREFETCH = { passes: 4, quickMs: 1000 };
 
-export interface VolumeStart {
+interface VolumeStart {
   readonly replica: DesiredReplica;
   readonly runtime: Runtime;
   readonly root: string;

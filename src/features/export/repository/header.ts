@@ -62,11 +62,8 @@ export const otherKey = (
 
 export async function keyFor(objects: Objects, request: KeyRequest): Promise<FoundKey> {
   const { clusterId, dataKeys, given } = request;
-  const header = await readHeader(objects).catch((error: unknown) => {
-    // With the key given, a damaged header can be written again. It holds nothing else that could be lost.
-    if (given !== undefined && hasCode(error, 'invalid_input')) return undefined;
-    throw error;
-  });
+  // With the key given, a damaged header can be written again. It holds nothing else that could be lost.
+  const header = await (given === undefined ? readHeader(objects) : readHeader(objects).catch(ignoreDamaged));
   if (header !== undefined) return { key: existingKey(objects, header, request), initialise: undefined };
   if (given !== undefined) await checkOpens(objects, given);
   else if ((await objects.list('')).some(({ name }) => !IGNORED_NAME.test(name)))

@@ -29,7 +29,7 @@ import { createDirectChannel } from '../../../storage/transfer/direct-channel.ts
 // fetched from any peer that has them.
 
 export const METHOD_DESCRIBE = 'image.describe';
-export const METHOD_FIND = 'image.find';
+const METHOD_FIND = 'image.find';
 export const METHOD_BLOCKS = 'image.blocks';
 export const METHOD_DIRECT = 'image.direct';
 
@@ -70,7 +70,7 @@ export interface CountedLayer extends LayerOutline {
   readonly blockCount: number;
 }
 
-export interface CountedImage extends ImageOutline {
+interface CountedImage extends ImageOutline {
   readonly layers: readonly CountedLayer[];
 }
 

@@ -17,8 +17,8 @@ import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
 
 // Peer requests that make another machine fetch an image or list its images.
 
-export const METHOD_BRING = 'image.bring';
-export const METHOD_LIST = 'image.list';
+const METHOD_BRING = 'image.bring';
+const METHOD_LIST = 'image.list';
 const LIST_TIMEOUT_MS = 10_000;
 const MAX_LISTED = 8192;
 /** What peers before records version 9 accept. */

@@ -25,7 +25,7 @@ const PROGRESS_MS = 2000;
 /** Collection spares the chunks of shorter writes anyway. Waiting for those too would starve it while an array runs. */
 const LONG_WRITE_MS = 5 * 60_000;
 
-export interface StoredFiles {
+interface StoredFiles {
   readonly root: ChunkId;
   readonly holders: NodeId[];
   readonly files: number;

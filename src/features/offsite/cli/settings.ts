@@ -3,7 +3,7 @@ import { formatBytes, formatDuration } from '../../../model/human-units.ts';
 import { keepOption } from '../../../terminal/keep-option.ts';
 import type { SettingsBody, TargetView } from '../schemas.ts';
 
-export interface SettingsOptions extends Omit<SettingsBody, 'node'> {
+interface SettingsOptions extends Omit<SettingsBody, 'node'> {
   /** False for `--no-node`. */
   readonly node?: string | false;
 }

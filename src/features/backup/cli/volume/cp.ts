@@ -1,5 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { basename, dirname, resolve } from 'node:path';
+import { json } from 'node:stream/consumers';
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../../client/api-client.ts';
 import { TaskOrgError } from '../../../../model/errors.ts';
@@ -49,9 +50,7 @@ export async function upload(
   archive: AsyncIterable<Uint8Array>,
 ): Promise<void> {
   const response = await client.stream('PUT', filesOf(task, query), { 'content-type': TAR_TYPE }, archive);
-  let text = '';
-  for await (const part of response.setEncoding('utf8')) text += part as string;
-  const done = JSON.parse(text) as { backup: string; files: number; sizeBytes: number };
+  const done = (await json(response)) as { backup: string; files: number; sizeBytes: number };
   print(`${task} continues from ${shortId(done.backup)}: ${done.files} files, ${bytes(done.sizeBytes)}`);
 }
 
