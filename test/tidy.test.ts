@@ -246,3 +246,45 @@ describe('feature boundaries', () => {
     expect(featureCycles(example({ 'features/a/core.ts': "import '../b/core.ts';", ...others }))).toEqual([cycle]);
   });
 });
+
+describe('no decision reads a message', () => {
+  const TEXT = String.raw`(?:\b(?:reason|message|error|words|problem|warning|hint)|[a-z](?:Reason|Message))\b`;
+  const MATCHES = [
+    // Looking for one message in another only avoids repeating it, whatever its wording.
+    String.raw`${TEXT}\)*\??\.(?:includes|startsWith|endsWith|match|matchAll|indexOf|search)\((?![\w.]*${TEXT}\))`,
+    String.raw`\.(?:test|exec)\(\s*[^;\n]*?${TEXT}(?: \?\? '')?\)`,
+    String.raw`\b(?:reason|message) [!=]== [A-Z_]{3,}\b`,
+    String.raw`${TEXT} [!=]== ['\x60][^'\x60]* `,
+  ].map((source) => new RegExp(source));
+  const matchesIn = (text: string): string[] =>
+    MATCHES.flatMap((rule) => rule.exec(text.replace(/^\s*(\/\/|\/?\*).*$/gm, ''))?.[0] ?? []);
+
+  /** The texts of earlier releases, and the files that turn the output of an outside program into typed values. */
+  const READERS = [
+    /^src\/model\/released\//,
+    /^src\/adapters\/(docker|level|rclone)\//,
+    /^src\/model\/yaml-source\.ts$/, // JSON.parse
+    /^src\/features\/code\/sandbox-check\.ts$/, // bubblewrap
+    /^src\/features\/network\/service\/firewall\.ts$/, // nft
+  ];
+
+  it('in the source', () => {
+    const wrong = sources
+      .filter((file) => !READERS.some((reader) => reader.test(file)))
+      .flatMap((file) => matchesIn(read(file)).map((found) => `${file}: ${found}`));
+    expect(wrong, 'decide on a cause (model/cause.ts) or on the code and kind of an error').toEqual([]);
+  });
+
+  it.each([
+    "held.reason.includes(marker('disk-full'))",
+    'state.reason.endsWith(GIVEN_UP)',
+    "replica?.error?.startsWith('unhealthy')",
+    "String(error).includes(': 404 ')",
+    '/exit code (\\d+)$/.exec(reason)',
+    "NOT_LOCAL.test(run.lastMessage ?? '')",
+    'cause.message === NOT_LISTED',
+    "slot.error !== 'no machine needs it'",
+  ])('refuses %s', (code) => {
+    expect(matchesIn(code)).toHaveLength(1);
+  });
+});

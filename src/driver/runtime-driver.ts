@@ -10,7 +10,7 @@ import { type HealthChecker, healthEvent } from './health-check.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
 import { isMachineFault } from './machine-fault.ts';
 import type { BeforeEndHook, DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
-import { causeOfFailedStart, type StartCause } from '../model/cause.ts';
+import { causeOfFailedStart, type ReplicaCause } from '../model/cause.ts';
 
 // Carries out what reconciliation decides, through the runtimes, and reports what came of it.
 
@@ -107,7 +107,7 @@ export function createRuntimeDriver(deps: {
     let ready: Promise<void> | undefined;
     let timer: NodeJS.Timeout | undefined;
     try {
-      const onProgress = (words: string, cause?: StartCause): void =>
+      const onProgress = (words: string, cause?: ReplicaCause): void =>
         post({ type: 'start-progress', replicaId, words, cause });
       const lastSteps: (() => Promise<void>)[] = [];
       const beforeRun = (step: () => Promise<void>): void => void lastSteps.push(step);

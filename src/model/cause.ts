@@ -32,17 +32,17 @@ export const EndCause = Type.Union([
 ]);
 export type EndCause = Static<typeof EndCause>;
 
-/** Why a replica has not started, where a client acts on that. */
-export const StartCause = Type.Union([
-  variant(['image-transfer', 'image-missing'], {}),
+/** Why a replica does not run, where anything acts on that. */
+export const ReplicaCause = Type.Union([
+  variant(['image-transfer', 'image-missing', 'unhealthy'], {}),
   // As `8080/tcp`, or `8080` where the protocol is unknown.
   variant(['port-in-use'], { ports: Type.Array(Name, { maxItems: 256 }) }),
   // `isBlocked`: the awaited task will not get there by itself.
   variant(['dependency'], { task: Name, isBlocked: Type.Boolean() }),
 ]);
-export type StartCause = Static<typeof StartCause>;
+export type ReplicaCause = Static<typeof ReplicaCause>;
 
-export function causeOfFailedStart(error: TaskOrgError): StartCause | undefined {
+export function causeOfFailedStart(error: TaskOrgError): ReplicaCause | undefined {
   if (error instanceof PortInUse && error.port !== undefined)
     return { kind: 'port-in-use', ports: [String(error.port)] };
   // Another machine may have disk space for the image.

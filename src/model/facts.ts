@@ -1,4 +1,4 @@
-import type { StartCause } from './cause.ts';
+import type { ReplicaCause } from './cause.ts';
 import type { Generation } from './generation.ts';
 import type { Incarnation, NodeId, TaskId, WallMs } from './ids.ts';
 import type { HostAccess } from './host-access.ts';
@@ -66,7 +66,7 @@ export interface ReplicaFact {
   readonly restarts: number;
   /** Plain words; empty when all is well. */
   readonly error: string;
-  readonly cause?: StartCause;
+  readonly cause?: ReplicaCause;
   /** Engine's id of the container, or `pid:N`. */
   readonly handle: string;
   /** On the service network. Since version 8. */

@@ -1,6 +1,6 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
-import { StartCause } from './cause.ts';
+import { ReplicaCause } from './cause.ts';
 import type { Brand, ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
 import { LIMITS } from './limits.ts';
 import { FAULT_IMPACTS, FAULT_LIMITS } from './machine-faults.ts';
@@ -191,7 +191,7 @@ export const ReplicaFactSchema = Type.Object(
     exitCode: ExitCode,
     restarts: Whole(),
     error: Str(8192),
-    cause: Type.Optional(StartCause),
+    cause: Type.Optional(ReplicaCause),
     handle: Str(256),
     address: Type.Optional(Ipv4),
     ports: Type.Array(

@@ -1,6 +1,6 @@
 import type { DesiredReplica, ReplicaId } from '../core/reconcile/types.ts';
 import type { Runtime } from './runtime.ts';
-import type { StartCause } from '../model/cause.ts';
+import type { ReplicaCause } from '../model/cause.ts';
 
 /**
  * Runs before every start of a replica, ahead of the restore of its data, and returns the replica as it is to be started. Changes
@@ -11,7 +11,7 @@ export type PreStartHook = (
   start: {
     readonly runtime: Runtime;
     readonly signal: AbortSignal;
-    readonly onProgress: (message: string, cause?: StartCause) => void;
+    readonly onProgress: (message: string, cause?: ReplicaCause) => void;
     /** Adds a step for when the replica's data is in place, before its command is looked up. Throwing fails the start. */
     readonly afterRestore?: (step: () => Promise<void>) => void;
     /** Adds a step for when the replica has been created but none of its processes runs yet. Throwing fails the start. */

@@ -7,7 +7,7 @@ import {
   isIdleBecause,
   moveCauseOf,
   releasedMoveText,
-  startCauseOf,
+  replicaCauseOf,
 } from '../../src/model/released/causes.ts';
 
 // The texts are those that the releases wrote. They must never be updated.
@@ -69,9 +69,10 @@ test.each([
   ['cannot pull app:1: denied', { kind: 'image-missing' }],
   ['no machine in reach has the image app:1', { kind: 'image-missing' }],
   ['fetching image 40 %', { kind: 'image-transfer' }],
+  ['unhealthy: 3 checks in a row failed (address already in use)', { kind: 'unhealthy' }],
   ['exited with code 1', undefined],
-])('a start is read from: %s', (error, cause) => {
-  expect(startCauseOf({ error })).toEqual(cause);
+])('the cause of a replica is read from: %s', (error, cause) => {
+  expect(replicaCauseOf({ error })).toEqual(cause);
 });
 
 test('a hold is for the damage that caused it', () => {

@@ -189,6 +189,7 @@ function onExit(ctx: ReconcileState, c: Replica, exit: Exit): void {
   const ranMs = ctx.now - (c.startedMono ?? ctx.now);
   if (healthCheckOf(c) === undefined && (exit.unobserved || ranMs >= UNCHECKED_SERVES_AFTER_MS)) c.hasServed = true;
   c.exit = exit;
+  c.cause = exit.cause;
   c.health = 'none';
   ctx.timers.delete(`h${c.id}`);
   ctx.changed.add(c);
@@ -329,7 +330,7 @@ export function checked(ctx: ReconcileState, c: Replica, ok: boolean, output: st
       if (before === 'starting' && c.spec !== undefined && outlastsFirstCheck(c.spec))
         c.error = `${error}; left running, because no check has passed yet`;
       else {
-        c.exitOnceStopped = { exitCode: null, error };
+        c.exitOnceStopped = { exitCode: null, error, cause: { kind: 'unhealthy' } };
         stop(ctx, c, true, error);
       }
     }

@@ -40,6 +40,7 @@ export interface Exit {
   readonly rejection?: string;
   readonly exitCode: number | null;
   readonly error: string;
+  readonly cause?: ReplicaFact['cause'];
 }
 
 export interface Replica {

@@ -6,7 +6,7 @@ import type { Incident, IncidentKind } from '../../model/incidents.ts';
 import type { HealthCheck, TaskSpec } from '../../model/task-spec.ts';
 import type { LeaseDeadline, LeaseKey } from '../lease/types.ts';
 import type { RunReport } from '../../model/commands.ts';
-import type { StartCause } from '../../model/cause.ts';
+import type { ReplicaCause } from '../../model/cause.ts';
 
 // Per-machine reconciliation: desired replicas (from the replicated assignments of this node) against observed replicas (from
 // the runtimes), replica by replica. Containers carry restart policy `no`: only this core starts anything.
@@ -118,13 +118,13 @@ export type ReconcileEvent =
       readonly type: 'start-progress';
       readonly replicaId: ReplicaId;
       readonly words: string;
-      readonly cause?: StartCause | undefined;
+      readonly cause?: ReplicaCause | undefined;
     }
   | {
       readonly type: 'start-failed';
       readonly replicaId: ReplicaId;
       readonly error: string;
-      readonly cause?: StartCause | undefined;
+      readonly cause?: ReplicaCause | undefined;
       readonly retryable: boolean;
       /** The cause lies with this machine, so another one may succeed. */
       readonly machineFault?: boolean;

@@ -4,7 +4,7 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { HostAccess } from '../../model/host-access.ts';
 import type { MachineFault } from '../../model/machine-faults.ts';
-import type { StartCause } from '../../model/cause.ts';
+import type { ReplicaCause } from '../../model/cause.ts';
 
 /** A candidate machine as the master sees it now. */
 export interface Candidate {
@@ -89,7 +89,7 @@ export interface Rejection {
   readonly node: NodeId;
   readonly filter: string;
   readonly reason: string;
-  readonly cause?: StartCause;
+  readonly cause?: ReplicaCause;
 }
 
 export type Placement =
@@ -116,7 +116,7 @@ export interface Filter {
   reason(request: Prepared, machine: Machine): string;
   /** Of many: '3 of 5 machines lack memory (2 GiB wanted)'. `one`: the verb for a single machine. */
   summary(request: Prepared, one: boolean): string;
-  cause?(request: Prepared, machine: Machine): StartCause;
+  cause?(request: Prepared, machine: Machine): ReplicaCause;
 }
 
 /** A request with what is worth working out once. */

@@ -1,5 +1,5 @@
 import type { Hold, LiveFindings } from '../backup-checks.ts';
-import type { EndCause, IdleCause, MoveCause, StartCause } from '../cause.ts';
+import type { EndCause, IdleCause, MoveCause, ReplicaCause } from '../cause.ts';
 import type { NodeId } from '../ids.ts';
 import type { PeerRecord } from '../records.ts';
 
@@ -65,15 +65,16 @@ const PORT_IN_USE = [
   /its port (\d+\/\w+(?:, \d+\/\w+)*) is taken/,
 ];
 
-/** Of a slot as the API shows it. */
-export function startCauseOf({
+/** Of a replica's facts, or of a slot as the API shows it. */
+export function replicaCauseOf({
   cause,
   error,
 }: {
-  readonly cause?: StartCause;
+  readonly cause?: ReplicaCause;
   readonly error: string;
-}): StartCause | undefined {
+}): ReplicaCause | undefined {
   if (cause !== undefined) return cause;
+  if (error.startsWith('unhealthy')) return { kind: 'unhealthy' };
   const ports = PORT_IN_USE.map((pattern) => pattern.exec(error)?.[1]).find((found) => found !== undefined);
   if (ports !== undefined) return { kind: 'port-in-use', ports: ports.split(/ or |, /) };
   const [, task, obstacle] = /^waits for (\S+) to (?:start|be healthy|complete)(, but it )?/.exec(error) ?? [];

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import type { EndCause, MoveCause, StartCause } from '../../model/cause.ts';
+import type { EndCause, MoveCause, ReplicaCause } from '../../model/cause.ts';
 import { LastOutput } from '../../model/last-output.ts';
 import { OffsiteCopyView, OffsiteProblems } from '../../model/offsite-views.ts';
 import { Nullable, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
@@ -58,7 +58,7 @@ export const SlotView = Type.Object({
   exitCode: Nullable(Type.Number()),
   restarts: Type.Number(),
   error: Type.String(),
-  cause: CauseView<StartCause>('of the error: image-transfer | image-missing | port-in-use | dependency'),
+  cause: CauseView<ReplicaCause>('of the error: image-transfer | image-missing | unhealthy | port-in-use | dependency'),
   handle: Type.String(),
   fault: Type.Optional(FaultView),
   restore: Type.Optional(RestoreReportView),

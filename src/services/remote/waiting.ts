@@ -7,7 +7,7 @@ import { decodeCbor } from '../../model/cbor.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { nodeId, type TaskId, taskId } from '../../model/ids.ts';
 import type { Transport } from '../../ports/transport.ts';
-import { StartCause } from '../../model/cause.ts';
+import { ReplicaCause } from '../../model/cause.ts';
 
 // Why tasks wait for a machine is kept by the master alone, in memory; any other peer asks it when somebody wants to know.
 
@@ -28,7 +28,7 @@ const Answer = Compile(
           node: Type.String(),
           filter: Type.String(),
           reason: Type.String(),
-          cause: Type.Optional(StartCause),
+          cause: Type.Optional(ReplicaCause),
         }),
       ),
     }),

@@ -404,6 +404,7 @@ describe('health', () => {
     b.stopped(d);
     expect(b.fact()).toMatchObject({ state: 'backoff', restarts: 1 });
     expect(b.fact()?.error).toContain('unhealthy: 2 checks');
+    expect(b.fact()?.cause).toEqual({ kind: 'unhealthy' });
   });
 
   const service = { ...d, spec: { ...d.spec, stack: 'shop', service: 'app' } };

@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { startCauseOf } from '../../../model/released/causes.ts';
+import { replicaCauseOf } from '../../../model/released/causes.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import type { IngressCheck } from '../../network/schemas.ts';
@@ -37,7 +37,7 @@ export class HostPortWatch {
   async check(tasks: readonly ServiceView[], now: number): Promise<void> {
     for (const task of tasks)
       for (const slot of task.slots) {
-        const cause = slot.state === 'running' ? undefined : startCauseOf(slot);
+        const cause = slot.state === 'running' ? undefined : replicaCauseOf(slot);
         if (cause?.kind !== 'port-in-use') continue;
         const key = `${task.name}/${slot.slot}`;
         const phase = slot.state === 'pending' || slot.state === 'failed' ? 'givenUp' : 'retrying';

@@ -8,7 +8,7 @@ import { decodeFrames, encodeFrame, errorOfFrame, FRAME } from '../../../service
 import { note } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { RunStatus } from '../run-schemas.ts';
-import { startCauseOf } from '../../../model/released/causes.ts';
+import { replicaCauseOf } from '../../../model/released/causes.ts';
 
 // The terminal's side of a one-off task. Nothing but the command's own output goes to standard output.
 
@@ -42,7 +42,7 @@ export async function untilStarted(target: RunTarget): Promise<RunStatus> {
     const status = await statusOf(target);
     const { state, message, isStuck } = status;
     if (state !== 'waiting') return status;
-    const cause = startCauseOf({ ...status, error: message });
+    const cause = replicaCauseOf({ ...status, error: message });
     const isShown =
       poll.elapsedMs > QUIET_MS && message !== '' && !(target.quietPull && cause?.kind === 'image-transfer');
     if (isShown && poll.isNew(message)) note(escapeLine(`${target.name}: ${message}`));

@@ -4,7 +4,7 @@ import { escapeLine } from '../../../model/terminal-text.ts';
 import { note, printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
-import { startCauseOf } from '../../../model/released/causes.ts';
+import { replicaCauseOf } from '../../../model/released/causes.ts';
 import { stackRoute } from './project.ts';
 import { checkIngressPorts, HostPortWatch } from './published-ports.ts';
 
@@ -106,7 +106,7 @@ export async function waitForStack(
     await hostPorts.check(open, now);
     const isNeeded = ({ name }: ServiceView): boolean =>
       open.some(({ slots }) =>
-        slots.map(startCauseOf).some((cause) => cause?.kind === 'dependency' && cause.task === name),
+        slots.map(replicaCauseOf).some((cause) => cause?.kind === 'dependency' && cause.task === name),
       );
     const ended = open.find((task) => hasExited(task) && (!mayExit || isNeeded(task)));
     if (ended !== undefined) throw notUp('runtime_failed', ended);
@@ -121,7 +121,7 @@ export async function waitForStack(
 }
 
 const isPulling = ({ slots }: ServiceView): boolean =>
-  slots.some((slot) => startCauseOf(slot)?.kind === 'image-transfer');
+  slots.some((slot) => replicaCauseOf(slot)?.kind === 'image-transfer');
 
 const notUp = (code: 'runtime_failed' | 'timeout', task: ServiceView): TaskOrgError =>
   new TaskOrgError(code, `${task.service || task.name} did not come up: ${describe(task)}`, {

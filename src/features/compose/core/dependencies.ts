@@ -1,5 +1,5 @@
 import type { ClusterState } from '../../../core/state/types.ts';
-import type { StartCause } from '../../../model/cause.ts';
+import type { ReplicaCause } from '../../../model/cause.ts';
 import type { NodeFacts, ReplicaFact } from '../../../model/facts.ts';
 import { isLeftUnhealthy } from '../../../model/first-check.ts';
 import { sameGeneration } from '../../../model/generation.ts';
@@ -19,7 +19,7 @@ export function unmetDependency(
   state: ClusterState,
   facts: Facts,
   dependencies: readonly Dependency[],
-): { readonly reason: string; readonly cause: StartCause } | undefined {
+): { readonly reason: string; readonly cause: ReplicaCause } | undefined {
   for (const { task: name, condition = 'started', required = true } of dependencies) {
     const task = taskNamed(state, name);
     const isMet = (slot: SlotRecord): boolean => task !== undefined && meets(facts, task, slot, condition);

@@ -2,7 +2,7 @@ import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import type { TaskImages } from './task-images.ts';
-import type { StartCause } from '../../../model/cause.ts';
+import type { ReplicaCause } from '../../../model/cause.ts';
 
 export type ImageSource = Pick<TaskImages, 'pin' | 'fetch'>;
 
@@ -16,7 +16,7 @@ export async function prepareImage(
   runtime: Runtime,
   replica: DesiredReplica,
   signal: AbortSignal,
-  onProgress: (words: string, cause: StartCause) => void,
+  onProgress: (words: string, cause: ReplicaCause) => void,
 ): Promise<DesiredReplica> {
   if (images === undefined) return replica;
   let reported = -PROGRESS_STEP_PERCENT;

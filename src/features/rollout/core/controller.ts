@@ -16,6 +16,7 @@ import { heldSlots, MAX_MESSAGE, type Rollout, rollouts } from '../model.ts';
 import { advanceRollout, type Step } from './commands.ts';
 import { putsDataAtRisk, releasedSlots } from './data-risk.ts';
 import { historyOf, revisionOf } from './history.ts';
+import { replicaCauseOf } from '../../../model/released/causes.ts';
 
 // Decides each rollout's next step. Progress is in the records; a new master loses only the timers, and so waits longer.
 
@@ -88,9 +89,9 @@ function judgeReplica(view: View, slot: number): Verdict {
   const isUnhealthy =
     fact?.health === 'unhealthy' && (!outlastsFirstCheck(task.spec) || (fact.hasServed && !isLeftUnhealthy(fact)));
   const isFailing = fact?.state === 'backoff' || fact?.state === 'failed' || isUnhealthy;
-  const cause = fact?.error || (isUnhealthy ? 'unhealthy' : `exited with code ${fact?.exitCode}`);
-  if (isFailing && (cause.startsWith('unhealthy') || elapsed(`failing ${slot}`) >= FAILURE_GRACE_MS))
-    return failure(cause);
+  const hasFailedChecks = isUnhealthy || (fact !== undefined && replicaCauseOf(fact)?.kind === 'unhealthy');
+  if (isFailing && (hasFailedChecks || elapsed(`failing ${slot}`) >= FAILURE_GRACE_MS))
+    return failure(fact?.error || (isUnhealthy ? 'unhealthy' : `exited with code ${fact?.exitCode}`));
   const { stopGraceMs, healthCheck } = task.spec;
   const expectedMs =
     stopGraceMs + policy.monitorMs + (healthCheck ? healthCheck.startPeriodMs + healthCheck.intervalMs : 0);
