@@ -1,4 +1,6 @@
+import { isatty } from 'node:tty';
 import { pino } from 'pino';
+import { readableLogLine } from '../model/log-line.ts';
 import type { Log } from '../ports/log.ts';
 
 /** While the output refuses writes, as on a full disk, lines beyond this are dropped. */
@@ -13,9 +15,11 @@ function standardError(): ReturnType<typeof pino.destination> {
   return output;
 }
 
-/** The agent's log: JSON lines on standard error, so that standard output stays the program's own. */
+/** The agent's log: JSON lines, or readable ones for a terminal. On standard error, so that standard output stays the program's own. */
 export function createAgentLog(level: string, fields: Readonly<Record<string, unknown>>): Log {
-  const logger = pino({ level, base: { ...fields }, timestamp: pino.stdTimeFunctions.isoTime }, standardError());
+  // On a terminal, `fields` would only repeat the machine's name in every line.
+  const format = isatty(2) ? { base: null, hooks: { streamWrite: readableLogLine } } : { base: { ...fields } };
+  const logger = pino({ level, ...format, timestamp: pino.stdTimeFunctions.isoTime }, standardError());
   return {
     error: (f, message) => logger.error(f, message),
     warn: (f, message) => logger.warn(f, message),

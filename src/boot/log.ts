@@ -1,4 +1,6 @@
 import { write, writeSync } from 'node:fs';
+import { isatty } from 'node:tty';
+import { readableLogLine } from '../model/log-line.ts';
 import type { Log } from '../ports/log.ts';
 
 /** While the output takes no writes, lines beyond this are dropped. */
@@ -9,6 +11,8 @@ const MAX_QUEUED_CHARACTERS = 1024 * 1024;
  * which may be a file on a stalled disk.
  */
 export function createBootLog(fd = 2): Log {
+  const isTerminal = isatty(fd);
+  const source = isTerminal ? {} : { pid: process.pid, name: 'boot' };
   let queued = '';
   let isWriting = false;
 
@@ -37,7 +41,8 @@ export function createBootLog(fd = 2): Log {
     (level: number) =>
     (fields: Readonly<Record<string, unknown>>, message: string): void => {
       if (queued.length > MAX_QUEUED_CHARACTERS) return;
-      queued += `${JSON.stringify({ level, time: Date.now(), pid: process.pid, name: 'boot', ...fields, msg: message })}\n`;
+      const line = `${JSON.stringify({ level, time: Date.now(), ...source, ...fields, msg: message })}\n`;
+      queued += isTerminal ? readableLogLine(line) : line;
       sendQueued();
     };
   return { error: at(50), warn: at(40), info: at(30), debug: () => undefined };

@@ -2,6 +2,7 @@
 import { CommanderError } from 'commander';
 import { endWithReader } from '../terminal/help.ts';
 import { createProgram } from './program.ts';
+import { shortHelp } from './short-help.ts';
 import { VERBS } from './verbs.ts';
 
 endWithReader();
@@ -25,6 +26,9 @@ async function defineCommands(typed: string | undefined): Promise<void> {
     for (const [heading, verbs] of Object.entries(VERBS))
       for (const [name, summary] of verbs) program.command(name).summary(summary).helpGroup(`${heading}:`);
     program.commandsGroup('Tools:').helpCommand(true).showHelpAfterError('Hint: task-org --help');
+    if (typed === undefined && process.argv.includes('--all')) program.help();
+    program.outputHelp = (context) =>
+      void process[typeof context === 'object' && context.error ? 'stderr' : 'stdout'].write(shortHelp());
     return;
   }
   for (const define of new Set(await Promise.all(needed.map(([, , load]) => load())))) define(program);

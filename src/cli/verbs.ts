@@ -1,14 +1,17 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../client/api-client.ts';
 
-/** A top-level command: its name, its line in `task-org --help`, and a loader for the function that defines it. */
+/** A top-level command: its name, its line in `task-org help --all`, and a loader for the function that defines it. */
 export type Verb = readonly [name: string, summary: string, load: () => Promise<(program: Command) => void>];
 
 const loadRestores = async () => (await import('../features/restores.ts')).featureRestores;
+const loadUpAndDown = async () => (await import('./commands/up-down.ts')).upAndDownCommands;
 
 /** By help heading. Only the verb that was typed is loaded, so import nothing here statically. */
 export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
   Tasks: [
+    ['up', 'start a Compose project (compose up)', loadUpAndDown],
+    ['down', 'remove a Compose project; its data stays (compose down)', loadUpAndDown],
     [
       'compose',
       'run a Compose project on the cluster',
@@ -139,6 +142,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ['image', 'manage images on all machines', async () => (await import('../features/images/cli.ts')).imageCommands],
   ],
   Cluster: [
+    [
+      'status',
+      'show machines, tasks, data at risk, and what to do next',
+      async () => (await import('./commands/status.ts')).statusCommand,
+    ],
     ['ui', 'open the web page, signed in', async () => (await import('../features/web/cli.ts')).uiCommand],
     ['node', 'manage machines', async () => (await import('./commands/node/index.ts')).nodeCommands],
     [
@@ -209,6 +217,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ],
   ],
   Tools: [
+    [
+      'version',
+      'show the versions of client and peer',
+      async () => (await import('./commands/version.ts')).versionCommand,
+    ],
     [
       'service',
       "run this machine's peer as a service",

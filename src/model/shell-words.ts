@@ -34,6 +34,10 @@ export function shellWords(
   return { ok: true, words };
 }
 
+/** A word as it must be typed in a shell: in quotes only if it needs them. */
+export const quoteWord = (word: string): string =>
+  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
+
 function doubleQuoted(line: string, start: number): { readonly text: string; readonly end: number } | undefined {
   let text = '';
   for (let i = start; i < line.length; i++) {

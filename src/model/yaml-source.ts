@@ -1,5 +1,5 @@
 import type { TSchema } from 'typebox';
-import { type Document, isMap, isScalar, isSeq, LineCounter } from 'yaml';
+import { type Document, isCollection, isMap, isScalar, isSeq, LineCounter } from 'yaml';
 import type { FieldIssue } from './errors.ts';
 import { coerceValue, MAX_DEPTH } from './schema-coerce.ts';
 import { parseBounded, YamlInputError, YamlValueReader } from './yaml-bounded.ts';
@@ -96,6 +96,9 @@ export function readSource(source: string, { file, format, schema, tags }: Sourc
   const errors: SourceError[] = [];
   try {
     for (const document of parseBounded(text, lines)) {
+      const tab = errors.length === 0 ? indentingTab(text, document) : undefined;
+      // The errors that follow from it would only mislead.
+      if (tab !== undefined) return failure(file, [locate(tab, 'Tabs are not allowed as indentation; use spaces')]);
       errors.push(...document.errors.slice(0, MAX_ERRORS - errors.length).map((e) => locate(e.pos[0], e.message)));
       if (errors.length === MAX_ERRORS) break;
       if (errors.length > 0 || isEmpty(document)) continue;
@@ -117,6 +120,14 @@ export function readSource(source: string, { file, format, schema, tags }: Sourc
     );
   }
   return errors.length > 0 ? failure(file, errors) : { ok: true, documents };
+}
+
+/** The offset of a tab that indents the line of a document's first error. JSON may be indented with tabs. */
+function indentingTab(text: string, { errors: [first], contents }: Document): number | undefined {
+  if (first === undefined || (isCollection(contents) && contents.flow)) return undefined;
+  const start = text.lastIndexOf('\n', first.pos[0] - 1) + 1;
+  const indent = /^ *\t/.exec(text.slice(start))?.[0];
+  return indent === undefined ? undefined : start + indent.length - 1;
 }
 
 function failure(file: string | undefined, errors: readonly SourceError[]): Failure {

@@ -1,7 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { ApiClient, resolveTarget } from '../client/api-client.ts';
 import { TaskOrgError } from '../model/errors.ts';
-import { printError } from './output.ts';
+import { printError, setWide } from './output.ts';
 
 export interface GlobalOptions {
   readonly host?: string;
@@ -66,8 +66,14 @@ export function finish(command: Command, path: string): void {
 
 export const collect = (value: string, before: readonly string[]): string[] => [...before, value];
 
+/** Fits the command's tables to a terminal, and adds the flag that turns this off. */
+export const wideOption = (command: Command): Command =>
+  command
+    .option('--wide', 'all columns in full, however narrow the terminal')
+    .hook('preAction', () => setWide(command.opts().wide === true));
+
 export function listOptions(command: Command): Command {
-  return command
+  return wideOption(command)
     .addOption(formatOption('table, or json (one object a line)'))
     .option('-q, --quiet', 'only ids')
     .option('-f, --filter <key=value>', 'filter rows (repeatable)', collect, [])

@@ -1,8 +1,8 @@
 import { TaskOrgError } from '../model/errors.ts';
 import { escapeLine, escapeText } from '../model/terminal-text.ts';
-import { formatTable } from './table.ts';
+import { cutToWidth, fitTable, formatTable, type Priority } from './table.ts';
 
-// What a person sees: Docker-like tables, JSON on request, plain words. No colour, so nothing changes when piped.
+// What a person sees: Docker-like tables, JSON on request, plain words. No colour. Only a terminal gets fewer columns.
 
 export interface ListOptions {
   readonly format?: string;
@@ -15,8 +15,12 @@ export interface ListOptions {
 export interface Column<T> {
   readonly title: string;
   readonly value: (row: T) => string;
-  /** Longest text before it is cut (unless --no-trunc). */
+  /** Longest text before it is cut (unless --no-trunc or --wide). Only a column that has one is cut to fit a terminal. */
   readonly width?: number;
+  /** When a terminal is too narrow. By default the first column is the key, and the others are normal. */
+  readonly priority?: Priority;
+  /** Stands in for other columns, and so appears only in a table that is fitted to a terminal. */
+  readonly isSummary?: boolean;
 }
 
 export interface Listing<T> {
@@ -32,6 +36,8 @@ export interface Listing<T> {
 
 /** Most issues or warnings printed at once. */
 const MAX_LISTED = 20;
+/** Most dropped columns that the hint names. */
+const MAX_HINTED = 3;
 
 export const print = (text: string): void => void process.stdout.write(`${escapeText(text)}\n`);
 export const note = (text: string): void => void process.stderr.write(`${escapeText(text)}\n`);
@@ -101,9 +107,34 @@ export function printList<T extends object>(
     note('warning: no majority is in reach of this peer; what is shown may be out of date');
 }
 
+let layout: 'plain' | 'fitted' | 'wide' = 'plain';
+
+/** For the rest of this process. Only commands that have `--wide` call it, so that no other loses a column. */
+export function setWide(isWide: boolean): void {
+  layout = isWide ? 'wide' : 'fitted';
+}
+
 export function printTable<T>(columns: readonly Column<T>[], items: readonly T[], truncate = true): void {
-  const rows = items.map((row) => columns.map((c) => cut(escapeLine(c.value(row)), truncate ? c.width : undefined)));
-  print(formatTable([columns.map((c) => escapeLine(c.title)), ...rows]));
+  const cuts = truncate && layout !== 'wide';
+  const cell = (c: Column<T>, row: T, mayCut = cuts): string =>
+    cut(escapeLine(c.value(row)), mayCut ? c.width : undefined);
+  // A terminal of unknown size has 0 columns.
+  const width = cuts && layout === 'fitted' && process.stdout.isTTY ? process.stdout.columns : 0;
+  if (!width) {
+    const all = columns.filter((c) => !c.isSummary);
+    print(formatTable([all.map((c) => escapeLine(c.title)), ...items.map((row) => all.map((c) => cell(c, row)))]));
+    return;
+  }
+  const fitted = columns.map((c, i) => {
+    const priority = c.priority ?? (i === 0 ? 'key' : 'normal');
+    const mayCut = c.width !== undefined && priority !== 'key';
+    return { cells: [escapeLine(c.title), ...items.map((row) => cell(c, row, mayCut))], priority, mayCut };
+  });
+  const { text, dropped } = fitTable(fitted, width);
+  print(text);
+  const more = dropped.length > MAX_HINTED ? ` and ${dropped.length - MAX_HINTED} more` : '';
+  if (dropped.length > 0)
+    note(cutToWidth(`Hint: --wide also shows ${dropped.slice(0, MAX_HINTED).join(', ')}${more}`, width));
 }
 
 export function age(epochMs: number | null): string {

@@ -1,4 +1,4 @@
-import { spawnSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -26,4 +26,17 @@ it.skipIf(lacks('program:prlimit'))('lines that the disk refuses are written onc
   });
   closeSync(fd);
   expect([status, JSON.parse(readFileSync(join(dir, 'log'), 'utf8')).msg]).toEqual([0, 'kept']);
+});
+
+it.skipIf(lacks('program:script'))('the agent and its supervisor write readable lines to a terminal', () => {
+  const load = (name: string): string =>
+    `(await import('${new URL(`../../src/${name}/log.ts`, import.meta.url).href}'))`;
+  const PROGRAM = `${load('agent')}.createAgentLog('info', { node: 'a' }).info({ task: 'web' }, 'started');
+    ${load('boot')}.createBootLog().warn({ code: 1 }, 'agent died');`;
+  const env = { ...process.env, NODE: process.execPath, PROGRAM };
+  const screen = execFileSync('script', ['-qec', '"$NODE" --input-type=module -e "$PROGRAM"', '/dev/null'], {
+    env,
+  }).toString();
+  expect(screen).toMatch(/^[\d:]{8} INFO {2}started {2}task=web\r$/m);
+  expect(screen).toMatch(/^[\d:]{8} WARN {2}agent died {2}code=1\r$/m);
 });

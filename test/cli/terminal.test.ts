@@ -1,6 +1,10 @@
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { shortHelp } from '../../src/cli/short-help.ts';
+import { VERBS } from '../../src/cli/verbs.ts';
+import { readableLogLine } from '../../src/model/log-line.ts';
+import { Explanation } from '../../src/terminal/explanation.ts';
 import { logWriter } from '../../src/terminal/log-output.ts';
-import { formatTable } from '../../src/terminal/table.ts';
+import { cutToWidth, type FittedColumn, fitTable, formatTable } from '../../src/terminal/table.ts';
 import { escapeLine, escapeText } from '../../src/model/terminal-text.ts';
 
 it('escapes control characters, and JSON keeps its value', () => {
@@ -27,4 +31,63 @@ it('aligns wide characters', () => {
       ['abc', ''],
     ]),
   ).toBe('A      B\n日本   x\nabc');
+});
+
+const COLUMNS: FittedColumn[] = [
+  { cells: ['ID', '0123456789ab'], priority: 'low', mayCut: false },
+  { cells: ['NAME', 'database'], priority: 'key', mayCut: false },
+  { cells: ['NOTE', ''], priority: 'normal', mayCut: false },
+  { cells: ['ERROR', 'the image was not found'], priority: 'normal', mayCut: true },
+  { cells: ['STATE', 'failed'], priority: 'high', mayCut: false },
+];
+
+it.each([
+  [80, '0123456789ab   database          the image was not found   failed', []],
+  [60, '0123456789ab  database  the image was not found  failed', []],
+  [36, 'database  the image was not…  failed', ['ID']],
+  [33, 'database  failed', ['ERROR', 'ID']],
+  [5, 'database', ['STATE', 'ERROR', 'ID']],
+])('fits a table to %i columns', (width, row, dropped) => {
+  const fitted = fitTable(COLUMNS, width);
+  expect([fitted.text.split('\n')[1], fitted.dropped]).toEqual([row, dropped]);
+});
+
+it('cuts by display width, and between characters', () => {
+  expect([cutToWidth('日本語です', 6), cutToWidth('a😀😀', 4), cutToWidth('abc', 3)]).toEqual(['日本…', 'a😀…', 'abc']);
+});
+
+it('the short help fits 80 by 24, and names every command', () => {
+  const lines = shortHelp().trimEnd().split('\n');
+  expect(lines.length).toBeLessThanOrEqual(24);
+  expect(lines.filter((line) => line.length > 80)).toEqual([]);
+  const names = Object.values(VERBS).flatMap((verbs) => verbs.map(([name]) => name));
+  expect(shortHelp().split(/\s+/)).toEqual(expect.arrayContaining(names));
+});
+
+it("a readable log line escapes users' text", () => {
+  const time = new Date(2026, 0, 1, 8, 5).getTime();
+  const json = JSON.stringify({ level: 40, time, task: 'a\x1b[2J', error: 'no\nway', n: 1, msg: 'failed\x9b' });
+  expect(readableLogLine(json)).toBe(
+    `${String.raw`08:05:00 WARN  failed\u009b  task=a\u001b[2J error="no\nway" n=1`}\n`,
+  );
+});
+
+const CAUSE = 'the program that this task names is not installed on the machine';
+
+it.each([
+  [true, [`web has failed on n1: ${CAUSE}.`, 'closed', '- port refused', 'assigned', '- n1: (as above)']],
+  [
+    false,
+    [`web: failed: ${CAUSE}`, 'closed', `- ${CAUSE}`, '- port refused', 'assigned', '- port refused', `- n1: ${CAUSE}`],
+  ],
+])('explains with terminal=%s', (isTerminal, lines) => {
+  const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
+  onTestFinished(() => write.mockRestore());
+  const out = new Explanation(isTerminal);
+  out.headline('web', `failed: ${CAUSE}`, 'n1');
+  out.entry('closed');
+  for (const text of [CAUSE, 'port refused']) out.detail('- ', text);
+  out.entry('assigned');
+  for (const text of ['port refused', `n1: ${CAUSE}`]) out.detail('- ', text);
+  expect(write.mock.calls.map(([text]) => String(text).trimEnd())).toEqual(lines);
 });

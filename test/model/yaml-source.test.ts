@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { readSingleSource } from '../../src/model/yaml-source.ts';
+import { readSingleSource, readSource } from '../../src/model/yaml-source.ts';
 
 const read = (text: string) => readSingleSource(text, { file: 'a.yaml', schema: {} });
 
@@ -17,4 +17,17 @@ test('adds the file and line of a field to an issue', () => {
     path: 'a[1]',
     message: 'is wrong (a.yaml:4)',
   });
+});
+
+test.each(['a:\n  - x\n\t- y\n  - z\n', 'a: |\n  x\n\ty\nb: 1\n', 'a:\n  b: [x,\n\ty]\n'])(
+  'names only the tab that indents %j',
+  (text) => {
+    expect(readSource(text, {})).toMatchObject({ errors: [{ line: 3, message: expect.stringContaining('Tabs') }] });
+  },
+);
+
+test.each(['{\n\t"a": 1\n\t"b": 2\n}', 'a: |\n  x\n  \ty\nb: [\n'])('does not blame the valid tabs of %j', (text) => {
+  const read = readSource(text, {});
+  expect(read.ok).toBe(false);
+  expect(JSON.stringify(read)).not.toContain('Tabs');
 });

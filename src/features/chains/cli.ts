@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { inputName, readInput } from '../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { clientAction, examples, formatOption, listOptions } from '../../terminal/command.ts';
+import { clientAction, examples, formatOption, listOptions, wideOption } from '../../terminal/command.ts';
 import { type ListOptions, print, printList, printTable } from '../../terminal/output.ts';
 import { Poll } from '../../terminal/poll.ts';
 import { showProgress } from '../../terminal/progress.ts';
@@ -108,9 +108,9 @@ function listCommand(chain: Command): void {
       },
       [
         { title: 'CHAIN', value: (row) => row.name },
-        { title: 'SESSION', value: (row) => row.session || '-' },
+        { title: 'SESSION', priority: 'key', value: (row) => row.session || '-' },
         { title: 'STATE', value: (row) => (row.state === 'running' && !row.healthy ? 'degraded' : row.state) },
-        { title: 'DELIVERY', value: (row) => row.delivery },
+        { title: 'DELIVERY', priority: 'low', value: (row) => row.delivery },
         { title: 'ACCURACY', value: (row) => String(row.accuracy ?? '-') },
         {
           title: 'HANDLERS',
@@ -137,8 +137,7 @@ function definitionCommands(chain: Command): void {
     print(format === 'json' ? JSON.stringify(view) : view.name);
   });
 
-  const plan = chain
-    .command('plan [chain]')
+  const plan = wideOption(chain.command('plan [chain]'))
     .description('show the best plan and why, or which bound cannot be met (exit code 1)')
     .option('-f, --file <path>', 'plan a file instead of a stored chain')
     .addOption(sessionOption())

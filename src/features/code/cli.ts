@@ -1,6 +1,14 @@
 import { writeFile } from 'node:fs/promises';
 import { Argument, type Command, Option } from 'commander';
-import { clientAction, collect, examples, forEachName, formatOption, whole } from '../../terminal/command.ts';
+import {
+  clientAction,
+  collect,
+  examples,
+  forEachName,
+  formatOption,
+  whole,
+  wideOption,
+} from '../../terminal/command.ts';
 import { type Column, note, print, printList, time } from '../../terminal/output.ts';
 import { LANGUAGE_NAMES } from './document.ts';
 import { COMPARISONS, FILE_NAMES, STATUSES, TAR_NAMES } from './model.ts';
@@ -102,22 +110,24 @@ function runCommand(code: Command): void {
 
 const COLUMNS: readonly Column<RunView>[] = [
   { title: 'ID', value: (run) => run.id },
-  { title: 'USER', value: (run) => run.spec.user, width: 20 },
-  { title: 'STATUS', value: (run) => run.status },
+  { title: 'USER', priority: 'low', value: (run) => run.spec.user, width: 20 },
+  { title: 'STATUS', priority: 'high', value: (run) => run.status },
   { title: 'MACHINE', value: (run) => run.node ?? '' },
-  { title: 'SUBMITTED', value: (run) => time(run.submittedAt) },
+  { title: 'SUBMITTED', priority: 'low', value: (run) => time(run.submittedAt) },
   { title: 'RESULT', value: describeRun, width: 72 },
 ];
 
 function searchCommand(code: Command): void {
-  const command = code
-    .command('search')
+  const command = wideOption(code.command('search'))
     .description('list runs by id, user, status and time')
     .option('--id <prefix>', 'start of the id')
     .option('--user <name>', 'only runs of this user')
     .addOption(new Option('--status <status>', 'only runs with this status').choices(STATUSES))
-    .option('--since <time>', 'submitted since an ISO 8601 time, or an age such as 10m')
-    .option('--until <time>', 'submitted up to a time or age')
+    .option(
+      '--since <time>',
+      "submitted since an age such as 10m, or a date; without a zone, a time is the peer's local time and a date alone is 00:00 UTC",
+    )
+    .option('--until <time>', 'submitted up to a time or age, written as for --since')
     .addOption(new Option('--order <order>', 'which come first').choices(['newest', 'oldest']).default('newest'))
     .option('--limit <number>', 'runs per page', whole(1, 500), 50)
     .option('--page <number>', 'page to show', whole(1), 1)

@@ -1,6 +1,6 @@
 import { peerName } from '../../core/state/peer-name.ts';
 import type { ClusterState } from '../../core/state/types.ts';
-import { parseDurationMs } from '../../model/human-units.ts';
+import { parseAgeOrDate, SEARCH_DATES } from '../../model/dates.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { activeRuns, allRuns, executors } from './core/commands.ts';
 import { memoryOf, whyPending } from './core/dispatch.ts';
@@ -49,8 +49,8 @@ export function viewExecutors(state: ClusterState, isAlive: (node: NodeId) => bo
 }
 
 function parseTime(field: string, text: string, now: number): number {
-  const time = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text) : now - (parseDurationMs(text) ?? Number.NaN);
-  if (Number.isNaN(time)) throw invalid(field, 'expected a time such as 2026-01-31T12:00:00Z, or an age such as 10m');
+  const time = parseAgeOrDate(text, now, SEARCH_DATES);
+  if (time === undefined) throw invalid(field, 'expected a time such as 2026-01-31T12:00:00Z, or an age such as 10m');
   return time;
 }
 

@@ -22,7 +22,7 @@ export function resolveCommand(program: Command): void {
       [
         { title: 'NAME', value: (record) => record.name },
         { title: 'TYPE', value: (record) => record.type },
-        { title: 'VALUE', value: (record) => record.value },
+        { title: 'VALUE', priority: 'key', value: (record) => record.value },
         { title: 'SERVER', value: () => result.server },
       ],
       (record) => record.value,

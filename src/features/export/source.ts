@@ -1,12 +1,13 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { ApiClient } from '../../client/api-client.ts';
+import { parseAgeOrDate } from '../../model/dates.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { isStoreUrl } from '../../model/store-location.ts';
 import { NAME_PATTERN } from '../../model/task-spec.ts';
 import type { ObjectStore } from '../../ports/object-store.ts';
 import { hasConnectionOptions, readConnection } from '../../terminal/connection-options.ts';
-import { parsePointInTime } from '../../terminal/point-in-time.ts';
+import { notePointInTime } from '../../terminal/point-in-time.ts';
 import { type ClusterChoice, chooseCluster, describeClusters } from './choose-cluster.ts';
 import { readKeyFile } from './cli/recovery-key-file.ts';
 import type { SourceFlags } from './cli/source-options.ts';
@@ -90,6 +91,7 @@ export async function openSource(
   isForLostCluster = false,
 ): Promise<Source> {
   const at = options.at === undefined ? undefined : timeOf(options.at, Date.now());
+  if (at !== undefined) notePointInTime(`${options.at}`, at);
   const location = await openLocation(client, from, options, openTarget);
   try {
     const own = async (): Promise<string> => (await client.get<{ clusterId: string }>('/v1/version')).clusterId;
@@ -199,16 +201,11 @@ const noKey = (message: string): TaskOrgError =>
 
 /** A snapshot's id is its time. Unlike in `backup restore`, a date alone means the end of that day in UTC, as it always has. */
 export function timeOf(text: string, nowMs: number): number {
-  const full = /^\d{4}-\d\d-\d\d$/.test(text) ? `${text}T23:59:59.999Z` : text;
-  try {
-    return parsePointInTime(full, nowMs);
-  } catch {
-    const at = Date.parse(full);
-    if (!Number.isNaN(at)) return at;
-    throw new TaskOrgError(
-      'invalid_input',
-      `--at ${text}: expected a time such as 2026-05-31T08:00Z, an age such as 2h, or a snapshot's id`,
-      { hint: 'task-org backup exports DIR and task-org offsite snapshots list them' },
-    );
-  }
+  const atMs = parseAgeOrDate(text, nowMs, { day: 'end', dayZone: 'utc', otherForms: /./ });
+  if (atMs !== undefined) return atMs;
+  throw new TaskOrgError(
+    'invalid_input',
+    `--at ${text}: expected a time such as 2026-05-31T08:00Z, an age such as 2h, or a snapshot's id`,
+    { hint: 'task-org backup exports DIR and task-org offsite snapshots list them' },
+  );
 }

@@ -13,7 +13,7 @@ export async function listPending(client: ApiClient, options: ListOptions): Prom
     { items },
     [
       { title: 'ID', value: (n) => (options.trunc === false ? n.id : shortId(n.id)) },
-      { title: 'NAME', value: (n) => n.name },
+      { title: 'NAME', priority: 'key', value: (n) => n.name },
       { title: 'ADDRESS', value: (n) => n.address },
       { title: 'VERSION', value: (n) => n.version },
     ],

@@ -3,9 +3,10 @@ import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { readTextFile } from '../../adapters/host/text-file.ts';
 import { hasCode } from '../../model/errors.ts';
-import { examples, formatOption, whole } from '../../terminal/command.ts';
+import { examples, formatOption } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
 import { note, printList, printWarnings } from '../../terminal/output.ts';
+import { wholeSeconds } from '../../terminal/time-options.ts';
 import type { PackageOffer } from './operations.ts';
 
 const OPERATIONS = [
@@ -70,7 +71,7 @@ export function provisionCommands(cluster: Command): void {
       .addHelpText('after', examples(`task-org cluster ${operation} -f hosts.yaml`))
       .action((options: Options) => provision(operation, options));
     if (operation === 'down') command.option('-y, --yes', 'do not ask for confirmation');
-    else command.option('--timeout <seconds>', 'maximum wait for each machine to become ready', whole(1), 120);
+    else command.option('--timeout <duration>', 'maximum wait for each machine to become ready', wholeSeconds(1), 120);
     if (operation === 'up')
       command
         .option('--install-packages', 'install the system packages that hosts lack, without asking')

@@ -43,10 +43,10 @@ const MESSAGE_WIDTH = 80;
 const COLUMNS: readonly Column<RevisionView>[] = [
   { title: 'REVISION', value: (one) => String(one.revision) },
   { title: 'CREATED', value: (one) => age(one.at) },
-  { title: 'STATUS', value: (one) => one.status },
-  { title: 'IMAGE', value: (one) => one.image, width: 36 },
+  { title: 'STATUS', priority: 'high', value: (one) => one.status },
+  { title: 'IMAGE', priority: 'low', value: (one) => one.image, width: 36 },
   { title: 'CHANGE', value: (one) => one.change, width: 36 },
-  { title: 'KEPT BACKUP', value: (one) => age(one.backups[0]?.at ?? null) },
+  { title: 'KEPT BACKUP', priority: 'low', value: (one) => age(one.backups[0]?.at ?? null) },
   { title: 'MESSAGE', value: (one) => one.message, width: MESSAGE_WIDTH },
 ];
 

@@ -1,9 +1,9 @@
 import { Argument, type Command, Option } from 'commander';
 import { queryString } from '../../client/query-string.ts';
 import { toCsv } from '../../model/csv.ts';
-import { clientAction, examples, whole } from '../../terminal/command.ts';
+import { clientAction, examples, whole, wideOption } from '../../terminal/command.ts';
 import { bytes, printList, printWarnings, time } from '../../terminal/output.ts';
-import { pastTime } from '../../terminal/time-options.ts';
+import { AGE_OR_DATE, pastTime } from '../../terminal/time-options.ts';
 import { MAX_ROWS, TABLES, type Table, type TelemetryPage, type TelemetryQuery } from './schemas.ts';
 
 type Row = Record<string, string | number | null>;
@@ -16,14 +16,13 @@ function show(column: string, value: Row[string] = null): string {
 }
 
 export function telemetryCommand(program: Command): void {
-  const command = program
-    .command('telemetry')
+  const command = wideOption(program.command('telemetry'))
     .description('show the resource usage of machines (sys_info) or replicas (proc_info) over time')
     .addArgument(new Argument('[table]', 'default: sys_info, or proc_info with --task').choices(Object.keys(TABLES)))
     .option('--node <node>', 'only this machine, alive or not')
     .option('--task <task>', 'only this task')
-    .option('--since <when>', 'an age or a date (default: 15m)', pastTime)
-    .option('--until <when>', 'an age or a date (default: now)', pastTime)
+    .option('--since <when>', `${AGE_OR_DATE} (default: 15m)`, pastTime)
+    .option('--until <when>', 'an age or a date, as for --since (default: now)', pastTime)
     .addOption(new Option('--resolution <step>', 'default: the finest that is kept').choices(['raw', '1m', '15m']))
     .option('-n, --limit <rows>', 'only the newest rows', whole(1, MAX_ROWS))
     .addOption(new Option('--format <format>', 'output format').choices(['table', 'json', 'csv']).default('table'))

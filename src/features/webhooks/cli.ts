@@ -15,7 +15,7 @@ interface AddOptions {
 const COLUMNS: Column<WebhookView>[] = [
   { title: 'NAME', value: ({ name }) => name },
   { title: 'RECEIVER', value: ({ origin }) => origin },
-  { title: 'EVENTS', value: ({ events }) => events.join(',') },
+  { title: 'EVENTS', width: Infinity, value: ({ events }) => events.join(',') },
   { title: 'FORMAT', value: ({ format }) => format ?? 'json' },
 ];
 

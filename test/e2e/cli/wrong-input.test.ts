@@ -50,7 +50,8 @@ describe('wrong input', () => {
 
   it('commands have help with examples', async () => {
     const commands = [
-      '',
+      'status',
+      'up',
       'run',
       'apply',
       'ps',
@@ -67,7 +68,8 @@ describe('wrong input', () => {
       'scenario run',
       'completion',
     ];
+    expect(await ok(1, 'help', '--all')).toMatch(/Examples:\n {2}\$ /);
     for (const command of commands)
-      expect(await ok(1, ...command.split(' ').filter(Boolean), '--help'), command).toMatch(/Examples:\n {2}\$ /);
+      expect(await ok(1, ...command.split(' '), '--help'), command).toMatch(/Examples:\n {2}\$ /);
   });
 });

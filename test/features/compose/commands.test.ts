@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest';
 import { dockerBuildFlags } from '../../../src/features/compose/cli/build-command.ts';
 import { selectRows } from '../../../src/features/compose/cli/listings.ts';
-import { formatLine, timeFilter, wantsColor } from '../../../src/features/compose/cli/log-lines.ts';
-import { parseLogTime } from '../../../src/features/compose/cli/log-time.ts';
+import { formatLine, wantsColor } from '../../../src/features/compose/cli/log-lines.ts';
+import { parseLogTime, timeFilter } from '../../../src/terminal/log-window.ts';
 import { publishedAddress } from '../../../src/features/compose/cli/port.ts';
 import type { Replica } from '../../../src/features/compose/cli/replicas.ts';
 import { decimalSize } from '../../../src/features/compose/cli/sizes.ts';

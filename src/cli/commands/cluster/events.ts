@@ -1,20 +1,16 @@
 import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
+import { parseAgeOrDate, SEARCH_DATES } from '../../../model/dates.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { parseDurationMs } from '../../../model/human-units.ts';
 import type { EventView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
 import { print, time } from '../../../terminal/output.ts';
+import { AGE_OR_DATE } from '../../../terminal/time-options.ts';
 
-/** `--since`: a duration back from now ('10m') or a date. */
 function since(text: string | undefined): number {
-  if (text === undefined) return 0;
-  const back = parseDurationMs(text);
-  if (back !== undefined) return Date.now() - back;
-  const at = Date.parse(text);
-  if (Number.isNaN(at))
-    throw new TaskOrgError('invalid_input', `--since ${text}: expected a duration such as 10m, or a date`);
-  return at;
+  const at = text === undefined ? 0 : parseAgeOrDate(text, Date.now(), { ...SEARCH_DATES, otherForms: /./ });
+  if (at !== undefined) return at;
+  throw new TaskOrgError('invalid_input', `--since ${text}: expected a duration such as 10m, or a date`);
 }
 
 export function eventsCommand(program: Command): void {
@@ -22,7 +18,7 @@ export function eventsCommand(program: Command): void {
     .command('events')
     .description('show cluster events')
     .option('-f, --follow', 'follow new events')
-    .option('--since <when>', 'only events since this age or date')
+    .option('--since <when>', `only events since ${AGE_OR_DATE}`)
     .addOption(formatOption('table, or json (one object a line)'));
   command.addHelpText('after', examples('task-org events -f', 'task-org events --since 10m'));
   clientAction(command, async (client, options: { follow?: boolean; since?: string; format?: string }) => {

@@ -3,10 +3,11 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import type { MoveView } from '../../../features/rollout/schemas.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
-import { clientAction, examples, formatOption, whole } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, move } from '../../../terminal/move.ts';
 import { type Column, type Listing, note, printList } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 
 const POLL_MS = 200;
 
@@ -17,11 +18,10 @@ const COLUMNS: readonly Column<MoveView>[] = [
 ];
 
 export function rebalanceCommand(cluster: Command): void {
-  const command = cluster
-    .command('rebalance')
+  const command = wideOption(cluster.command('rebalance'))
     .description('spread replicas evenly, for example onto a machine that has returned')
     .option('--dry-run', 'only list the moves')
-    .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S)
+    .option('--timeout <duration>', 'maximum wait for each move', wholeSeconds(1), MOVE_TIMEOUT_S)
     .addOption(formatOption('with --dry-run: table, or json (one object a line)'));
   command.addHelpText('after', examples('task-org cluster rebalance --dry-run', 'task-org cluster rebalance'));
   clientAction(command, async (client, options: { dryRun?: boolean; timeout: number; format: string }) => {

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { type NetworkStatus, printNetworkSummary } from '../../../features/network/client.ts';
 import { provisionCommands } from '../../../features/provision/cli.ts';
 import type { ClusterView } from '../../../services/api/schemas.ts';
-import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { print, printTable } from '../../../terminal/output.ts';
 import { configureCommand } from './configure.ts';
 import { quorumText, voterNotes } from './quorum-text.ts';
@@ -16,8 +16,7 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
   restoreCommand(cluster);
   rebalanceCommand(cluster);
   configureCommand(cluster);
-  const command = cluster
-    .command('status')
+  const command = wideOption(cluster.command('status'))
     .description('show the master, term, quorum and connectivity between peers')
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org cluster status', 'task-org cluster status --format json'));
@@ -66,6 +65,7 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
         { title: 'STATUS', value: (p) => p.status },
         {
           title: 'SEEN ALIVE BY',
+          width: Infinity,
           value: (p) => seenBy(p, c.peers),
         },
       ],

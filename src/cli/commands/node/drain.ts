@@ -3,9 +3,10 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { NodeView, TaskDetail, TaskView } from '../../../services/api/schemas.ts';
-import { clientAction, examples, whole } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, moveAll, type RunningReplica, runningReplicas } from '../../../terminal/move.ts';
 import { type Listing, print } from '../../../terminal/output.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 
 const pathOf = (node: string): string => `/v1/nodes/${encodeURIComponent(node)}`;
 
@@ -14,7 +15,7 @@ export function drainCommand(node: Command): void {
     .command('drain <node...>')
     .description('move all tasks off a machine and stop scheduling on it; waits for tasks with data')
     .option('-d, --detach', 'do not wait, and copy no data ahead: the master moves what can be moved')
-    .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S)
+    .option('--timeout <duration>', 'maximum wait for each move', wholeSeconds(1), MOVE_TIMEOUT_S)
     .addHelpText('after', examples('task-org node drain node2', 'task-org node drain --detach node2 node3'));
   clientAction(drain, async (client, nodes: string[], options: { detach?: boolean; timeout: number }) => {
     for (const name of nodes) {

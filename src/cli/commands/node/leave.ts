@@ -1,11 +1,12 @@
 import type { Command } from 'commander';
 import type { AdmittedNode } from '../../../features/pairing/schemas.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
-import { clientAction, examples, whole } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { MOVE_TIMEOUT_S } from '../../../terminal/move.ts';
 import { note, print } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 import { moveData } from './drain.ts';
 
 export function leaveCommand(node: Command): void {
@@ -14,7 +15,7 @@ export function leaveCommand(node: Command): void {
     .description("move this machine's tasks away, remove it from the cluster and stop its peer")
     .option('--force', 'do not move tasks first: they are killed, and restart elsewhere from their last backup')
     .option('-y, --yes', 'do not ask for confirmation')
-    .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S)
+    .option('--timeout <duration>', 'maximum wait for each move', wholeSeconds(1), MOVE_TIMEOUT_S)
     .addHelpText('after', examples('task-org node leave'));
   clientAction(
     command,

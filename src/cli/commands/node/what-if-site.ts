@@ -25,13 +25,12 @@ export async function whatIfSite(client: ApiClient, options: { format?: string; 
     printTable<SiteLossView>(
       [
         { title: 'NAME', value: ({ kind, name }) => (kind === 'task' ? name : `${name} (schedule)`) },
-        { title: 'COMES BACK', value: whatComesBack },
+        { title: 'COMES BACK', priority: 'high', value: whatComesBack },
         { title: 'FROM', value: ({ target }) => target ?? '-' },
         { title: 'AS OF', value: ({ dataAt, snapshotAt }) => age(dataAt ?? snapshotAt) || '-' },
-        { title: 'WOULD LOSE', value: whatIsLost },
+        { title: 'WOULD LOSE', width: Infinity, priority: 'high', value: whatIsLost },
       ],
       items,
-      false,
     );
   if (found.unfinishedJobs > 0 && tasks === undefined)
     print(`The job queue would be lost, with ${found.unfinishedJobs} unfinished.`);

@@ -3,7 +3,7 @@ import { tasksOfStack } from '../../../client/stack-tasks.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeView } from '../../../services/api/schemas.ts';
 import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts';
-import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
 import { whatIfSite } from './what-if-site.ts';
 
@@ -49,8 +49,7 @@ function describePlan(plan: NonNullable<WhatIfView['plans']>[number]): string {
 }
 
 export function whatIfCommand(program: Command): void {
-  const command = program
-    .command('what-if [node]')
+  const command = wideOption(program.command('what-if [node]'))
     .description('what would be lost if a machine died now, and where its tasks would run')
     .option('--stack <name>', 'only this stack; without a node, for each machine in turn')
     .option('--site', 'the loss of every machine: what the off-site targets would bring back')
@@ -100,15 +99,16 @@ function printLosses(found: WhatIfView, { format, stack }: Options): void {
     printTable<LossView>(
       [
         { title: 'TASK', value: name },
-        { title: 'WOULD RUN ON', value: (l) => l.runsOn ?? 'nowhere' },
+        { title: 'WOULD RUN ON', priority: 'high', value: (l) => l.runsOn ?? 'nowhere' },
         { title: 'AFTER', value: (l) => (l.expectedMs === null ? '-' : `${(l.expectedMs / 1000).toFixed(0)} s`) },
-        { title: 'ITS DATA', value: (l) => DATA[l.data] ?? l.data },
-        { title: 'AS OF', value: asOf },
-        ...(found.items.some(isReplicated) ? [{ title: 'WOULD LOSE', value: wouldLose }] : []),
-        { title: 'WHY', value: (l) => l.reason },
+        { title: 'ITS DATA', priority: 'high', value: (l) => DATA[l.data] ?? l.data },
+        { title: 'AS OF', priority: 'high', value: asOf },
+        ...(found.items.some(isReplicated)
+          ? [{ title: 'WOULD LOSE', priority: 'high' as const, value: wouldLose }]
+          : []),
+        { title: 'WHY', width: Infinity, value: (l) => l.reason },
       ],
       found.items,
-      false,
     );
   for (const l of found.items) for (const r of l.rejections) print(`  ${name(l)}: ${r}`);
   for (const y of found.yields ?? []) {

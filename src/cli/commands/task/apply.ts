@@ -3,8 +3,9 @@ import { readInput } from '../../../adapters/host/text-file.ts';
 import { applyCompose, isComposeText } from '../../../features/compose/client.ts';
 import { waitForUpdate } from '../../../features/rollout/client.ts';
 import type { ChangeView, SubmitView, TaskView } from '../../../services/api/schemas.ts';
-import { clientAction, examples, whole } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { type Listing, print, printWarnings } from '../../../terminal/output.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 import { readDocuments } from './documents.ts';
 import { waitForTask } from './wait.ts';
 import { isReplicationWarning } from '../../../model/released/error-texts.ts';
@@ -15,7 +16,7 @@ export function applyCommand(program: Command): void {
     .description('create or update tasks from a file, and start those that are stopped')
     .requiredOption('-f, --file <file>', 'task documents in YAML or JSON, or a Compose file; - for standard input')
     .option('--wait', 'return when updates are rolled out and all have run for a second, or ended')
-    .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60);
+    .option('--wait-timeout <duration>', 'timeout for --wait', wholeSeconds(1), 60);
   command.addHelpText(
     'after',
     examples('task-org apply -f web.yaml --wait', 'cat web.yaml db.yaml | task-org apply -f -'),

@@ -6,6 +6,7 @@ import type { NodeView, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, type MoveOptions, move, moveAll, nameOf, runningReplicas } from '../../../terminal/move.ts';
 import { type Listing, note, print } from '../../../terminal/output.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 
 interface Options extends MoveOptions {
   readonly slot?: number;
@@ -23,7 +24,7 @@ export function migrateCommand(program: Command): void {
     .option('--stack <name>', 'the same for all tasks of this stack')
     .option('--memory', 'move memory too (CRIU); restarts the task where that is not possible')
     .option('--without-data', 'also tasks with backup: off, whose volumes stay behind')
-    .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S);
+    .option('--timeout <duration>', 'maximum wait for each move', wholeSeconds(1), MOVE_TIMEOUT_S);
   command.addHelpText(
     'after',
     examples(

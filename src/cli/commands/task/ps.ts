@@ -9,6 +9,7 @@ import { warnOfBackups, warnOfOffsite } from './backup-warnings.ts';
 import { warnOfBranches } from './branch-warnings.ts';
 import { warnOfReplication } from '../../../features/replication/client.ts';
 import { warnOfTaskFaults } from '../fault-warnings.ts';
+import { summarizeData } from './data-risks.ts';
 
 const addressPrefix = (ip: string | undefined): string =>
   ip === undefined ? '' : ip.includes(':') ? `[${ip}]:` : `${ip}:`;
@@ -40,22 +41,29 @@ function replicationOf(task: TaskView): string {
 }
 
 const DATA_COLUMNS: readonly Column<TaskView>[] = [
-  { title: 'RECOVERY POINT', value: recoveryPointOf },
-  { title: 'COPIES', value: ({ data }) => (data === null ? '' : describeCopies(data.copies, data.copiesWanted, '/')) },
-  { title: 'VERIFIED', value: verifiedOf },
+  { title: 'RECOVERY POINT', priority: 'low', value: recoveryPointOf },
+  {
+    title: 'COPIES',
+    priority: 'low',
+    value: ({ data }) => (data === null ? '' : describeCopies(data.copies, data.copiesWanted, '/')),
+  },
+  { title: 'VERIFIED', priority: 'low', value: verifiedOf },
   {
     title: 'BACK IN',
+    priority: 'low',
     value: ({ data }) => (data === null || data.recoveryMs === null ? '' : `${Math.ceil(data.recoveryMs / 1000)} s`),
   },
 ];
 
 const OFFSITE: Column<TaskView> = {
   title: 'OFF-SITE',
+  priority: 'low',
   value: ({ offsite }) => (offsite === undefined ? '' : describeOffsiteCopy(offsite, age)),
 };
 
 const UNPROTECTED: Column<TaskView> = {
   title: 'UNPROTECTED',
+  priority: 'low',
   value: (t) => t.unprotected?.join(', ') ?? '',
   width: 36,
 };
@@ -67,6 +75,7 @@ function updateOf({ update, slots }: TaskView): string {
 
 const BRANCH_COLUMN: Column<TaskView> = {
   title: 'SET ASIDE',
+  priority: 'low',
   value: ({ data }) => (data?.branches ? `${data.branches} branch${data.branches === 1 ? '' : 'es'}` : ''),
 };
 
@@ -89,26 +98,30 @@ export function psCommand(program: Command): void {
     printList(
       listing,
       [
-        { title: 'ID', value: (t) => (options.trunc === false ? t.id : shortId(t.id)) },
-        { title: 'NAME', value: (t) => t.name, width: 32 },
-        { title: 'IMAGE OR COMMAND', value: (t) => t.image || t.command.join(' '), width: 36 },
-        { title: 'NODE', value: (t) => t.node, width: 28 },
+        { title: 'ID', priority: 'low', value: (t) => (options.trunc === false ? t.id : shortId(t.id)) },
+        { title: 'NAME', priority: 'key', value: (t) => t.name, width: 32 },
+        { title: 'IMAGE OR COMMAND', priority: 'low', value: (t) => t.image || t.command.join(' '), width: 36 },
+        { title: 'NODE', priority: 'high', value: (t) => t.node, width: 28 },
         {
           title: 'STATE',
+          priority: 'high',
           value: (t) =>
             t.slots.length > 1
               ? `${t.state} ${t.slots.filter((s) => s.state === 'running').length}/${t.slots.length}`
               : t.state,
         },
-        { title: 'STARTED', value: (t) => age(t.startedAt) },
-        { title: 'GENERATION', value: (t) => t.generation },
+        { title: 'STARTED', priority: 'low', value: (t) => age(t.startedAt) },
+        { title: 'GENERATION', priority: 'low', value: (t) => t.generation },
         ...(listing.items.some(updateOf) ? [{ title: 'UPDATE', value: updateOf }] : []),
-        ...(listing.items.some(replicationOf) ? [{ title: 'REPLICATION', value: replicationOf }] : []),
+        ...(listing.items.some(replicationOf)
+          ? [{ title: 'REPLICATION', priority: 'low' as const, value: replicationOf }]
+          : []),
         ...(listing.items.some((t) => t.data !== null) ? DATA_COLUMNS : []),
         ...(listing.items.some((t) => t.offsite) ? [OFFSITE] : []),
         ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
         ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
-        { title: 'PORTS', value: ports, width: 30 },
+        { title: 'DATA', priority: 'high', value: summarizeData, isSummary: true },
+        { title: 'PORTS', priority: 'high', value: ports, width: 30 },
         { title: 'ERROR', value: (t) => t.error || (t.data?.error ? `backup: ${t.data.error}` : ''), width: 48 },
       ],
       (t) => t.id,

@@ -1,7 +1,8 @@
 import type { Command } from 'commander';
 import type { SubmitView } from '../../../services/api/schemas.ts';
-import { clientAction, examples, whole } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { print } from '../../../terminal/output.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 import { readDocuments } from './documents.ts';
 import { waitForVerdict } from './wait.ts';
 
@@ -11,7 +12,7 @@ export function publishCommand(program: Command): void {
     .description('publish a task on the gossip topic; it is scheduled once there is a master')
     .requiredOption('-f, --file <file>', 'YAML or JSON; - for standard input')
     .option('--wait', 'return when a master has accepted it')
-    .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60);
+    .option('--wait-timeout <duration>', 'timeout for --wait', wholeSeconds(1), 60);
   command.addHelpText('after', examples('task-org publish -f task.yaml', 'task-org publish --wait -f task.yaml'));
   clientAction(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {
     const published: SubmitView[] = [];

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { SubmitView } from '../../../services/api/schemas.ts';
-import { clientAction, collect, examples, pairs, whole } from '../../../terminal/command.ts';
+import { clientAction, collect, examples, pairs } from '../../../terminal/command.ts';
 import { resolveEnvironment } from '../../../terminal/environment.ts';
 import { note, print } from '../../../terminal/output.ts';
 import {
@@ -8,6 +8,7 @@ import {
   type ReplicationOptions,
   replicationDocument,
 } from '../../../features/replication/client.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 import { addContainerOptions, containerDocument } from './container-options.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
 import { addNetworkOptions, type NetworkOptions, networkDocument } from './network-options.ts';
@@ -160,7 +161,7 @@ export function runCommand(program: Command): void {
     .option('--device <path|class>', 'device it needs, e.g. /dev/ttyUSB0 or serial', collect, [])
     .option('--id <id>', 'idempotency key: submitting it twice creates one task')
     .option('--wait', 'return when it has run for a second, or ended')
-    .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60)
+    .option('--wait-timeout <duration>', 'timeout for --wait', wholeSeconds(1), 60)
     .option('-d, --detach', 'accepted for compatibility; tasks always run detached');
   addReplicationOptions(command);
   addNetworkOptions(command);

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import type { NodeView, StatsView } from '../../../services/api/schemas.ts';
-import { clientAction, examples, listOptions, whole } from '../../../terminal/command.ts';
+import { clientAction, examples, listOptions, whole, wideOption } from '../../../terminal/command.ts';
 import {
   bytes,
   type Column,
@@ -16,9 +16,10 @@ const COLUMNS: readonly Column<StatsView>[] = [
   { title: 'TASK', value: (s) => s.task, width: 32 },
   { title: 'SLOT', value: (s) => String(s.slot) },
   { title: 'NODE', value: (s) => s.node, width: 24 },
-  { title: 'CPU', value: (s) => `${(s.cpuCores * 100).toFixed(1)}%` },
+  { title: 'CPU', priority: 'high', value: (s) => `${(s.cpuCores * 100).toFixed(1)}%` },
   {
     title: 'MEM / LIMIT',
+    priority: 'high',
     value: (s) => `${bytes(s.memoryBytes)} / ${s.memoryLimitBytes === null ? '-' : bytes(s.memoryLimitBytes)}`,
   },
   { title: 'NET I/O', value: (s) => `${bytes(s.networkRxBytes)} / ${bytes(s.networkTxBytes)}` },
@@ -70,8 +71,7 @@ export function statsCommand(program: Command): void {
     printList(await client.get<Listing<StatsView>>('/v1/stats'), COLUMNS, (s) => s.task, options),
   );
 
-  const top = program
-    .command('top')
+  const top = wideOption(program.command('top'))
     .description('show live resource usage of machines and tasks')
     .option('-n, --iterations <n>', 'exit after this many refreshes', whole(1));
   top.addHelpText('after', examples('task-org top', 'task-org top -n 1'));

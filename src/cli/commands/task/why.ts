@@ -1,8 +1,9 @@
 import type { Command } from 'commander';
 import { loadJobWhy } from '../../../features/jobs/cli.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
-import type { WhyView } from '../../../services/api/schemas.ts';
+import type { TaskDetail, WhyView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
+import { Explanation } from '../../../terminal/explanation.ts';
 import { printLastOutput } from '../../../terminal/log-output.ts';
 import { print, time } from '../../../terminal/output.ts';
 
@@ -12,6 +13,16 @@ const ifFound = <T>(answer: Promise<T>): Promise<T | undefined> =>
     if (hasCode(error, 'not_found', 'invalid_input')) return undefined;
     throw error;
   });
+
+/** Joins lines of the form `MACHINE: REASON` that differ only in the machine. */
+function groupByReason(rejections: readonly string[]): string[] {
+  const machines = new Map<string, string[]>();
+  for (const line of rejections) {
+    const [machine = '', rest = ''] = line.split(/(: .*)/s);
+    machines.set(rest, [...(machines.get(rest) ?? []), machine]);
+  }
+  return [...machines].map(([rest, names]) => names.join(', ') + rest);
+}
 
 export function whyCommand(program: Command): void {
   const command = program
@@ -37,18 +48,27 @@ export function whyCommand(program: Command): void {
     });
     if (options.format === 'json') return print(JSON.stringify(why));
     const isOfJob = job?.taskIds.includes(why.id) === true;
-    if (job && isOfJob) printJobWhy(task, job);
-    print(`${isOfJob ? 'task ' : ''}${why.name}: ${why.now}`);
-    for (const r of why.rejections) print(`  - ${r}`);
-    for (const line of why.faults ?? []) print(`fault of ${line}`);
-    if (why.backup) print(`backup: ${why.backup}`);
-    for (const line of why.replication ?? []) print(line);
+    const out = new Explanation();
+    if (job && isOfJob) printJobWhy(task, job, out);
+    const view = out.isBrief ? await ifFound(client.get<TaskDetail>(`/v1/tasks/${why.id}`)) : undefined;
+    if (!(out.isBrief && isOfJob && job?.now === why.now))
+      out.headline(`${isOfJob ? 'task ' : ''}${why.name}`, why.now, view?.node);
+    for (const r of out.isBrief ? groupByReason(why.rejections) : why.rejections) out.detail('  - ', r);
+    for (const line of why.faults ?? []) out.detail('fault of ', line);
+    if (why.backup) out.detail('backup: ', why.backup);
+    for (const line of why.replication ?? []) out.detail('', line);
     for (const d of why.decisions) {
-      print(
-        `${time(d.at)}  #${d.index}  ${d.what}${d.node ? ` ${d.what === 'assigned' ? 'to' : 'on'} ${d.node}` : ''}${d.generation ? `, generation ${d.generation}` : ''} (${d.slot < 0 ? 'whole task' : `slot ${d.slot}`}), by ${d.by}`,
-      );
-      if (d.reason) print(`    ${d.reason}`);
-      for (const e of d.evidence) print(`    - ${e}`);
+      // The reason of an acceptance says all that its entry would.
+      if (out.isBrief && d.what === 'accepted') {
+        out.entry(`${time(d.at)}  ${d.reason}`);
+        continue;
+      }
+      const where = `${d.node ? ` ${d.what === 'assigned' ? 'to' : 'on'} ${d.node}` : ''}${d.generation ? `, generation ${d.generation}` : ''}`;
+      const slot = ` (${d.slot < 0 ? 'whole task' : `slot ${d.slot}`})`;
+      if (out.isBrief) out.entry(`${time(d.at)}  ${d.what}${where}${view?.slots.length === 1 ? '' : slot}, by ${d.by}`);
+      else out.entry(`${time(d.at)}  #${d.index}  ${d.what}${where}${slot}, by ${d.by}`);
+      if (d.reason) out.detail('    ', d.reason);
+      for (const e of d.evidence) out.detail('    - ', e);
     }
     if (why.lastOutput && !isOfJob) printLastOutput(`slot ${why.lastOutput.slot}`, why.lastOutput);
   });

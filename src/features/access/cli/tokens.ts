@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import { queryString } from '../../../client/query-string.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import { age, type Column, type ListOptions, note, print, printList, time } from '../../../terminal/output.ts';
-import { lifetimeMs, pastTime } from '../../../terminal/time-options.ts';
+import { AGE_OR_DATE, lifetimeMs, pastTime } from '../../../terminal/time-options.ts';
 import { type ApiTokenView, type AuditEntry, type IssuedToken, ROLES } from '../model.ts';
 
 const TOKEN_COLUMNS: Column<ApiTokenView>[] = [
@@ -10,15 +10,20 @@ const TOKEN_COLUMNS: Column<ApiTokenView>[] = [
     title: key.toUpperCase(),
     value: (row: ApiTokenView) => row[key],
   })),
-  { title: 'CREATED', value: ({ createdAt, createdBy }) => `${age(createdAt)} by ${createdBy}` },
+  { title: 'CREATED', priority: 'low', value: ({ createdAt, createdBy }) => `${age(createdAt)} by ${createdBy}` },
   { title: 'EXPIRES', value: ({ expiresAt }) => (expiresAt === null ? 'never' : time(expiresAt)) },
 ];
 const AUDIT_COLUMNS: Column<AuditEntry>[] = [
   { title: 'TIME', value: ({ at }) => time(at) },
-  { title: 'USER', value: ({ user }) => user },
+  { title: 'USER', priority: 'high', value: ({ user }) => user },
   { title: 'FROM', value: ({ address }) => address },
-  { title: 'REQUEST', value: ({ method, path, subject }) => `${method} ${path} ${subject}`, width: 70 },
-  { title: 'STATUS', value: ({ status }) => String(status) },
+  {
+    title: 'REQUEST',
+    priority: 'high',
+    value: ({ method, path, subject }) => `${method} ${path} ${subject}`,
+    width: 70,
+  },
+  { title: 'STATUS', priority: 'high', value: ({ status }) => String(status) },
 ];
 
 export function apiTokenCommands(program: Command): void {
@@ -55,7 +60,7 @@ export function apiTokenCommands(program: Command): void {
 
 export function auditCommand(program: Command): void {
   const command = listOptions(program.command('audit').description('show who changed what over the network'))
-    .option('--since <when>', 'an age or a date', pastTime)
+    .option('--since <when>', AGE_OR_DATE, pastTime)
     .addHelpText('after', examples('task-org audit --since 1d --filter user=ci'));
   clientAction(command, async (client, options: ListOptions & { since?: number }) =>
     printList<AuditEntry>(

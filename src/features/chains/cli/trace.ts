@@ -2,9 +2,9 @@ import { Argument, type Command, Option } from 'commander';
 import { toCsv } from '../../../model/csv.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
-import { clientAction, whole } from '../../../terminal/command.ts';
+import { clientAction, whole, wideOption } from '../../../terminal/command.ts';
 import { print, printList, printTable, printWarnings } from '../../../terminal/output.ts';
-import { pastTime } from '../../../terminal/time-options.ts';
+import { AGE_OR_DATE, pastTime } from '../../../terminal/time-options.ts';
 import { chainClient } from '../client.ts';
 import { HandlerProcInfo, PacketInfo, type RecordsQuery, type TracedPacket, type TraceView } from '../model/views.ts';
 import { milliseconds, sessionOption } from './options.ts';
@@ -37,7 +37,7 @@ function printWaterfall({ sequence, entry, status, error, attempts, totalMs, ste
       { title: 'LINK (-)', value: (step) => milliseconds(step.linkMs) },
       { title: 'QUEUE (.)', value: (step) => milliseconds(step.queueMs) },
       { title: 'PROCESS (#)', value: (step) => milliseconds(step.processMs) },
-      { title: 'WATERFALL', value: (step) => `|${bar(step, totalMs).padEnd(BAR_WIDTH)}|` },
+      { title: 'WATERFALL', priority: 'high', value: (step) => `|${bar(step, totalMs).padEnd(BAR_WIDTH)}|` },
     ],
     steps,
   );
@@ -71,15 +71,14 @@ function printTrace({ counts, packets, handlers, bottleneck }: TraceView, isSele
 }
 
 export function traceCommand(chain: Command): void {
-  const trace = chain
-    .command('trace <chain>')
+  const trace = wideOption(chain.command('trace <chain>'))
     .description('show a waterfall of the newest packet and the bottleneck, or the rows of a table')
     .addArgument(new Argument('[table]').choices(Object.keys(TABLES)))
     .addOption(sessionOption())
     .option('--sequence <number>', 'only this packet', whole(1))
     .option('-n, --limit <count>', 'newest packets (default: 100), or rows of proc_info', whole(1, 1000))
     .option('--handler <name>', 'with a table: only this handler')
-    .option('--since <when>', 'with a table: an age or a date', pastTime)
+    .option('--since <when>', `with a table: ${AGE_OR_DATE}`, pastTime)
     .addOption(new Option('--format <format>', 'csv needs a table').choices(['table', 'json', 'csv']).default('table'));
   clientAction(
     trace,

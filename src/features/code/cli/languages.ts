@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { examples, formatOption } from '../../../terminal/command.ts';
+import { examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { type Column, printList } from '../../../terminal/output.ts';
 import { LANGUAGE_NAMES, LANGUAGES, presetCommands } from '../document.ts';
 
@@ -8,13 +8,12 @@ const items = LANGUAGE_NAMES.map((name) => ({ name, extensions: LANGUAGES[name].
 const COLUMNS: readonly Column<(typeof items)[number]>[] = [
   { title: 'LANGUAGE', value: ({ name }) => name },
   { title: 'EXTENSIONS', value: ({ extensions }) => extensions.join(' ') },
-  { title: 'COMPILE', value: ({ compile }) => compile ?? '' },
-  { title: 'EXECUTE', value: ({ execute }) => execute },
+  { title: 'COMPILE', width: Infinity, value: ({ compile }) => compile ?? '' },
+  { title: 'EXECUTE', width: Infinity, value: ({ execute }) => execute },
 ];
 
 export function languagesCommand(code: Command): void {
-  code
-    .command('languages')
+  wideOption(code.command('languages'))
     .description('list the language presets, with their commands for a directory')
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText('after', examples('task-org code languages'))

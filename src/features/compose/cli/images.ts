@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { normalizeImage, repositoryOf, shortImageId } from '../../../model/image-reference.ts';
-import { clientAction, formatOption } from '../../../terminal/command.ts';
+import { clientAction, formatOption, wideOption } from '../../../terminal/command.ts';
 import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
 import type { ReplicaImage } from '../../images/client.ts';
 import { listServices } from './replicas.ts';
@@ -11,8 +11,7 @@ export const fetchImages = async (client: ApiClient, stack: string): Promise<rea
   (await client.get<Listing<ReplicaImage>>(`/v1/images/replicas?stack=${encodeURIComponent(stack)}`)).items;
 
 export function imagesCommand(compose: Command): void {
-  const command = compose
-    .command('images [service...]')
+  const command = wideOption(compose.command('images [service...]'))
     .description('list the image that each replica uses')
     .addOption(formatOption('table, or json'))
     .option('-q, --quiet', 'only image ids');

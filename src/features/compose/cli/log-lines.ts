@@ -1,7 +1,6 @@
 import { escapeText } from '../../../model/terminal-text.ts';
-import { parseDate } from './log-time.ts';
 
-// Filters and formats the lines of `compose logs`.
+// Formats the lines of `compose logs`.
 
 const ESC = '\u001b';
 /** Docker's order: cyan, yellow, green, magenta and blue, and then the same in bold. */
@@ -30,26 +29,4 @@ export function formatLine(line: string, { prefix, isTerminal, color }: LineStyl
   if (!isTerminal) return start + line;
   const parts = line.split(COLOR_SEQUENCE).map((part, i) => (i % 2 === 0 ? escapeText(part) : isColored ? part : ''));
   return start + parts.join('') + (isColored && parts.length > 1 ? RESET : '');
-}
-
-export interface TimeWindow {
-  /** Epoch milliseconds. */
-  readonly since?: number;
-  readonly until?: number;
-  readonly timestamps?: boolean;
-}
-
-/** Returns a filter for the timestamped lines of one stream. It gives undefined for a line outside the window. */
-export function timeFilter({ since, until, timestamps }: TimeWindow): (line: string) => string | undefined {
-  let isInside = false;
-  return (line) => {
-    const [stamp = ''] = line.split(' ', 1);
-    const at = parseDate(stamp);
-    // Without a time, it is the rest of a very long line.
-    if (at === undefined) return isInside ? line : undefined;
-    isInside = at >= (since ?? 0) && (!until || at <= until);
-    if (!isInside) return undefined;
-    // The engine repeats the timestamp for every 16 KiB of a line.
-    return timestamps ? line : line.replaceAll(`${stamp} `, '');
-  };
 }

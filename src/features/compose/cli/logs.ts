@@ -7,9 +7,9 @@ import { LIMITS } from '../../../model/limits.ts';
 import { decodeFrames, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
 import { clientAction, whole } from '../../../terminal/command.ts';
 import { printMark } from '../../../terminal/log-output.ts';
+import { addWindowOptions, hasPassed, hasWindow, timeFilter, type TimeWindow } from '../../../terminal/log-window.ts';
 import { printWarnings } from '../../../terminal/output.ts';
-import { formatLine, type LineStyle, type TimeWindow, timeFilter, wantsColor } from './log-lines.ts';
-import { parseLogTime } from './log-time.ts';
+import { formatLine, type LineStyle, wantsColor } from './log-lines.ts';
 import { fetchServices, projectName } from './project.ts';
 import { replicasAt } from './replicas.ts';
 
@@ -28,7 +28,6 @@ const ENDED = ['stopped', 'finished', 'failed'];
 const MAX_LINE = 64 * 1024;
 
 export function logsCommand(compose: Command): void {
-  const time = (text: string): number => parseLogTime(text, Date.now());
   const command = compose
     .command('logs [service...]')
     .description('show the output of services')
@@ -36,12 +35,11 @@ export function logsCommand(compose: Command): void {
     .option('-n, --tail <lines>', 'only the last lines of each replica, or all', (text) =>
       text === 'all' ? text : whole(0, LIMITS.logsTailLines)(text),
     )
-    .option('--since <time>', 'only lines from this time on: an age such as 42m, or 2026-01-31T12:00:00Z', time)
-    .option('--until <time>', 'only lines up to this time', time)
     .option('--index <n>', 'only this replica of one service, from 1', whole(0))
     .option('-t, --timestamps', 'show timestamps')
     .option('--no-color', 'no colours')
     .option('--no-log-prefix', 'leave out the service name');
+  addWindowOptions(command);
   clientAction(command, async (client, services: string[], flags: LogFlags) => {
     if (flags.index && services.length !== 1)
       throw new TaskOrgError('invalid_input', '--index needs exactly one service');
@@ -52,9 +50,6 @@ export function logsCommand(compose: Command): void {
     await showLogs(client, stack, services, { ...flags, follow });
   });
 }
-
-const hasPassed = (at: number | undefined): boolean => !!at && at < Date.now();
-const hasWindow = ({ since, until }: TimeWindow): boolean => !!since || !!until;
 
 /** With `follow`, it picks up replicas that restart or move, and returns once all services have ended. */
 export async function showLogs(

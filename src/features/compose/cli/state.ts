@@ -1,8 +1,9 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { clientAction, whole } from '../../../terminal/command.ts';
+import { clientAction } from '../../../terminal/command.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 import { findProjectName } from '../loader/load-project.ts';
 import type { ServiceChange } from '../service/lifecycle-schemas.ts';
 import { loadOptions, projectName, stackRoute } from './project.ts';
@@ -19,7 +20,11 @@ interface StartFlags {
 }
 
 export const withTimeout = (command: Command): Command =>
-  command.option('-t, --timeout <seconds>', 'kill after this time, instead of stop_grace_period', whole(0, 600));
+  command.option(
+    '-t, --timeout <duration>',
+    'kill after this time, instead of stop_grace_period',
+    wholeSeconds(0, 600),
+  );
 
 export function stateCommands(compose: Command): void {
   const restart = withTimeout(compose.command('restart [service...]'))
@@ -36,7 +41,7 @@ export function stateCommands(compose: Command): void {
     .command('start [service...]')
     .description('start stopped services in dependency order, with edited binds')
     .option('--wait', 'return once they are healthy')
-    .option('--wait-timeout <seconds>', 'give up waiting after this time', whole(0));
+    .option('--wait-timeout <duration>', 'give up waiting after this time', wholeSeconds(0));
   clientAction(begin, (client, services: string[], flags: StartFlags) =>
     start(client, compose, 'start', services, flags),
   );

@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import type { NodeView, StatsView } from '../../../services/api/schemas.ts';
-import { clientAction, formatOption } from '../../../terminal/command.ts';
+import { clientAction, formatOption, wideOption } from '../../../terminal/command.ts';
 import { bytes, type Listing, print, printTable, printWarnings } from '../../../terminal/output.ts';
 import type { ServiceView } from '../schemas.ts';
 import { isRunning, listServices, type Replica, replicasOf } from './replicas.ts';
@@ -33,8 +33,7 @@ interface StatsFlags {
 }
 
 export function statsCommand(compose: Command): void {
-  const command = compose
-    .command('stats [service...]')
+  const command = wideOption(compose.command('stats [service...]'))
     .description('show the resource usage of replicas on all machines, until interrupted')
     .option('-a, --all', 'include replicas that do not run')
     .addOption(formatOption('table, or json (one object a line)'))

@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
-import { clientAction, collect, formatOption, whole } from '../../../terminal/command.ts';
+import { clientAction, collect, formatOption } from '../../../terminal/command.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 import type { UpFlags } from './up-flags.ts';
 import { loadOptions } from './project.ts';
 import { pullOption } from './run-command.ts';
@@ -13,7 +14,7 @@ export function upCommand(compose: Command): void {
     .description('create or update the services, all or none')
     .option('-d, --detach', 'return once the services have started')
     .option('--wait', 'return once they are healthy')
-    .option('--wait-timeout <seconds>', 'give up waiting after this time', whole(1))
+    .option('--wait-timeout <duration>', 'give up waiting after this time', wholeSeconds(1))
     .option('--dry-run', 'print the plan, and whether each mount survives the loss of a machine')
     .option('--build', 'build images even if they exist')
     .option('--no-build', 'build no images')
@@ -24,7 +25,11 @@ export function upCommand(compose: Command): void {
     .option('--no-deps', 'neither start nor wait for the services that the named ones depend on')
     .option('--no-start', 'create or update the services without starting any')
     .option('--scale <service=number>', "replicas, instead of the file's (repeatable)", collect, [])
-    .option('-t, --timeout <seconds>', 'time for containers to stop, instead of stop_grace_period', whole(0, 600))
+    .option(
+      '-t, --timeout <duration>',
+      'time for containers to stop, instead of stop_grace_period',
+      wholeSeconds(0, 600),
+    )
     .addOption(attachedOnly('--abort-on-container-exit', 'stop all services when one exits'))
     .addOption(
       attachedOnly('--abort-on-container-failure', 'stop all services when one fails').conflicts(

@@ -20,7 +20,7 @@ export function lsCommand(image: Command): void {
         { title: 'SIZE', value: (i) => (i.nodes.length === 0 ? '' : bytes(i.sizeBytes)) },
         { title: 'MACHINES', value: (i) => i.nodes.join(', ') || 'none', width: 48 },
         { title: 'USED BY', value: (i) => i.tasks.join(', '), width: 40 },
-        { title: 'PINNED', value: pinnedVersions, width: 72 },
+        { title: 'PINNED', priority: 'low', value: pinnedVersions, width: 72 },
       ],
       (i) => i.image,
       options,

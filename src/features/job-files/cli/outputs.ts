@@ -8,7 +8,7 @@ import type { JobFile } from '../schemas.ts';
 const COLUMNS: readonly Column<JobFile>[] = [
   { title: 'PATH', value: (file) => file.path },
   { title: 'SIZE', value: (file) => (file.kind === 'link' ? 'link' : bytes(file.sizeBytes)) },
-  { title: 'NODES', value: (file) => file.holders.join(',') },
+  { title: 'NODES', width: Infinity, value: (file) => file.holders.join(',') },
 ];
 
 export function outputCommands(job: Command): void {

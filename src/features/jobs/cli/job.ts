@@ -2,17 +2,10 @@ import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatDuration } from '../../../model/human-units.ts';
-import {
-  clientAction,
-  collect,
-  examples,
-  forEachName,
-  formatOption,
-  listOptions,
-  whole,
-} from '../../../terminal/command.ts';
+import { clientAction, collect, examples, forEachName, formatOption, listOptions } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, type MoveOptions, move } from '../../../terminal/move.ts';
 import { age, type Column, type Listing, type ListOptions, print, printList, time } from '../../../terminal/output.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 import type { JobDetail, JobView, ScheduleView } from '../schemas.ts';
 import { logsCommand } from './logs.ts';
 import { duration } from './options.ts';
@@ -71,10 +64,14 @@ function submitCommand(parent: Command, loadShipper: () => Promise<FileShipper>)
 
 const JOB_COLUMNS: readonly Column<JobView>[] = [
   { title: 'NAME', value: (job) => job.name },
-  { title: 'STATE', value: (job) => job.state },
-  { title: 'CPUS', value: (job) => String(Number(job.tasks.reduce((sum, task) => sum + task.cpus, 0).toFixed(2))) },
+  { title: 'STATE', priority: 'high', value: (job) => job.state },
+  {
+    title: 'CPUS',
+    priority: 'low',
+    value: (job) => String(Number(job.tasks.reduce((sum, task) => sum + task.cpus, 0).toFixed(2))),
+  },
   { title: 'NODES', value: (job) => [...new Set(job.tasks.flatMap((task) => task.node ?? []))].join(','), width: 30 },
-  { title: 'ATTEMPTS', value: (job) => String(job.attempts) },
+  { title: 'ATTEMPTS', priority: 'low', value: (job) => String(job.attempts) },
   { title: 'SUBMITTED', value: (job) => age(job.submittedAt) },
   {
     title: 'RAN',
@@ -89,7 +86,7 @@ const JOB_COLUMNS: readonly Column<JobView>[] = [
 const SCHEDULE_COLUMNS: readonly Column<ScheduleView>[] = [
   { title: 'NAME', value: (one) => one.name },
   { title: 'SCHEDULE', value: (one) => one.cron },
-  { title: 'TIME ZONE', value: (one) => one.timezone },
+  { title: 'TIME ZONE', priority: 'low', value: (one) => one.timezone },
   { title: 'NEXT (UTC)', value: (one) => (one.nextAt === null ? 'never' : time(one.nextAt)) },
   { title: 'LAST JOB', value: (one) => one.lastJob ?? '' },
   { title: 'NOTE', value: (one) => one.note, width: 80 },
@@ -169,7 +166,7 @@ export function jobCommands(program: Command, loadShipper: () => Promise<FileShi
     .option('--to <node>', 'any other machine by default')
     .option('--memory', 'keep their memory (CRIU) where possible; otherwise they start again')
     .option('--without-data', 'leave volumes without a backup behind')
-    .option('--timeout <seconds>', 'for each task', whole(1), MOVE_TIMEOUT_S);
+    .option('--timeout <duration>', 'for each task', wholeSeconds(1), MOVE_TIMEOUT_S);
   forEachJob(
     job,
     'rm',

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
+import { Explanation } from '../../../terminal/explanation.ts';
 import { printLastOutput } from '../../../terminal/log-output.ts';
 import { print, time } from '../../../terminal/output.ts';
 import type { JobWhy } from '../schemas.ts';
@@ -9,15 +10,15 @@ import { jobPath } from './requests.ts';
 export const fetchJobWhy = (client: ApiClient, name: string): Promise<JobWhy> => client.get(`${jobPath(name)}/why`);
 
 /** `asked` differs from the job's name if it is an array. */
-export function printJobWhy(asked: string, why: JobWhy): void {
+export function printJobWhy(asked: string, why: JobWhy, out = new Explanation()): void {
   const counts = Object.entries(why.counts).map(([state, count]) => `${count} ${state}`);
   if (asked !== why.name) print(`${asked}: ${counts.join(', ')}`);
-  print(`${why.name}: ${why.now}`);
+  out.headline(why.name, why.now);
   for (const { attempt, outcome, reason, at, machines } of why.attempts) {
     const where = machines.length > 0 ? ` on ${machines.join(', ')}` : '';
     const isInQueue = outcome === 'cancelled' && machines.length === 0;
-    print(`${time(at)}  ${isInQueue ? 'in the queue' : `attempt ${attempt}${where}`}: ${outcome}`);
-    if (reason) print(`    ${reason}`);
+    out.entry(`${time(at)}  ${isInQueue ? 'in the queue' : `attempt ${attempt}${where}`}: ${outcome}`);
+    if (reason) out.detail('    ', reason);
   }
   if (why.runs) print('the command was started more than once in the latest attempt:');
   for (const { task, node, startedAt, ending } of why.runs ?? [])

@@ -1,12 +1,11 @@
 import type { Command } from 'commander';
-import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { print, printTable } from '../../../terminal/output.ts';
 import { printNetworkSummary } from '../client.ts';
 import type { NetworkStatus } from '../views.ts';
 
 export function statusCommand(network: Command): void {
-  const command = network
-    .command('status')
+  const command = wideOption(network.command('status'))
     .description("show the service network's settings, subnets and problems")
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org network status'));

@@ -23,13 +23,17 @@ function describeRun({ runs: [run] }: TargetView): string {
 
 const COLUMNS: Column<TargetView>[] = [
   { title: 'NAME', value: ({ name }) => name },
-  { title: 'URL', value: ({ url }) => url, width: 40 },
+  { title: 'URL', priority: 'low', value: ({ url }) => url, width: 40 },
   { title: 'SCHEDULE', value: describeSchedule },
-  { title: 'STATE', value: ({ state }) => state },
-  { title: 'NEWEST', value: ({ ageMs }) => (ageMs === null ? 'none' : age(Date.now() - ageMs)) },
-  { title: 'SIZE', value: ({ snapshot }) => (snapshot ? bytes(snapshot.sizeBytes) : '') },
-  { title: 'VERIFIED', value: ({ check }) => (check?.problems.length ? 'FAILED' : age(check?.at ?? null)) },
-  { title: 'RUNNING', value: describeRun },
+  { title: 'STATE', priority: 'high', value: ({ state }) => state },
+  { title: 'NEWEST', priority: 'high', value: ({ ageMs }) => (ageMs === null ? 'none' : age(Date.now() - ageMs)) },
+  { title: 'SIZE', priority: 'low', value: ({ snapshot }) => (snapshot ? bytes(snapshot.sizeBytes) : '') },
+  {
+    title: 'VERIFIED',
+    priority: 'high',
+    value: ({ check }) => (check?.problems.length ? 'FAILED' : age(check?.at ?? null)),
+  },
+  { title: 'RUNNING', width: Infinity, value: describeRun },
 ];
 
 const warningsOf = ({ name, runs: [run], lastError, check, snapshot }: TargetView): string[] =>

@@ -1,5 +1,6 @@
 import { createInterface } from 'node:readline';
 import { TaskOrgError } from '../../../model/errors.ts';
+import { quoteWord } from '../../../model/shell-words.ts';
 import { locationUrl, type StoreLocation } from '../../../model/store-location.ts';
 import type { ConnectionOptions } from '../../../terminal/connection-options.ts';
 import { note } from '../../../terminal/output.ts';
@@ -46,8 +47,6 @@ export async function askForKey(): Promise<string> {
   return key;
 }
 
-const quote = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
-
 /** What to keep with the key. Names the files of the credentials, but contains none. */
 export function restoreInstructions(
   location: StoreLocation,
@@ -65,7 +64,7 @@ export function restoreInstructions(
     'rclone-config': options.rcloneConfig,
     'key-file': options.keyFile ?? 'KEY_FILE',
   };
-  const words = Object.entries(flags).flatMap(([flag, value]) => (value ? [`--${flag}`, quote(value)] : []));
+  const words = Object.entries(flags).flatMap(([flag, value]) => (value ? [`--${flag}`, quoteWord(value)] : []));
   const credentials = {
     directory: '',
     s3: 'the S3 access key, which it reads from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY',

@@ -87,11 +87,12 @@ function printSnapshots(
     { title: 'SNAPSHOT', value: ({ id }) => id },
     { title: 'AGE', value: ({ at }) => age(at) },
     { title: 'TASKS', value: ({ tasks }) => String(tasks) },
-    { title: 'IMAGES', value: ({ images }) => String(images) },
+    { title: 'IMAGES', priority: 'low', value: ({ images }) => String(images) },
     { title: 'SIZE', value: ({ sizeBytes }) => bytes(sizeBytes) },
     { title: 'CLUSTER', value: ({ clusterId }) => clusterId ?? '', width: 13 },
     {
       title: 'NOTE',
+      priority: 'high',
       value: ({ isIncomplete, isDamaged }) => (isDamaged ? 'DAMAGED' : isIncomplete ? 'incomplete' : ''),
     },
   ];
@@ -110,7 +111,7 @@ interface ContentRow {
 
 const CONTENT_COLUMNS: Column<ContentRow>[] = [
   { title: 'KIND', value: ({ kind }) => kind },
-  { title: 'NAME', value: ({ name }) => name, width: 60 },
+  { title: 'NAME', priority: 'key', value: ({ name }) => name, width: 60 },
   { title: 'STACK', value: ({ stack }) => stack ?? '' },
   { title: 'FILES', value: ({ files }) => String(files ?? '') },
   { title: 'SIZE', value: ({ sizeBytes }) => (sizeBytes === null ? '' : bytes(sizeBytes)) },

@@ -5,10 +5,11 @@ import { REPLICATED_BACKUP_EVERY_MS, SIZE_SLACK_BYTES } from '../../../model/tas
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { describeProgress } from '../../../services/api/copies-text.ts';
 import type { SlotView, TaskView } from '../../../services/api/schemas.ts';
-import { clientAction, examples, whole } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { bytes, note, print, printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import { addReplicationOptions, type ReplicationOptions, replicationDocument } from './options.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 import { waitForUpdate } from '../../rollout/client.ts';
 import type { ConvertView } from '../routes/convert.ts';
 
@@ -29,7 +30,7 @@ export function convertCommand(volume: Command): void {
     .addOption(new Option('--to <mode>', 'replication afterwards').choices(['sync', 'none']).default('sync'));
   addReplicationOptions(command)
     .option('-d, --detach', 'do not wait for the restart and for the copies to be in sync')
-    .option('--wait-timeout <seconds>', 'give up waiting after this time without progress', whole(1), 600)
+    .option('--wait-timeout <duration>', 'give up waiting after this time without progress', wholeSeconds(1), 600)
     .addHelpText(
       'after',
       examples(

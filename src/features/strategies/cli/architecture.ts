@@ -2,7 +2,15 @@ import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
-import { clientAction, collect, examples, formatOption, listOptions, pairs } from '../../../terminal/command.ts';
+import {
+  clientAction,
+  collect,
+  examples,
+  formatOption,
+  listOptions,
+  pairs,
+  wideOption,
+} from '../../../terminal/command.ts';
 import { type Column, type ListOptions, note, print, printList, printWarnings } from '../../../terminal/output.ts';
 import { architectureClient } from '../client.ts';
 import { ArchitectureDocument } from '../model/documents.ts';
@@ -38,9 +46,9 @@ const describeFiles = (files: DataSetView['deploy']): string =>
   files === null ? '' : `${formatBytes(files.sizeBytes)}, ${files.copies} ${files.copies === 1 ? 'copy' : 'copies'}`;
 const DATA_COLUMNS: Column<DataSetView>[] = [
   { title: 'ARCHITECTURE', value: ({ architecture }) => architecture },
-  { title: 'NAME', value: ({ name }) => name },
-  { title: 'DEPLOY', value: ({ deploy }) => describeFiles(deploy) },
-  { title: 'SERVE', value: ({ serve }) => describeFiles(serve) },
+  { title: 'NAME', priority: 'key', value: ({ name }) => name },
+  { title: 'DEPLOY', width: Infinity, value: ({ deploy }) => describeFiles(deploy) },
+  { title: 'SERVE', width: Infinity, value: ({ serve }) => describeFiles(serve) },
 ];
 
 const MAPPING_COLUMNS: Column<InstanceView['mapping'][number]>[] = [
@@ -49,7 +57,7 @@ const MAPPING_COLUMNS: Column<InstanceView['mapping'][number]>[] = [
   { title: 'PHASE', value: ({ phase }) => phase },
   { title: 'MACHINE', value: ({ node }) => node ?? '' },
   { title: 'STATE', value: ({ state }) => state },
-  { title: 'REASON', value: ({ reason }) => reason },
+  { title: 'REASON', width: Infinity, value: ({ reason }) => reason },
 ];
 
 async function addArchitectures(client: ApiClient, file: string): Promise<void> {
@@ -198,8 +206,7 @@ function statusCommands(group: Command): void {
       );
     if (!online) process.exitCode = 1;
   });
-  const mapping = group
-    .command('mapping <instance>')
+  const mapping = wideOption(group.command('mapping <instance>'))
     .description('show where each entity runs, or would run')
     .addOption(formatOption('table, or json (one object a line)'));
   action(mapping, 'mapping detector', async (api, name: string, options: ListOptions) =>

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { whole } from '../../../terminal/command.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import { showProgress } from '../../../terminal/progress.ts';
+import { wholeSeconds } from '../../../terminal/time-options.ts';
 
 const POLL_MS = 100;
 
@@ -14,7 +14,7 @@ export interface WaitOptions {
 export const waitOptions = (command: Command): Command =>
   command
     .option('-d, --detach', 'return at once')
-    .option('--wait-timeout <seconds>', 'stop waiting after this long', whole(1, 86_400), 300);
+    .option('--wait-timeout <duration>', 'stop waiting after this long', wholeSeconds(1, 86_400), 300);
 
 /** Shows each new text of `pending` until it returns undefined. Giving up leaves the order in force. */
 export async function waitFor(

@@ -24,15 +24,15 @@ function reasonOf({ reason, held, pinned }: BackupView): string {
 export function backupColumns(options: ListOptions): Column<BackupView>[] {
   return [
     { title: 'ID', value: (b) => (options.trunc === false ? b.id : shortId(b.id)) },
-    { title: 'TASK', value: (b) => b.set, width: 32 },
-    { title: 'KIND', value: (b) => (b.newest ? 'newest' : b.kind) },
-    { title: 'AGE', value: (b) => age(b.at) },
-    { title: 'SOURCE', value: (b) => b.source, width: 24 },
-    { title: 'HOLDERS', value: (b) => b.holders.join(','), width: 36 },
-    { title: 'COPIES', value: copiesOf },
-    { title: 'FILES', value: (b) => String(b.files) },
+    { title: 'TASK', priority: 'key', value: (b) => b.set, width: 32 },
+    { title: 'KIND', priority: 'high', value: (b) => (b.newest ? 'newest' : b.kind) },
+    { title: 'AGE', priority: 'high', value: (b) => age(b.at) },
+    { title: 'SOURCE', priority: 'low', value: (b) => b.source, width: 24 },
+    { title: 'HOLDERS', priority: 'low', value: (b) => b.holders.join(','), width: 36 },
+    { title: 'COPIES', priority: 'high', value: copiesOf },
+    { title: 'FILES', priority: 'low', value: (b) => String(b.files) },
     { title: 'SIZE', value: (b) => bytes(b.sizeBytes) },
-    { title: 'NEW', value: (b) => bytes(b.newBytes) },
+    { title: 'NEW', priority: 'low', value: (b) => bytes(b.newBytes) },
     { title: 'LEFT OUT', value: (b) => String(b.leftOut ?? '') },
     { title: 'REASON', value: reasonOf, width: 48 },
   ];

@@ -1,6 +1,7 @@
 import { Argument, type Command } from 'commander';
 import { LIMITS } from '../../../../model/limits.ts';
 import { TIER_NAMES } from '../../../../model/retention.ts';
+import { quoteWord } from '../../../../model/shell-words.ts';
 import type { BackupPolicy } from '../../../../model/task-spec.ts';
 import type { TaskDetail } from '../../../../services/api/schemas.ts';
 import { clientAction, examples, whole } from '../../../../terminal/command.ts';
@@ -19,8 +20,8 @@ interface Flags {
 
 function describe({ everyMs, copies, keep, tiers, powerCutWaitMs, before, after, what }: BackupPolicy): string {
   const hooks = [
-    before.length > 0 ? `before: ${before.join(' ')}` : '',
-    after.length > 0 ? `after: ${after.join(' ')}` : '',
+    before.length > 0 ? `before: ${before.map(quoteWord).join(' ')}` : '',
+    after.length > 0 ? `after: ${after.map(quoteWord).join(' ')}` : '',
   ];
   const words = [
     `every ${everyMs / 1000} s`,
@@ -38,7 +39,7 @@ export function policyCommand(backup: Command): void {
     .command('policy <task>')
     .description("show or change a task's backup policy, without a restart")
     .addArgument(new Argument('[off]', 'stop taking backups; existing ones are kept').choices(['off']))
-    .option('--every <duration>', 'from one backup to the next, 500ms to 1d')
+    .option('--every <duration>', 'from the end of one backup to the start of the next, 500ms to 1d')
     .option('--copies <n>', 'machines that hold them besides the one it runs on', whole(1, 7))
     .option(
       '--keep <n|tiers>',

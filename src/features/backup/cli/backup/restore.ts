@@ -5,7 +5,7 @@ import type { RestoreView, VolumeDetail } from '../../../../services/api/schemas
 import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { age, note, print, shortId, time } from '../../../../terminal/output.ts';
-import { parsePointInTime } from '../../../../terminal/point-in-time.ts';
+import { notePointInTime, parsePointInTime } from '../../../../terminal/point-in-time.ts';
 import { backupAt, backupById } from './select.ts';
 import { restoreStack } from './stack.ts';
 
@@ -45,7 +45,7 @@ export function restoreCommand(backup: Command): void {
     .description('restore a task from a backup (default: the newest); its current data is kept as a branch')
     .option(
       '--at <time>',
-      'the last backup at or before this: an age (10m) or a time (2026-05-31T08:00, local unless it has a zone)',
+      'the last backup at or before this: an age (10m) or a time (2026-05-31T08:00, local unless it has a zone); a date alone is the end of that local day',
     )
     .option(
       '--stack <name>',
@@ -65,6 +65,7 @@ export function restoreCommand(backup: Command): void {
   type Flags = { at?: string; yes?: boolean; stack?: string };
   clientAction(command, (client, task: string | undefined, ids: string[], { at, yes, stack }: Flags) => {
     const atMs = at === undefined ? undefined : parsePointInTime(at, Date.now());
+    if (atMs !== undefined) notePointInTime(`${at}`, atMs);
     if (stack !== undefined)
       return restoreStack(client, stack, { ids: task === undefined ? [] : [task, ...ids], atMs, yes });
     if (task === undefined || ids.length > 1)

@@ -37,7 +37,12 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
       listing,
       [
         { title: 'DATA OF', value: (v) => v.id, width: 32 },
-        { title: 'VOLUMES', value: (v) => v.volumes.map((m) => `${m.name}:${m.path}`).join(','), width: 36 },
+        {
+          title: 'VOLUMES',
+          priority: 'low',
+          value: (v) => v.volumes.map((m) => `${m.name}:${m.path}`).join(','),
+          width: 36,
+        },
         {
           title: 'NODE',
           value: (v) =>
@@ -45,15 +50,20 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
           width: 24,
         },
         { title: 'SIZE', value: (v) => bytes(v.sizeBytes) },
-        ...(listing.items.some(hook.column.value) ? [hook.column] : []),
+        ...(listing.items.some(hook.column.value) ? [{ ...hook.column, priority: 'high' as const }] : []),
         {
           title: 'RECOVERY POINT',
+          priority: 'high',
           value: (v) => (hook.losesNothing(v) ? 'now' : age(v.recoveryPointAt) || 'none'),
         },
-        { title: 'COPIES', value: copiesOf },
-        { title: 'BRANCHES', value: (v) => String(v.branches) },
-        { title: 'VERIFIED', value: (v) => trial(v.verifiedAt, v.verifiedError || (v.comparedError ?? '')) },
-        { title: 'DRILLED', value: (v) => trial(v.drilledAt, v.drilledError) },
+        { title: 'COPIES', priority: 'high', value: copiesOf },
+        { title: 'BRANCHES', priority: 'low', value: (v) => String(v.branches) },
+        {
+          title: 'VERIFIED',
+          priority: 'low',
+          value: (v) => trial(v.verifiedAt, v.verifiedError || (v.comparedError ?? '')),
+        },
+        { title: 'DRILLED', priority: 'low', value: (v) => trial(v.drilledAt, v.drilledError) },
         { title: 'ERROR', value: errorOf, width: 48 },
       ],
       (v) => v.id,

@@ -1,0 +1,134 @@
+import type { Command } from 'commander';
+import { describeFault } from '../../model/machine-faults.ts';
+import { escapeLine } from '../../model/terminal-text.ts';
+import type { ClusterView, NodeView, TaskList, TaskView } from '../../services/api/schemas.ts';
+import { clientAction, examples, formatOption } from '../../terminal/command.ts';
+import { type Listing, print } from '../../terminal/output.ts';
+import { cutToWidth } from '../../terminal/table.ts';
+import { quorumText } from './cluster/quorum-text.ts';
+import { dataRiskOf, hasData } from './task/data-risks.ts';
+
+interface Problem {
+  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'offsite';
+  readonly name: string;
+  readonly problem: string;
+  readonly next: string;
+}
+
+interface Status {
+  /** Without it, the rest may be out of date. */
+  readonly hasQuorum: boolean;
+  readonly master: string | null;
+  /** Counts by status, and by state. */
+  readonly machines: Readonly<Record<string, number>>;
+  readonly tasks: Readonly<Record<string, number>>;
+  /** Counts of tasks. `atRisk` is null if this peer cannot know. */
+  readonly data: { readonly tasks: number; readonly atRisk: number | null };
+  readonly problems: readonly Problem[];
+}
+
+/** Two lines each, on a screen of 24. */
+const MAX_PROBLEMS = 7;
+
+function countEach(words: readonly string[]): Record<string, number> {
+  const counts: Record<string, number> = {};
+  for (const word of words) counts[word] = (counts[word] ?? 0) + 1;
+  return counts;
+}
+
+function clusterProblems(cluster: ClusterView): Problem[] {
+  const { quorum, conflicts, unaccounted } = cluster;
+  return [
+    ...(quorum.ok ? [] : [`quorum: ${quorumText(cluster)}`]),
+    ...conflicts.map(({ peer }) => `${peer} is of another epoch`),
+    ...(unaccounted.length > 0 ? [`exclusive tasks wait for ${unaccounted.join(', ')}`] : []),
+  ].map((problem) => ({ kind: 'cluster', name: '', problem, next: 'task-org cluster status' }));
+}
+
+function machineProblems({ name, status, condition, faults = [] }: NodeView): Problem[] {
+  const about = { kind: 'machine', name, next: `task-org node inspect ${name}` } as const;
+  if (status === 'left') return [];
+  if (status !== 'alive') return [{ ...about, problem: status, next: `on ${name}: task-org doctor` }];
+  if (faults.length > 0) return faults.map((fault) => ({ ...about, problem: describeFault(fault) }));
+  return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
+}
+
+function taskProblems({ name, state, error, update }: TaskView): Problem[] {
+  const about = { kind: 'task', name, next: `task-org why ${name}` } as const;
+  if (state === 'stopped' || state === 'finished') return [];
+  if (state !== 'running' || error) return [{ ...about, problem: error ? `${state}: ${error}` : state }];
+  if (update?.status !== 'failed' && update?.status !== 'paused') return [];
+  return [{ ...about, problem: `update ${update.status}: ${update.message}`, next: `task-org history ${name}` }];
+}
+
+export function statusOf(
+  cluster: ClusterView,
+  nodes: readonly NodeView[],
+  { items, offsiteProblems }: TaskList,
+): Status {
+  const risks = items.flatMap((task): Problem[] => {
+    const risk = dataRiskOf(task);
+    return risk ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next }] : [];
+  });
+  return {
+    hasQuorum: cluster.quorum.ok,
+    master: cluster.masterName,
+    machines: countEach(nodes.map(({ status }) => status)),
+    tasks: countEach(items.map(({ state }) => state)),
+    data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? risks.length : null },
+    problems: [
+      ...clusterProblems(cluster),
+      ...nodes.flatMap(machineProblems),
+      ...risks,
+      ...items.flatMap(taskProblems),
+      ...(offsiteProblems ?? []).map(
+        ({ cause, remedy }): Problem => ({ kind: 'offsite', name: '', problem: cause, next: remedy }),
+      ),
+    ],
+  };
+}
+
+function describeData({ tasks, atRisk }: Status['data']): string {
+  if (atRisk === null) return 'unknown without a quorum';
+  if (tasks === 0) return 'no task has volumes or backups';
+  return `at risk in ${atRisk} of ${tasks} ${tasks === 1 ? 'task' : 'tasks'} with data`;
+}
+
+function printStatus({ hasQuorum, master, machines, tasks, data, problems }: Status): void {
+  const width = (process.stdout.isTTY && process.stdout.columns) || Infinity;
+  const list = (counts: Status['tasks']): string =>
+    Object.entries(counts)
+      .map(([word, count]) => `${count} ${word}`)
+      .join(', ');
+  print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : 'NO QUORUM'}`);
+  print(`Tasks     ${list(tasks) || 'none'}${hasQuorum ? '' : ' (may be out of date)'}`);
+  print(`Data      ${describeData(data)}\n`);
+  for (const { kind, name, problem, next } of problems.slice(0, MAX_PROBLEMS)) {
+    print(cutToWidth(escapeLine(`${kind === 'data' ? 'data of' : kind}${name && ` ${name}`}: ${problem}`), width));
+    print(`  next: ${escapeLine(next)}`);
+  }
+  if (problems.length > MAX_PROBLEMS)
+    print(`and ${problems.length - MAX_PROBLEMS} more: task-org status --format json`);
+  if (problems.length > 0) return;
+  if (machines.alive === 1) print('One machine cannot fail over. To join another: task-org token');
+  else if (list(tasks) === '') print('To start a task: task-org run IMAGE, or task-org up for a Compose project');
+  else print('No problem found. To see what a failure would cost: task-org what-if NODE');
+}
+
+export function statusCommand(program: Command): void {
+  const command = program
+    .command('status')
+    .description('show machines, tasks, data at risk, and what to do next')
+    .addOption(formatOption('table (plain text), or json'))
+    .addHelpText('after', examples('task-org status', 'task-org status --format json'));
+  clientAction(command, async (client, { format }: { format: string }) => {
+    const [cluster, nodes, tasks] = await Promise.all([
+      client.get<ClusterView>('/v1/cluster'),
+      client.get<Listing<NodeView>>('/v1/nodes'),
+      client.get<TaskList>('/v1/tasks?all=true'),
+    ]);
+    const status = statusOf(cluster, nodes.items, tasks);
+    if (format === 'json') print(JSON.stringify(status));
+    else printStatus(status);
+  });
+}

@@ -1,0 +1,68 @@
+import {
+  replicationProblems,
+  summarizeReplication,
+  taskLosesNothing,
+  worstReplication,
+} from '../../../features/replication/text.ts';
+import { describeCopies } from '../../../services/api/copies-text.ts';
+import type { TaskView } from '../../../services/api/schemas.ts';
+import { age } from '../../../terminal/output.ts';
+
+// How well a task's data is protected, in brief: for `status`, and for `ps` on a terminal.
+
+export interface DataRisk {
+  /** For a table's cell. */
+  readonly label: string;
+  readonly problem: string;
+  /** A command that mends or explains it. */
+  readonly next: string;
+}
+
+export const hasData = ({ data, unprotected = [], slots }: TaskView): boolean =>
+  data !== null || unprotected.length > 0 || slots.some(({ replication }) => replication);
+
+/** The most urgent risk, if there is any. */
+export function dataRiskOf(task: TaskView): DataRisk | undefined {
+  const { data, unprotected = [] } = task;
+  const name = task.group ?? task.name;
+  const risk = (label: string, problem: string, next: string): DataRisk => ({
+    label,
+    problem,
+    next: `task-org ${next}`,
+  });
+  if (unprotected.length > 0) {
+    const next = data === null ? `backup policy ${name} --every 10s` : `inspect ${task.name}`;
+    return risk('UNPROTECTED', `no backup of ${unprotected.join(', ')}`, next);
+  }
+  const worst = worstReplication(task);
+  if (worst !== undefined) {
+    const [problem] = task.slots.flatMap(({ replication }) => (replication ? replicationProblems(replication) : []));
+    const isInSync = taskLosesNothing(task) && worst.state === 'in-sync';
+    const summary = summarizeReplication(worst);
+    if (problem !== undefined || !isInSync)
+      return risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`);
+  }
+  if (data === null) return undefined;
+  const failedCheck = data.verifiedError || data.comparedError;
+  const copies = describeCopies(data.copies, data.copiesWanted, '/');
+  if (failedCheck) return risk('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `backup verify ${name}`);
+  if (data.error) return risk('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`);
+  if (data.recoveryPointAt === null && worst === undefined)
+    return risk('NO BACKUP YET', 'no other machine has a backup yet', `backup ls ${name}`);
+  if (data.held?.[0]) return risk('BACKUP HELD', `a backup is held: ${data.held[0].reason}`, `backup ls ${name}`);
+  if (data.drilledError) return risk('DRILL FAILED', `its last drill failed: ${data.drilledError}`, `drill ${name}`);
+  if (data.copies < data.copiesWanted)
+    return risk(`${copies} backup copies`, `its backup has ${copies} copies in reach`, `backup ls ${name}`);
+  if (data.branches > 0)
+    return risk('WRITES SET ASIDE', 'writes were set aside as a branch', `volume branches ${name}`);
+  return undefined;
+}
+
+export function summarizeData(task: TaskView): string {
+  const risk = dataRiskOf(task);
+  if (risk !== undefined) return risk.label;
+  const worst = worstReplication(task);
+  if (worst !== undefined) return summarizeReplication(worst);
+  if (task.data === null) return '-';
+  return `backup ${age(task.data.recoveryPointAt).replace(/ (\w)\w+ ago/, '$1 ago')}`;
+}

@@ -1,0 +1,18 @@
+import type { EventEmitter } from 'node:events';
+import type { Command } from 'commander';
+import { composeCommands } from '../../features/compose/cli.ts';
+
+/** `compose up` and `compose down` as top-level commands, which also take the flags of `compose` itself, such as -f and -p. */
+export function upAndDownCommands(program: Command): void {
+  const root = program.createCommand().copyInheritedSettings(program);
+  composeCommands(root);
+  for (const compose of root.commands)
+    for (const command of compose.commands.filter((one) => ['up', 'down'].includes(one.name()))) {
+      for (const option of compose.options.filter(({ long }) => !command.options.some((own) => own.long === long))) {
+        const event = `option:${option.name()}`;
+        // The action reads them from `compose`. Commander's types leave out that a command is an emitter.
+        command.addOption(option).on(event, (value) => (compose as unknown as EventEmitter).emit(event, value));
+      }
+      program.addCommand(command);
+    }
+}

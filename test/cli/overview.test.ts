@@ -1,0 +1,38 @@
+import { expect, it } from 'vitest';
+import { statusOf } from '../../src/cli/commands/status.ts';
+import { summarizeData } from '../../src/cli/commands/task/data-risks.ts';
+import type { ClusterView, NodeView, TaskList, TaskView } from '../../src/services/api/schemas.ts';
+
+const data = { recoveryPointAt: Date.now() - 150_000, copies: 2, copiesWanted: 2, branches: 0, error: '' };
+const replication = { state: 'in-sync', inSync: ['a', 'b'], copies: 2, catchingUp: [], writesWaiting: '', reason: '' };
+const task = (change: object): TaskView =>
+  ({ name: 'db', state: 'running', error: '', slots: [], data, ...change }) as unknown as TaskView;
+
+it.each([
+  [{}, 'backup 2m ago'],
+  [{ data: null }, '-'],
+  [{ data: null, unprotected: ['/data'] }, 'UNPROTECTED'],
+  [{ data: { ...data, recoveryPointAt: null } }, 'NO BACKUP YET'],
+  [{ data: { ...data, copies: 0 } }, '0/2 backup copies'],
+  [{ data: { ...data, error: 'disk full' } }, 'BACKUP ERROR'],
+  [{ data: { ...data, comparedError: 'differs' } }, 'CHECK FAILED'],
+  [{ slots: [{ replication }] }, 'in sync 2/2'],
+  [{ slots: [{ replication: { ...replication, state: 'degraded', inSync: ['a'] } }] }, 'degraded 1/2'],
+  [{ slots: [{ replication: { ...replication, differingPieces: 1 } }] }, 'REPLICATION ERROR'],
+])('summarizes the data of %j', (change, summary) => expect(summarizeData(task(change))).toBe(summary));
+
+function status(hasQuorum: boolean, machine: string, items: TaskView[]) {
+  const quorum = { ok: hasQuorum, alive: 1, needed: 2 };
+  const cluster = { quorum, voters: ['a', 'b', 'c'], conflicts: [], unaccounted: [] } as unknown as ClusterView;
+  return statusOf(cluster, [{ name: 'b', status: machine } as NodeView], { items } as TaskList);
+}
+
+it('status lists machines, then data, then tasks', () => {
+  expect(status(true, 'alive', [task({})])).toMatchObject({ data: { tasks: 1, atRisk: 0 }, problems: [] });
+  const { problems } = status(true, 'dead', [task({ state: 'lost', data: { ...data, copies: 0 } })]);
+  expect(problems.map(({ kind }) => kind)).toEqual(['machine', 'data', 'task']);
+});
+
+it('status does not call data safe without a quorum', () => {
+  expect(status(false, 'alive', [task({})])).toMatchObject({ data: { atRisk: null }, problems: [{ kind: 'cluster' }] });
+});
