@@ -13,6 +13,7 @@ import { whileNoMaster } from './retry.ts';
 import { attach } from './up-attach.ts';
 import type { UpFlags } from './up-flags.ts';
 import { creationNotices, printNotices } from './up-notices.ts';
+import { stopsOnExit } from './up-overrides.ts';
 import { describeAction, offlinePlan, type Preview, printAllWarnings, printPlan } from './up-plan.ts';
 import { prepare } from './up-prepare.ts';
 import { waitForStack } from './wait.ts';
@@ -87,6 +88,7 @@ export async function up(
       healthy: flags.wait === true,
       mayExit: isAttached,
       quietPull: flags.quietPull,
+      sharesTerminal: stopsOnExit(flags),
       timeoutMs,
       steps: result.steps,
     });

@@ -7,6 +7,7 @@ import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
 import { startCauseOf } from '../../../model/released/causes.ts';
 import { stackRoute } from './project.ts';
 import { checkIngressPorts, HostPortWatch } from './published-ports.ts';
+import { canRedraw, statusLines } from './status-lines.ts';
 
 const POLL_MS = 100;
 /** How long a service may be without a machine, or keep crashing, before the command gives up. */
@@ -30,6 +31,8 @@ interface WaitOptions {
   /** A service that has exited fails the wait only if another one needs it. */
   readonly mayExit?: boolean;
   readonly quietPull?: boolean | undefined;
+  /** The caller prints meanwhile, so lines cannot be updated in place. */
+  readonly sharesTerminal?: boolean;
   readonly timeoutMs?: number | undefined;
   /** Of the deployment that is awaited, to tell its updates from earlier ones. */
   readonly steps?: DeployView['steps'];
@@ -74,20 +77,32 @@ function checkHealth(tasks: readonly ServiceView[], mustBeHealthy: boolean): voi
   }
 }
 
-/** Prints each change of state until the tasks have started or, with `healthy`, pass their checks. Fails if a published port is taken. */
+/**
+ * Waits until the tasks have started or, with `healthy`, pass their checks. Fails if a published port is taken. A terminal shows one
+ * updating line per task; other output gets a line for each change of state.
+ */
 export async function waitForStack(
   client: ApiClient,
   stack: string,
   names: readonly string[],
-  { healthy = false, mayExit = false, quietPull, timeoutMs, steps = [] }: WaitOptions = {},
+  { healthy = false, mayExit = false, quietPull, sharesTerminal, timeoutMs, steps = [] }: WaitOptions = {},
 ): Promise<void> {
   const stuckSince = new Map<string, number>();
   const hostPorts = new HostPortWatch(client, steps);
+  const redraw = !sharesTerminal && canRedraw() ? statusLines() : undefined;
+  const isMuted = (task: ServiceView) => quietPull && isPulling(task);
   for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
     const now = poll.elapsedMs;
-    for (const task of tasks)
-      if (poll.isNew(describe(task), task.name) && !(quietPull && isPulling(task)))
+    redraw?.(
+      tasks.map((task) => ({
+        name: task.service || task.name,
+        text: describe(isMuted(task) ? { ...task, error: '' } : task),
+        isDone: task.progress === 'ready',
+      })),
+    );
+    for (const task of redraw ? [] : tasks)
+      if (poll.isNew(describe(task), task.name) && !isMuted(task))
         note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
     const failed = tasks.filter((task) => hasFailedUpdate(task, steps));
     if (failed.some(isReturning) && !poll.isOverdue) continue;
