@@ -3,6 +3,7 @@ import { type DeployedTask, planMounts } from '../mounts/document.ts';
 import { loadProject } from './loader/load-project.ts';
 import type { ComposeText, StackValue } from './schemas.ts';
 import { remainingTasks } from './translate/groups.ts';
+import { warnAboutMissingNetworks } from './translate/name-warnings.ts';
 import { setProjectReplication } from './translate/replication.ts';
 import { type StackDraft, serviceMounts, translateProject } from './translate/stack.ts';
 import { projectValues } from './translate/values.ts';
@@ -24,6 +25,7 @@ export interface TextStack extends StackDraft {
 export function stackFromText(
   { compose, env, name, profiles, replication, removeOrphans }: ComposeText,
   deployedIn: (stack: string) => readonly DeployedTask[] = () => [],
+  hasNetwork: (name: string) => boolean = () => true,
 ): TextStack {
   const files = new Map([
     ['/compose.yaml', compose],
@@ -38,6 +40,7 @@ export function stackFromText(
     for (const mount of service.volumes ?? [])
       if (project.relativePaths.has(mount.source ?? '')) diagnostics.error(diagnostics.locate(mount), message);
   }
+  warnAboutMissingNetworks(project, hasNetwork);
   setProjectReplication(project, replication);
   const deployed = remainingTasks(project, deployedIn(project.name), removeOrphans);
   const draft = translateProject(project, planMounts({ ...project, deployed }, serviceMounts(project)));

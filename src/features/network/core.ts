@@ -1,4 +1,4 @@
-export { networkCore } from './core/commands.ts';
+export { hasNetwork, networkCore } from './core/commands.ts';
 export {
   type DirectoryInput,
   isReachable,

@@ -1,10 +1,13 @@
+import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { peerProgram } from '../../../src/chaos/scenario/peer-command.ts';
 import { ApiClient } from '../../../src/client/api-client.ts';
 import { waitForStack } from '../../../src/features/compose/cli/wait.ts';
 import type { DeployView } from '../../../src/features/compose/schemas.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // One peer without Docker: stacks of processes run, and Compose services are accepted but stay pending.
 
@@ -89,4 +92,34 @@ it('asks before it leaves behind or deletes the data of a bind', async () => {
   expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [expect.any(String)] });
   expect(await compose('down', '-v', '--yes')).toMatchObject({ code: 0 });
   expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [] });
+});
+
+it('warns of an external network until it is created or a task names it', async () => {
+  const text = (network: string) =>
+    `name: edge\nservices: {a: {image: a, scale: 0, networks: [n]}}\nnetworks: {n: {external: true, name: ${network}}}`;
+  const up = (network: string, ...flags: string[]) =>
+    cluster.cli(1, ['compose', '-f', '-', 'up', '-d', ...flags], text(network));
+  const warnings = async (network: string) => {
+    const pasted = await client.json<DeployView>('POST', '/v1/stacks', { compose: text(network), dryRun: true });
+    return [(await up(network, '--dry-run')).stderr, pasted.warnings.join()].map((all) => all.includes('not exist'));
+  };
+  expect(await warnings('front')).toEqual([true, true]);
+  await client.json('POST', '/v1/networks', { name: 'front' });
+  expect(await warnings('front')).toEqual([false, false]);
+  expect(await up('back')).toMatchObject({
+    code: 0,
+    stderr: expect.stringMatching(/:3: networks.n.external: the network back does not exist.*network create back/),
+  });
+  expect(await warnings('back')).toEqual([false, false]);
+});
+
+it.skipIf(lacks('linux'))('updates one line per service on a terminal, and prints each change to a pipe', async () => {
+  const file = join(cluster.dir, 'waiting.yaml');
+  writeFileSync(file, 'name: tty\nservices: {db: {image: a}, frontend: {image: b}}');
+  const args = ['compose', '-f', file, 'up', '--wait', '--wait-timeout', '1'];
+  const program = [process.execPath, join(dirname(peerProgram()), 'task-org.js'), '--data-dir', cluster.dataDir(1)];
+  const line = `stty cols 40 rows 24; TERM=xterm ${[...program, ...args].join(' ')}`;
+  const shown = spawnSync('script', ['-qefc', line, '/dev/null'], { encoding: 'utf8' }).stdout;
+  expect(shown).toMatch(/db {8}pending.{21}…\r\nfrontend {2}pending.{21}…\r\nError: db did not come up/);
+  expect((await cluster.cli(1, args)).stderr).toMatch(/^db: pending.*\nfrontend: pending/m);
 });

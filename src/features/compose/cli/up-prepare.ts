@@ -1,10 +1,12 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../../model/errors.ts';
+import type { Listing } from '../../../terminal/output.ts';
 import { deployedTasksOf, prepareMounts } from '../../mounts/client.ts';
 import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
 import type { DeployRequest } from '../schemas.ts';
 import { remainingTasks } from '../translate/groups.ts';
+import { warnAboutMissingNetworks } from '../translate/name-warnings.ts';
 import { setProjectReplication } from '../translate/replication.ts';
 import { serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
@@ -14,6 +16,15 @@ import { applyUpFlags } from './up-overrides.ts';
 
 export const readBytes = (path: string): Uint8Array | undefined =>
   existsSync(path) && !statSync(path).isDirectory() ? readFileSync(path) : undefined;
+
+async function checkExternalNetworks(client: ApiClient, project: Project): Promise<void> {
+  if (!Object.values(project.model.networks ?? {}).some(({ external }) => external)) return;
+  const listing = await client.get<Listing<{ name: string }>>('/v1/networks').catch((error: unknown) => {
+    // A dry run works without a peer.
+    if (!hasCode(error, 'unreachable')) throw error;
+  });
+  if (listing) warnAboutMissingNetworks(project, (name) => listing.items.some((one) => one.name === name));
+}
 
 /** Groups depend on the whole project, so it is translated whole even if only some services are deployed. */
 export async function prepare(
@@ -43,6 +54,7 @@ export async function prepare(
   const imports = flags.importBinds ? await planImports(client, current, [...selected.services.keys()], flags) : [];
   const project = { ...current, importedBinds: [...(current.importedBinds ?? []), ...imports.map(({ path }) => path)] };
   const services = serviceMounts(project);
+  await checkExternalNetworks(client, project);
   const deployed = remainingTasks(project, await deployedTasksOf(client, project.name), flags.removeOrphans);
   const mountPlan = await prepareMounts({ ...project, deployed }, services);
   const whole = translateProject(project, mountPlan);

@@ -8,6 +8,7 @@ import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
 import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
+import { hasNetwork } from '../../network/core.ts';
 import { DeploymentId, StackName, stackTasks } from '../model.ts';
 import { ComposeText, DeployRequest, DeployView, StackChange, StackDetail, StackView } from '../schemas.ts';
 import { stackBackupRoutes } from './backups.ts';
@@ -86,9 +87,13 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTran
     '/stacks',
     { schema: { summary: 'Deploy the text of a Compose file that needs no other files', body: ComposeText, response } },
     async ({ body }, reply): Promise<DeployView> => {
-      const { name, tasks, services, values, warnings, mounts, holdings } = (
-        await import('../document.ts')
-      ).stackFromText(body, (stack) => deployedTasks(stackTasks(api.driver.peer.state(), stack)));
+      const { stackFromText } = await import('../document.ts');
+      const state = api.driver.peer.state();
+      const { name, tasks, services, values, warnings, mounts, holdings } = stackFromText(
+        body,
+        (stack) => deployedTasks(stackTasks(state, stack)),
+        (network) => hasNetwork(state, network),
+      );
       const request = {
         ...body,
         tasks: tasks.map(({ document }) => document),

@@ -28,3 +28,15 @@ function hasName({ allServices }: Project, name: string, alias: string): boolean
     [...allServices.values()].some(({ links }) => links?.includes(`${name}:${alias}`))
   );
 }
+
+/** Docker refuses these. Here a task creates a network by naming it, and deployed projects rely on that. */
+export function warnAboutMissingNetworks({ model, diagnostics }: Project, exists: (name: string) => boolean): void {
+  for (const [key, network] of Object.entries(model.networks ?? {})) {
+    const { external, name = key } = network;
+    if (external && !exists(name))
+      diagnostics.warn(
+        diagnostics.locate(network, 'external'),
+        `the network ${name} does not exist, so this project will be alone in it; check the name with task-org network ls, or run task-org network create ${name}`,
+      );
+  }
+}

@@ -104,6 +104,12 @@ function findTask(state: ClusterState, matches: (spec: TaskSpec, id: TaskId) => 
     .sort()[0];
 }
 
+/** Whether it is built in, was created, or is named by a task. */
+export const hasNetwork = (state: ClusterState, name: string): boolean =>
+  BUILT_IN_NETWORKS.includes(name) ||
+  networks.get(state, name) !== undefined ||
+  findTask(state, (spec) => networksOf(spec).some((network) => network.name === name)) !== undefined;
+
 export const createNetwork = defineCommand({
   name: 'network.create',
   since: 8,
