@@ -135,8 +135,9 @@ test.skipIf(lacks('soak'))("no packet is lost when the agent of a handler's mach
 
 test('profiles the variants that start, and plans with their times', async () => {
   const variants = {
-    slow: { accuracy: 0.9, env: { DELAY_MS: 150 } },
+    slow: { accuracy: 0.9, env: { TAG: 's', DELAY_MS: 150 } },
     broken: { accuracy: 0.1, command: ['/no/such/program'] },
+    picky: { accuracy: 0.2, env: { TAG: 'p' } },
   };
   const document: ChainDocument = {
     name: 'timed',
@@ -145,12 +146,15 @@ test('profiles the variants that start, and plans with their times', async () =>
   };
   await chains.apply(document);
   const warnings: unknown[] = [];
-  const rows = await chains.profile('timed', text('x'), {
+  const rows = await chains.profile('timed', text('reject:p'), {
     count: 1,
     onEvent: ({ warning }) => warning && warnings.push(warning),
   });
-  expect(rows).toMatchObject([{ variant: 'slow', outputBytes: 2 }]);
-  expect(warnings).toEqual([expect.stringMatching(/only \(broken\).*did not start/)]);
+  expect(rows).toMatchObject([{ variant: 'slow', outputBytes: 10 }]);
+  expect(warnings).toEqual([
+    expect.stringMatching(/only \(broken\).*did not start/),
+    expect.stringMatching(/only \(picky\).*status 400/),
+  ]);
   await expect(chains.start('timed')).rejects.toThrow(/latency bound of 100 ms cannot be met/);
   await chains.remove('timed');
   expect((await cluster.tasks(1)).filter(({ name }) => name.startsWith('timed'))).toEqual([]);

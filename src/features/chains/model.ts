@@ -191,6 +191,13 @@ export const Stage = Type.Object(
 export type Stage = Static<typeof Stage>;
 const Stages = Type.Array(Stage, { maxItems: CHAIN_LIMITS.handlers });
 
+/** The records version from which sessions and failed packets name the handler at fault in a field. */
+export const TYPED_FAILURES_VERSION = 10;
+
+/** A variant whose replicas did not become ready. */
+export const StartFailure = Type.Object({ handler: HandlerName, variant: VariantName }, CLOSED);
+export type StartFailure = Static<typeof StartFailure>;
+
 export const SessionState = Type.Enum(['initialized', 'starting', 'running', 'stopped', 'failed']);
 export type SessionState = Static<typeof SessionState>;
 
@@ -201,6 +208,8 @@ export const SessionRecord = Type.Object(
     state: SessionState,
     /** Why it is in that state, or the reason for the latest plan. */
     message: Str(1024),
+    /** Set if that is the reason in `message`. From records version 10; read it with `startFailureOf`. */
+    startFailure: Type.Optional(StartFailure),
     /** The log index of the last change. A decision about an older version is refused. */
     version: Whole(),
     updatedAt: WallSchema,

@@ -61,7 +61,7 @@ class Bed {
 const result = ({ id, packet }: Send): EntryEvent => ({ type: 'result', id, packet, spans: [] });
 const failure = ({ id }: Send, cause: Failure['cause']): EntryEvent => ({
   type: 'failure',
-  failure: { kind: 'failure', id, cause, message: cause, spans: [] },
+  failure: { kind: 'failure', id, cause, message: cause, handler: 'a', spans: [] },
 });
 
 test('10,000 packets get one result each although answers are lost, late and repeated', () => {
@@ -90,6 +90,16 @@ test('a packet fails after crashing a handler twice on its own', () => {
   bed.run(1000);
   expect(isolated).toEqual([false, true, true]);
   expect(bed.outcomes).toMatchObject([{ status: 'failed', cause: 'crashed', attempts: 3 }]);
+});
+
+test.each([
+  ['retry', 'rejected', 'failed'],
+  ['drop', 'unavailable', 'dropped'],
+] as const)('in %s mode, a packet that is %s names its handler', (delivery, cause, status) => {
+  const bed = new Bed({ delivery }, (send) => bed.after(10, failure(send, cause)));
+  bed.submit('x');
+  bed.run(20);
+  expect(bed.outcomes).toMatchObject([{ status, handler: 'a' }]);
 });
 
 test('without a route, packets wait for the timeout and then say why', () => {

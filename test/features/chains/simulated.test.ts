@@ -162,6 +162,7 @@ test('a partial start rolls back, also under a new master', () => {
   world.leader()?.powerOff();
   wait(15_000);
   expect(session()).toMatchObject({ state: 'failed', message: expect.stringMatching(/handler bad .*did not start/) });
+  expect(session()?.startFailure).toEqual({ handler: 'bad', variant: 'default' });
   expect([running(), peer().state().tasks.size]).toEqual([[], 0]);
 });
 
@@ -174,6 +175,18 @@ test('an update that does not start leaves the old handler serving', () => {
   run({ handlers: { only: { command: 'old' } } });
   wait(5000);
   expect([running(), starts.filter((word) => word === 'old')]).toEqual([['old'], ['old']]);
+});
+
+test('a session names the variant that did not start, until its next plan has another reason', () => {
+  const { run, until, status, session } = simulation('start-failure');
+  run({ handlers: { only: { command: 'old' } } });
+  until(() => status().healthy);
+  run({ handlers: { only: { command: 'bad' } } });
+  until(() => session()?.startFailure);
+  expect(session()?.startFailure).toEqual({ handler: 'only', variant: 'default' });
+  run({ handlers: { only: { command: 'new' } } });
+  until(() => session()?.stages[0]?.started);
+  expect(session()).not.toHaveProperty('startFailure');
 });
 
 test('after a failed update, the view names the variant that serves, and its accuracy', () => {

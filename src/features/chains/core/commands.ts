@@ -24,7 +24,7 @@ import {
 } from '../model.ts';
 import { otherPortOwner } from './ports.ts';
 import { chains, links, sessionKey, sessionOf, sessions, sessionsOf, variantDigest } from './records.ts';
-import { deployPlan, endSession, putSession, removeStages } from './stages.ts';
+import { deployPlan, endSession, putSession, removeStages, withMessage } from './stages.ts';
 
 // What users and other features ask for. Each function checks everything before it changes anything.
 
@@ -113,7 +113,7 @@ export function startSession(
     state: 'starting',
     ...(expiresAt !== undefined && { expiresAt }),
   };
-  if (plan) return deployPlan(change, session, plan, [], '');
+  if (plan) return deployPlan(change, session, plan, []);
   putSession(change, session, 'starting');
   return OK;
 }
@@ -123,7 +123,7 @@ export function stopSession(change: Change, chain: string, name = DEFAULT_SESSIO
   const session = sessionOf(change.state, chain, name);
   if (session === undefined) return chains.get(change.state, chain) ? noSession(name) : noChain(chain);
   if (!isActive(session)) return refused('refused', `session ${name} is ${session.state}, so there is nothing to stop`);
-  endSession(change, session, 'stopped', '');
+  endSession(change, withMessage(session, ''), 'stopped');
   return OK;
 }
 

@@ -1,11 +1,20 @@
 import type { ControllerContext, ControllerResult, LeaderController } from '../../../core/peer/controllers.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command } from '../../../model/commands.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../../model/ids.ts';
 import { hashText } from '../../../model/rendezvous.ts';
-import { CHAIN_LIMITS, type ChainRecord, isActive, type SessionRecord, type Stage } from '../model.ts';
+import {
+  CHAIN_LIMITS,
+  type ChainRecord,
+  isActive,
+  type SessionRecord,
+  type Stage,
+  type StartFailure,
+  TYPED_FAILURES_VERSION,
+} from '../model.ts';
 import { QUICK_STEPS } from './allocator.ts';
 import { deleteSessionCommand } from './commands.ts';
 import { MachineHistory } from './machine-history.ts';
@@ -14,7 +23,7 @@ import { planInput } from './problem.ts';
 import { chains, sessions, variantDigest } from './records.ts';
 import { adoptStep, deployStep } from './replan.ts';
 import { advanceSession, isOrphan, removeOrphans, type Step } from './stages.ts';
-import { brokenReplica, didNotStart, readyCount } from './status.ts';
+import { brokenReplica, readyCount } from './status.ts';
 
 // Takes each active session from its plan to running tasks, and plans again when machines come or go. It decides from the records
 // and facts alone, so a new master continues where the last one stopped; only its timers start again.
@@ -41,6 +50,11 @@ interface Watch {
   nextRepairAt: number;
   nextReviewAt: number;
   faultySince?: number;
+}
+
+interface Fault {
+  readonly reason: string;
+  readonly startFailure?: StartFailure;
 }
 
 class SessionController {
@@ -120,12 +134,12 @@ class SessionController {
     const faults = session.stages.flatMap((stage) => this.#faultOf(ctx, chain, stage, unreadySince, now) ?? []);
     const [fault] = faults;
     if (fault !== undefined && (session.state === 'starting' || session.expiresAt !== undefined))
-      return { type: 'roll-back', reason: `${fault}; all its tasks were removed` };
+      return { type: 'roll-back', ...fault, reason: `${fault.reason}; all its tasks were removed` };
     const isOutdated = session.plan.revision !== chain.revision && session.expiresAt === undefined;
     if (fault !== undefined || isOutdated) {
       if (!mayPlan || now < watch.nextRepairAt || this.#awaitsLog(ctx, watch, now)) return undefined;
       watch.nextRepairAt = now + REPAIR_EVERY_MS;
-      return this.#repair(ctx, chain, session, fault ?? 'the chain or its measurements changed', now);
+      return this.#repair(ctx, chain, session, fault ?? { reason: 'the chain or its measurements changed' }, now);
     }
     if (session.stages.some(({ task }) => unreadySince.has(task))) return undefined;
     if (session.state === 'starting' || session.isUnrepaired || session.stages.some(({ started }) => !started))
@@ -162,16 +176,16 @@ class SessionController {
     stage: Stage,
     unreadySince: ReadonlyMap<string, number>,
     now: MonoMs,
-  ): string | undefined {
+  ): Fault | undefined {
     const machine = peerName(ctx.state, stage.node);
     const condition = ctx.condition(stage.node);
-    if (condition.kind === 'lost') return `machine ${machine} of handler ${stage.handler} ${condition.why}`;
+    if (condition.kind === 'lost') return { reason: `machine ${machine} of handler ${stage.handler} ${condition.why}` };
     const peer = ctx.state.peers.get(stage.node);
     if (peer?.availability === 'drain' || peer?.maintenance === 'shutdown')
-      return `machine ${machine} of handler ${stage.handler} is being drained`;
+      return { reason: `machine ${machine} of handler ${stage.handler} is being drained` };
     const task = taskNamed(ctx.state, stage.task);
     if (task?.desired !== 'running' || task.spec.replicas !== stage.replicas)
-      return `task ${stage.task} was stopped, scaled or removed`;
+      return { reason: `task ${stage.task} was stopped, scaled or removed` };
     const since = unreadySince.get(stage.task);
     if (since === undefined) return undefined;
     const broken = brokenReplica(ctx, stage);
@@ -182,8 +196,12 @@ class SessionController {
     if (cause === undefined) return undefined;
     this.#causes.set(stage.task, cause);
     this.#history.recordFailure(`${spec.name} ${stage.digest}`, stage, `did not start: ${cause}`, now);
-    const text = `${didNotStart(stage)} on ${machine}: ${cause}`;
-    return `${text.slice(0, 800)} (see task-org logs ${stage.task})`;
+    const { handler, variant } = stage;
+    const text = `handler ${handler} (${variant}) did not start on ${machine}: ${cause}`;
+    return {
+      reason: `${text.slice(0, 800)} (see task-org logs ${stage.task})`,
+      ...(clusterSupports(ctx.state, TYPED_FAILURES_VERSION) && { startFailure: { handler, variant } }),
+    };
   }
 
   /** With `stableOnly`, machines that came up lately are left out, except those that the session uses. */
@@ -212,14 +230,15 @@ class SessionController {
     return adoptStep(ctx, chain, session, result);
   }
 
-  #repair(ctx: ControllerContext, chain: ChainRecord, session: SessionRecord, reason: string, now: MonoMs) {
+  #repair(ctx: ControllerContext, chain: ChainRecord, session: SessionRecord, fault: Fault, now: MonoMs) {
+    const { reason, ...cause } = fault;
     const search = (stableOnly: boolean): PlanResult =>
       makePlan(this.#input(ctx, chain, session, now, stableOnly), QUICK_STEPS);
     const preferred = search(true);
     const { plan, problem } = preferred.plan?.meetsBounds ? preferred : search(false);
-    if (plan) return deployStep(ctx, chain, session, plan, reason);
+    if (plan) return { ...deployStep(ctx, chain, session, plan, reason), ...cause };
     const message = `${reason}, and ${problem}`.slice(0, 1024);
-    return message === session.message ? undefined : ({ type: 'report', message } as const);
+    return message === session.message ? undefined : ({ type: 'report', message, ...cause } as const);
   }
 
   #review(ctx: ControllerContext, chain: ChainRecord, session: SessionRecord, key: string, now: MonoMs) {

@@ -31,6 +31,8 @@ export type EntryEvent =
 export interface Outcome extends PacketResult {
   readonly waitMs: number;
   readonly spans: readonly Span[];
+  /** Where it failed; read it with `failedHandlerOf`. */
+  readonly handler?: string | undefined;
 }
 
 export type EntryEffect =
@@ -161,18 +163,18 @@ export class Entry {
     else if (queuedMs < targetMs && this.#open.size >= capacity + Math.floor(this.#slack)) this.#slack += step;
   }
 
-  #onFailure({ id, cause, message, spans }: Failure, ctx: EntryContext, now: number): void {
+  #onFailure({ id, cause, message, handler, spans }: Failure, ctx: EntryContext, now: number): void {
     const pending = this.#byId.get(id);
     if (pending?.route === undefined || pending.ids.at(-1) !== id) return;
-    if (cause === 'unavailable' || cause === 'stale') this.#lose(pending, message, ctx, now);
+    if (cause === 'unavailable' || cause === 'stale') this.#lose(pending, message, ctx, now, handler);
     else if (cause === 'interrupted' || (cause === 'crashed' && ++pending.crashes < MAX_CRASHES)) {
       pending.isolate = true;
       this.#retry(pending, now);
-    } else this.#settle(pending, now, { status: 'failed', cause, error: message, spans });
+    } else this.#settle(pending, now, { status: 'failed', cause, error: message, handler, spans });
   }
 
-  #lose(pending: Pending, reason: string, { spec }: EntryContext, now: number): void {
-    if (spec.delivery === 'drop') this.#drop(pending, reason, now);
+  #lose(pending: Pending, reason: string, { spec }: EntryContext, now: number, handler?: string): void {
+    if (spec.delivery === 'drop') this.#drop(pending, reason, now, handler);
     else this.#retry(pending, now);
   }
 
@@ -230,8 +232,8 @@ export class Entry {
     this.#effects.push({ type: 'send', id, sequence, route, budgetMs: pending.deadline - now, isolate, packet });
   }
 
-  #drop(pending: Pending, error: string, now: number): void {
-    this.#settle(pending, now, { status: 'dropped', cause: 'stale', error });
+  #drop(pending: Pending, error: string, now: number, handler?: string): void {
+    this.#settle(pending, now, { status: 'dropped', cause: 'stale', error, handler });
   }
 
   #settle(pending: Pending, now: number, how: Pick<Outcome, 'status'> & Partial<Outcome>): void {

@@ -2,8 +2,9 @@ import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { Outcome } from '../../../core/master/what-if.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { type SessionRecord, sessionLabel } from '../model.ts';
+import { startFailureOf } from './failures.ts';
 import { sessions } from './records.ts';
-import { brokenReplica, chainStatus, didNotStart, servingStage } from './status.ts';
+import { brokenReplica, chainStatus, servingStage } from './status.ts';
 
 /** What serves the session's packets, for `what-if`. */
 export function sessionOutcome(ctx: ClusterView, session: SessionRecord): Outcome {
@@ -39,11 +40,11 @@ const stagesOf = (state: ClusterState) =>
 
 /** A variant that does not start now is expected to fail elsewhere too. The result names its tasks in a later state. */
 export function expectedFailures(now: ClusterView): (later: ClusterState) => Set<string> {
-  // The message covers the moments after a failed stage was replaced by one that has not failed yet.
-  const failing = stagesOf(now.state).filter(
-    ({ session, stage }) =>
-      brokenReplica(now, stage) || (!stage.started && session.message.startsWith(didNotStart(stage))),
-  );
+  const failing = stagesOf(now.state).filter(({ session, stage }) => {
+    // The record covers the moments after a failed stage was replaced by one that has not failed yet.
+    const { handler, variant } = startFailureOf(session) ?? {};
+    return brokenReplica(now, stage) || (!stage.started && handler === stage.handler && variant === stage.variant);
+  });
   const keys = new Set(failing.map(({ key }) => key));
   return (later) => new Set(stagesOf(later).flatMap(({ key, stage }) => (keys.has(key) ? stage.task : [])));
 }

@@ -10,15 +10,17 @@ import { chains } from './records.ts';
 const tcpPorts = ({ ports }: TaskSpec): number[] =>
   ports.flatMap(({ host, protocol }) => (host && protocol === 'tcp' ? [host] : []));
 
+const ownerName = (chain: string): string => `chain ${chain}`;
+
 function portOwner(state: ClusterState, port: number): string | undefined {
-  for (const { spec } of chains.all(state).values()) if (spec.port === port) return `chain ${spec.name}`;
+  for (const { spec } of chains.all(state).values()) if (spec.port === port) return ownerName(spec.name);
   return undefined;
 }
 
 export function otherPortOwner(state: ClusterState, chain: string, port: number): string | undefined {
   const tasks = [...state.tasks.values()].filter(({ spec }) => tcpPorts(spec).includes(port));
   const owners = [...portOwners(state, port), ...tasks.map(({ spec }) => `task ${spec.name}`).sort()];
-  return owners.find((owner) => owner !== `chain ${chain}`);
+  return owners.find((owner) => owner !== ownerName(chain));
 }
 
 export const chainPorts: ApplyHook = {

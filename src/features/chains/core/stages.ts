@@ -19,10 +19,11 @@ import {
   type Choice,
   isActive,
   Plan,
+  sessionLabel,
   SessionName,
   type SessionRecord,
   type Stage,
-  sessionLabel,
+  StartFailure,
   type Variant,
 } from '../model.ts';
 import { chains, sessionKey, sessionOf, sessions, variantDigest } from './records.ts';
@@ -47,6 +48,12 @@ export function putSession(change: Change, session: SessionRecord, event?: strin
   );
 }
 
+/** `startFailure` belongs to the message, so the two are replaced together. */
+export function withMessage(session: SessionRecord, message: string, startFailure?: StartFailure): SessionRecord {
+  const { startFailure: _, ...rest } = session;
+  return { ...rest, message, ...(startFailure && { startFailure }) };
+}
+
 function removeTask(change: Change, name: string): void {
   const taskId = change.state.taskNames.get(name);
   if (taskId !== undefined)
@@ -57,10 +64,10 @@ export function removeStages(change: Change, stages: readonly Stage[]): void {
   for (const { task } of stages) removeTask(change, task);
 }
 
-export function endSession(change: Change, session: SessionRecord, state: 'stopped' | 'failed', message: string): void {
+export function endSession(change: Change, session: SessionRecord, state: 'stopped' | 'failed'): void {
   removeStages(change, [...session.stages, ...session.previous]);
   const { plan: _, isUnrepaired: __, ...rest } = session;
-  putSession(change, { ...rest, state, message, stages: [], previous: [], needsSearch: false }, state);
+  putSession(change, { ...rest, state, stages: [], previous: [], needsSearch: false }, state);
 }
 
 export const variantOf = (spec: ChainSpec, { handler, variant }: Pick<Choice, 'handler' | 'variant'>) =>
@@ -108,13 +115,7 @@ function newStage(change: Change, session: SessionRecord, choice: Choice, varian
  * Gives every choice a task, keeping those that exist. Of each handler's other stages, the newest one that has started goes on
  * serving, unless its task is in `evict`.
  */
-export function deployPlan(
-  change: Change,
-  session: SessionRecord,
-  plan: Plan,
-  evict: readonly string[],
-  message: string,
-): ApplyResult {
+export function deployPlan(change: Change, session: SessionRecord, plan: Plan, evict: readonly string[]): ApplyResult {
   const { state } = change;
   const chain = chains.get(state, session.chain);
   const stale = refused('stale', 'the chain has changed since it was planned; try again');
@@ -145,7 +146,7 @@ export function deployPlan(
     taskSubmit({ ...change, isChecked: true }, { type: 'task.submit', by: change.by, at: change.at, submission });
   const event = session.plan === undefined ? 'starting' : 'replanned';
   const { isUnrepaired: _, ...rest } = session;
-  putSession(change, { ...rest, plan, stages, previous, message, needsSearch: false }, event);
+  putSession(change, { ...rest, plan, stages, previous, needsSearch: false }, event);
   return OK;
 }
 
@@ -158,15 +159,17 @@ function checkSubmissions(state: ClusterState, submissions: readonly Submission[
 
 const TaskNames = Type.Array(Str(63), { maxItems: 2 * CHAIN_LIMITS.handlers });
 
+const startFailure = Type.Optional(StartFailure);
+
 const Step = Type.Union([
-  Type.Object({ type: Type.Literal('deploy'), plan: Plan, evict: TaskNames, reason: Str(1024) }, CLOSED),
+  Type.Object({ type: Type.Literal('deploy'), plan: Plan, evict: TaskNames, reason: Str(1024), startFailure }, CLOSED),
   /** All stages are ready. */
   Type.Object({ type: Type.Literal('started') }, CLOSED),
   /** Removes the previous stages. */
   Type.Object({ type: Type.Literal('retire') }, CLOSED),
-  Type.Object({ type: Type.Literal('roll-back'), reason: Str(1024) }, CLOSED),
+  Type.Object({ type: Type.Literal('roll-back'), reason: Str(1024), startFailure }, CLOSED),
   Type.Object({ type: Type.Literal('search'), needed: Type.Boolean() }, CLOSED),
-  Type.Object({ type: Type.Literal('report'), message: Str(1024) }, CLOSED),
+  Type.Object({ type: Type.Literal('report'), message: Str(1024), startFailure }, CLOSED),
 ]);
 export type Step = Type.Static<typeof Step>;
 
@@ -180,22 +183,23 @@ export const advanceSession = defineCommand({
     const session = sessionOf(change.state, chain, name);
     if (session?.version !== version || !isActive(session)) return refused('stale', 'the session has changed');
     if (step.type === 'deploy') {
-      const result = deployPlan(change, session, step.plan, step.evict, step.reason);
+      const result = deployPlan(change, withMessage(session, step.reason, step.startFailure), step.plan, step.evict);
       if (result.ok || result.code === 'stale') return result;
-      if (session.state === 'starting') endSession(change, session, 'failed', result.reason);
-      else putSession(change, { ...session, message: result.reason });
+      if (session.state === 'starting') endSession(change, withMessage(session, result.reason), 'failed');
+      else putSession(change, withMessage(session, result.reason));
     } else if (step.type === 'started') {
       const stages = session.stages.map((stage) => ({ ...stage, started: true }));
-      const { isUnrepaired, message, ...rest } = session;
-      putSession(change, { ...rest, state: 'running', stages, message: isUnrepaired ? '' : message }, 'running');
+      const { isUnrepaired: _, ...rest } = session.isUnrepaired ? withMessage(session, '') : session;
+      putSession(change, { ...rest, state: 'running', stages }, 'running');
     } else if (step.type === 'retire') {
       removeStages(change, session.previous);
       putSession(change, { ...session, previous: [] });
-    } else if (step.type === 'roll-back') endSession(change, session, 'failed', step.reason);
+    } else if (step.type === 'roll-back')
+      endSession(change, withMessage(session, step.reason, step.startFailure), 'failed');
     else if (step.type === 'search') putSession(change, { ...session, needsSearch: step.needed });
     else {
       const mark = clusterSupports(change.state, UNREPAIRED_VERSION) && ({ isUnrepaired: true } as const);
-      putSession(change, { ...session, ...mark, message: step.message }, 'degraded');
+      putSession(change, { ...withMessage(session, step.message, step.startFailure), ...mark }, 'degraded');
     }
     return OK;
   },

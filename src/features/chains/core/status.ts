@@ -32,8 +32,6 @@ export const brokenReplica = (ctx: ClusterView, stage: Stage): ReplicaFact | und
         (one) => !isReady(one) && (one.state === 'failed' || one.restarts >= MAX_RESTARTS_AT_START),
       );
 
-export const didNotStart = ({ handler, variant }: Stage): string => `handler ${handler} (${variant}) did not start`;
-
 /** The stage that gets a handler's packets: the planned one once it is ready, until then the previous one. */
 export function servingStage(ctx: ClusterView, session: SessionRecord, planned: Stage): Stage | undefined {
   const ready = readyCount(ctx, planned);

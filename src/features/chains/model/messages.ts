@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { CLOSED, NodeIdSchema, Str, Whole } from '../../../model/record-schemas.ts';
 import { Spans } from '../../telemetry/model.ts';
-import { CHAIN_LIMITS, ChainName, SessionName } from '../model.ts';
+import { CHAIN_LIMITS, ChainName, HandlerName, SessionName } from '../model.ts';
 
 // What peers send each other for a packet. Each header is followed by a body, which may be empty.
 
@@ -48,6 +48,8 @@ const Failure = Type.Object(
     /** `crashed`: the handler broke off with only this packet; `interrupted`: with others too. `rejected`: a 4xx answer. */
     cause: Type.Enum(['unavailable', 'stale', 'crashed', 'interrupted', 'rejected', 'error', 'too_large', 'timeout']),
     message: Str(MAX_ERROR_LENGTH),
+    /** Where it failed. From records version 10. */
+    handler: Type.Optional(HandlerName),
     spans: Spans,
   },
   CLOSED,

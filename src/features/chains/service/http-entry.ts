@@ -111,7 +111,7 @@ export async function serveStream(open: () => SessionEntry, request: IncomingMes
       while (!entry.hasCapacity) await entry.waitForCapacity(signal);
       const outcome = entry.submit({ body, type }, Math.max(size, body.length));
       last = last.then(async () => {
-        const { body: result, spans: _, waitMs: __, ...rest } = await outcome;
+        const { body: result, spans: _spans, waitMs: _waitMs, handler: _handler, ...rest } = await outcome;
         await write(rest, result);
         void unwritten.shift();
       });

@@ -1,8 +1,9 @@
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { Span } from '../../telemetry/model.ts';
 import { chains, sessionOf } from '../core/records.ts';
-import type { Stage } from '../model.ts';
+import { type Stage, TYPED_FAILURES_VERSION } from '../model.ts';
 import { type Failure, MAX_ERROR_LENGTH, type Work } from '../model/messages.ts';
 import { preciseNow } from './cluster.ts';
 import { joinPackets } from './handler-call.ts';
@@ -142,8 +143,9 @@ export class LocalStages {
 
   #fail({ entry, id, spans, chain, to }: Work, cause: Failure['cause'], text: string): void {
     const { peer } = this.#ctx.driver;
-    const handler = chains.get(peer.state(), chain)?.spec.handlers[to]?.name ?? to;
-    const message = `handler ${handler} on ${nodeName(peer, peer.self)}: ${text}`.slice(0, MAX_ERROR_LENGTH);
-    this.#streams.send(entry, { kind: 'failure', id, cause, message, spans }, NO_BODY);
+    const handler = chains.get(peer.state(), chain)?.spec.handlers[to]?.name;
+    const message = `handler ${handler ?? to} on ${nodeName(peer, peer.self)}: ${text}`.slice(0, MAX_ERROR_LENGTH);
+    const named = handler !== undefined && clusterSupports(peer.state(), TYPED_FAILURES_VERSION) && { handler };
+    this.#streams.send(entry, { kind: 'failure', id, cause, message, ...named, spans }, NO_BODY);
   }
 }

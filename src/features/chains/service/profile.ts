@@ -1,8 +1,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import { wallMs } from '../../../model/ids.ts';
 import type { Span } from '../../telemetry/model.ts';
 import { deleteSessionCommand, recordMeasurements, startSessionCommand } from '../core/commands.ts';
+import { failedHandlerOf, startFailureOf } from '../core/failures.ts';
 import { planInput } from '../core/problem.ts';
 import { profileTargets } from '../core/profiling.ts';
 import { sessionOf, variantDigest } from '../core/records.ts';
@@ -11,7 +12,7 @@ import { chainStatus } from '../core/status.ts';
 import { quantile } from '../core/trace.ts';
 import type { Packet } from '../model/messages.ts';
 import type { ProfileEvent, ProfileRow } from '../model/views.ts';
-import type { ChainRecord, Measurement, Plan } from '../model.ts';
+import { type ChainRecord, isActive, type Measurement, type Plan } from '../model.ts';
 import { askPeers, findChain, METHODS } from './cluster.ts';
 import { measureLinks } from './links.ts';
 import type { ChainRuntime } from './runtime.ts';
@@ -41,7 +42,16 @@ const unconstrained = (chain: ChainRecord): ChainRecord => ({
   },
 });
 
-async function runRound(runtime: ChainRuntime, { spec }: ChainRecord, plan: Plan, request: ProfileRequest) {
+type RoundResult =
+  | { readonly ok: true; readonly spans: readonly Span[] }
+  | { readonly ok: false; readonly handler: string | undefined; readonly message: string };
+
+async function runRound(
+  runtime: ChainRuntime,
+  { spec }: ChainRecord,
+  plan: Plan,
+  request: ProfileRequest,
+): Promise<RoundResult> {
   const { driver, clock, random } = runtime.ctx;
   const { chain, packet, count, signal } = request;
   const session = `prof${Buffer.from(random.bytes(2)).toString('hex')}`;
@@ -50,18 +60,22 @@ async function runRound(runtime: ChainRuntime, { spec }: ChainRecord, plan: Plan
   try {
     while (!chainStatus(driver.clusterView(), chain, session).ready) {
       const record = sessionOf(driver.peer.state(), chain, session);
-      if (record?.state !== 'starting' && record?.state !== 'running')
-        throw new Error(record?.message || 'it was stopped');
+      if (record === undefined || !isActive(record))
+        return {
+          ok: false,
+          handler: record && startFailureOf(record)?.handler,
+          message: record?.message || 'it was stopped',
+        };
       await delay(50, undefined, { signal });
     }
     const samples: (readonly Span[])[] = [];
     for (const end = clock.mono() + ROUND_MS; samples.length < WARM_UP + count && clock.mono() < end; ) {
       signal.throwIfAborted();
-      const { status, error, spans } = await runtime.dataPlane.entry(chain, session).submit(packet);
-      if (status !== 'ok') throw new Error(error);
-      samples.push(spans);
+      const outcome = await runtime.dataPlane.entry(chain, session).submit(packet);
+      if (outcome.status !== 'ok') return { ok: false, handler: failedHandlerOf(outcome), message: outcome.error };
+      samples.push(outcome.spans);
     }
-    return samples.slice(Math.min(WARM_UP, samples.length - 1)).flat();
+    return { ok: true, spans: samples.slice(Math.min(WARM_UP, samples.length - 1)).flat() };
   } finally {
     await runtime.commit(deleteSessionCommand, { chain, session, force: true }, chain).catch(() => {});
   }
@@ -72,8 +86,8 @@ export async function* profile(runtime: ChainRuntime, request: ProfileRequest): 
   const { peer } = ctx.driver;
   const chain = unconstrained(findChain(peer.state(), request.chain));
   const input = planInput(ctx.driver.clusterView(), chain);
-  const { problem } = await runtime.planner.call('plan', input, request.signal);
-  if (problem) throw new TaskOrgError('refused', `chain ${request.chain} cannot be profiled: ${problem}`);
+  const { plan, problem } = await runtime.planner.call('plan', input, request.signal);
+  if (!plan?.meetsBounds) throw new TaskOrgError('refused', `chain ${request.chain} cannot be profiled: ${problem}`);
   yield { progress: 'Measuring links' };
   await Promise.all([measureLinks(ctx), askPeers(peer, ctx.transport, METHODS.measureLinks, '', 30_000)]);
   const open = new Set(profileTargets(input));
@@ -84,20 +98,19 @@ export async function* profile(runtime: ChainRuntime, request: ProfileRequest): 
     if (round === undefined) break;
     const targets = round.targets.filter((target) => open.has(target));
     yield { progress: `Measuring ${targets.join(', ')}` };
-    const spans = await runRound(runtime, chain, round.plan, request).catch(toTaskOrgError);
+    const result = await runRound(runtime, chain, round.plan, request);
     request.signal.throwIfAborted();
-    if (spans instanceof Error) {
-      // Errors name their handler. Its combination is given up, and the others get another round.
-      const culprit = round.plan.choices.findIndex(({ handler }) => spans.message.startsWith(`handler ${handler} `));
-      const target = round.targets[culprit];
-      if (target === undefined) throw spans;
+    if (!result.ok) {
+      // The failed handler's combination is given up, and the others get another round.
+      const target = round.targets[round.plan.choices.findIndex(({ handler }) => handler === result.handler)];
+      if (target === undefined) throw new TaskOrgError('runtime_failed', result.message);
       open.delete(target);
       broken.add(target);
-      yield { warning: `${target} was not measured: ${spans.message}` };
+      yield { warning: `${target} was not measured: ${result.message}` };
       continue;
     }
     for (const [h, choice] of round.plan.choices.entries()) {
-      const own = spans.filter(({ handler }) => handler === choice.handler);
+      const own = result.spans.filter(({ handler }) => handler === choice.handler);
       const machine = input.machines.find(({ id }) => id === choice.node);
       const variant = variantOf(chain.spec, choice);
       if (!open.delete(round.targets[h] ?? '') || !machine || !variant) continue;
