@@ -37,6 +37,12 @@ export const NodeParam = Type.Object({
 export const query = <P extends Parameters<typeof Type.Object>[0]>(properties: P) =>
   Type.Object(properties, { additionalProperties: false });
 
+/** A route's options. `role`: the least that may call it. `request`: the schemas of its `params`, `querystring` and `body`. */
+export const route = <const R extends string>(role: R, summary: string, answer: object, request: object = {}) => ({
+  config: { role },
+  schema: { summary, ...request, response: { 200: answer, ...errors } },
+});
+
 /** A body or answer that is a stream of bytes. */
 export const bytesOf = (contentType: string, description: string) => ({
   description,

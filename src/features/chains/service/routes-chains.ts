@@ -3,7 +3,7 @@ import { Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { wallMs } from '../../../model/ids.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, errors, query } from '../../../services/api/openapi.ts';
+import { documentBody, query, route } from '../../../services/api/openapi.ts';
 import { shippedBy } from '../../mounts/model.ts';
 import {
   applyChainCommand,
@@ -33,9 +33,6 @@ const DocumentBody = documentBody(ChainDocument);
 
 type OfChain = { Params: { chain: string }; Querystring: { session?: string; force?: boolean } };
 type OfSession = { Params: { chain: string; session: string }; Querystring: { force?: boolean } };
-
-const viewer = { role: 'viewer' } as const;
-const operator = { role: 'operator' } as const;
 
 /** Checks the document, its machines, secrets and host access, and pins its images. */
 async function admitChain(api: ApiContext, document: unknown): Promise<ChainSpec> {
@@ -74,30 +71,19 @@ function unknownMachines({ driver }: ApiContext, { source, handlers }: ChainSpec
 export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
   const { peer } = api.driver;
   const show = (name: string) => viewChain(api.driver.clusterView(), findChain(peer.state(), name));
-  const route = (summary: string, answer: object, rest: object = {}) => ({
-    summary,
-    ...rest,
-    response: { 200: answer, ...errors },
-  });
   const ofChain = { params: ChainParam };
 
-  app.get(
-    '/chains',
-    { config: viewer, schema: route('List chains', Type.Object({ items: Type.Array(ChainView) })) },
-    () => ({
-      items: [...chains.all(peer.state()).keys()].sort().map(show),
-    }),
-  );
+  app.get('/chains', route('viewer', 'List chains', Type.Object({ items: Type.Array(ChainView) })), () => ({
+    items: [...chains.all(peer.state()).keys()].sort().map(show),
+  }));
 
-  app.get<OfChain>(
-    '/chains/:chain',
-    { config: viewer, schema: route('A chain with its sessions', ChainView, ofChain) },
-    ({ params }) => show(params.chain),
+  app.get<OfChain>('/chains/:chain', route('viewer', 'A chain with its sessions', ChainView, ofChain), ({ params }) =>
+    show(params.chain),
   );
 
   app.post(
     '/chains',
-    { config: operator, schema: route('Create or update a chain', ChainView, { body: DocumentBody }) },
+    route('operator', 'Create or update a chain', ChainView, { body: DocumentBody }),
     async ({ body }) => {
       const spec = await admitChain(api, body);
       await (await load()).commit(applyChainCommand, { spec, start: false }, spec.name);
@@ -107,7 +93,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
 
   app.delete<OfChain>(
     '/chains/:chain',
-    { config: operator, schema: route('Remove a chain', Removed, { ...ofChain, querystring: ForceQuery }) },
+    route('operator', 'Remove a chain', Removed, { ...ofChain, querystring: ForceQuery }),
     async ({ params: { chain }, query: { force = false } }) => {
       await api.driver.readCurrent();
       findChain(peer.state(), chain);
@@ -118,10 +104,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
 
   app.get<OfChain>(
     '/chains/:chain/plan',
-    {
-      config: viewer,
-      schema: route('The best plan now, and why', PlanView, { ...ofChain, querystring: query(SESSION_QUERY) }),
-    },
+    route('viewer', 'The best plan now, and why', PlanView, { ...ofChain, querystring: query(SESSION_QUERY) }),
     async ({ params: { chain }, query: { session } }) => {
       const record = findChain(peer.state(), chain);
       const { plan, problem } = await (await load()).plan(record, sessionOf(peer.state(), chain, session));
@@ -131,7 +114,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
 
   app.post(
     '/chain-plans',
-    { config: operator, schema: route('Plan a document without storing it', PlanView, { body: DocumentBody }) },
+    route('operator', 'Plan a document without storing it', PlanView, { body: DocumentBody }),
     async ({ body }) => {
       const spec = await admitChain(api, body);
       const record = { spec, revision: 1, updatedAt: wallMs(0), measured: measurementsFor(peer.state(), spec) };
@@ -148,7 +131,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
   for (const [action, [summary, run]] of Object.entries(actions))
     app.post<OfSession>(
       `/chains/:chain/sessions/:session/${action}`,
-      { config: operator, schema: route(summary, SessionView, { params: SessionParam }) },
+      route('operator', summary, SessionView, { params: SessionParam }),
       async ({ params: { chain, session } }) => {
         await api.driver.readCurrent();
         findChain(peer.state(), chain);
@@ -162,7 +145,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
 
   app.delete<OfSession>(
     '/chains/:chain/sessions/:session',
-    { config: operator, schema: route('Delete a session', Removed, { params: SessionParam, querystring: ForceQuery }) },
+    route('operator', 'Delete a session', Removed, { params: SessionParam, querystring: ForceQuery }),
     async ({ params: { chain, session }, query: { force = false } }) => {
       await api.driver.readCurrent();
       findChain(peer.state(), chain);

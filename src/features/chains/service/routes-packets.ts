@@ -2,7 +2,7 @@ import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
+import { bytesOf, query, route } from '../../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../../services/api/streaming.ts';
 import { PACKETS_TYPE } from '../frames.ts';
 import { CHAIN_LIMITS } from '../model.ts';
@@ -25,21 +25,22 @@ async function* withErrorLine(events: AsyncIterable<ProfileEvent>): AsyncGenerat
   }
 }
 
+/** Packets are too frequent for the audit log. */
+const sendRoute = (summary: string, answer: object, body: object) => ({
+  ...route('submitter', summary, answer, { params: ChainParam, querystring: query(SESSION_QUERY), body }),
+  config: { role: 'submitter', audit: false } as const,
+});
+
 /** Routes whose body is a packet of any media type. */
 export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
-  const config = { role: 'submitter', audit: false } as const;
-  const target = { params: ChainParam, querystring: query(SESSION_QUERY) };
   void parent.register(async (app) => {
     app.removeAllContentTypeParsers();
     app.addContentTypeParser('*', (_request, _payload, done) => done(null));
 
-    const single = { 200: bytesOf(ANY_BYTES, "the last handler's output, with its media type"), ...errors };
+    const single = bytesOf(ANY_BYTES, "the last handler's output, with its media type");
     app.post<Request>(
       '/chains/:chain/packets',
-      {
-        config,
-        schema: { summary: 'Send one packet', ...target, body: bytesOf(ANY_BYTES, 'of any type'), response: single },
-      },
+      sendRoute('Send one packet', single, bytesOf(ANY_BYTES, 'of any type')),
       async ({ params, query: { session }, raw }, reply) => {
         const { dataPlane } = await load();
         await servePacket(() => dataPlane.entry(params.chain, session), raw, reply.hijack().raw);
@@ -49,15 +50,7 @@ export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: Loa
     const frames = bytesOf(PACKETS_TYPE, 'frames: a 32-bit length, a line of JSON, the body');
     app.post<Request>(
       '/chains/:chain/stream',
-      {
-        config,
-        schema: {
-          summary: 'Send packets, and get their results in order',
-          ...target,
-          body: frames,
-          response: { 200: frames, ...errors },
-        },
-      },
+      sendRoute('Send packets, and get their results in order', frames, frames),
       async ({ params, query: { session }, raw }, reply) => {
         const { dataPlane } = await load();
         const open = () => dataPlane.entry(params.chain, session);
@@ -69,16 +62,16 @@ export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: Loa
 
     app.post<Request>(
       '/chains/:chain/profile',
-      {
-        config: { role: 'operator' },
-        schema: {
-          summary: 'Measure processing and link times',
+      route(
+        'operator',
+        'Measure processing and link times',
+        bytesOf('application/x-ndjson', 'progress, then the measurements'),
+        {
           params: ChainParam,
           querystring: query({ count: Type.Optional(PROFILE_COUNT) }),
           body: bytesOf(ANY_BYTES, 'a typical packet'),
-          response: { 200: bytesOf('application/x-ndjson', 'progress, then the measurements'), ...errors },
         },
-      },
+      ),
       async ({ params: { chain }, query: { count = 10 }, raw }, reply) => {
         const { packet, size } = await readPacket(raw, CHAIN_LIMITS.packetBytes);
         const { maxPacketBytes } = findChain(api.driver.peer.state(), chain).spec;

@@ -3,7 +3,7 @@ import { type TObject, Type } from 'typebox';
 import { toCsv } from '../../../model/csv.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { errors, query } from '../../../services/api/openapi.ts';
+import { query, route } from '../../../services/api/openapi.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import { resolutionFor } from '../../telemetry/core.ts';
 import type { Selection } from '../../telemetry/model.ts';
@@ -38,7 +38,6 @@ export function traceRoutes(
   telemetry: TelemetryService,
 ): void {
   const { peer } = api.driver;
-  const config = { role: 'viewer' } as const;
 
   async function read(chain: string, handler: string | undefined, selection: Omit<Selection, 'until'>) {
     const names = findChain(peer.state(), chain).spec.handlers.map(({ name }) => name);
@@ -63,9 +62,9 @@ export function traceRoutes(
     return { records: records.filter(({ record }) => record.at >= since), page };
   }
 
-  const tableSchema = (summary: string, row: TObject, querystring: object) => {
+  const tableRoute = (summary: string, row: TObject, querystring: object) => {
     const content = { 'application/json': { schema: pageOf(row) }, 'text/csv': { schema: Type.String() } };
-    return { summary, params: ChainParam, querystring, response: { 200: { description: 'rows', content }, ...errors } };
+    return route('viewer', summary, { description: 'rows', content }, { params: ChainParam, querystring });
   };
   const sendCsv = (reply: FastifyReply, row: TObject, items: Record<string, unknown>[], truncated: boolean) =>
     reply
@@ -75,15 +74,10 @@ export function traceRoutes(
 
   app.get<Request>(
     '/chains/:chain/trace',
-    {
-      config,
-      schema: {
-        summary: 'Waterfalls of recent packets, and the bottleneck',
-        params: ChainParam,
-        querystring: query(PACKETS_QUERY),
-        response: { 200: TraceView, ...errors },
-      },
-    },
+    route('viewer', 'Waterfalls of recent packets, and the bottleneck', TraceView, {
+      params: ChainParam,
+      querystring: query(PACKETS_QUERY),
+    }),
     async ({ params: { chain }, query: given }): Promise<TraceView> => {
       const { session = DEFAULT_SESSION } = given;
       const { records, page } = await readPackets(chain, given);
@@ -94,7 +88,7 @@ export function traceRoutes(
 
   app.get<Request>(
     '/chains/:chain/packet_info',
-    { config, schema: tableSchema('Events of recent packets', PacketInfo, query({ ...PACKETS_QUERY, ...ROWS_QUERY })) },
+    tableRoute('Events of recent packets', PacketInfo, query({ ...PACKETS_QUERY, ...ROWS_QUERY })),
     async ({ params, query: given }, reply) => {
       const { records, page } = await readPackets(params.chain, given);
       const items = records
@@ -108,7 +102,7 @@ export function traceRoutes(
   const procQuery = query({ ...SESSION_QUERY, ...ROWS_QUERY, limit: TelemetryQuery.properties.limit });
   app.get<Request>(
     '/chains/:chain/proc_info',
-    { config, schema: tableSchema('Resource usage of handlers over time', HandlerProcInfo, procQuery) },
+    tableRoute('Resource usage of handlers over time', HandlerProcInfo, procQuery),
     async ({ params: { chain }, query: given }, reply) => {
       const now = api.clock.wall();
       const { session = DEFAULT_SESSION, handler, since = now - PROC_INFO_SPAN_MS, limit = MAX_ROWS } = given;

@@ -1,5 +1,4 @@
 import type { FastifyInstance } from 'fastify';
-import { Type } from 'typebox';
 import { dataSetsOf } from '../../../core/state/apply-data.ts';
 import { dataLocation } from '../../../core/state/data-location.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
@@ -10,7 +9,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, commitAndApply, expectOk } from '../../../services/api/context.ts';
-import { errors } from '../../../services/api/openapi.ts';
+import { route } from '../../../services/api/openapi.ts';
 import type { BackupView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 import { isThere } from '../../../services/api/task-data.ts';
@@ -21,9 +20,10 @@ import { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from '../../backup/c
 import { StackBackup, StackHistory, StackRestore, StackRestoreRequest } from '../../backup/schemas.ts';
 import { backUpSlot, pinBackup } from '../../backup/service.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
-import { dataOwnersOf, StackName, stacks, stackTasks } from '../model.ts';
+import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { isActive } from '../core/volume-holds.ts';
+import { type OfStack, StackParams as params } from '../schemas.ts';
 import { findStack } from './lifecycle.ts';
 
 // Backs up and restores all data sets of a stack together.
@@ -33,18 +33,9 @@ type PartsIn = VolumeTransfers['partsIn'];
 const NEVER = new AbortController().signal;
 
 export function stackBackupRoutes(app: FastifyInstance, api: ApiContext, partsIn: PartsIn): void {
-  type Named = { Params: { name: string } };
-  const params = Type.Object({ name: StackName });
-  app.get<Named>(
+  app.get<OfStack>(
     '/stacks/:name/backups',
-    {
-      config: { role: 'viewer' },
-      schema: {
-        summary: 'Backups and branches of every data set of a stack',
-        params,
-        response: { 200: StackHistory, ...errors },
-      },
-    },
+    route('viewer', 'Backups and branches of every data set of a stack', StackHistory, { params }),
     async ({ params: { name } }): Promise<StackHistory> => {
       const { tasks, slots, warnings } = await dataOf(api, name);
       return {
@@ -54,30 +45,19 @@ export function stackBackupRoutes(app: FastifyInstance, api: ApiContext, partsIn
       };
     },
   );
-  app.post<Named>(
+  app.post<OfStack>(
     '/stacks/:name/backup',
-    {
-      config: { role: 'operator' },
-      schema: {
-        summary: 'Take a manual backup of every data set of a stack',
-        params,
-        response: { 200: StackBackup, ...errors },
-      },
-    },
+    route('operator', 'Take a manual backup of every data set of a stack', StackBackup, { params }),
     ({ params: { name } }) => backUpStack(api, name),
   );
-  app.post<Named & { Body: StackRestoreRequest }>(
+  app.post<OfStack & { Body: StackRestoreRequest }>(
     '/stacks/:name/restore',
-    {
-      config: { role: 'operator' },
-      schema: {
-        summary:
-          'Stop a stack, restore all its data sets or none, and start it again; the current data is kept as branches',
-        params,
-        body: StackRestoreRequest,
-        response: { 200: StackRestore, ...errors },
-      },
-    },
+    route(
+      'operator',
+      'Stop a stack, restore all its data sets or none, and start it again; the current data is kept as branches',
+      StackRestore,
+      { params, body: StackRestoreRequest },
+    ),
     ({ params: { name }, body }) => restoreStack(api, name, body, partsIn),
   );
 }

@@ -9,12 +9,13 @@ import { CLOSED, Str } from '../../../model/record-schemas.ts';
 import { AbsolutePath } from '../../../model/task-container.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { errors } from '../../../services/api/openapi.ts';
+import { route } from '../../../services/api/openapi.ts';
 import { parseTask } from '../../../services/api/routes-tasks.ts';
 import { findNode } from '../../../services/api/views.ts';
 import { locateData, type MachinePaths, survey } from '../../host-access/service.ts';
 import { importedPaths, MAX_IMPORTS, outdatedBind } from '../core/bind-imports.ts';
-import { STACK_LIMITS, StackName, stackTasks } from '../model.ts';
+import { STACK_LIMITS, stackTasks } from '../model.ts';
+import { type OfStack, StackParams as params } from '../schemas.ts';
 
 // What `up --import-binds` has to know of the cluster. The files themselves are read by the client.
 
@@ -44,34 +45,28 @@ export type ImportSource = Static<typeof ImportSource>;
 
 export function bindImportRoutes(app: FastifyInstance, api: ApiContext): void {
   const { peer } = api.driver;
-  const params = Type.Object({ name: StackName });
-  app.get<{ Params: { name: string } }>(
+  app.get<OfStack>(
     '/stacks/:name/imported-binds',
-    {
-      config: { role: 'viewer' },
-      schema: {
-        summary: 'Host paths of a stack that were imported into volumes',
-        params,
-        response: { 200: Type.Object({ items: Type.Array(Type.String()) }), ...errors },
-      },
-    },
+    route(
+      'viewer',
+      'Host paths of a stack that were imported into volumes',
+      Type.Object({ items: Type.Array(Type.String()) }),
+      { params },
+    ),
     async ({ params: { name } }) => {
       // An outdated answer is safe: the deployment and each start check the binds again.
       await api.driver.readCurrent();
       return { items: importedPaths(peer.state(), name) };
     },
   );
-  app.post<{ Params: { name: string }; Body: Static<typeof ImportQuestion> }>(
+  app.post<OfStack & { Body: Static<typeof ImportQuestion> }>(
     '/stacks/:name/import-sources',
-    {
-      config: { role: 'operator' },
-      schema: {
-        summary: 'Which machine has the files of host paths, and which services use them; changes nothing',
-        params,
-        body: ImportQuestion,
-        response: { 200: Type.Object({ items: Type.Array(ImportSource) }), ...errors },
-      },
-    },
+    route(
+      'operator',
+      'Which machine has the files of host paths, and which services use them; changes nothing',
+      Type.Object({ items: Type.Array(ImportSource) }),
+      { params, body: ImportQuestion },
+    ),
     async ({ params: { name }, body: { tasks, paths, bindsOn } }) => {
       expectOk(await api.driver.readCurrent(), `stack ${name}`);
       if (!clusterSupports(peer.state(), HOST_PATHS_VERSION))

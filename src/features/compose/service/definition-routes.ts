@@ -1,13 +1,13 @@
 import type { FastifyInstance } from 'fastify';
-import { Type } from 'typebox';
 import { definitionVersion, EDITED_MEANWHILE } from '../../../core/state/definition-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { errors } from '../../../services/api/openapi.ts';
+import { route } from '../../../services/api/openapi.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { Definition, EditRequest, EditView } from '../../rollout/schemas.ts';
-import { STACK_LIMITS, StackName, stacks } from '../model.ts';
+import { STACK_LIMITS, stacks } from '../model.ts';
+import { type OfStack, StackParams as params } from '../schemas.ts';
 import { deploy } from './deploy.ts';
 import { findStack } from './lifecycle.ts';
 
@@ -69,14 +69,9 @@ async function editStack(
 }
 
 export function definitionRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
-  const config = { role: 'operator' } as const;
-  const params = Type.Object({ name: StackName });
-  app.get<{ Params: { name: string } }>(
+  app.get<OfStack>(
     '/stacks/:name/definition',
-    {
-      config,
-      schema: { summary: "A stack's tasks as YAML to edit", params, response: { 200: Definition, ...errors } },
-    },
+    route('operator', "A stack's tasks as YAML to edit", Definition, { params }),
     async (request): Promise<Definition> => {
       const tasks = await findEditable(api, request.params.name);
       const { definitionText } = await import('../../rollout/document.ts');
@@ -84,17 +79,12 @@ export function definitionRoutes(app: FastifyInstance, api: ApiContext, volumes:
       return { text: await definitionText(api, specs), version: definitionVersion(tasks) };
     },
   );
-  app.put<{ Params: { name: string }; Body: EditRequest }>(
+  app.put<OfStack & { Body: EditRequest }>(
     '/stacks/:name/definition',
-    {
-      config,
-      schema: {
-        summary: 'Apply an edited definition, unless the stack has changed since it was read',
-        params,
-        body: EditRequest,
-        response: { 200: EditView, ...errors },
-      },
-    },
+    route('operator', 'Apply an edited definition, unless the stack has changed since it was read', EditView, {
+      params,
+      body: EditRequest,
+    }),
     (request) => editStack(api, volumes, request.params.name, request.body),
   );
 }

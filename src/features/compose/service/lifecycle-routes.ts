@@ -2,7 +2,7 @@ import type { FastifyInstance } from 'fastify';
 import { type TSchema, Type } from 'typebox';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, query } from '../../../services/api/openapi.ts';
-import { StackName } from '../model.ts';
+import { type OfStack, StackParams as params } from '../schemas.ts';
 import {
   Binds,
   KillRequest,
@@ -16,9 +16,6 @@ import { type PartsOf, removeServices } from './remove-services.ts';
 import { bindsToStart, killServices, startServices, stopServices } from './service-orders.ts';
 import type { SendSignal } from './signals.ts';
 
-type Named = { Params: { name: string } };
-const params = Type.Object({ name: StackName });
-
 export function lifecycleRoutes(app: FastifyInstance, api: ApiContext, sendSignal: SendSignal, partsOf: PartsOf): void {
   const post = <Body>(
     verb: string,
@@ -26,7 +23,7 @@ export function lifecycleRoutes(app: FastifyInstance, api: ApiContext, sendSigna
     body: TSchema,
     act: (name: string, body: Body) => Promise<ServiceChange>,
   ): unknown =>
-    app.post<Named>(
+    app.post<OfStack>(
       `/stacks/:name/${verb}`,
       { schema: { summary, params, body, response: { 200: ServiceChange, ...errors } } },
       (request) => act(request.params.name, request.body as Body),
@@ -53,7 +50,7 @@ export function lifecycleRoutes(app: FastifyInstance, api: ApiContext, sendSigna
     noDeps: Type.Optional(Type.Boolean()),
   });
   const response = { 200: Type.Object({ items: Binds }), ...errors };
-  app.get<Named & { Querystring: { verb: 'start' | 'restart'; services?: string; noDeps?: boolean } }>(
+  app.get<OfStack & { Querystring: { verb: 'start' | 'restart'; services?: string; noDeps?: boolean } }>(
     '/stacks/:name/binds',
     {
       schema: { summary: 'List the relative binds that a start or restart can update', params, querystring, response },

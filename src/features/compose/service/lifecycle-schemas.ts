@@ -1,10 +1,10 @@
 import { type Static, Type } from 'typebox';
 import { CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
 import { SEED_PATTERN } from '../../../model/task-spec.ts';
+import { Flag, StackChange } from '../schemas.ts';
 
 // Bodies of the routes that stop, start, signal and remove a stack's services.
 
-const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
 const services = Type.Optional(Type.Array(Str(128), { maxItems: 1000, description: 'all by default' }));
 export const timeout = Type.Optional(
   Type.Integer({ ...Whole(0, 600), description: "seconds until SIGKILL, instead of each service's own" }),
@@ -42,7 +42,7 @@ export const RemoveRequest = Type.Object(
 export type RemoveRequest = Static<typeof RemoveRequest>;
 
 export const ServiceChange = Type.Object({
-  tasks: Type.Array(Type.String(), { description: 'names of the affected tasks' }),
+  ...StackChange.properties,
   warnings: Type.Optional(Type.Array(Type.String())),
 });
 export type ServiceChange = Static<typeof ServiceChange>;

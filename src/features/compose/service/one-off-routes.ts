@@ -6,7 +6,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { type NodeId, type TaskId, taskId } from '../../../model/ids.ts';
 import { TaskIdSchema } from '../../../model/record-schemas.ts';
 import { type ApiContext, proposeOrThrow } from '../../../services/api/context.ts';
-import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
+import { bytesOf, query, route } from '../../../services/api/openapi.ts';
 import { FRAMES_TYPE, sendFrames } from '../../../services/api/routes-replicas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { decodeFrames, errorOfFrame } from '../../../services/remote/stream-frames.ts';
@@ -14,52 +14,34 @@ import type { VolumeTransfers } from '../../mounts/service.ts';
 import { oneOffStarts } from '../core/one-offs.ts';
 import { StackName } from '../model.ts';
 import { type AttachMessage, RunRequest, RunSignal, RunStatus, RunView, TerminalSize } from '../run-schemas.ts';
+import { type OfStack, StackParams } from '../schemas.ts';
 
 export const METHOD_ATTACH = 'one-off.attach';
 const POLL_MS = 20;
 
 type Run = { Params: { name: string; id: string } };
 const params = Type.Object({ name: StackName, id: TaskIdSchema });
-const config = { role: 'operator' } as const;
 
 export function oneOffRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
-  app.post<{ Params: { name: string }; Body: RunRequest }>(
+  app.post<OfStack & { Body: RunRequest }>(
     '/stacks/:name/runs',
-    {
-      config,
-      schema: {
-        summary: "Run a service's container once, with the service's volumes",
-        params: Type.Object({ name: StackName }),
-        body: RunRequest,
-        response: { 200: RunView, ...errors },
-      },
-    },
+    route('operator', "Run a service's container once, with the service's volumes", RunView, {
+      params: StackParams,
+      body: RunRequest,
+    }),
     async ({ params: { name }, body }) => (await import('./one-offs.ts')).runOneOff(api, volumes, name, body),
   );
   app.get<Run & { Querystring: { hold?: string } }>(
     '/stacks/:name/runs/:id',
-    {
-      config: { role: 'viewer' },
-      schema: {
-        summary: 'Show how far a one-off task is',
-        params,
-        querystring: query({ hold: Type.Optional(StackName) }),
-        response: { 200: RunStatus, ...errors },
-      },
-    },
+    route('viewer', 'Show how far a one-off task is', RunStatus, {
+      params,
+      querystring: query({ hold: Type.Optional(StackName) }),
+    }),
     async (request) => (await import('./one-offs.ts')).runStatus(api, taskId(request.params.id), request.query.hold),
   );
   app.post<Run & { Body: Static<typeof RunSignal> }>(
     '/stacks/:name/runs/:id/signal',
-    {
-      config,
-      schema: {
-        summary: 'Send a signal to an attached one-off task',
-        params,
-        body: RunSignal,
-        response: { 200: Type.Object({}), ...errors },
-      },
-    },
+    route('operator', 'Send a signal to an attached one-off task', Type.Object({}), { params, body: RunSignal }),
     async ({ params: { name, id }, body }, reply) => {
       const gone = whileWaited(reply);
       const node = await machineOf(api, name, taskId(id), gone);
@@ -76,19 +58,16 @@ function attachRoute(app: FastifyInstance, api: ApiContext): void {
   const { columns, rows } = TerminalSize.properties;
   app.post<Run & { Querystring: Partial<TerminalSize> }>(
     '/stacks/:name/runs/:id/attach',
-    {
-      config,
-      schema: {
-        summary: 'Connect to the input and output of a one-off task, which then starts',
+    route(
+      'operator',
+      'Connect to the input and output of a one-off task, which then starts',
+      bytesOf(FRAMES_TYPE, 'Frames: 1 stdout, 2 stderr; last 3 exit as JSON, or 6 error as JSON.'),
+      {
         params,
         querystring: query({ columns: Type.Optional(columns), rows: Type.Optional(rows) }),
         body: bytesOf(FRAMES_TYPE, 'Frames: 0 input, 4 terminal size as JSON, 5 end of input.'),
-        response: {
-          200: bytesOf(FRAMES_TYPE, 'Frames: 1 stdout, 2 stderr; last 3 exit as JSON, or 6 error as JSON.'),
-          ...errors,
-        },
       },
-    },
+    ),
     async (request, reply) => {
       if (request.headers['content-type'] !== FRAMES_TYPE)
         throw new TaskOrgError('invalid_input', `attach takes a body of ${FRAMES_TYPE}`);

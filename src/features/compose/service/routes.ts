@@ -9,8 +9,17 @@ import { listing, look } from '../../../services/api/views.ts';
 import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { hasNetwork } from '../../network/core.ts';
-import { DeploymentId, StackName, stackTasks } from '../model.ts';
-import { ComposeText, DeployRequest, DeployView, StackChange, StackDetail, StackView } from '../schemas.ts';
+import { DeploymentId, stackTasks } from '../model.ts';
+import {
+  ComposeText,
+  DeployRequest,
+  DeployView,
+  type OfStack,
+  StackChange,
+  StackDetail,
+  StackParams as params,
+  StackView,
+} from '../schemas.ts';
 import { stackBackupRoutes } from './backups.ts';
 import { bindImportRoutes } from './bind-imports.ts';
 import { definitionRoutes } from './definition-routes.ts';
@@ -19,8 +28,6 @@ import { timeout } from './lifecycle-schemas.ts';
 import { findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
 
-type Named = { Params: { name: string } };
-const params = Type.Object({ name: StackName });
 const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.map(({ spec }) => spec.name) });
 
 export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
@@ -34,7 +41,7 @@ export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: Volu
     volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
     timeout,
   });
-  app.delete<Named & { Querystring: { volumes?: boolean; timeout?: number } }>(
+  app.delete<OfStack & { Querystring: { volumes?: boolean; timeout?: number } }>(
     '/stacks/:name',
     { schema: { summary: 'Stop and remove a stack; its data stays', params, querystring, response } },
     async (request) =>
@@ -52,7 +59,7 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
       .sort((a, b) => a.name.localeCompare(b.name));
     return listing(api, items);
   });
-  app.get<Named>(
+  app.get<OfStack>(
     '/stacks/:name',
     { schema: { summary: 'Show a stack and its tasks', params, response: { 200: StackDetail, ...errors } } },
     async ({ params: { name } }) => {
@@ -70,7 +77,7 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTran
   const querystring = query({
     id: Type.Optional(Type.String({ ...DeploymentId, description: 'makes it safe to repeat this request' })),
   });
-  app.put<Named & { Body: DeployRequest; Querystring: { id?: string } }>(
+  app.put<OfStack & { Body: DeployRequest; Querystring: { id?: string } }>(
     '/stacks/:name',
     {
       schema: {
