@@ -81,7 +81,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const logs = createLogService(ctx);
   const jobFiles = createJobFilesService(ctx, blobs, replication.withActiveRoot);
   const telemetry = createTelemetryService(ctx);
-  const chains = createChainService(ctx, { telemetry, images });
+  const chains = createChainService(ctx, telemetry);
   const all: FeatureService[] = [
     createAccessService(ctx),
     createDiskService(ctx),

@@ -6,7 +6,7 @@ import type { TelemetryPage } from '../telemetry/schemas.ts';
 import { encodeFrame, PACKETS_TYPE, readFrames } from './frames.ts';
 import { CHAIN_LIMITS, DEFAULT_SESSION, handlersWithFiles } from './model.ts';
 import type { ChainDocument } from './schemas.ts';
-import { DEFAULT_MEDIA_TYPE, type Packet, type PacketResult } from './model/messages.ts';
+import { DEFAULT_MEDIA_TYPE, NO_BODY, type Packet, type PacketResult } from './model/messages.ts';
 import type * as Views from './model/views.ts';
 
 export type { ChainDocument, Packet, PacketResult };
@@ -30,7 +30,7 @@ async function* streamPackets(
     try {
       for await (const { body, type } of packets)
         yield body.length > CHAIN_LIMITS.packetBytes
-          ? encodeFrame({ size: body.length }, new Uint8Array(0))
+          ? encodeFrame({ size: body.length }, NO_BODY)
           : encodeFrame({ type }, body);
     } catch (error) {
       // The packets that were sent still get their results.

@@ -1,31 +1,20 @@
-import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Endpoint } from '../../model/endpoint.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import type { ImageService } from '../images/service.ts';
 import type { TelemetryService } from '../telemetry/service.ts';
 import { chains } from './core/records.ts';
-import type { Packet, PacketResult } from './model/messages.ts';
 import { METHOD_PREFIX, METHODS } from './service/cluster.ts';
 import { chainRoutes } from './service/routes-chains.ts';
 import { packetRoutes } from './service/routes-packets.ts';
 import { traceRoutes } from './service/routes-traces.ts';
 import type { ChainRuntime } from './service/runtime.ts';
 
-/** The entries are those of a chain's default session. */
-export interface ChainService extends FeatureService {
-  /** Rejects if the chain is not started or its queue is full. A packet that fails is a result. */
-  send(chain: string, packet: Packet): Promise<PacketResult>;
-  /** Answers as the chain's `port` does. */
-  serveHttp(chain: string, request: IncomingMessage, response: ServerResponse): Promise<void>;
-  /** A loopback port that answers likewise, until the chain is removed or the agent ends. */
+interface ChainService extends FeatureService {
+  /** A loopback port that answers as the chain's `port` does, until the chain is removed or the agent ends. */
   localEntry(chain: string): Promise<Endpoint>;
 }
 
-export function createChainService(
-  ctx: FeatureContext,
-  { telemetry }: { readonly telemetry: TelemetryService; readonly images: ImageService },
-): ChainService {
+export function createChainService(ctx: FeatureContext, telemetry: TelemetryService): ChainService {
   let loading: Promise<ChainRuntime> | undefined;
   let runtime: ChainRuntime | undefined;
   let isStopped = false;
@@ -46,8 +35,6 @@ export function createChainService(
   }
 
   return {
-    send: async (chain, packet) => await (await load()).dataPlane.entry(chain).submit(packet),
-    serveHttp: async (chain, request, response) => (await load()).serveHttp(chain, request, response),
     localEntry: async (chain) => await (await load()).listeners.local(chain),
     routes: (app, api) => {
       chainRoutes(app, api, load);

@@ -90,3 +90,17 @@ it('warns when the volume of a replicated service goes to a new task that is not
   const { warnings } = await call('POST', '/stacks', { compose: file().replace('  db:', '  store:'), dryRun: true });
   expect(warnings).toContainEqual(expect.stringContaining('shop-store is not replicated, although shop-db was'));
 });
+
+it('calls only the mounts of replicated data replicated', () => {
+  const services = {
+    db: { image: 'a', volumes: ['own:/own', 'shared:/shared', './conf:/conf:ro', '/srv:/srv:ro'] },
+    tool: { image: 'a', volumes: ['shared:/shared'] },
+    cache: { image: 'a', volumes: ['cache:/cache'], 'x-task-org': { replication: 'none' } },
+  };
+  const volumes = { own: {}, shared: {}, cache: {} };
+  const { mounts } = translateProject(
+    load(JSON.stringify({ 'x-task-org': { replication: 'sync' }, services, volumes })),
+  );
+  const replicated = mounts.filter(({ reason }) => reason.startsWith('replicated, backed up'));
+  expect(replicated.map(({ service, target }) => service + target)).toEqual(['db/own', 'db/shared', 'tool/shared']);
+});

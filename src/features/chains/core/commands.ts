@@ -58,7 +58,7 @@ export const measurementsFor = (state: ClusterState, spec: ChainSpec): Measureme
   chains.get(state, spec.name)?.measured.filter((one) => isCurrent(spec, one)) ?? [];
 
 /** Creates or updates a chain. Its running sessions are planned again. */
-export function putChain(change: Change, spec: ChainSpec): ApplyResult {
+function putChain(change: Change, spec: ChainSpec): ApplyResult {
   const refusal = checkChain(change.state, spec);
   if (refusal) return refusal;
   const before = chains.get(change.state, spec.name);
@@ -98,7 +98,7 @@ function initSession(change: Change, chain: string, name: string): ApplyResult {
 }
 
 /** Initializes the session if it is new. Without a plan, the controller makes one. */
-export function startSession(
+function startSession(
   change: Change,
   chain: string,
   name = DEFAULT_SESSION,
@@ -127,11 +127,11 @@ export function stopSession(change: Change, chain: string, name = DEFAULT_SESSIO
   return OK;
 }
 
-function deleteSessions(change: Change, doomed: readonly SessionRecord[], force: boolean): ApplyResult {
-  const active = doomed.find(isActive);
+function deleteSessions(change: Change, records: readonly SessionRecord[], force: boolean): ApplyResult {
+  const active = records.find(isActive);
   if (active && !force)
     return refused('refused', `session ${active.name} is ${active.state}; stop it first, or use --force`);
-  for (const session of doomed) {
+  for (const session of records) {
     removeStages(change, [...session.stages, ...session.previous]);
     sessions.delete(change, sessionKey(session.chain, session.name));
     addEvent(change, 'chain.deleted', session.chain, `session ${sessionLabel(session)} deleted`);

@@ -208,7 +208,6 @@ class SessionController {
   #input(ctx: ControllerContext, chain: ChainRecord, session: SessionRecord, now: MonoMs, stableOnly: boolean) {
     this.#hasPlanned = true;
     const { name, replanAfterMs } = chain.spec;
-    const digests = digestsOf(chain);
     const isUsable = (node: NodeId) =>
       !stableOnly ||
       this.#history.isStable(node, replanAfterMs, now) ||
@@ -217,7 +216,7 @@ class SessionController {
       session,
       avoid: (handler, variant, node) =>
         isUsable(node)
-          ? this.#history.failureOf(`${name} ${digests.get(`${handler} ${variant}`)}`, handler, variant, node, now)
+          ? this.#history.failureOf(`${name} ${variantDigest(variant)}`, handler, variant.name, node, now)
           : 'has not been up for long enough',
     });
   }
@@ -260,9 +259,6 @@ class SessionController {
     return result.isProven || isRestricted ? undefined : ({ type: 'search', needed: true } as const);
   }
 }
-
-const digestsOf = ({ spec }: ChainRecord): Map<string, number> =>
-  new Map(spec.handlers.flatMap(({ name, variants }) => variants.map((v) => [`${name} ${v.name}`, variantDigest(v)])));
 
 export const sessionController: LeaderController = {
   name: 'chains',

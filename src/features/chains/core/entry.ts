@@ -2,13 +2,13 @@ import { backoffMs } from '../../../model/backoff.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { Span } from '../../telemetry/model.ts';
 import type { ChainSpec } from '../model.ts';
-import type { Failure, Packet, PacketResult, Route } from '../model/messages.ts';
+import { type Failure, NO_BODY, type Packet, type PacketResult, type Route } from '../model/messages.ts';
 import type { Counts } from '../model/views.ts';
 
 // The machine where a session's packets enter. It numbers them, keeps each until its outcome is known, and is the only one that
 // sends a packet again: an end-to-end design, in which the machines on the way keep nothing that would have to survive them.
 
-/** A packet fails once it has crashed a handler this often on its own. The first time may be somebody else's fault. */
+/** A packet fails once it has crashed a handler this often on its own. The first crash may have been caused by another packet. */
 const MAX_CRASHES = 2;
 const MAX_HELD_BYTES = 256 * 1024 * 1024;
 const FIRST_BACKOFF_MS = 20;
@@ -17,7 +17,6 @@ const MAX_BACKOFF_MS = 500;
 const RESEND_AFTER = 2 / 3;
 /** The share of the timeout that a packet should spend in the handlers' queues at most. */
 const QUEUEING_TARGET = 1 / 32;
-const NO_BODY = new Uint8Array(0);
 
 export type EntryEvent =
   | { readonly type: 'submit'; readonly packet: Packet; readonly size: number }
@@ -93,7 +92,7 @@ export class Entry {
     return this.#waiting.length === 0 && this.#open.size === 0;
   }
 
-  /** In retry mode, submit only while this holds. In drop mode, old packets make room. */
+  /** In retry mode, submit only while this holds. In drop mode, old packets are discarded. */
   hasCapacity({ queue }: EntryContext['spec']): boolean {
     return this.#waiting.length < queue && this.#heldBytes < MAX_HELD_BYTES;
   }

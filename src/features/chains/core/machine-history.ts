@@ -3,7 +3,7 @@ import { backoffMs } from '../../../model/backoff.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { Stage } from '../model.ts';
 
-// What a master remembers in order not to flap: which machines were lost lately, and where a variant failed to start.
+// What a master remembers to avoid moving handlers back and forth: which machines were lost lately, and where a variant failed to start.
 
 const MAX_WAIT_MS = 600_000;
 const FIRST_RETRY_MS = 30_000;

@@ -2,7 +2,7 @@ import type { Choice, Plan } from '../model.ts';
 import { allocate, linkMs, type Option, type Problem, type Solution } from './allocator.ts';
 import type { PlanInput } from './problem.ts';
 
-// Runs the allocator and puts its answer into words.
+// Runs the allocator and explains its result.
 
 export interface PlanResult {
   /** Absent if the handlers cannot run at all. May miss the bounds: see `meetsBounds`. */
@@ -18,7 +18,7 @@ const round = (value: number, digits: number): number => Number(value.toFixed(di
 const ms = (value: number): string => `${round(value, 1)} ms`;
 
 /** When each handler's input arrives and how long that transfer takes, and when the result is back. */
-export function timeline(problem: Problem, options: readonly Option[]): { linksMs: number[]; latencyMs: number } {
+function timeline(problem: Problem, options: readonly Option[]): { linksMs: number[]; latencyMs: number } {
   const finishMs: number[] = [];
   const linksMs = options.map((option, h) => {
     const arrivals = problem.handlers[h]?.inputs.map((input) => {

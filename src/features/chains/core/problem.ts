@@ -29,13 +29,13 @@ const MAX_UTILIZATION = 0.8;
 /** Until a link is measured: 100 Mbit/s, and a round trip of 1 ms. */
 const ASSUMED_LINK = { rttMs: 1, bytesPerMs: 12_500 };
 
-export interface PlanOptions {
+interface PlanOptions {
   /** The session that the plan is for: its resources count as free, and its stages stay where they can. */
   readonly session?: SessionRecord | undefined;
   /** Other tasks whose resources count as free. */
   readonly without?: readonly TaskId[];
   /** Why a variant is not to run on a machine for now. */
-  readonly avoid?: (handler: string, variant: string, node: NodeId) => string | undefined;
+  readonly avoid?: (handler: string, variant: Variant, node: NodeId) => string | undefined;
 }
 
 /** A problem with the names and reasons that a plan is explained with. Plain data. */
@@ -136,7 +136,7 @@ function optionsOf({ chain, machines, running, avoid }: Setting, handler: Handle
     if (pin.node !== undefined && !isNamed(candidate, pin.node)) continue;
     const time = timeOf(chain, handler, variant, nodeTypeOf(candidate));
     const reason =
-      avoid?.(handler.name, variant.name, candidate.id) ??
+      avoid?.(handler.name, variant, candidate.id) ??
       FILTERS.find((filter) => !filter.passes(request, machine))?.reason(request, machine);
     if (reason !== undefined || time === undefined) {
       reasons.push([candidate.name, reason ?? `time lists no node type ${nodeTypeOf(candidate)}`]);
@@ -175,13 +175,8 @@ function optionsOf({ chain, machines, running, avoid }: Setting, handler: Handle
   }
   const nowhere = pin.node === undefined ? 'no machine is available' : `its machine ${pin.node} is not available`;
   const obstacles = summarize(reasons) || nowhere;
-  const described: VariantInput = {
-    name: variant.name,
-    accuracy: variant.accuracy,
-    isPinnedOut,
-    timeSources,
-    obstacles,
-  };
+  const { name, accuracy } = variant;
+  const described: VariantInput = { name, accuracy, isPinnedOut, timeSources, obstacles };
   return { options, undersized, described };
 }
 

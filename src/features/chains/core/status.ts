@@ -11,7 +11,7 @@ import { planInput } from './problem.ts';
 import { sessionOf } from './records.ts';
 
 /** What the stage's machine reports of it. Empty if that machine is not alive. */
-export function replicasOf({ state, facts, isAlive }: ClusterView, stage: Stage): ReplicaFact[] {
+function replicasOf({ state, facts, isAlive }: ClusterView, stage: Stage): ReplicaFact[] {
   const task = taskNamed(state, stage.task);
   if (task?.desired !== 'running' || !isAlive(stage.node)) return [];
   return facts.get(stage.node)?.copies.filter(({ taskId }) => taskId === task.id) ?? [];

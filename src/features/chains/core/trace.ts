@@ -11,7 +11,7 @@ export function quantile(values: readonly number[], share: number): number {
 }
 
 /** `entry` is the name of the machine that recorded the packet. */
-export function waterfall(record: PacketRecord, entry: string): TracedPacket {
+function waterfall(record: PacketRecord, entry: string): TracedPacket {
   const { sequence, at, status, error, attempts, waitMs, totalMs, spans } = record;
   const inputOf = (span: Span): Span | undefined =>
     spans.slice(0, spans.indexOf(span)).find(({ handler }) => handler === span.via);

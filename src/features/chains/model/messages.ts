@@ -8,6 +8,7 @@ import { CHAIN_LIMITS, ChainName, HandlerName, SessionName } from '../model.ts';
 export const MediaType = Type.String({ pattern: '^[ -~]{0,256}$' });
 export const DEFAULT_MEDIA_TYPE = 'application/octet-stream';
 export const MAX_ERROR_LENGTH = 400;
+export const NO_BODY = new Uint8Array(0);
 
 /** One stage per handler. The entry chooses it, so that all inputs of a join meet on one machine. */
 const Route = Type.Array(Type.Object({ node: NodeIdSchema, task: Str(63) }, CLOSED), {

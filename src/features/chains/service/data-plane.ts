@@ -5,7 +5,7 @@ import type { FeatureContext } from '../../context.ts';
 import type { TelemetryService } from '../../telemetry/service.ts';
 import { sessionKey, sessionOf, sessions } from '../core/records.ts';
 import { DEFAULT_SESSION, isActive, sessionLabel } from '../model.ts';
-import type { Message } from '../model/messages.ts';
+import { type Message, NO_BODY } from '../model/messages.ts';
 import type { Counts } from '../model/views.ts';
 import { findChain } from './cluster.ts';
 import { LocalStages } from './local-stages.ts';
@@ -29,7 +29,7 @@ export class DataPlane {
       {
         onMessage: (from, message, body) => this.#onMessage(from, message, body),
         onBroken: (node, entries) => {
-          for (const entry of entries) this.streams.send(entry, { kind: 'link-lost', node }, new Uint8Array(0));
+          for (const entry of entries) this.streams.send(entry, { kind: 'link-lost', node }, NO_BODY);
         },
       },
     );

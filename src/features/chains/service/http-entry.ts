@@ -5,14 +5,13 @@ import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../../../model/err
 import { checker } from '../../../model/record-schemas.ts';
 import type { Outcome } from '../core/entry.ts';
 import { encodeFrame, PACKETS_TYPE, readFrames } from '../frames.ts';
-import { type Packet, PacketHeader } from '../model/messages.ts';
+import { NO_BODY, type Packet, PacketHeader } from '../model/messages.ts';
 import type { SessionEntry } from './session-entry.ts';
 
 // Packets over HTTP: one per request, or a stream with results in order.
 
 const MAX_RECEIVING_BYTES = 256 * 1024 * 1024;
 const LINGER_MS = 5000;
-const NO_BODY = new Uint8Array(0);
 const checkHeader = checker(PacketHeader);
 
 const ANSWERS: Record<NonNullable<Outcome['cause']>, readonly [status: number, code: ErrorCode]> = {

@@ -4,7 +4,7 @@ import type { FeatureContext } from '../../context.ts';
 import type { Span } from '../../telemetry/model.ts';
 import { chains, sessionOf } from '../core/records.ts';
 import { type Stage, TYPED_FAILURES_VERSION } from '../model.ts';
-import { type Failure, MAX_ERROR_LENGTH, type Work } from '../model/messages.ts';
+import { type Failure, MAX_ERROR_LENGTH, NO_BODY, type Work } from '../model/messages.ts';
 import { preciseNow } from './cluster.ts';
 import { joinPackets } from './handler-call.ts';
 import type { PeerStreams } from './peer-streams.ts';
@@ -14,7 +14,6 @@ import { type Job, type StageEvents, StageQueue } from './stage-queue.ts';
 
 const MAX_JOINS = 16_384;
 const MAX_JOIN_BYTES = 256 * 1024 * 1024;
-const NO_BODY = new Uint8Array(0);
 
 export class LocalStages {
   readonly #ctx: FeatureContext;

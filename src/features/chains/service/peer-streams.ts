@@ -9,7 +9,7 @@ import type { Log } from '../../../ports/log.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
 import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
 import { encodeFrame, type Frame, frameParts, frameReader, readFrames } from '../frames.ts';
-import { Message } from '../model/messages.ts';
+import { Message, NO_BODY } from '../model/messages.ts';
 import { connect, METHODS, preciseNow } from './cluster.ts';
 import { connectDirect, DirectListener, Offer } from './direct-link.ts';
 
@@ -26,7 +26,6 @@ const DIRECT_RETRY_MS = 60_000;
 const WANTS_OFFER = Uint8Array.of(1);
 /** The header of a stream's last frame if the rest follows on the direct connection. */
 const SWITCH = 'direct';
-const NO_BODY = new Uint8Array(0);
 const checkMessage = checker(Message);
 const checkOffer = checker(Offer);
 

@@ -15,6 +15,7 @@ import {
   stopSessionCommand,
 } from '../core/commands.ts';
 import { chains, sessionOf } from '../core/records.ts';
+import { variantOf } from '../core/stages.ts';
 import { viewChain, viewPlan, viewSession } from '../core/views.ts';
 import { parseChainDocument } from '../document.ts';
 import { ChainView, PlanView, SessionView } from '../model/views.ts';
@@ -49,9 +50,7 @@ async function admitChain(api: ApiContext, document: unknown): Promise<ChainSpec
   const before = chains.get(state, parsed.spec.name)?.spec;
   for (const handler of parsed.spec.handlers)
     for (const variant of handler.variants) {
-      const earlier = before?.handlers
-        .find(({ name }) => name === handler.name)
-        ?.variants.find(({ name }) => name === variant.name);
+      const earlier = before && variantOf(before, { handler: handler.name, variant: variant.name });
       const admitted = api.admit({ ...variant.task, name: handler.name });
       variant.task = await api.images.resolve({ ...admitted, name: variant.task.name }, earlier?.task);
     }
@@ -72,6 +71,12 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
   const { peer } = api.driver;
   const show = (name: string) => viewChain(api.driver.clusterView(), findChain(peer.state(), name));
   const ofChain = { params: ChainParam };
+  /** Throws not_found. */
+  const runtimeFor = async (chain: string): Promise<ChainRuntime> => {
+    await api.driver.readCurrent();
+    findChain(peer.state(), chain);
+    return await load();
+  };
 
   app.get('/chains', route('viewer', 'List chains', Type.Object({ items: Type.Array(ChainView) })), () => ({
     items: [...chains.all(peer.state()).keys()].sort().map(show),
@@ -95,9 +100,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
     '/chains/:chain',
     route('operator', 'Remove a chain', Removed, { ...ofChain, querystring: ForceQuery }),
     async ({ params: { chain }, query: { force = false } }) => {
-      await api.driver.readCurrent();
-      findChain(peer.state(), chain);
-      await (await load()).commit(removeChainCommand, { chain, force }, chain);
+      await (await runtimeFor(chain)).commit(removeChainCommand, { chain, force }, chain);
       return { removed: chain };
     },
   );
@@ -133,9 +136,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
       `/chains/:chain/sessions/:session/${action}`,
       route('operator', summary, SessionView, { params: SessionParam }),
       async ({ params: { chain, session } }) => {
-        await api.driver.readCurrent();
-        findChain(peer.state(), chain);
-        await run(await load(), { chain, session });
+        await run(await runtimeFor(chain), { chain, session });
         const record = sessionOf(peer.state(), chain, session);
         if (record === undefined)
           throw new TaskOrgError('timeout', 'the change is committed, but this peer lags behind');
@@ -147,9 +148,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
     '/chains/:chain/sessions/:session',
     route('operator', 'Delete a session', Removed, { params: SessionParam, querystring: ForceQuery }),
     async ({ params: { chain, session }, query: { force = false } }) => {
-      await api.driver.readCurrent();
-      findChain(peer.state(), chain);
-      await (await load()).commit(deleteSessionCommand, { chain, session, force }, chain);
+      await (await runtimeFor(chain)).commit(deleteSessionCommand, { chain, session, force }, chain);
       return { removed: session };
     },
   );

@@ -44,7 +44,7 @@ export class ChainRuntime {
   constructor(ctx: FeatureContext, telemetry: TelemetryService) {
     this.ctx = ctx;
     this.dataPlane = new DataPlane(ctx, telemetry);
-    this.listeners = new Listeners(ctx, (chain, request, response) => this.serveHttp(chain, request, response));
+    this.listeners = new Listeners(ctx, (chain, request, response) => this.#serveHttp(chain, request, response));
     this.#unsubscribe = ctx.notices.subscribe((notice) => {
       if (notice.type !== 'member') return;
       // Writes to a machine without power would wait for TCP to give up.
@@ -81,7 +81,7 @@ export class ChainRuntime {
     expectOk(await driver.propose(command.create({ by: driver.peer.self, at: clock.wall() }, body)), `chain ${chain}`);
   }
 
-  serveHttp(chain: string, request: IncomingMessage, response: ServerResponse): void {
+  #serveHttp(chain: string, request: IncomingMessage, response: ServerResponse): void {
     if (request.method === 'POST' || request.method === 'PUT') {
       void servePacket(() => this.dataPlane.entry(chain), request, response);
       return;
@@ -131,11 +131,9 @@ export class ChainRuntime {
     this.#isSearching = true;
     try {
       const result = await this.plan(chain, session);
-      const step = adoptStep(this.ctx.driver.clusterView(), chain, session, result) ?? {
-        type: 'search',
-        needed: false,
-      };
-      const body = { chain: session.chain, session: session.name, version: session.version, step } as const;
+      const found = adoptStep(this.ctx.driver.clusterView(), chain, session, result);
+      const step = found ?? ({ type: 'search', needed: false } as const);
+      const body = { chain: session.chain, session: session.name, version: session.version, step };
       await this.commit(advanceSession, body, session.chain);
     } finally {
       this.#isSearching = false;

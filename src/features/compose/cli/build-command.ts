@@ -1,14 +1,13 @@
 import { spawn } from 'node:child_process';
-import { once } from 'node:events';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { collect } from '../../../terminal/command.ts';
 import { note, printWarnings } from '../../../terminal/output.ts';
 import { loadProject, type Project } from '../loader/load-project.ts';
-import { buildImages } from './build.ts';
+import { buildImages, exitCodeOf } from './build.ts';
 import { loadOptions } from './project.ts';
 
-export interface BuildFlags {
+interface BuildFlags {
   readonly buildArg: readonly string[];
   readonly builder?: string;
   readonly cache: boolean;
@@ -86,13 +85,7 @@ async function pushImages({ allServices }: Project, services: readonly string[],
     }
     for (const tag of new Set([image, ...(build.tags ?? [])])) {
       const child = spawn('docker', ['push', '--', tag], { stdio: ['ignore', flags.quiet ? 'ignore' : 2, 2] });
-      const [code] = await once(child, 'exit').catch((cause: Error) => {
-        throw new TaskOrgError('no_runtime', `cannot run docker to push ${tag}: ${cause.message}`, {
-          cause,
-          hint: 'install the Docker CLI',
-        });
-      });
-      if (code === 0) continue;
+      if ((await exitCodeOf(child, `push ${tag}`, 'install the Docker CLI')) === 0) continue;
       if (!flags.ignorePushFailures) throw new TaskOrgError('runtime_failed', `the push of ${tag} failed`);
       printWarnings([`the push of ${tag} failed`]);
     }

@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { isAbsolute, resolve } from 'node:path';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -47,6 +47,13 @@ export function buildArguments(project: Project, name: string, extraFlags: reado
   return ['build', ...flags, ...extraFlags, '--', context];
 }
 
+export async function exitCodeOf(docker: ChildProcess, purpose: string, hint: string): Promise<number | null> {
+  const [code] = await once(docker, 'exit').catch((cause: Error) => {
+    throw new TaskOrgError('no_runtime', `cannot run docker to ${purpose}: ${cause.message}`, { cause, hint });
+  });
+  return code;
+}
+
 /** Builds on the local engine, after any service that a build names as a context. */
 export async function buildImages(
   project: Project,
@@ -74,12 +81,8 @@ export async function buildImages(
     });
     // If docker ends early, its exit code says so.
     child.stdin?.on('error', () => {}).end(build.dockerfile_inline ?? '');
-    const [code] = await once(child, 'exit').catch((cause: Error) => {
-      throw new TaskOrgError('no_runtime', `cannot run docker to build ${name}: ${cause.message}`, {
-        cause,
-        hint: 'install the Docker CLI, or build the image on another machine of the cluster',
-      });
-    });
+    const hint = 'install the Docker CLI, or build the image on another machine of the cluster';
+    const code = await exitCodeOf(child, `build ${name}`, hint);
     if (code !== 0) throw new TaskOrgError('runtime_failed', `the build of ${name} failed; nothing was deployed`);
   }
 }

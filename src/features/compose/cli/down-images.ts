@@ -1,5 +1,4 @@
 import type { ApiClient } from '../../../client/api-client.ts';
-import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { isPinnedReference } from '../../../model/image-pin.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
 import { type Listing, print, printWarnings } from '../../../terminal/output.ts';
@@ -7,12 +6,12 @@ import type { RemovalView } from '../../images/client.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import { imageOf } from '../translate/names.ts';
 import { fetchImages } from './images.ts';
-import { fetchServices } from './project.ts';
+import { fetchAllServices, unlessInvalid } from './project.ts';
 
 const REFERENCES_PER_REQUEST = 256;
 
 /** The references that `down --rmi` removes, each with the image that it belongs to. */
-export type ImagesToRemove = ReadonlyMap<string, string>;
+type ImagesToRemove = ReadonlyMap<string, string>;
 
 /**
  * Call before the services are removed. `local`: only images that were built under their default name. `named` empty: of all
@@ -25,29 +24,22 @@ export async function findImagesToRemove(
   named: readonly string[],
 ): Promise<ImagesToRemove> {
   const stack = findProjectName(options);
-  const tasks = (await fetchServices(client, stack, []).catch(ignoreNotFound)) ?? [];
+  const tasks = await fetchAllServices(client, stack);
   const deployed = (await fetchImages(client, stack)).map((one) => ({
     ...one,
     service: tasks.find(({ name }) => name === one.task)?.service ?? '',
   }));
+  const project = unlessInvalid(() => loadProject({ ...options, services: named }));
+  const declared = project
+    ? [...project.services.keys()].map((service) => ({ service, image: imageOf(project, service), pinned: [] }))
+    : [];
   const references = new Map<string, string>();
-  for (const { service, image, pinned } of [...deployed, ...declaredImages(options, named)]) {
+  for (const { service, image, pinned } of [...deployed, ...declared]) {
     if (named.length > 0 && !named.includes(service)) continue;
     if (mode === 'local' && image !== `${stack}-${service}`.toLowerCase()) continue;
     for (const reference of [normalizeImage(image), ...pinned]) references.set(reference, normalizeImage(image));
   }
   return references;
-}
-
-/** Empty if the files are missing or have mistakes, because `down` has to work without them. */
-function declaredImages(options: LoadOptions, services: readonly string[]) {
-  try {
-    const project = loadProject({ ...options, services });
-    return [...project.services.keys()].map((service) => ({ service, image: imageOf(project, service), pinned: [] }));
-  } catch (error) {
-    if (error instanceof TaskOrgError) return [];
-    throw error;
-  }
 }
 
 /** An image that is in use is only a warning, as in Docker. */

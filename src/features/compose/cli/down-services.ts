@@ -1,5 +1,5 @@
 import type { ApiClient } from '../../../client/api-client.ts';
-import { hasCode, TaskOrgError } from '../../../model/errors.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import type { Dependency } from '../../../model/task-stack.ts';
 import type { TaskDetail } from '../../../services/api/schemas.ts';
 import { note, print } from '../../../terminal/output.ts';
@@ -7,7 +7,7 @@ import { findProjectName, type LoadOptions, loadProject } from '../loader/load-p
 import type { ServiceView, StackChange } from '../schemas.ts';
 import type { DownFlags } from './down.ts';
 import { findImagesToRemove, removeImages } from './down-images.ts';
-import { fetchServices, stackRoute } from './project.ts';
+import { fetchAllServices, stackRoute } from './project.ts';
 
 /** `down SERVICE...`. As in Docker, the services that depend on them are removed too. */
 export async function downServices(
@@ -21,10 +21,7 @@ export async function downServices(
       hint: 'leave out -v, and then delete their data with task-org volume rm',
     });
   const stack = findProjectName(options);
-  const deployed = await fetchServices(client, stack, []).catch((error: unknown) => {
-    if (hasCode(error, 'not_found')) return [];
-    throw error;
-  });
+  const deployed = await fetchAllServices(client, stack);
   const absent = named.filter((name) => !deployed.some(({ service }) => service === name));
   // Throws unless the files have them, in which case they are down already.
   if (absent.length > 0) loadProject({ ...options, services: absent });
@@ -44,17 +41,14 @@ async function withDependents(
   tasks: readonly ServiceView[],
   named: readonly string[],
 ): Promise<string[]> {
-  const needs = new Map<ServiceView, string[]>();
+  const needs = new Map<ServiceView, readonly Dependency[]>();
   for (const task of tasks) {
     const { spec } = await client.get<TaskDetail>(`/v1/tasks/${task.id}`);
-    const { dependsOn = [] } = spec as { dependsOn?: readonly Dependency[] };
-    needs.set(
-      task,
-      dependsOn.map((one) => one.task),
-    );
+    needs.set(task, (spec as { dependsOn?: readonly Dependency[] }).dependsOn ?? []);
   }
   // The set grows while it is walked.
   const chosen = new Set(tasks.filter(({ service }) => named.includes(service)));
-  for (const { name } of chosen) for (const [task, others] of needs) if (others.includes(name)) chosen.add(task);
+  for (const { name } of chosen)
+    for (const [task, others] of needs) if (others.some((one) => one.task === name)) chosen.add(task);
   return [...chosen].map(({ service }) => service);
 }

@@ -1,14 +1,14 @@
 import type { ApiClient } from '../../../client/api-client.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { queryString } from '../../../client/query-string.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
 import { projectVolumes, removeProjectFiles } from '../../mounts/client.ts';
-import { isBindVolume, type MountPlan, planMounts } from '../../mounts/document.ts';
+import { isBindVolume, planMounts } from '../../mounts/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { StackChange } from '../schemas.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { findImagesToRemove, removeImages } from './down-images.ts';
-import { stackRoute } from './project.ts';
+import { stackRoute, unlessInvalid } from './project.ts';
 
 export interface DownFlags {
   readonly volumes?: boolean;
@@ -30,10 +30,7 @@ export async function down(
   }
   const images = rmi && (await findImagesToRemove(client, options, rmi, []));
   note(`stopping ${name}`);
-  const { tasks } = await client.json<StackChange>(
-    'DELETE',
-    `${stackRoute(name)}?volumes=${volumes}${timeout === undefined ? '' : `&timeout=${timeout}`}`,
-  );
+  const { tasks } = await client.json<StackChange>('DELETE', stackRoute(name) + queryString({ volumes, timeout }));
   if (volumes) await removeProjectFiles(client, name);
   for (const task of tasks) print(`${task} removed`);
   if (tasks.length === 0) note(`${name} has no services`);
@@ -42,7 +39,8 @@ export async function down(
 
 /** Docker's `down -v` leaves binds and external volumes alone. Here they share their backups with the other volumes. */
 export function keptByDocker(project: string, volumes: readonly string[], options: LoadOptions): string[] {
-  const { holdings, external } = declaredMounts(options);
+  const { holdings = [], external = [] } =
+    declaredMounts({ ...options, profiles: ['*'] }) ?? declaredMounts(options) ?? {};
   return volumes.flatMap((volume) => {
     const uses = holdings.filter((one) => one.volume === volume);
     const { path, dockerName = '' } = uses[0] ?? {};
@@ -52,15 +50,9 @@ export function keptByDocker(project: string, volumes: readonly string[], option
   });
 }
 
-/** Empty if the files are missing or have mistakes, because `down` has to work without them. */
-function declaredMounts(options: LoadOptions): { holdings: MountPlan['holdings']; external: (string | undefined)[] } {
-  for (const profiles of [['*'], options.profiles])
-    try {
-      const project = loadProject({ ...options, profiles });
-      const external = Object.values(project.model.volumes ?? {}).flatMap((one) => (one.external ? one.name : []));
-      return { holdings: planMounts(project, serviceMounts(project)).holdings, external };
-    } catch (error) {
-      if (!(error instanceof TaskOrgError)) throw error;
-    }
-  return { holdings: [], external: [] };
-}
+const declaredMounts = (options: LoadOptions) =>
+  unlessInvalid(() => {
+    const project = loadProject(options);
+    const external = Object.values(project.model.volumes ?? {}).flatMap((one) => (one.external ? one.name : []));
+    return { holdings: planMounts(project, serviceMounts(project)).holdings, external };
+  });

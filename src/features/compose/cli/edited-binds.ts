@@ -3,11 +3,11 @@ import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { note, printWarnings } from '../../../terminal/output.ts';
 import { deliverSeeds, mountConflicts, prepareMounts } from '../../mounts/client.ts';
 import type { MountPlan } from '../../mounts/document.ts';
-import { findProjectName, type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
+import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { StackDetail } from '../schemas.ts';
 import type { Binds } from '../service/lifecycle-schemas.ts';
 import { serviceMounts } from '../translate/stack.ts';
-import { stackRoute } from './project.ts';
+import { stackRoute, unlessInvalid } from './project.ts';
 
 // Under Docker a bind is live, so a service that starts reads the edits. Here they are uploaded first. Nothing else is taken from
 // the Compose file.
@@ -48,20 +48,11 @@ export async function uploadEditedBinds(
 }
 
 async function readBinds(options: LoadOptions, source: string, deployed: Binds): Promise<MountPlan> {
-  const project = loadWithAllProfiles(options);
+  const project = unlessInvalid(() => loadProject({ ...options, profiles: ['*'] })) ?? loadProject(options);
   // Another directory may hold another version of the files, or another project of the same name.
   if (project.files[0] !== source.split(',')[0])
     throw new TaskOrgError('refused', `the project was deployed from ${source}; run this there, or deploy with up`);
   return await prepareMounts(project, serviceMounts(project), (volume) =>
     deployed.some((one) => one.volume === volume),
   );
-}
-
-function loadWithAllProfiles(options: LoadOptions): Project {
-  try {
-    return loadProject({ ...options, profiles: ['*'] });
-  } catch (error) {
-    if (!(error instanceof TaskOrgError)) throw error;
-    return loadProject(options);
-  }
 }

@@ -1,13 +1,13 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { hasCode, TaskOrgError } from '../../../model/errors.ts';
+import { hasCode } from '../../../model/errors.ts';
 import { hasContainerName } from '../../../model/container-name.ts';
 import type { TaskDetail } from '../../../services/api/schemas.ts';
 import { clientAction, collect, whole } from '../../../terminal/command.ts';
 import { type ExecFlags, execInTask } from '../../../terminal/exec.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { ServiceView } from '../schemas.ts';
-import { fetchServices, loadOptions } from './project.ts';
+import { fetchServices, loadOptions, unlessInvalid } from './project.ts';
 import { runningReplicas } from './replicas.ts';
 
 export function execCommand(compose: Command): void {
@@ -38,7 +38,9 @@ async function findService(client: ApiClient, options: LoadOptions, name: string
     return await fetchServices(client, stack, [name]);
   } catch (error) {
     if (!hasCode(error, 'not_found')) throw error;
-    const declared = serviceInFiles(options, name);
+    // Only the files know the container_name of a service that is on no network of its own.
+    const inFiles = unlessInvalid(() => loadProject(options).allServices) ?? [];
+    const [declared] = [...inFiles].find(([, one]) => one.container_name === name) ?? [];
     if (declared !== undefined) return await fetchServices(client, stack, [declared]);
     const found: ServiceView[] = [];
     for (const task of await fetchServices(client, stack, [])) {
@@ -47,15 +49,5 @@ async function findService(client: ApiClient, options: LoadOptions, name: string
     }
     if (found.length !== 1) throw error;
     return found;
-  }
-}
-
-/** Only the files know the container_name of a service that is on no network of its own. They may be missing. */
-function serviceInFiles(options: LoadOptions, containerName: string): string | undefined {
-  try {
-    return [...loadProject(options).allServices].find(([, one]) => one.container_name === containerName)?.[0];
-  } catch (error) {
-    if (error instanceof TaskOrgError) return undefined;
-    throw error;
   }
 }

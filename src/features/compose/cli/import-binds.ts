@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../../client/api-client.ts';
 import { importCandidates } from '../../../model/bind-imports.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { isDataPath, overlaps, usesPath } from '../../../model/host-paths.ts';
 import { confirm } from '../../../terminal/confirm.ts';
@@ -22,8 +22,6 @@ export interface BindImport extends ImportSource {
   readonly isMissing: boolean;
 }
 
-const isOffline = (error: unknown): boolean => toTaskOrgError(error).code === 'unreachable';
-
 /** The project as the cluster runs it, with its imported paths as volumes. */
 export async function withImportedBinds(client: ApiClient, project: Project): Promise<Project> {
   const binds = [...sortMounts(project).values()].flatMap((one) => one.binds);
@@ -32,7 +30,7 @@ export async function withImportedBinds(client: ApiClient, project: Project): Pr
     .get<{ items: string[] }>(`${stackRoute(project.name)}/imported-binds`)
     .catch((error: unknown) => {
       // An older peer has no imports. Without a peer, only a dry run gets any further.
-      if (isOffline(error) || toTaskOrgError(error).code === 'not_found') return { items: [] };
+      if (hasCode(error, 'unreachable', 'not_found')) return { items: [] };
       throw error;
     });
   const imported = { ...project, importedBinds: items };
@@ -61,8 +59,9 @@ export async function planImports(
   const located = await client
     .json<{ items: ImportSource[] }>('POST', `${stackRoute(project.name)}/import-sources`, question)
     .catch((error: unknown) => {
-      if (flags.dryRun && isOffline(error)) return { items: paths.map((path): ImportSource => ({ path, users: [] })) };
-      if (toTaskOrgError(error).code !== 'not_found' || flags.bindsOn !== undefined) throw error;
+      if (flags.dryRun && hasCode(error, 'unreachable'))
+        return { items: paths.map((path): ImportSource => ({ path, users: [] })) };
+      if (!hasCode(error, 'not_found') || flags.bindsOn !== undefined) throw error;
       throw new TaskOrgError('refused', '--import-binds needs all machines upgraded', { cause: error });
     });
   const skip = (path: string, why: string): void => printWarnings([`${path} is not imported: ${why}`]);
@@ -125,11 +124,9 @@ export function expectBackedUp({ holdings }: Pick<StackDraft, 'holdings'>, impor
 /** Stops the services that use the paths, uploads the files, and calls `deploy`. After a failure they run on as before. */
 export async function importAndDeploy<T>(
   client: ApiClient,
-  {
-    project,
-    imports,
-    yes,
-  }: { readonly project: string; readonly imports: readonly BindImport[]; readonly yes?: boolean | undefined },
+  project: string,
+  imports: readonly BindImport[],
+  { yes }: UpFlags,
   deploy: () => Promise<T>,
 ): Promise<T> {
   if (imports.length === 0) return await deploy();

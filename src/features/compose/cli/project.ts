@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { readInput, readTextFile } from '../../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import { findProjectName, type LoadOptions } from '../loader/load-project.ts';
 import type { ServiceView, StackDetail } from '../schemas.ts';
@@ -40,6 +40,16 @@ export async function loadOptions(compose: Command): Promise<LoadOptions> {
   return localOptions(flags, flags.file.includes('-') ? { '-': await readInput('-') } : {});
 }
 
+/** Undefined if the files are missing or have mistakes, for commands that have to work without them. */
+export function unlessInvalid<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof TaskOrgError) return undefined;
+    throw error;
+  }
+}
+
 export const projectName = async (compose: Command): Promise<string> => findProjectName(await loadOptions(compose));
 export const stackRoute = (name: string): string => `/v1/stacks/${encodeURIComponent(name)}`;
 
@@ -56,3 +66,7 @@ export async function fetchServices(
     throw new TaskOrgError('not_found', `stack ${stack} has no service ${unknown}${didYouMean(unknown, known)}`);
   return tasks.filter(({ service }) => (names.length === 0 ? known : names).includes(service));
 }
+
+/** All services. A project that is not deployed has none, as in Docker. */
+export const fetchAllServices = async (client: ApiClient, stack: string): Promise<ServiceView[]> =>
+  (await fetchServices(client, stack, []).catch(ignoreNotFound)) ?? [];

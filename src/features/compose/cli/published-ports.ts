@@ -1,9 +1,9 @@
 import type { ApiClient } from '../../../client/api-client.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { startCauseOf } from '../../../model/released/causes.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { printWarnings } from '../../../terminal/output.ts';
-import type { IngressCheck } from '../../network/schemas.ts';
+import type { ClosedPort, IngressCheck } from '../../network/schemas.ts';
 import type { DeployView, ServiceView } from '../schemas.ts';
 
 // As under Docker, a deployment fails if one of its published ports cannot be opened.
@@ -73,11 +73,8 @@ export class HostPortWatch {
 export async function checkIngressPorts(client: Client, tasks: readonly ServiceView[]): Promise<void> {
   const services = new Map(tasks.filter(({ ingress }) => ingress.length > 0).map((one) => [one.name, one.service]));
   if (services.size === 0) return;
-  const { machines } = await client.get<IngressCheck>('/v1/network/ports').catch((error: unknown) => {
-    // A peer of an earlier release.
-    if (error instanceof TaskOrgError && error.code === 'not_found') return { machines: [] };
-    throw error;
-  });
+  // A peer of an earlier release has no such route.
+  const { machines = [] } = (await client.get<IngressCheck>('/v1/network/ports').catch(ignoreNotFound)) ?? {};
   const silent = machines.filter(({ closed }) => closed === null).map(({ node }) => node);
   if (silent.length > 0)
     printWarnings([`published ports were not checked on ${silent.join(', ')}; see task-org network status`]);
@@ -86,13 +83,10 @@ export async function checkIngressPorts(client: Client, tasks: readonly ServiceV
     .filter(({ task }) => services.has(task));
   if (closed.length === 0) return;
   const groups = [...Map.groupBy(closed, ({ task, port, error }) => `${task} ${port} ${error}`).values()];
-  const lines = groups.flatMap((group) => {
+  const lines = groups.map((group) => {
+    const { task, port, error } = group[0] as ClosedPort;
     const nodes = group.map(({ node }) => node).join(', ');
-    return group
-      .slice(0, 1)
-      .map(
-        ({ task, port, error }) => `${services.get(task) || task}: port ${port} cannot be opened on ${nodes}: ${error}`,
-      );
+    return `${services.get(task) || task}: port ${port} cannot be opened on ${nodes}: ${error}`;
   });
   const isPartial = groups.some((group) => group.length < machines.length - silent.length);
   throw new TaskOrgError('port_in_use', lines.join('; '), {

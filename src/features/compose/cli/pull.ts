@@ -1,5 +1,5 @@
 import type { ApiClient } from '../../../client/api-client.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { hasCode, TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { note, printWarnings } from '../../../terminal/output.ts';
 import { type PullRequest, pullFromRegistry } from '../../images/client.ts';
@@ -40,7 +40,7 @@ export async function pullServices(
         printWarnings(warnings);
       } catch (cause) {
         const error = toTaskOrgError(cause);
-        if (error.code === 'unreachable' || error.code === 'unauthorized' || error.code === 'forbidden') throw error;
+        if (hasCode(error, 'unreachable', 'unauthorized', 'forbidden')) throw error;
         for (const service of services) failures.set(service, error);
       }
     }

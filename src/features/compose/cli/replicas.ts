@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { hasCode, TaskOrgError } from '../../../model/errors.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import type { SlotView } from '../../../services/api/schemas.ts';
 import type { ServiceView } from '../schemas.ts';
-import { fetchServices, projectName } from './project.ts';
+import { fetchAllServices, fetchServices, projectName } from './project.ts';
 
 // Chooses the replicas that a command acts on.
 
@@ -18,16 +18,14 @@ export const replicasOf = (tasks: readonly ServiceView[]): Replica[] =>
 
 export const isRunning = ({ state }: SlotView): boolean => state === 'running';
 
-/** The named services, or all. A project that is not deployed has none, as in Docker. */
+/** The named services, or all. */
 export async function listServices(
   client: ApiClient,
   compose: Command,
   names: readonly string[],
 ): Promise<ServiceView[]> {
-  return await fetchServices(client, await projectName(compose), names).catch((error: unknown) => {
-    if (names.length === 0 && hasCode(error, 'not_found')) return [];
-    throw error;
-  });
+  const stack = await projectName(compose);
+  return await (names.length === 0 ? fetchAllServices(client, stack) : fetchServices(client, stack, names));
 }
 
 /** The replica with this index, from 1, or without one all replicas. Throws not_found if there is no such index. */
@@ -48,13 +46,8 @@ export function runningReplicas(
 ): [Replica, ...Replica[]] {
   const [first, ...others] = replicasAt(tasks, index).filter(isRunning);
   if (first !== undefined) return [first, ...others];
-  throw new TaskOrgError(
-    'not_found',
-    `service ${tasks[0]?.service} is not running${index ? ` at index ${index}` : ''}`,
-    {
-      hint,
-    },
-  );
+  const where = index ? ` at index ${index}` : '';
+  throw new TaskOrgError('not_found', `service ${tasks[0]?.service} is not running${where}`, { hint });
 }
 
 export const replicaRoute = ({ task, slot }: Replica, path: string, query: Record<string, string> = {}): string =>

@@ -1,10 +1,10 @@
 import type { ApiClient } from '../../../client/api-client.ts';
-import { ignoreNotFound } from '../../../model/errors.ts';
 import { note, print, printError } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { Project } from '../loader/load-project.ts';
+import { isAwaitedJob } from '../translate/service.ts';
 import { showLogs } from './logs.ts';
-import { fetchServices, stackRoute } from './project.ts';
+import { fetchAllServices, stackRoute } from './project.ts';
 import { type Replica, replicasOf } from './replicas.ts';
 import { whileNoMaster } from './retry.ts';
 import type { UpFlags } from './up-flags.ts';
@@ -35,10 +35,10 @@ export async function attach(client: ApiClient, project: Project, { named, flags
       await showLogs(client, name, attached, { ...flags, follow: true, tail: 100, lastRun: true });
   };
   const replicas = async (): Promise<Replica[]> =>
-    replicasOf((await fetchServices(client, name, []).catch(ignoreNotFound)) ?? []).filter(
+    replicasOf(await fetchAllServices(client, name)).filter(
       ({ task }) => chosen.includes(task.service) || task.service === flags.exitCodeFrom,
     );
-  const body = { services: named, ...(flags.timeout !== undefined && { timeout: flags.timeout }) };
+  const body = { services: named, timeout: flags.timeout };
   const stop = () => whileNoMaster(() => client.json('POST', `${stackRoute(name)}/stop`, body));
   if (!stopsOnExit(flags)) {
     await untilStarted();
@@ -78,10 +78,7 @@ function printExits(replicas: readonly Replica[]): void {
 /** A job that has completed for another service is no reason to stop that one. */
 function endsTheRun({ services }: Project, flags: UpFlags, { task: { service }, exitCode }: Replica): boolean {
   if (exitCode !== 0 || service === flags.exitCodeFrom) return true;
-  const isAwaited = [...services.values()].some(
-    ({ depends_on }) => depends_on?.[service]?.condition === 'service_completed_successfully',
-  );
-  return !isAwaited && !flags.abortOnContainerFailure;
+  return !isAwaitedJob(services, service) && !flags.abortOnContainerFailure;
 }
 
 /** Without a `cause`, nothing runs any more. */

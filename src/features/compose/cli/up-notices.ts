@@ -11,7 +11,7 @@ import type { StackDraft } from '../translate/stack.ts';
 
 const hasNoPolicy = ({ restart, deploy }: Service): boolean => !restart && deploy?.restart_policy === undefined;
 
-export function creationNotices(project: Project, draft: StackDraft, steps: DeployView['steps']): string[] {
+export function printNotices(project: Project, draft: StackDraft, steps: DeployView['steps']): void {
   const created = draft.tasks.filter(({ spec }) =>
     steps.some(({ task, action }) => task === spec.name && action === 'create'),
   );
@@ -31,11 +31,6 @@ export function creationNotices(project: Project, draft: StackDraft, steps: Depl
     ],
     [servicesWhere((_, __, hasCheck) => hasCheck), 'stopped when a health check that has passed starts to fail'],
   ];
-  return notices.flatMap(([subjects, text]) =>
-    subjects.length === 0 ? [] : `${[...new Set(subjects)].sort().join(', ')}: ${text}`,
-  );
-}
-
-export function printNotices(notices: readonly string[]): void {
-  for (const notice of notices) note(`unlike Docker: ${escapeLine(notice)}`);
+  for (const [subjects, text] of notices)
+    if (subjects.length > 0) note(escapeLine(`unlike Docker: ${[...new Set(subjects)].sort().join(', ')}: ${text}`));
 }

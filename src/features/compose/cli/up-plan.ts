@@ -1,4 +1,4 @@
-import { TaskOrgError } from '../../../model/errors.ts';
+import { hasCode, toTaskOrgError } from '../../../model/errors.ts';
 import { allowLine, requiredGrants } from '../../../model/host-access.ts';
 import { print, printTable, printWarnings } from '../../../terminal/output.ts';
 import { recoveryPointWarnings } from '../core/recovery-points.ts';
@@ -28,7 +28,7 @@ function describeWithImage(step: DeployView['steps'][number], { builds, pulls }:
 }
 
 export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackDraft): DeployView {
-  if (!(error instanceof TaskOrgError) || error.code !== 'unreachable') throw error;
+  if (!hasCode(error, 'unreachable')) throw error;
   const steps = tasks.map(({ spec }) => ({
     task: spec.name,
     service: spec.service ?? '',
@@ -42,7 +42,7 @@ export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackD
     changed: false,
     steps,
     warnings: [
-      `${error.message}; this is the plan for an empty cluster`,
+      `${toTaskOrgError(error).message}; this is the plan for an empty cluster`,
       ...recoveryPointWarnings(tasks.map(({ spec }) => spec)),
       ...tasks.flatMap(({ spec }) => socketWarnings(preferringView(spec))),
     ],

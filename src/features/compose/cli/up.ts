@@ -12,7 +12,7 @@ import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
 import { attach } from './up-attach.ts';
 import type { UpFlags } from './up-flags.ts';
-import { creationNotices, printNotices } from './up-notices.ts';
+import { printNotices } from './up-notices.ts';
 import { stopsOnExit } from './up-overrides.ts';
 import { describeAction, offlinePlan, type Preview, printAllWarnings, printPlan } from './up-plan.ts';
 import { prepare } from './up-prepare.ts';
@@ -45,7 +45,7 @@ export async function up(
   };
   if (flags.dryRun) {
     const plan = await preview().catch((error: unknown) => offlinePlan(error, project, draft));
-    printNotices(creationNotices(project, draft, plan.steps));
+    printNotices(project, draft, plan.steps);
     printPlan(plan, draft, planImages(project, plan.steps, flags), flags);
     for (const line of describeImports(draft, imports, flags)) (flags.format === 'json' ? note : print)(line);
     return;
@@ -69,11 +69,11 @@ export async function up(
       },
     );
   await whileNoMaster(() => deliverMounts(client, mountPlan, { importVolumes: flags.importVolumes, progress: note }));
-  const answer = await importAndDeploy(client, { project: project.name, imports, yes: flags.yes }, () => send(false));
+  const answer = await importAndDeploy(client, project.name, imports, flags, () => send(false));
   // The answer to the attempt that was applied has been lost.
   const result = answer.repeated ? { ...expected, changed: true } : answer;
   printAllWarnings(result.warnings);
-  printNotices(creationNotices(project, draft, result.steps));
+  printNotices(project, draft, result.steps);
   if (flags.format === 'json') print(JSON.stringify(result));
   else
     for (const step of result.steps)

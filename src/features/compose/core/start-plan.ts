@@ -1,4 +1,5 @@
 import type { TaskRecord } from '../../../model/records.ts';
+import { hasEnded } from './volume-holds.ts';
 
 // Which tasks of a stack `start` and `restart` act on, and in which order.
 
@@ -26,8 +27,7 @@ export function stopWaves(tasks: readonly TaskRecord[]): (readonly TaskRecord[])
   return free.length === 0 ? [tasks] : [free, ...stopWaves(tasks.filter((task) => !free.includes(task)))];
 }
 
-const hasExited = ({ slots }: TaskRecord): boolean =>
-  slots.length > 0 && slots.every(({ state }) => state.kind === 'finished' || state.kind === 'failed');
+const hasExited = (task: TaskRecord): boolean => task.slots.length > 0 && hasEnded(task);
 
 export const isStopped = (task: TaskRecord): boolean => task.desired === 'stopped' || hasExited(task);
 

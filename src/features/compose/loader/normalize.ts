@@ -49,7 +49,6 @@ export function addDefaults(service: Service, directory: string): void {
   }
 }
 
-/** Each service comes after its dependencies. */
 /** Unlike in Docker, `container:NAME` orders the start too: the two run together, or not at all. */
 export function addContainerDependencies(all: ReadonlyMap<string, Service>): void {
   for (const service of all.values())
@@ -60,6 +59,7 @@ export function addContainerDependencies(all: ReadonlyMap<string, Service>): voi
       };
 }
 
+/** Each service comes after its dependencies. */
 export function selectServices(
   all: ReadonlyMap<string, Service>,
   profiles: readonly string[],

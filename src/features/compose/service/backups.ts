@@ -24,7 +24,7 @@ import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { isActive } from '../core/volume-holds.ts';
 import { type OfStack, StackParams as params } from '../schemas.ts';
-import { findStack } from './lifecycle.ts';
+import { commitDesire, findStack } from './lifecycle.ts';
 
 // Backs up and restores all data sets of a stack together.
 
@@ -237,9 +237,8 @@ export async function whileStopped<T>(
 ): Promise<T> {
   const { peer } = api.driver;
   const active = tasks.filter(isActive);
-  const meta = () => ({ by: api.self, at: api.clock.wall() });
-  const desire = ({ id, spec }: TaskRecord, desired: 'running' | 'stopped') =>
-    commitAndApply(api, spec.name, { type: 'task.desire', ...meta(), taskId: id, desired, restart: false });
+  const desire = (task: TaskRecord, desired: TaskRecord['desired']) =>
+    commitDesire(api, task.spec.name, task, { desired, restart: false });
   const stopped: TaskRecord[] = [];
   try {
     for (const wave of stopWaves(active)) {

@@ -1,5 +1,6 @@
 import { ownSpec } from '../../../core/state/volume-holds.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
+import type { Command } from '../../../model/commands.ts';
 import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
@@ -8,6 +9,7 @@ import { removeStack } from '../core/commands.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { holdRefusal } from '../core/volume-holds.ts';
 import { stackTasks } from '../model.ts';
+import type { StackChange } from '../schemas.ts';
 
 /** The records version in which a stop or restart can name a grace, keep files and deliver binds. */
 export const ORDERS_SINCE = 9;
@@ -28,27 +30,21 @@ export function expectOrders({ driver }: ApiContext, what: string): void {
     });
 }
 
+type Desire = Omit<Extract<Command, { type: 'task.desire' }>, 'type' | 'by' | 'at' | 'taskId'>;
+
+/** `what` names the change in errors. */
+export const commitDesire = (api: ApiContext, what: string, { id }: TaskRecord, desire: Desire): Promise<void> =>
+  commitAndApply(api, what, { type: 'task.desire', by: api.self, at: api.clock.wall(), taskId: id, ...desire });
+
 /** `timeout`: seconds, instead of its stop grace. 0 also kills a task that is stopping already. */
 export async function orderStop(api: ApiContext, task: TaskRecord, timeout: number | undefined): Promise<void> {
   if (task.desired === 'stopped' && timeout !== 0) return;
-  await commitAndApply(api, `stop ${task.spec.name}`, {
-    type: 'task.desire',
-    by: api.self,
-    at: api.clock.wall(),
-    taskId: task.id,
-    desired: 'stopped',
-    restart: false,
-    ...(timeout !== undefined && { graceMs: timeout * 1000 }),
-  });
+  const grace = timeout !== undefined && { graceMs: timeout * 1000 };
+  await commitDesire(api, `stop ${task.spec.name}`, task, { desired: 'stopped', restart: false, ...grace });
 }
 
 /** Stops the services in order, so that their last writes are backed up, and removes them. */
-export async function takeDown(
-  api: ApiContext,
-  name: string,
-  data: boolean,
-  timeout?: number,
-): Promise<readonly TaskRecord[]> {
+export async function takeDown(api: ApiContext, name: string, data: boolean, timeout?: number): Promise<StackChange> {
   const tasks = stackTasks(api.driver.peer.state(), name);
   if (timeout !== undefined) expectOrders(api, 'a timeout');
   for (const wave of stopWaves(tasks))
@@ -65,7 +61,7 @@ export async function takeDown(
     `stack ${name}`,
     removeStack.create({ by: api.self, at: api.clock.wall() }, { name, data }),
   );
-  return tasks;
+  return { tasks: tasks.map(({ spec }) => spec.name) };
 }
 
 /** The stack's tasks, and those of the named services. Without names, all are chosen. */

@@ -117,7 +117,7 @@ export class OneOffSessions {
       await stream.write(encodeFrame(FRAME.exit, JSON.stringify({ exitCode })));
     } finally {
       this.#clients.delete(id);
-      // Nobody can use its terminal any more. Any other command runs to its end, as in Docker.
+      // Its terminal has no client any more. Any other command runs to its end, as in Docker.
       if (!hasExited && peer.state().tasks.get(taskId(id))?.spec.tty) await session?.signal('SIGHUP').catch(() => {});
       left.abort();
     }

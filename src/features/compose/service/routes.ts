@@ -1,6 +1,5 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
-import type { TaskRecord } from '../../../model/records.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, query } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
@@ -28,8 +27,6 @@ import { timeout } from './lifecycle-schemas.ts';
 import { findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
 
-const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.map(({ spec }) => spec.name) });
-
 export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
   stackBackupRoutes(app, api, volumes.partsIn);
@@ -44,8 +41,7 @@ export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: Volu
   app.delete<OfStack & { Querystring: { volumes?: boolean; timeout?: number } }>(
     '/stacks/:name',
     { schema: { summary: 'Stop and remove a stack; its data stays', params, querystring, response } },
-    async (request) =>
-      namesOf(await takeDown(api, request.params.name, request.query.volumes === true, request.query.timeout)),
+    (request) => takeDown(api, request.params.name, request.query.volumes === true, request.query.timeout),
   );
 }
 
@@ -101,12 +97,7 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTran
         (stack) => deployedTasks(stackTasks(state, stack)),
         (network) => hasNetwork(state, network),
       );
-      const request = {
-        ...body,
-        tasks: tasks.map(({ document }) => document),
-        services,
-        values,
-      };
+      const request = { ...body, tasks: tasks.map(({ document }) => document), services, values };
       const result = await deploy(api, name, request, volumes, () =>
         volumes.arrange(name, storedVolumes(holdings), whileWaited(reply)),
       );

@@ -2,13 +2,13 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import { dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 import { look, viewSlot } from '../../../services/api/views.ts';
 import { seedPrefix } from '../../mounts/document.ts';
 import { isHolder, isStopped, planStart, type StartOrder, stopWaves } from '../core/start-plan.ts';
 import type { Binds, KillRequest, RestartRequest, ServiceChange, StopRequest } from './lifecycle-schemas.ts';
-import { chooseServices, expectOrders, ORDERS_SINCE, orderStop } from './lifecycle.ts';
+import { chooseServices, commitDesire, expectOrders, ORDERS_SINCE, orderStop } from './lifecycle.ts';
 import { type SendSignal, signalName } from './signals.ts';
 
 // `compose stop`, `kill`, `start` and `restart`.
@@ -77,11 +77,7 @@ export async function startServices(
   if (!keepsFiles && steps.some(({ restart }) => restart))
     warnings.push('until every machine is upgraded, a restart makes new containers and delivers no edited binds');
   for (const { task, restart, seeds } of steps)
-    await commitAndApply(api, `stack ${name}`, {
-      type: 'task.desire',
-      by: api.self,
-      at: api.clock.wall(),
-      taskId: task.id,
+    await commitDesire(api, `stack ${name}`, task, {
       desired: 'running',
       restart,
       ...(restart && keepsFiles && { keepFiles: true }),

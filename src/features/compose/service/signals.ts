@@ -1,10 +1,9 @@
 import { constants } from 'node:os';
 import { Type } from 'typebox';
-import { Compile } from 'typebox/compile';
-import { decodeCbor, encodeCbor } from '../../../model/cbor.ts';
+import { encodeCbor, readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { Str } from '../../../model/record-schemas.ts';
+import { checker, Str } from '../../../model/record-schemas.ts';
 import type { RpcHandler } from '../../../services/feature-service.ts';
 import type { FeatureContext } from '../../context.ts';
 
@@ -13,9 +12,11 @@ import type { FeatureContext } from '../../context.ts';
 const METHOD = 'copy.signal';
 const TIMEOUT_MS = 10_000;
 const REQUEST_BYTES = 1024;
-const request = Compile(Type.Object({ replicaId: Str(256), name: Str(16) }));
+const checkRequest = checker(Type.Object({ replicaId: Str(256), name: Str(16) }));
 
 export type SendSignal = (node: NodeId, replicaId: string, name: string) => Promise<void>;
+
+type Signals = Required<Pick<RpcHandler, 'onRequest'>> & { readonly send: SendSignal };
 
 /** Takes the forms that Docker does: `HUP`, `sighup`, `1` and `RTMIN+3`. */
 export function signalName(text: string): string {
@@ -28,17 +29,12 @@ export function signalName(text: string): string {
   });
 }
 
-export function createSignals({
-  transport,
-  runtime,
-}: FeatureContext): Required<Pick<RpcHandler, 'onRequest'>> & { send: SendSignal } {
+export function createSignals({ transport, runtime }: FeatureContext): Signals {
   async function deliver(payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> {
-    const decoded = decodeCbor(payload, REQUEST_BYTES);
-    if (!decoded.ok || !request.Check(decoded.value))
-      throw new TaskOrgError('invalid_input', 'malformed signal request');
+    const { replicaId, name } = readMessage(payload, checkRequest, 'a signal request', REQUEST_BYTES);
     const docker = runtime('docker');
     if (docker?.signal === undefined) throw new TaskOrgError('no_runtime', 'this machine has no docker runtime');
-    await docker.signal(decoded.value.replicaId, decoded.value.name, signal);
+    await docker.signal(replicaId, name, signal);
     return new Uint8Array(0);
   }
   return {

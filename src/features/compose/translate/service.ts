@@ -93,6 +93,9 @@ export function serviceFields(project: Project, name: string, service: Service):
   };
 }
 
+export const isAwaitedJob = (services: Project['services'], name: string): boolean =>
+  [...services.values()].some(({ depends_on }) => depends_on?.[name]?.condition === 'service_completed_successfully');
+
 /** Without a policy a crashed service is restarted: after a failover it may come up before its database does. */
 function restartOf({ allServices }: Project, name: string, { deploy, restart }: Service): unknown {
   if (deploy?.restart_policy !== undefined) {
@@ -100,22 +103,17 @@ function restartOf({ allServices }: Project, name: string, { deploy, restart }: 
     const policy = condition === 'any' ? 'always' : condition === 'none' ? 'no' : condition;
     return { policy, maxAttempts: max_attempts, backoff: nonZero(delay) };
   }
-  const isOneShot = [...allServices.values()].some(
-    (other) => other.depends_on?.[name]?.condition === 'service_completed_successfully',
-  );
-  return restart || (isOneShot ? 'no' : 'on-failure');
+  return restart || (isAwaitedJob(allServices, name) ? 'no' : 'on-failure');
 }
 
 function healthCheckOf(project: Project, { healthcheck = {} }: Service): Fields {
+  const { diagnostics } = project;
   const { test, disable, start_interval } = healthcheck;
   if (disable || test?.[0] === 'NONE') return { disable: true };
   // Without a test, the image's own check and timing apply.
   const dockerDefault = test?.length ? '30s' : undefined;
   if ((healthcheck.retries ?? 0) > MAX_RETRIES)
-    project.diagnostics.warn(
-      project.diagnostics.locate(healthcheck, 'retries'),
-      `is reduced to ${MAX_RETRIES}, the maximum`,
-    );
+    diagnostics.warn(diagnostics.locate(healthcheck, 'retries'), `is reduced to ${MAX_RETRIES}, the maximum`);
   return {
     command: test?.length ? test : undefined,
     interval: nonZero(atMost(project, healthcheck, 'interval', '1h')) ?? dockerDefault,

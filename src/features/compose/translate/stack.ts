@@ -73,6 +73,7 @@ export function serviceMounts(project: Project): ServiceMounts[] {
 
 /** Throws invalid_input with files and lines. A project with relative binds needs the `plan` of `prepareMounts` to be deployed. */
 export function translateProject(project: Project, plan = planMounts(project, serviceMounts(project))): StackDraft {
+  const { diagnostics } = project;
   const sorted = sortMounts(project);
   const tasks = plan.owners.flatMap((owner) => {
     const members = [...project.services].flatMap(([name, one]) =>
@@ -102,13 +103,11 @@ export function translateProject(project: Project, plan = planMounts(project, se
     if (!binds.some(isSocketBind)) settings.socketView = service['x-task-org']?.socketView;
     if (fields.group !== undefined) delete settings.backup;
     if (fields.group !== undefined) settings.replication &&= 'none';
-    if (service.deploy?.mode === 'global' && service['x-task-org']?.backup)
-      project.diagnostics.warn(
-        project.diagnostics.locate(service, 'x-task-org'),
-        'a global service is never backed up',
-      );
-    if (service.deploy?.mode === 'global')
+    if (service.deploy?.mode === 'global') {
+      if (service['x-task-org']?.backup)
+        diagnostics.warn(diagnostics.locate(service, 'x-task-org'), 'a global service is never backed up');
       Object.assign(settings, { backup: 'off', onPartition: settings.onPartition ?? 'keep' });
+    }
     tasks.push(...checked(project, service, { ...fields, ...settings }));
     for (const { source, target } of binds) {
       const survives = !writtenHostPaths({ binds }).includes(source);
@@ -120,21 +119,23 @@ export function translateProject(project: Project, plan = planMounts(project, se
     for (const entry of tmpfs)
       mounts.push({ service: name, target: entry.replace(/:.*/, ''), survives: false, reason: 'in memory' });
   }
-  project.diagnostics.throwErrors();
+  diagnostics.throwErrors();
   if (asksForReplication(project.model['x-task-org']?.replication) && !tasks.some(({ spec }) => spec.replication))
-    project.diagnostics.warn(
-      project.diagnostics.locate(project.model, 'services'),
+    diagnostics.warn(
+      diagnostics.locate(project.model, 'services'),
       "replication reaches no service; mount a volume, or set x-task-org.replication on a service with an image's VOLUME",
     );
-  const isReplicated = (service: string): boolean => {
-    const holder = plan.fields.get(service)?.group ?? taskNameOf(project.name, service);
-    return tasks.some(({ spec }) => spec.name === holder && spec.replication !== undefined);
-  };
   const specs = tasks.map(({ spec }) => spec);
+  const isReplicated = ({ service, target }: MountPlan['verdicts'][number]): boolean => {
+    const { group: holder = taskNameOf(project.name, service), volumes = [] } = plan.fields.get(service) ?? {};
+    const name = volumes.find(({ path }) => path === target)?.name;
+    return (
+      plan.holdings.some(({ task, volume, backedUp }) => backedUp && task === holder && volume === name) &&
+      specs.some((spec) => spec.name === holder && spec.replication !== undefined)
+    );
+  };
   const described = withTiedReaders(mounts, specs).map((mount) =>
-    mount.reason.startsWith('backed up') && isReplicated(mount.service)
-      ? { ...mount, reason: `replicated, ${mount.reason}` }
-      : mount,
+    isReplicated(mount) ? { ...mount, reason: `replicated, ${mount.reason}` } : mount,
   );
   return { tasks, mounts: described, holdings: plan.holdings };
 }
