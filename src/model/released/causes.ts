@@ -98,3 +98,9 @@ export function isHeldFor(hold: Hold | undefined, check: LiveFindings): boolean 
   if (hold?.damage === undefined) return hold?.reason === mismatchText(found);
   return hold.damage.first === found.first && hold.damage.count === found.count;
 }
+
+/** Of a chain's session or packet. The variant is named only if it did not start. */
+export function failedHandlerIn(message: string): { handler: string | undefined; variant: string | undefined } {
+  const [, handler, variant] = /^handler (\S+) (?:on |\((\S+)\) did not start)/.exec(message) ?? [];
+  return { handler, variant };
+}

@@ -2,13 +2,13 @@ import { backoffMs } from '../../../model/backoff.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { Span } from '../../telemetry/model.ts';
 import type { ChainSpec } from '../model.ts';
-import type { Failure, Packet, PacketResult, Route } from '../model/messages.ts';
+import { type Failure, NO_BODY, type Packet, type PacketResult, type Route } from '../model/messages.ts';
 import type { Counts } from '../model/views.ts';
 
 // The machine where a session's packets enter. It numbers them, keeps each until its outcome is known, and is the only one that
 // sends a packet again: an end-to-end design, in which the machines on the way keep nothing that would have to survive them.
 
-/** A packet fails once it has crashed a handler this often on its own. The first time may be somebody else's fault. */
+/** A packet fails once it has crashed a handler this often on its own. The first crash may have been caused by another packet. */
 const MAX_CRASHES = 2;
 const MAX_HELD_BYTES = 256 * 1024 * 1024;
 const FIRST_BACKOFF_MS = 20;
@@ -17,7 +17,6 @@ const MAX_BACKOFF_MS = 500;
 const RESEND_AFTER = 2 / 3;
 /** The share of the timeout that a packet should spend in the handlers' queues at most. */
 const QUEUEING_TARGET = 1 / 32;
-const NO_BODY = new Uint8Array(0);
 
 export type EntryEvent =
   | { readonly type: 'submit'; readonly packet: Packet; readonly size: number }
@@ -31,6 +30,8 @@ export type EntryEvent =
 export interface Outcome extends PacketResult {
   readonly waitMs: number;
   readonly spans: readonly Span[];
+  /** Where it failed; read it with `failedHandlerOf`. */
+  readonly handler?: string | undefined;
 }
 
 export type EntryEffect =
@@ -91,7 +92,7 @@ export class Entry {
     return this.#waiting.length === 0 && this.#open.size === 0;
   }
 
-  /** In retry mode, submit only while this holds. In drop mode, old packets make room. */
+  /** In retry mode, submit only while this holds. In drop mode, old packets are discarded. */
   hasCapacity({ queue }: EntryContext['spec']): boolean {
     return this.#waiting.length < queue && this.#heldBytes < MAX_HELD_BYTES;
   }
@@ -161,18 +162,18 @@ export class Entry {
     else if (queuedMs < targetMs && this.#open.size >= capacity + Math.floor(this.#slack)) this.#slack += step;
   }
 
-  #onFailure({ id, cause, message, spans }: Failure, ctx: EntryContext, now: number): void {
+  #onFailure({ id, cause, message, handler, spans }: Failure, ctx: EntryContext, now: number): void {
     const pending = this.#byId.get(id);
     if (pending?.route === undefined || pending.ids.at(-1) !== id) return;
-    if (cause === 'unavailable' || cause === 'stale') this.#lose(pending, message, ctx, now);
+    if (cause === 'unavailable' || cause === 'stale') this.#lose(pending, message, ctx, now, handler);
     else if (cause === 'interrupted' || (cause === 'crashed' && ++pending.crashes < MAX_CRASHES)) {
       pending.isolate = true;
       this.#retry(pending, now);
-    } else this.#settle(pending, now, { status: 'failed', cause, error: message, spans });
+    } else this.#settle(pending, now, { status: 'failed', cause, error: message, handler, spans });
   }
 
-  #lose(pending: Pending, reason: string, { spec }: EntryContext, now: number): void {
-    if (spec.delivery === 'drop') this.#drop(pending, reason, now);
+  #lose(pending: Pending, reason: string, { spec }: EntryContext, now: number, handler?: string): void {
+    if (spec.delivery === 'drop') this.#drop(pending, reason, now, handler);
     else this.#retry(pending, now);
   }
 
@@ -230,8 +231,8 @@ export class Entry {
     this.#effects.push({ type: 'send', id, sequence, route, budgetMs: pending.deadline - now, isolate, packet });
   }
 
-  #drop(pending: Pending, error: string, now: number): void {
-    this.#settle(pending, now, { status: 'dropped', cause: 'stale', error });
+  #drop(pending: Pending, error: string, now: number, handler?: string): void {
+    this.#settle(pending, now, { status: 'dropped', cause: 'stale', error, handler });
   }
 
   #settle(pending: Pending, now: number, how: Pick<Outcome, 'status'> & Partial<Outcome>): void {

@@ -11,7 +11,7 @@ import { planInput } from './problem.ts';
 import { sessionOf } from './records.ts';
 
 /** What the stage's machine reports of it. Empty if that machine is not alive. */
-export function replicasOf({ state, facts, isAlive }: ClusterView, stage: Stage): ReplicaFact[] {
+function replicasOf({ state, facts, isAlive }: ClusterView, stage: Stage): ReplicaFact[] {
   const task = taskNamed(state, stage.task);
   if (task?.desired !== 'running' || !isAlive(stage.node)) return [];
   return facts.get(stage.node)?.copies.filter(({ taskId }) => taskId === task.id) ?? [];
@@ -31,8 +31,6 @@ export const brokenReplica = (ctx: ClusterView, stage: Stage): ReplicaFact | und
     : replicasOf(ctx, stage).find(
         (one) => !isReady(one) && (one.state === 'failed' || one.restarts >= MAX_RESTARTS_AT_START),
       );
-
-export const didNotStart = ({ handler, variant }: Stage): string => `handler ${handler} (${variant}) did not start`;
 
 /** The stage that gets a handler's packets: the planned one once it is ready, until then the previous one. */
 export function servingStage(ctx: ClusterView, session: SessionRecord, planned: Stage): Stage | undefined {

@@ -1,13 +1,14 @@
 import { type Static, Type } from 'typebox';
 import { CLOSED, NodeIdSchema, Str, Whole } from '../../../model/record-schemas.ts';
 import { Spans } from '../../telemetry/model.ts';
-import { CHAIN_LIMITS, ChainName, SessionName } from '../model.ts';
+import { CHAIN_LIMITS, ChainName, HandlerName, SessionName } from '../model.ts';
 
 // What peers send each other for a packet. Each header is followed by a body, which may be empty.
 
 export const MediaType = Type.String({ pattern: '^[ -~]{0,256}$' });
 export const DEFAULT_MEDIA_TYPE = 'application/octet-stream';
 export const MAX_ERROR_LENGTH = 400;
+export const NO_BODY = new Uint8Array(0);
 
 /** One stage per handler. The entry chooses it, so that all inputs of a join meet on one machine. */
 const Route = Type.Array(Type.Object({ node: NodeIdSchema, task: Str(63) }, CLOSED), {
@@ -48,6 +49,8 @@ const Failure = Type.Object(
     /** `crashed`: the handler broke off with only this packet; `interrupted`: with others too. `rejected`: a 4xx answer. */
     cause: Type.Enum(['unavailable', 'stale', 'crashed', 'interrupted', 'rejected', 'error', 'too_large', 'timeout']),
     message: Str(MAX_ERROR_LENGTH),
+    /** Where it failed. From records version 10. */
+    handler: Type.Optional(HandlerName),
     spans: Spans,
   },
   CLOSED,

@@ -3,7 +3,7 @@ import { Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { wallMs } from '../../../model/ids.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, errors, query } from '../../../services/api/openapi.ts';
+import { documentBody, query, route } from '../../../services/api/openapi.ts';
 import { shippedBy } from '../../mounts/model.ts';
 import {
   applyChainCommand,
@@ -15,6 +15,7 @@ import {
   stopSessionCommand,
 } from '../core/commands.ts';
 import { chains, sessionOf } from '../core/records.ts';
+import { variantOf } from '../core/stages.ts';
 import { viewChain, viewPlan, viewSession } from '../core/views.ts';
 import { parseChainDocument } from '../document.ts';
 import { ChainView, PlanView, SessionView } from '../model/views.ts';
@@ -34,9 +35,6 @@ const DocumentBody = documentBody(ChainDocument);
 type OfChain = { Params: { chain: string }; Querystring: { session?: string; force?: boolean } };
 type OfSession = { Params: { chain: string; session: string }; Querystring: { force?: boolean } };
 
-const viewer = { role: 'viewer' } as const;
-const operator = { role: 'operator' } as const;
-
 /** Checks the document, its machines, secrets and host access, and pins its images. */
 async function admitChain(api: ApiContext, document: unknown): Promise<ChainSpec> {
   const state = api.driver.peer.state();
@@ -52,9 +50,7 @@ async function admitChain(api: ApiContext, document: unknown): Promise<ChainSpec
   const before = chains.get(state, parsed.spec.name)?.spec;
   for (const handler of parsed.spec.handlers)
     for (const variant of handler.variants) {
-      const earlier = before?.handlers
-        .find(({ name }) => name === handler.name)
-        ?.variants.find(({ name }) => name === variant.name);
+      const earlier = before && variantOf(before, { handler: handler.name, variant: variant.name });
       const admitted = api.admit({ ...variant.task, name: handler.name });
       variant.task = await api.images.resolve({ ...admitted, name: variant.task.name }, earlier?.task);
     }
@@ -74,30 +70,25 @@ function unknownMachines({ driver }: ApiContext, { source, handlers }: ChainSpec
 export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
   const { peer } = api.driver;
   const show = (name: string) => viewChain(api.driver.clusterView(), findChain(peer.state(), name));
-  const route = (summary: string, answer: object, rest: object = {}) => ({
-    summary,
-    ...rest,
-    response: { 200: answer, ...errors },
-  });
   const ofChain = { params: ChainParam };
+  /** Throws not_found. */
+  const runtimeFor = async (chain: string): Promise<ChainRuntime> => {
+    await api.driver.readCurrent();
+    findChain(peer.state(), chain);
+    return await load();
+  };
 
-  app.get(
-    '/chains',
-    { config: viewer, schema: route('List chains', Type.Object({ items: Type.Array(ChainView) })) },
-    () => ({
-      items: [...chains.all(peer.state()).keys()].sort().map(show),
-    }),
-  );
+  app.get('/chains', route('viewer', 'List chains', Type.Object({ items: Type.Array(ChainView) })), () => ({
+    items: [...chains.all(peer.state()).keys()].sort().map(show),
+  }));
 
-  app.get<OfChain>(
-    '/chains/:chain',
-    { config: viewer, schema: route('A chain with its sessions', ChainView, ofChain) },
-    ({ params }) => show(params.chain),
+  app.get<OfChain>('/chains/:chain', route('viewer', 'A chain with its sessions', ChainView, ofChain), ({ params }) =>
+    show(params.chain),
   );
 
   app.post(
     '/chains',
-    { config: operator, schema: route('Create or update a chain', ChainView, { body: DocumentBody }) },
+    route('operator', 'Create or update a chain', ChainView, { body: DocumentBody }),
     async ({ body }) => {
       const spec = await admitChain(api, body);
       await (await load()).commit(applyChainCommand, { spec, start: false }, spec.name);
@@ -107,21 +98,16 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
 
   app.delete<OfChain>(
     '/chains/:chain',
-    { config: operator, schema: route('Remove a chain', Removed, { ...ofChain, querystring: ForceQuery }) },
+    route('operator', 'Remove a chain', Removed, { ...ofChain, querystring: ForceQuery }),
     async ({ params: { chain }, query: { force = false } }) => {
-      await api.driver.readCurrent();
-      findChain(peer.state(), chain);
-      await (await load()).commit(removeChainCommand, { chain, force }, chain);
+      await (await runtimeFor(chain)).commit(removeChainCommand, { chain, force }, chain);
       return { removed: chain };
     },
   );
 
   app.get<OfChain>(
     '/chains/:chain/plan',
-    {
-      config: viewer,
-      schema: route('The best plan now, and why', PlanView, { ...ofChain, querystring: query(SESSION_QUERY) }),
-    },
+    route('viewer', 'The best plan now, and why', PlanView, { ...ofChain, querystring: query(SESSION_QUERY) }),
     async ({ params: { chain }, query: { session } }) => {
       const record = findChain(peer.state(), chain);
       const { plan, problem } = await (await load()).plan(record, sessionOf(peer.state(), chain, session));
@@ -131,7 +117,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
 
   app.post(
     '/chain-plans',
-    { config: operator, schema: route('Plan a document without storing it', PlanView, { body: DocumentBody }) },
+    route('operator', 'Plan a document without storing it', PlanView, { body: DocumentBody }),
     async ({ body }) => {
       const spec = await admitChain(api, body);
       const record = { spec, revision: 1, updatedAt: wallMs(0), measured: measurementsFor(peer.state(), spec) };
@@ -148,11 +134,9 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
   for (const [action, [summary, run]] of Object.entries(actions))
     app.post<OfSession>(
       `/chains/:chain/sessions/:session/${action}`,
-      { config: operator, schema: route(summary, SessionView, { params: SessionParam }) },
+      route('operator', summary, SessionView, { params: SessionParam }),
       async ({ params: { chain, session } }) => {
-        await api.driver.readCurrent();
-        findChain(peer.state(), chain);
-        await run(await load(), { chain, session });
+        await run(await runtimeFor(chain), { chain, session });
         const record = sessionOf(peer.state(), chain, session);
         if (record === undefined)
           throw new TaskOrgError('timeout', 'the change is committed, but this peer lags behind');
@@ -162,11 +146,9 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
 
   app.delete<OfSession>(
     '/chains/:chain/sessions/:session',
-    { config: operator, schema: route('Delete a session', Removed, { params: SessionParam, querystring: ForceQuery }) },
+    route('operator', 'Delete a session', Removed, { params: SessionParam, querystring: ForceQuery }),
     async ({ params: { chain, session }, query: { force = false } }) => {
-      await api.driver.readCurrent();
-      findChain(peer.state(), chain);
-      await (await load()).commit(deleteSessionCommand, { chain, session, force }, chain);
+      await (await runtimeFor(chain)).commit(deleteSessionCommand, { chain, session, force }, chain);
       return { removed: session };
     },
   );

@@ -1,6 +1,5 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
-import type { TaskRecord } from '../../../model/records.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, query } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
@@ -8,8 +7,18 @@ import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
 import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
-import { DeploymentId, StackName, stackTasks } from '../model.ts';
-import { ComposeText, DeployRequest, DeployView, StackChange, StackDetail, StackView } from '../schemas.ts';
+import { hasNetwork } from '../../network/core.ts';
+import { DeploymentId, stackTasks } from '../model.ts';
+import {
+  ComposeText,
+  DeployRequest,
+  DeployView,
+  type OfStack,
+  StackChange,
+  StackDetail,
+  StackParams as params,
+  StackView,
+} from '../schemas.ts';
 import { stackBackupRoutes } from './backups.ts';
 import { bindImportRoutes } from './bind-imports.ts';
 import { definitionRoutes } from './definition-routes.ts';
@@ -17,10 +26,6 @@ import { deploy } from './deploy.ts';
 import { timeout } from './lifecycle-schemas.ts';
 import { findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
-
-type Named = { Params: { name: string } };
-const params = Type.Object({ name: StackName });
-const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.map(({ spec }) => spec.name) });
 
 export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
@@ -33,11 +38,10 @@ export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: Volu
     volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
     timeout,
   });
-  app.delete<Named & { Querystring: { volumes?: boolean; timeout?: number } }>(
+  app.delete<OfStack & { Querystring: { volumes?: boolean; timeout?: number } }>(
     '/stacks/:name',
     { schema: { summary: 'Stop and remove a stack; its data stays', params, querystring, response } },
-    async (request) =>
-      namesOf(await takeDown(api, request.params.name, request.query.volumes === true, request.query.timeout)),
+    (request) => takeDown(api, request.params.name, request.query.volumes === true, request.query.timeout),
   );
 }
 
@@ -51,7 +55,7 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
       .sort((a, b) => a.name.localeCompare(b.name));
     return listing(api, items);
   });
-  app.get<Named>(
+  app.get<OfStack>(
     '/stacks/:name',
     { schema: { summary: 'Show a stack and its tasks', params, response: { 200: StackDetail, ...errors } } },
     async ({ params: { name } }) => {
@@ -69,7 +73,7 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTran
   const querystring = query({
     id: Type.Optional(Type.String({ ...DeploymentId, description: 'makes it safe to repeat this request' })),
   });
-  app.put<Named & { Body: DeployRequest; Querystring: { id?: string } }>(
+  app.put<OfStack & { Body: DeployRequest; Querystring: { id?: string } }>(
     '/stacks/:name',
     {
       schema: {
@@ -86,15 +90,14 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTran
     '/stacks',
     { schema: { summary: 'Deploy the text of a Compose file that needs no other files', body: ComposeText, response } },
     async ({ body }, reply): Promise<DeployView> => {
-      const { name, tasks, services, values, warnings, mounts, holdings } = (
-        await import('../document.ts')
-      ).stackFromText(body, (stack) => deployedTasks(stackTasks(api.driver.peer.state(), stack)));
-      const request = {
-        ...body,
-        tasks: tasks.map(({ document }) => document),
-        services,
-        values,
-      };
+      const { stackFromText } = await import('../document.ts');
+      const state = api.driver.peer.state();
+      const { name, tasks, services, values, warnings, mounts, holdings } = stackFromText(
+        body,
+        (stack) => deployedTasks(stackTasks(state, stack)),
+        (network) => hasNetwork(state, network),
+      );
+      const request = { ...body, tasks: tasks.map(({ document }) => document), services, values };
       const result = await deploy(api, name, request, volumes, () =>
         volumes.arrange(name, storedVolumes(holdings), whileWaited(reply)),
       );
