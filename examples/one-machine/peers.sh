@@ -10,7 +10,7 @@ PEERS_DIR=$(mktemp -d)
 PEERS_PROGRAMS=$PWD/dist
 # npm ci installs a suitable Node there.
 PATH=$PWD/node_modules/.bin:$PATH
-trap 'power_off node1 node2 node3; rm -rf "$PEERS_DIR"' EXIT
+trap remove_cluster EXIT
 
 task-org() {
   local socket
@@ -49,14 +49,28 @@ power_on() {
 }
 
 power_off() {
-  local name dir pids
+  local name dir pid pids frozen
   are_peer_names "$@" || return
   for name in "$@"; do
     dir=$PEERS_DIR/$name
     # Tasks outlive their peer, so find both by their environment.
     pids=$(grep -lszF -e "PEER_DIR=$dir" -e "TASKORG_WORKDIR=$dir/" /proc/[0-9]*/environ | cut -d/ -f3)
-    [ -z "$pids" ] || kill -KILL $pids 2>/dev/null
+    for pid in $pids; do
+      frozen=$(sed -n 's|^[0-9]*:freezer:\(.*/taskorg-.*\)|/sys/fs/cgroup/freezer\1/freezer.state|p' "/proc/$pid/cgroup" 2>/dev/null)
+      kill -KILL "$pid" 2>/dev/null
+      # Under cgroup v1, a frozen task dies only when it is thawed.
+      [ -w "$frozen" ] && echo THAWED >"$frozen"
+    done
     rm -f "$dir/api.sock"
     echo "$name is off"
   done
+}
+
+remove_cluster() {
+  local id
+  id=$(grep -shoP '"clusterId": ?"\K[^"]+' "$PEERS_DIR"/node?/cluster.json | tr -cd A-Za-z0-9 | cut -c1-8)
+  power_off node1 node2 node3
+  rm -rf "$PEERS_DIR"
+  [ -z "$id" ] || find /sys/fs/cgroup -depth -type d -path "*/taskorg-$id-*" -delete 2>/dev/null
+  return 0
 }

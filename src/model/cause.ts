@@ -34,7 +34,7 @@ export type EndCause = Static<typeof EndCause>;
 
 /** Why a replica does not run, where anything acts on that. */
 export const ReplicaCause = Type.Union([
-  variant(['image-transfer', 'image-missing', 'unhealthy'], {}),
+  variant(['image-transfer', 'image-missing', 'unhealthy', 'frozen'], {}),
   // As `8080/tcp`, or `8080` where the protocol is unknown.
   variant(['port-in-use'], { ports: Type.Array(Name, { maxItems: 256 }) }),
   // `isBlocked`: the awaited task will not get there by itself.

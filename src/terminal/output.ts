@@ -125,7 +125,8 @@ export function printTable<T>(columns: readonly Column<T>[], items: readonly T[]
     print(formatTable([all.map((c) => escapeLine(c.title)), ...items.map((row) => all.map((c) => cell(c, row)))]));
     return;
   }
-  const fitted = columns.map((c, i) => {
+  const wanted = columns.filter((c) => !c.isSummary || items.some(c.value));
+  const fitted = wanted.map((c, i) => {
     const priority = c.priority ?? (i === 0 ? 'key' : 'normal');
     const mayCut = c.width !== undefined && priority !== 'key';
     return { cells: [escapeLine(c.title), ...items.map((row) => cell(c, row, mayCut))], priority, mayCut };
@@ -163,7 +164,10 @@ export function bytes(n: number): string {
 }
 
 export const shortId = (id: string): string => id.slice(-12);
-export const time = (epochMs: number): string => new Date(epochMs).toISOString().replace('T', ' ').replace('Z', '');
+/** For text that names the zone itself. */
+export const utcTime = (epochMs: number): string => new Date(epochMs).toISOString().replace('T', ' ').replace('Z', '');
+/** In UTC. A terminal shows the zone, because a flag would take the time for local without it. */
+export const time = (epochMs: number): string => `${utcTime(epochMs)}${process.stdout.isTTY ? 'Z' : ''}`;
 
 /** Prints an error the way a person can act on, and gives the exit code. */
 export function printError(error: unknown): number {

@@ -1,6 +1,6 @@
 import { parseAgeOrDate } from '../model/dates.ts';
 import { TaskOrgError } from '../model/errors.ts';
-import { note, time } from './output.ts';
+import { note, utcTime } from './output.ts';
 
 /** The `--at` of `backup restore` in epoch ms. Throws invalid_input. */
 export function parsePointInTime(text: string, nowMs: number): number {
@@ -16,5 +16,5 @@ export function parsePointInTime(text: string, nowMs: number): number {
 /** Says which instant `--at` was taken for. */
 export function notePointInTime(text: string, atMs: number): void {
   const offsetMs = new Date(atMs).getTimezoneOffset() * 60_000;
-  note(`--at ${text} means ${time(atMs)} UTC${offsetMs === 0 ? '' : ` (${time(atMs - offsetMs)} local time)`}.`);
+  note(`--at ${text} means ${utcTime(atMs)} UTC${offsetMs === 0 ? '' : ` (${utcTime(atMs - offsetMs)} local time)`}.`);
 }

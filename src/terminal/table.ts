@@ -4,6 +4,8 @@ const GAP = 3;
 const NARROW_GAP = 2;
 /** Text is not cut shorter than this to make room. */
 const MIN_TEXT_WIDTH = 16;
+/** Enough for a short id or a timestamp. */
+const MIN_KEY_WIDTH = 26;
 /** A longer cell overflows its column, so that one huge value does not pad every row. */
 const MAX_COLUMN_WIDTH = 256;
 
@@ -31,7 +33,7 @@ export function cutToWidth(text: string, width: number): string {
   return `${kept}…`;
 }
 
-/** In the order in which columns get room. A key is what the user copies into the next command: it is never dropped or cut. */
+/** In the order in which columns get room. A key is what the user copies into the next command, so it is never dropped. */
 const PRIORITIES = ['key', 'high', 'normal', 'low'] as const;
 export type Priority = (typeof PRIORITIES)[number];
 
@@ -42,7 +44,7 @@ export interface FittedColumn {
   readonly mayCut: boolean;
 }
 
-/** A table of at most `width` cells, unless its keys alone are wider. `dropped`: the titles of the omitted columns that had content. */
+/** A table of at most `width` cells, unless its keys alone are wider. A long key is cut if a high priority needs the room. `dropped`: the titles of the omitted columns that had content. */
 export function fitTable(columns: readonly FittedColumn[], width: number): { text: string; dropped: string[] } {
   const fullWidth = ({ cells }: FittedColumn): number =>
     cells.reduce((max, cell) => Math.max(max, displayWidth(cell)), 0);
@@ -59,14 +61,15 @@ export function fitTable(columns: readonly FittedColumn[], width: number): { tex
       const [title = '', ...cells] = column.cells;
       const isEmpty = cells.every((cell) => cell === '');
       if (isEmpty && cells.length > 0 && !isRoomy && (priority === 'normal' || priority === 'low')) continue;
-      const least = Math.min(fullWidth(column), column.mayCut ? Math.max(MIN_TEXT_WIDTH, title.length) : Infinity);
+      const limit = priority === 'key' ? MIN_KEY_WIDTH : column.mayCut ? MIN_TEXT_WIDTH : Infinity;
+      const least = Math.min(fullWidth(column), Math.max(limit, title.length));
       if (priority === 'key' || least + gap <= free) {
         widths.set(column, least);
         free -= least + gap;
       } else if (!isEmpty) dropped.push(title);
     }
     // Text gets its room before less important columns do.
-    for (const column of peers.filter((one) => widths.has(one))) {
+    for (const column of priority === 'key' ? [] : widths.keys()) {
       const least = widths.get(column) ?? 0;
       const more = Math.max(0, Math.min(free, fullWidth(column) - least));
       widths.set(column, least + more);

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { statusOf } from '../../src/cli/commands/status.ts';
-import { summarizeData } from '../../src/cli/commands/task/data-risks.ts';
+import { summarizeData } from '../../src/cli/commands/task/summaries.ts';
 import type { ClusterView, NodeView, TaskList, TaskView } from '../../src/services/api/schemas.ts';
 
 const data = { recoveryPointAt: Date.now() - 150_000, copies: 2, copiesWanted: 2, branches: 0, error: '' };
@@ -27,12 +27,17 @@ function status(hasQuorum: boolean, machine: string, items: TaskView[]) {
   return statusOf(cluster, [{ name: 'b', status: machine } as NodeView], { items } as TaskList);
 }
 
-it('status lists machines, then data, then tasks', () => {
+it('status lists machines, then tasks, then data', () => {
   expect(status(true, 'alive', [task({})])).toMatchObject({ data: { tasks: 1, atRisk: 0 }, problems: [] });
   const { problems } = status(true, 'dead', [task({ state: 'lost', data: { ...data, copies: 0 } })]);
-  expect(problems.map(({ kind }) => kind)).toEqual(['machine', 'data', 'task']);
+  expect(problems.map(({ kind }) => kind)).toEqual(['machine', 'task', 'data']);
 });
 
 it('status does not call data safe without a quorum', () => {
   expect(status(false, 'alive', [task({})])).toMatchObject({ data: { atRisk: null }, problems: [{ kind: 'cluster' }] });
+});
+
+it('status does not count a frozen task as running', () => {
+  const frozen = task({ error: 'it waits', slots: [{ error: 'it waits', cause: { kind: 'frozen' } }] });
+  expect(status(true, 'alive', [frozen])).toMatchObject({ tasks: { frozen: 1 }, problems: [{ problem: 'it waits' }] });
 });

@@ -52,6 +52,12 @@ it.each([
   expect([fitted.text.split('\n')[1], fitted.dropped]).toEqual([row, dropped]);
 });
 
+it('cuts a long name rather than drop an important column', () => {
+  const columns = COLUMNS.with(1, { cells: ['NAME', 'n'.repeat(63)], priority: 'key', mayCut: false });
+  expect(fitTable(columns, 40).text.split('\n')[1]).toBe(`${'n'.repeat(31)}…  failed`);
+  expect(fitTable(columns, 80).text).toContain('n'.repeat(63));
+});
+
 it('cuts by display width, and between characters', () => {
   expect([cutToWidth('日本語です', 6), cutToWidth('a😀😀', 4), cutToWidth('abc', 3)]).toEqual(['日本…', 'a😀…', 'abc']);
 });

@@ -70,6 +70,7 @@ test.each([
   ['no machine in reach has the image app:1', { kind: 'image-missing' }],
   ['fetching image 40 %', { kind: 'image-transfer' }],
   ['unhealthy: 3 checks in a row failed (address already in use)', { kind: 'unhealthy' }],
+  ['frozen: its lease expired; it resumes when the master renews it', { kind: 'frozen' }],
   ['exited with code 1', undefined],
 ])('the cause of a replica is read from: %s', (error, cause) => {
   expect(replicaCauseOf({ error })).toEqual(cause);

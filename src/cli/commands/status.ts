@@ -6,7 +6,7 @@ import { clientAction, examples, formatOption } from '../../terminal/command.ts'
 import { type Listing, print } from '../../terminal/output.ts';
 import { cutToWidth } from '../../terminal/table.ts';
 import { quorumText } from './cluster/quorum-text.ts';
-import { dataRiskOf, hasData } from './task/data-risks.ts';
+import { briefState, dataRiskOf, hasData } from './task/summaries.ts';
 
 interface Problem {
   readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'offsite';
@@ -56,7 +56,8 @@ function machineProblems({ name, status, condition, faults = [] }: NodeView): Pr
 function taskProblems({ name, state, error, update }: TaskView): Problem[] {
   const about = { kind: 'task', name, next: `task-org why ${name}` } as const;
   if (state === 'stopped' || state === 'finished') return [];
-  if (state !== 'running' || error) return [{ ...about, problem: error ? `${state}: ${error}` : state }];
+  if (state !== 'running' || error)
+    return [{ ...about, problem: state === 'running' ? error : `${state}${error && `: ${error}`}` }];
   if (update?.status !== 'failed' && update?.status !== 'paused') return [];
   return [{ ...about, problem: `update ${update.status}: ${update.message}`, next: `task-org history ${name}` }];
 }
@@ -74,13 +75,13 @@ export function statusOf(
     hasQuorum: cluster.quorum.ok,
     master: cluster.masterName,
     machines: countEach(nodes.map(({ status }) => status)),
-    tasks: countEach(items.map(({ state }) => state)),
+    tasks: countEach(items.map(briefState)),
     data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? risks.length : null },
     problems: [
       ...clusterProblems(cluster),
       ...nodes.flatMap(machineProblems),
-      ...risks,
       ...items.flatMap(taskProblems),
+      ...risks,
       ...(offsiteProblems ?? []).map(
         ({ cause, remedy }): Problem => ({ kind: 'offsite', name: '', problem: cause, next: remedy }),
       ),

@@ -245,7 +245,7 @@ export function factOf(c: Replica, waitsFor: string): ReplicaFact {
     exitCode: c.exit?.exitCode ?? null,
     restarts: c.restarts,
     error: (c.frozen ? FROZEN_NOTE : c.error) || (c.phase === 'waiting' ? waitsFor : ''),
-    ...(c.cause && c.error !== '' && { cause: c.cause }),
+    ...(c.frozen ? { cause: { kind: 'frozen' } } : c.cause && c.error !== '' && { cause: c.cause }),
     handle: c.handle,
     ...(c.address !== undefined && { address: c.address }),
     ports: c.ports,

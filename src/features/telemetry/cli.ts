@@ -2,7 +2,7 @@ import { Argument, type Command, Option } from 'commander';
 import { queryString } from '../../client/query-string.ts';
 import { toCsv } from '../../model/csv.ts';
 import { clientAction, examples, whole, wideOption } from '../../terminal/command.ts';
-import { bytes, printList, printWarnings, time } from '../../terminal/output.ts';
+import { bytes, printList, printWarnings, utcTime } from '../../terminal/output.ts';
 import { AGE_OR_DATE, pastTime } from '../../terminal/time-options.ts';
 import { MAX_ROWS, TABLES, type Table, type TelemetryPage, type TelemetryQuery } from './schemas.ts';
 
@@ -11,7 +11,7 @@ const LEADING = ['timestamp', 'node', 'task', 'handler_ID'];
 
 function show(column: string, value: Row[string] = null): string {
   if (value === null) return '-';
-  if (column === 'timestamp') return time(Number(value) * 1000).slice(0, 19);
+  if (column === 'timestamp') return utcTime(Number(value) * 1000).slice(0, 19);
   return column === 'mem_total' || column === 'mem_used' ? bytes(Number(value)) : String(value);
 }
 

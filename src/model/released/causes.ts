@@ -75,6 +75,7 @@ export function replicaCauseOf({
 }): ReplicaCause | undefined {
   if (cause !== undefined) return cause;
   if (error.startsWith('unhealthy')) return { kind: 'unhealthy' };
+  if (error.startsWith('frozen: ')) return { kind: 'frozen' };
   const ports = PORT_IN_USE.map((pattern) => pattern.exec(error)?.[1]).find((found) => found !== undefined);
   if (ports !== undefined) return { kind: 'port-in-use', ports: ports.split(/ or |, /) };
   const [, task, obstacle] = /^waits for (\S+) to (?:start|be healthy|complete)(, but it )?/.exec(error) ?? [];

@@ -221,9 +221,13 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
         ({ state, exitCode }) => state === 'finished' || (state === 'failed' && exitCode !== null),
       );
       if (!ended(view) && !hasExited && request.query.force !== true) {
-        throw new TaskOrgError('refused', `task ${task.spec.name} is running`, {
-          hint: `task-org stop ${task.spec.name} first, or task-org rm -f ${task.spec.name}`,
-        });
+        throw new TaskOrgError(
+          'refused',
+          `task ${task.spec.name} is ${view.state === 'pending' ? 'pending' : 'running'}`,
+          {
+            hint: `task-org stop ${task.spec.name} first, or task-org rm -f ${task.spec.name}`,
+          },
+        );
       }
       if (task.spec.backup !== undefined && request.query.volumes !== true) await stopInOrder(ctx, task);
       return proposeOrThrow(ctx, `rm ${task.spec.name}`, {

@@ -58,7 +58,9 @@ export const SlotView = Type.Object({
   exitCode: Nullable(Type.Number()),
   restarts: Type.Number(),
   error: Type.String(),
-  cause: CauseView<ReplicaCause>('of the error: image-transfer | image-missing | unhealthy | port-in-use | dependency'),
+  cause: CauseView<ReplicaCause>(
+    'of the error: image-transfer | image-missing | unhealthy | frozen | port-in-use | dependency',
+  ),
   handle: Type.String(),
   fault: Type.Optional(FaultView),
   restore: Type.Optional(RestoreReportView),

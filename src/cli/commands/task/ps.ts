@@ -9,7 +9,7 @@ import { warnOfBackups, warnOfOffsite } from './backup-warnings.ts';
 import { warnOfBranches } from './branch-warnings.ts';
 import { warnOfReplication } from '../../../features/replication/client.ts';
 import { warnOfTaskFaults } from '../fault-warnings.ts';
-import { summarizeData } from './data-risks.ts';
+import { briefState, summarizeData } from './summaries.ts';
 
 const addressPrefix = (ip: string | undefined): string =>
   ip === undefined ? '' : ip.includes(':') ? `[${ip}]:` : `${ip}:`;
@@ -68,6 +68,12 @@ const UNPROTECTED: Column<TaskView> = {
   width: 36,
 };
 
+function stateOf(task: TaskView): string {
+  const { state, slots } = task;
+  if (process.stdout.isTTY && briefState(task) !== state) return briefState(task);
+  return slots.length > 1 ? `${state} ${slots.filter((s) => s.state === 'running').length}/${slots.length}` : state;
+}
+
 function updateOf({ update, slots }: TaskView): string {
   if (update === undefined || update.status === 'completed') return '';
   return update.updated < slots.length ? `${update.status} ${update.updated}/${slots.length}` : update.status;
@@ -102,14 +108,7 @@ export function psCommand(program: Command): void {
         { title: 'NAME', priority: 'key', value: (t) => t.name, width: 32 },
         { title: 'IMAGE OR COMMAND', priority: 'low', value: (t) => t.image || t.command.join(' '), width: 36 },
         { title: 'NODE', priority: 'high', value: (t) => t.node, width: 28 },
-        {
-          title: 'STATE',
-          priority: 'high',
-          value: (t) =>
-            t.slots.length > 1
-              ? `${t.state} ${t.slots.filter((s) => s.state === 'running').length}/${t.slots.length}`
-              : t.state,
-        },
+        { title: 'STATE', priority: 'high', value: stateOf },
         { title: 'STARTED', priority: 'low', value: (t) => age(t.startedAt) },
         { title: 'GENERATION', priority: 'low', value: (t) => t.generation },
         ...(listing.items.some(updateOf) ? [{ title: 'UPDATE', value: updateOf }] : []),

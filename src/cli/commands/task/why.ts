@@ -6,6 +6,7 @@ import { clientAction, examples, formatOption } from '../../../terminal/command.
 import { Explanation } from '../../../terminal/explanation.ts';
 import { printLastOutput } from '../../../terminal/log-output.ts';
 import { print, time } from '../../../terminal/output.ts';
+import { briefState } from './summaries.ts';
 
 /** Undefined if there is nothing of that name. A name that no job can have is invalid input to the routes of jobs. */
 const ifFound = <T>(answer: Promise<T>): Promise<T | undefined> =>
@@ -51,8 +52,9 @@ export function whyCommand(program: Command): void {
     const out = new Explanation();
     if (job && isOfJob) printJobWhy(task, job, out);
     const view = out.isBrief ? await ifFound(client.get<TaskDetail>(`/v1/tasks/${why.id}`)) : undefined;
+    const now = view && briefState(view) === 'frozen' ? 'frozen: it resumes when the master renews its lease' : why.now;
     if (!(out.isBrief && isOfJob && job?.now === why.now))
-      out.headline(`${isOfJob ? 'task ' : ''}${why.name}`, why.now, view?.node);
+      out.headline(`${isOfJob ? 'task ' : ''}${why.name}`, now, view?.node);
     for (const r of out.isBrief ? groupByReason(why.rejections) : why.rejections) out.detail('  - ', r);
     for (const line of why.faults ?? []) out.detail('fault of ', line);
     if (why.backup) out.detail('backup: ', why.backup);

@@ -41,7 +41,12 @@ export async function attach(client: ApiClient, project: Project, { named, flags
   const body = { services: named, timeout: flags.timeout };
   const stop = () => whileNoMaster(() => client.json('POST', `${stackRoute(name)}/stop`, body));
   if (!stopsOnExit(flags)) {
-    await untilStarted();
+    const interrupted = (): void => {
+      note(`the project stays deployed; to remove it: task-org down -p ${name}`);
+      process.exit(130);
+    };
+    process.once('SIGINT', interrupted);
+    await untilStarted().finally(() => process.off('SIGINT', interrupted));
     if (attached.length === 0) return;
   }
   note('Ctrl-C stops the services; up -d leaves them running.');

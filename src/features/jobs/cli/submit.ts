@@ -7,7 +7,7 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { type FieldIssue, hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { isRecord, MAX_ISSUES } from '../../../model/schema-check.ts';
 import { formatOf, readSource } from '../../../model/yaml-source.ts';
-import { note, print, printWarnings, time } from '../../../terminal/output.ts';
+import { note, print, printWarnings, utcTime } from '../../../terminal/output.ts';
 import { JobDocument } from '../model/document-schema.ts';
 import { parseJobDocument } from '../document.ts';
 import { SwarmDocument } from '../model/restful-swarm.ts';
@@ -178,7 +178,7 @@ export async function submitJobs(
     print(format === 'json' ? JSON.stringify(accepted) : accepted.name);
     printWarnings(accepted.warnings);
     if (accepted.nextAt === null) names.push(accepted.name);
-    else note(`first run at ${time(accepted.nextAt)} UTC`);
+    else note(`first run at ${utcTime(accepted.nextAt)} UTC`);
   }
   if (wait) await waitForJobs(client, names);
 }

@@ -3,7 +3,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { VolumeView } from '../../../services/api/schemas-data.ts';
-import { age, note, printWarnings, time } from '../../../terminal/output.ts';
+import { age, note, printWarnings, utcTime } from '../../../terminal/output.ts';
 import {
   type ExportedData,
   type ExportView,
@@ -48,7 +48,7 @@ export async function livingTasks(client: ApiClient, source: Source): Promise<Li
 export const treeOf = (source: Source, { root }: ExportedData): Promise<StoredTree> =>
   openStoredTree((ids) => readOrExplain(source, root, [...ids]), source.manifest.dataKeys, root);
 
-export const moment = (at: number): string => `${time(at)} UTC (${age(at)})`;
+export const moment = (at: number): string => `${utcTime(at)} UTC (${age(at)})`;
 
 export function noteSnapshot({ label, at, manifest, warnings }: Source): void {
   note(`From the snapshot of ${moment(at)} of cluster ${manifest.clusterId} in ${label}:`);

@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../../../model/errors.ts';
 import type { RestoreView, VolumeDetail } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
-import { age, note, print, shortId, time } from '../../../../terminal/output.ts';
+import { age, note, print, shortId, utcTime } from '../../../../terminal/output.ts';
 import { notePointInTime, parsePointInTime } from '../../../../terminal/point-in-time.ts';
 import { backupAt, backupById } from './select.ts';
 import { restoreStack } from './stack.ts';
@@ -20,7 +20,7 @@ export async function restoreFrom(
   const volume = await client.get<VolumeDetail>(path);
   const { id, node } = volume;
   const chosen = typeof backup === 'object' ? backupAt(volume, backup.atMs) : backupById(volume, backup);
-  note(`${id} continues from ${chosen.kind} ${shortId(chosen.id)} of ${time(chosen.at)} UTC (${age(chosen.at)}).`);
+  note(`${id} continues from ${chosen.kind} ${shortId(chosen.id)} of ${utcTime(chosen.at)} UTC (${age(chosen.at)}).`);
   const kept = volume.replication?.hasLostData
     ? 'the damaged copies stay on their disks, and are not saved as a branch'
     : 'the current data is kept as a branch';

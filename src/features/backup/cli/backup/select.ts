@@ -1,6 +1,6 @@
 import { TaskOrgError } from '../../../../model/errors.ts';
 import type { BackupView, VolumeDetail } from '../../../../services/api/schemas-data.ts';
-import { time } from '../../../../terminal/output.ts';
+import { utcTime } from '../../../../terminal/output.ts';
 
 // Finds the backup that a user means, by id or by time.
 
@@ -34,8 +34,8 @@ export function backupAt({ id, kept }: History, atMs: number): BackupView {
   const found = backups.find((b) => b.at <= atMs);
   if (found !== undefined) return found;
   const oldest = backups.at(-1);
-  const known = oldest === undefined ? '' : `; the oldest is from ${time(oldest.at)} UTC`;
-  throw new TaskOrgError('not_found', `${id} has no backup from ${time(atMs)} UTC or earlier${known}`, {
+  const known = oldest === undefined ? '' : `; the oldest is from ${utcTime(oldest.at)} UTC`;
+  throw new TaskOrgError('not_found', `${id} has no backup from ${utcTime(atMs)} UTC or earlier${known}`, {
     hint: `task-org backup ls ${id}`,
   });
 }

@@ -2,7 +2,7 @@ import type { ApiClient } from '../../../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../../../model/errors.ts';
 import type { BackupView } from '../../../../services/api/schemas-data.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
-import { age, bytes, note, print, shortId, time } from '../../../../terminal/output.ts';
+import { age, bytes, note, print, shortId, utcTime } from '../../../../terminal/output.ts';
 import type { StackBackup, StackHistory, StackRestore } from '../../schemas.ts';
 import { backupAt, backupById } from './select.ts';
 
@@ -75,7 +75,7 @@ export async function restoreStack(
   const { items, running, warnings } = await client.get<StackHistory>(route(stack, 'backups'));
   const chosen = chooseBackups(items, ids, atMs);
   for (const { set, kind, id, at } of chosen)
-    note(`${set} continues from ${kind} ${shortId(id)} of ${time(at)} UTC (${age(at)}).`);
+    note(`${set} continues from ${kind} ${shortId(id)} of ${utcTime(at)} UTC (${age(at)}).`);
   for (const warning of warnings) note(`warning: ${warning}`);
   note('Later writes are not in them; the current data is kept as branches.');
   if (running.length > 0) note(`${running.join(', ')}: all are stopped for this, and started again.`);

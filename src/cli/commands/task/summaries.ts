@@ -7,8 +7,9 @@ import {
 import { describeCopies } from '../../../services/api/copies-text.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { age } from '../../../terminal/output.ts';
+import { replicaCauseOf } from '../../../model/released/causes.ts';
 
-// How well a task's data is protected, in brief: for `status`, and for `ps` on a terminal.
+// A task's state and the protection of its data, in brief: for `status`, and for `ps` on a terminal.
 
 export interface DataRisk {
   /** For a table's cell. */
@@ -17,6 +18,10 @@ export interface DataRisk {
   /** A command that mends or explains it. */
   readonly next: string;
 }
+
+/** The API calls a frozen replica running, because its processes exist. */
+export const briefState = ({ state, slots }: TaskView): string =>
+  state === 'running' && slots.some((slot) => replicaCauseOf(slot)?.kind === 'frozen') ? 'frozen' : state;
 
 export const hasData = ({ data, unprotected = [], slots }: TaskView): boolean =>
   data !== null || unprotected.length > 0 || slots.some(({ replication }) => replication);
