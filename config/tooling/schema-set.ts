@@ -1,6 +1,6 @@
 import { createCatalog } from '../../src/core/state/catalog.ts';
 import { FEATURE_CORES } from '../../src/features/cores.ts';
-import { COMMAND_SCHEMAS } from '../../src/model/command-codec.ts';
+import { COMMAND_SCHEMAS } from '../../src/model/commands.ts';
 import { MESSAGE_SCHEMAS } from '../../src/model/message-schemas.ts';
 import type { SchemaSet } from '../../src/model/released/schema-set.ts';
 

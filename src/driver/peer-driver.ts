@@ -1,20 +1,19 @@
 import type { ClusterView } from '../core/master/cluster-view.ts';
 import { createPeer, type Peer } from '../core/peer/peer.ts';
 import type { PeerOptions } from '../core/peer/options.ts';
-import type {
-  ClientProposal,
-  ClientResult,
-  GossipMessage,
-  PeerEffect,
-  PeerEvent,
-  PeerNotice,
-} from '../core/peer/types.ts';
+import type { ClientProposal, ClientResult, PeerEffect, PeerEvent, PeerNotice } from '../core/peer/types.ts';
 import type { ReconcileEvent } from '../core/reconcile/types.ts';
 import type { Command } from '../model/commands.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { formatGeneration } from '../model/generation.ts';
 import type { MonoMs, NodeId } from '../model/ids.ts';
-import { decodeGossip, decodeMessage, encodeGossip, encodeMessage } from '../model/message-schemas.ts';
+import {
+  decodeGossip,
+  decodeMessage,
+  encodeGossip,
+  encodeMessage,
+  type GossipMessage,
+} from '../model/message-schemas.ts';
 import type { Submission } from '../model/records.ts';
 import type { SupervisorLink, SupervisorProber } from '../ports/boot.ts';
 import type { Clock } from '../ports/clock.ts';

@@ -1,8 +1,9 @@
 import type { Static } from 'typebox';
 import type { Hold, LiveCheck } from './backup-checks.ts';
-import { compareGeneration, type Generation } from './generation.ts';
-import type { LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
-import type { ChunkIdSchema, DataSetIdSchema } from './record-schemas.ts';
+import { compareGeneration } from './generation.ts';
+import type { LogIndex, TaskId, WallMs } from './ids.ts';
+import type { BackupSchema, ChunkIdSchema, DataSetIdSchema, DrillSchema, VerifiedSchema } from './record-schemas.ts';
+import type { TypeOf } from './schema-type.ts';
 
 // The cluster's records of a slot's data: an ordered list of backups, and the branches that diverged from them. The
 // records only refer to the bytes, which are in the peers' chunk stores.
@@ -26,30 +27,11 @@ export interface DataSize {
   readonly sizeBytes: number;
 }
 
+/** A backup as its source proposes it, without the marks that the cluster adds later. */
+export type TakenBackup = TypeOf<typeof BackupSchema>;
+
 /** One snapshot of a slot's data, committed once its chunks are durable on `holders`. */
-export interface BackupRecord {
-  /** The root of the snapshot's tree. All other chunks are reachable from it. */
-  readonly root: ChunkId;
-  /** The replica's generation, and the snapshot's number in it, from 1. The highest pair is the newest backup. */
-  readonly generation: Generation;
-  readonly sequence: number;
-  /** The id of the generation's epoch. Separate recoveries may have issued the same generation number. */
-  readonly epochId?: string;
-  /** The committed backup that the data descends from: the replica's last one or its `base`. Null if none. */
-  readonly parent: ChunkId | null;
-  readonly at: WallMs;
-  /** The machine that ran the replica. */
-  readonly source: NodeId;
-  /** Machines on which every chunk is durable. May include the source. */
-  readonly holders: readonly NodeId[];
-  readonly files: number;
-  /** The size of the data, and the stored size of the chunks that this snapshot added. */
-  readonly sizeBytes: number;
-  readonly newBytes: number;
-  /** The number of sockets, devices, mount points and subvolumes that were skipped. Absent if they were not counted. */
-  readonly leftOut?: number;
-  /** The part of `files` and `sizeBytes` that is process memory. */
-  readonly memory?: DataSize;
+export interface BackupRecord extends TakenBackup {
   /** Kept until it is released, because later backups may be bad. */
   readonly held?: Hold;
   /** Chosen by an operator (`backup restore`, `volume promote`). Data found on a machine does not outrank it. */
@@ -58,9 +40,6 @@ export interface BackupRecord {
   readonly pinned?: true;
 }
 
-/** A backup as its source proposes it, without the marks that the cluster adds later. */
-export type TakenBackup = Omit<BackupRecord, 'chosen' | 'pinned' | 'held'>;
-
 /** Diverged data: written by a replica that another outranked, or left unsaved on a machine that returned too late. */
 export interface BranchRecord extends BackupRecord {
   readonly index: LogIndex;
@@ -68,29 +47,10 @@ export interface BranchRecord extends BackupRecord {
 }
 
 /** The result of a trial restore, which restores a backup and compares every file with the snapshot. */
-export interface VerifiedRestore {
-  readonly root: ChunkId;
-  readonly at: WallMs;
-  readonly by: NodeId;
-  readonly sizeBytes: number;
-  /** Duration of the restore, excluding the comparison. */
-  readonly ms: number;
-  /** Empty if the restored files match the snapshot. */
-  readonly error: string;
-}
+export type VerifiedRestore = TypeOf<typeof VerifiedSchema>;
 
 /** The result of `task-org drill`, which starts a temporary replica on another machine from the newest backup. */
-export interface Drill {
-  readonly root: ChunkId;
-  readonly at: WallMs;
-  readonly by: NodeId;
-  readonly sizeBytes: number;
-  readonly restoreMs: number;
-  /** Time from the start request until the replica was healthy or had exited successfully. */
-  readonly startMs: number;
-  /** Empty if the drill passed. */
-  readonly error: string;
-}
+export type Drill = TypeOf<typeof DrillSchema>;
 
 export interface DataSetRecord {
   readonly id: DataSetId;

@@ -1,125 +1,214 @@
-import type { ReplicaCause } from './cause.ts';
-import type { Generation } from './generation.ts';
-import type { Incarnation, NodeId, TaskId, WallMs } from './ids.ts';
-import type { HostAccess } from './host-access.ts';
-import type { MachineFault } from './machine-faults.ts';
+import { Type } from 'typebox';
+import { ReplicaCause } from './cause.ts';
+import { HOST_ACCESS_LIMITS } from './host-access.ts';
+import { LIMITS } from './limits.ts';
+import { FAULT_IMPACTS, FAULT_LIMITS } from './machine-faults.ts';
+import { MAX_EMULATED } from './platform.ts';
+import {
+  Addresses,
+  CLOSED,
+  Epoch,
+  EpochId,
+  EpochIds,
+  ExitCode,
+  GenerationSchema,
+  IncarnationSchema,
+  Labels,
+  NodeIdSchema,
+  Null,
+  SlotNumber,
+  Str,
+  TaskIdSchema,
+  WallSchema,
+  Whole,
+} from './record-schemas.ts';
+import type { TypeOf } from './schema-type.ts';
+import { Ipv4 } from './task-spec.ts';
 
 // Observed facts: gossiped, one document per peer, owned by it. Last writer wins per (incarnation, version).
-
-export interface NodeResources {
-  readonly cpus: number;
-  readonly memoryBytes: number;
-  readonly diskBytes: number;
-  readonly gpus: readonly { readonly name: string; readonly memoryBytes: number }[];
-  /** Device classes present, e.g. `fpga`. */
-  readonly devices: readonly string[];
-  /** Absent: containers may reach nothing of the machine. Since version 8. */
-  readonly hostAccess?: HostAccess;
-  /** Exclusive process tasks can run although `canFence` is false. Since version 8. */
-  readonly canFenceProcesses?: true;
-  /** It has the devices, programs and privileges that replicated volumes need. Since version 9. */
-  readonly canReplicate?: true;
-}
-
-export interface NodeLoad {
-  /** 0..1 over all cores. */
-  readonly cpuUsage: number;
-  readonly cpuFrequencyMHz: number | null;
-  readonly memoryUsedBytes: number;
-  readonly diskUsedBytes: number;
-  readonly temperatureC: number | null;
-  readonly battery: { readonly percent: number; readonly charging: boolean } | null;
-  readonly fansRpm: readonly number[];
-  readonly gpus: readonly {
-    readonly usage: number | null;
-    readonly memoryUsedBytes: number | null;
-    readonly temperatureC: number | null;
-  }[];
-}
 
 /**
  * What a replica (one container or process of one slot and generation) is doing on its machine.
  * `finished`/`failed` are final for that generation: the restart policy does not start it again.
  */
-export type ReplicaState =
-  | 'preparing'
-  | 'starting'
-  | 'running'
-  | 'backoff'
-  | 'stopping'
-  | 'stopped'
-  | 'finished'
-  | 'failed';
+const ReplicaStateSchema = Type.Union([
+  Type.Literal('preparing'),
+  Type.Literal('starting'),
+  Type.Literal('running'),
+  Type.Literal('backoff'),
+  Type.Literal('stopping'),
+  Type.Literal('stopped'),
+  Type.Literal('finished'),
+  Type.Literal('failed'),
+]);
+export type ReplicaState = TypeOf<typeof ReplicaStateSchema>;
 
-export interface ReplicaFact {
-  readonly taskId: TaskId;
-  readonly slot: number;
-  readonly generation: Generation;
-  /** Absent: 1, or the cluster is below version 8. */
-  readonly specVersion?: number;
-  readonly state: ReplicaState;
-  readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy';
-  /** It is not healthy now, but this or an earlier run was, or lasted a while without a check. Since version 9. */
-  readonly hasServed?: true;
-  readonly startedAt: WallMs | null;
-  readonly exitCode: number | null;
-  readonly restarts: number;
-  /** Plain words; empty when all is well. */
-  readonly error: string;
-  readonly cause?: ReplicaCause;
-  /** Engine's id of the container, or `pid:N`. */
-  readonly handle: string;
-  /** On the service network. Since version 8. */
-  readonly address?: string;
-  /** Published ports: container port -> host port as bound. */
-  readonly ports: readonly { readonly container: number; readonly host: number; readonly protocol: 'tcp' | 'udp' }[];
-}
+const HealthSchema = Type.Union([
+  Type.Literal('none'),
+  Type.Literal('starting'),
+  Type.Literal('healthy'),
+  Type.Literal('unhealthy'),
+]);
+
+export const ReplicaFactSchema = Type.Object(
+  {
+    taskId: TaskIdSchema,
+    slot: SlotNumber,
+    generation: GenerationSchema,
+    /** Absent: 1, or the cluster is below version 8. */
+    specVersion: Type.Optional(Whole(1)),
+    state: ReplicaStateSchema,
+    health: HealthSchema,
+    /** It is not healthy now, but this or an earlier run was, or lasted a while without a check. Since version 9. */
+    hasServed: Type.Optional(Type.Literal(true)),
+    startedAt: Null(WallSchema),
+    exitCode: ExitCode,
+    restarts: Whole(),
+    /** Plain words; empty when all is well. */
+    error: Str(8192),
+    cause: Type.Optional(ReplicaCause),
+    /** Engine's id of the container, or `pid:N`. */
+    handle: Str(256),
+    /** On the service network. Since version 8. */
+    address: Type.Optional(Ipv4),
+    /** Published ports: container port -> host port as bound. */
+    ports: Type.Array(
+      Type.Object(
+        {
+          container: Whole(0, 65535),
+          host: Whole(0, 65535),
+          protocol: Type.Union([Type.Literal('tcp'), Type.Literal('udp')]),
+        },
+        CLOSED,
+      ),
+      { maxItems: 256 },
+    ),
+  },
+  CLOSED,
+);
+export type ReplicaFact = TypeOf<typeof ReplicaFactSchema>;
+
+const HostPaths = Type.Array(Str(HOST_ACCESS_LIMITS.pathLength), { maxItems: HOST_ACCESS_LIMITS.paths });
+const Amount = Type.Number({ minimum: 0 });
+const Resources = Type.Object(
+  {
+    cpus: Amount,
+    memoryBytes: Amount,
+    diskBytes: Amount,
+    gpus: Type.Array(Type.Object({ name: Str(256), memoryBytes: Amount }, CLOSED), { maxItems: 64 }),
+    /** Device classes present, e.g. `fpga`. */
+    devices: Type.Array(Str(128), { maxItems: 256 }),
+    /** Exclusive process tasks can run although `canFence` is false. Since version 8. */
+    canFenceProcesses: Type.Optional(Type.Literal(true)),
+    /** It has the devices, programs and privileges that replicated volumes need. Since version 9. */
+    canReplicate: Type.Optional(Type.Literal(true)),
+    /** Absent: containers may reach nothing of the machine. Since version 8. */
+    hostAccess: Type.Optional(
+      Type.Object(
+        {
+          allow: HostPaths,
+          paths: HostPaths,
+          empty: Type.Optional(HostPaths),
+          special: Type.Optional(HostPaths),
+          missing: Type.Optional(HostPaths),
+          isPartial: Type.Optional(Type.Literal(true)),
+        },
+        CLOSED,
+      ),
+    ),
+  },
+  CLOSED,
+);
+export type NodeResources = TypeOf<typeof Resources>;
+
+const Load = Type.Object(
+  {
+    /** 0..1 over all cores. */
+    cpuUsage: Type.Number(),
+    cpuFrequencyMHz: Null(Type.Number()),
+    memoryUsedBytes: Type.Number(),
+    diskUsedBytes: Type.Number(),
+    temperatureC: Null(Type.Number()),
+    battery: Null(Type.Object({ percent: Type.Number(), charging: Type.Boolean() }, CLOSED)),
+    fansRpm: Type.Array(Type.Number(), { maxItems: 64 }),
+    gpus: Type.Array(
+      Type.Object(
+        { usage: Null(Type.Number()), memoryUsedBytes: Null(Type.Number()), temperatureC: Null(Type.Number()) },
+        CLOSED,
+      ),
+      { maxItems: 64 },
+    ),
+  },
+  CLOSED,
+);
+export type NodeLoad = TypeOf<typeof Load>;
+
+const MachineFault = Type.Object(
+  {
+    kind: Str(FAULT_LIMITS.kindLength),
+    affects: Type.Array(Type.Enum(FAULT_IMPACTS), { maxItems: 16 }),
+    cause: Str(FAULT_LIMITS.textLength),
+    remedy: Str(FAULT_LIMITS.textLength),
+    unreachable: Type.Optional(Type.Array(NodeIdSchema, { maxItems: FAULT_LIMITS.unreachable })),
+    recovering: Type.Optional(Type.Literal(true)),
+  },
+  CLOSED,
+);
 
 /** Of a cluster that was recovered: which epoch a peer is of, and which went before it, oldest first. */
-export interface EpochFact {
-  readonly number: number;
-  readonly id: string;
-  readonly parents: readonly string[];
-  /** It has a master, as far as it knows. */
-  readonly led: boolean;
-  /** It is about to leave for another epoch: nobody is to count on its log. */
-  readonly leaving?: 'by itself' | 'ordered';
-}
+const EpochFact = Type.Object(
+  {
+    number: Epoch,
+    id: EpochId,
+    parents: EpochIds,
+    /** It has a master, as far as it knows. */
+    led: Type.Boolean(),
+    /** It is about to leave for another epoch: nobody is to count on its log. */
+    leaving: Type.Optional(Type.Union([Type.Literal('by itself'), Type.Literal('ordered')])),
+  },
+  CLOSED,
+);
+export type EpochFact = TypeOf<typeof EpochFact>;
 
-export interface NodeFacts {
-  readonly nodeId: NodeId;
-  readonly incarnation: Incarnation;
+const FACTS_HEAD = {
+  nodeId: NodeIdSchema,
+  incarnation: IncarnationSchema,
   /** Raised with every change within one incarnation. */
-  readonly version: number;
-  readonly name: string;
-  readonly addresses: readonly string[];
+  version: Whole(),
+  name: Str(128),
+  addresses: Addresses,
   /** UDP address of boot's probe responder, `ip:port` candidates. */
-  readonly bootProbe: readonly string[];
-  readonly agentVersion: string;
-  readonly wireVersion: number;
-  readonly os: string;
-  readonly arch: string;
+  bootProbe: Addresses,
+  agentVersion: Str(64),
+  wireVersion: Whole(),
+  os: Str(64),
+  arch: Str(64),
   /** Platforms that it runs through binfmt_misc. Since version 8. */
-  readonly emulates?: readonly string[];
-  readonly runtimes: readonly ('docker' | 'process')[];
+  emulates: Type.Optional(Type.Array(Str(64), { maxItems: MAX_EMULATED })),
+  runtimes: Type.Array(Type.Union([Type.Literal('docker'), Type.Literal('process')]), { maxItems: 8 }),
   /** Why a runtime or exclusive tasks are not to be had here. */
-  readonly problems: readonly string[];
+  problems: Type.Array(Str(2048), { maxItems: 64 }),
   /** Absent: none. Since version 9; below it they are among `problems`. */
-  readonly faults?: readonly MachineFault[];
+  faults: Type.Optional(Type.Array(MachineFault, { maxItems: FAULT_LIMITS.perMachine })),
   /** False when the fencing self-test failed: no exclusive tasks here. */
-  readonly canFence: boolean;
-  readonly resources: NodeResources;
-  readonly load: NodeLoad;
-  readonly labels: Readonly<Record<string, string>>;
-  readonly priority: number;
-  readonly witness: boolean;
-  /** Image references present in the local engine (bounded list); `*` first: any other can be pulled there. */
-  readonly images: readonly string[];
+  canFence: Type.Boolean(),
+  resources: Resources,
+  load: Load,
+  labels: Labels,
+  priority: Type.Number(),
+  witness: Type.Boolean(),
   /** Absent in a cluster that was never recovered. */
-  readonly epoch?: EpochFact;
-  /** The replicas on this machine. Released peers read this field name. */
-  readonly copies: readonly ReplicaFact[];
-}
+  epoch: Type.Optional(EpochFact),
+  /** Image references present in the local engine (bounded list); `*` first: any other can be pulled there. */
+  images: Type.Array(Str(512), { maxItems: 4096 }),
+} as const;
+export const FactsHeadSchema = Type.Object(FACTS_HEAD, CLOSED);
+/** `copies` are the replicas on this machine. Released peers read this field name. */
+export const NodeFactsSchema = Type.Object(
+  { ...FACTS_HEAD, copies: Type.Array(ReplicaFactSchema, { maxItems: LIMITS.tasks }) },
+  CLOSED,
+);
+export type NodeFacts = TypeOf<typeof NodeFactsSchema>;
 
 /** It does its background work one piece at a time. */
 export const isSmallMachine = (memoryBytes = Number.POSITIVE_INFINITY): boolean => memoryBytes <= 2 * 1024 ** 3;

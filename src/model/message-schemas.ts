@@ -1,31 +1,29 @@
-import { type Static, type TSchema, Type } from 'typebox';
+import { type TSchema, Type } from 'typebox';
 import { decodeCbor, encodeCbor } from './cbor.ts';
-import { COMMAND_SCHEMAS } from './command-codec.ts';
-import type { Command } from './commands.ts';
+import { type Command, COMMAND_SCHEMAS } from './commands.ts';
+import { FactsHeadSchema, NodeFactsSchema, ReplicaFactSchema } from './facts.ts';
 import { LIMITS } from './limits.ts';
 import {
   Bytes,
   type Checked,
-  CLOSED,
-  ReplicaFactSchema,
   checker,
-  FactsHeadSchema,
+  CLOSED,
+  EpochStamp,
   GenerationSchema,
   IncarnationSchema,
-  EpochStamp,
   IndexSchema,
-  NodeFactsSchema,
   NodeIdSchema,
   Null,
   Reason,
   SlotNumber,
   Str,
-  SubmissionSchema,
   TaskIdSchema,
   TermSchema,
   Whole,
 } from './record-schemas.ts';
+import { SubmissionSchema } from './records.ts';
 import { describeValue } from './schema-check.ts';
+import type { OneOf, TypeOf } from './schema-type.ts';
 import { type WIRE_CHANNELS, type WIRE_TOPICS, WIRE_VERSION } from './wire.ts';
 
 // Messages between peers as bytes: dag-cbor of [wire version, message]. Everything a peer receives is checked here, once,
@@ -46,7 +44,7 @@ const list = <T extends TSchema>(item: T, maxItems: number) => Type.Array(item, 
 
 // ---- membership ------------------------------------------------------------------------------------------------------
 
-const MemberUpdate = Type.Object(
+export const MemberUpdateSchema = Type.Object(
   {
     id: NodeIdSchema,
     status: Literals(['alive', 'suspect', 'agent-down', 'dead', 'left']),
@@ -56,12 +54,13 @@ const MemberUpdate = Type.Object(
   CLOSED,
 );
 // Push-pull carries the whole list; the others a few.
-const updates = { updates: list(MemberUpdate, LIMITS.peers) } as const;
+const updates = { updates: list(MemberUpdateSchema, LIMITS.peers) } as const;
 const probe = { seq: Whole(), incarnation: IncarnationSchema, ...updates } as const;
-const MEMBERSHIP = {
+export const MEMBERSHIP_MESSAGES = {
   ping: define('ping', probe),
   ack: define('ack', probe),
   'ping-req': define('ping-req', { seq: Whole(), target: NodeIdSchema }),
+  /** Answer to ping-req: what the helper's own probe of agent and boot found. */
   'ping-req-ack': define('ping-req-ack', {
     seq: Whole(),
     target: NodeIdSchema,
@@ -69,30 +68,31 @@ const MEMBERSHIP = {
     boot: Type.Boolean(),
   }),
   updates: define('updates', updates),
+  /** Anti-entropy when two peers meet; `reply` asks for the other's list. */
   'push-pull': define('push-pull', { reply: Type.Boolean(), ...updates }),
 };
 
 // ---- consensus -------------------------------------------------------------------------------------------------------
 
 const Voters = list(NodeIdSchema, 64);
-const Membership = Type.Object({ voters: Voters, outgoing: Null(Voters) }, CLOSED);
-const LogEntry = Type.Object(
+export const MembershipSchema = Type.Object({ voters: Voters, outgoing: Null(Voters) }, CLOSED);
+export const LogEntrySchema = Type.Object(
   {
     index: IndexSchema,
     term: TermSchema,
     payload: Type.Union([
       Type.Object({ kind: Type.Literal('command'), bytes: Bytes }, CLOSED),
       Type.Object({ kind: Type.Literal('noop') }, CLOSED),
-      Type.Object({ kind: Type.Literal('membership'), membership: Membership }, CLOSED),
+      Type.Object({ kind: Type.Literal('membership'), membership: MembershipSchema }, CLOSED),
     ]),
   },
   CLOSED,
 );
-const entries = { entries: list(LogEntry, LIMITS.appendEntries) } as const;
+const entries = { entries: list(LogEntrySchema, LIMITS.appendEntries) } as const;
 /** Consensus messages carry the epoch of a recovered cluster: logs of different epochs never mix. */
 const raft = <const T extends string, P extends Record<string, TSchema>>(type: T, fields: P) =>
   define(type, { ...fields, epoch: EpochStamp });
-const RAFT = {
+export const RAFT_MESSAGES = {
   'vote-request': raft('vote-request', {
     term: TermSchema,
     preVote: Type.Boolean(),
@@ -105,6 +105,7 @@ const RAFT = {
     term: TermSchema,
     preVote: Type.Boolean(),
     granted: Type.Boolean(),
+    /** With a vote: for how long this peer has answered no leader, nor led. Not said: no time at all. */
     quietMs: Type.Optional(Whole()),
   }),
   append: raft('append', {
@@ -115,67 +116,85 @@ const RAFT = {
     commit: IndexSchema,
     round: Whole(),
     learner: Type.Boolean(),
+    /** The receiver has lost entries that it acknowledged to this leader. */
     rolledBack: Type.Optional(Type.Boolean()),
   }),
   'append-reply': raft('append-reply', {
     term: TermSchema,
     ok: Type.Boolean(),
+    /** If `ok`, the last durable match; otherwise the follower's hint of where to try. */
     index: IndexSchema,
     hintTerm: TermSchema,
     round: Whole(),
     applied: IndexSchema,
     mayVote: Type.Boolean(),
   }),
+  /** The follower's log is behind the leader's first entry: fetch a snapshot (over the bulk channel), then say so. */
   'snapshot-offer': raft('snapshot-offer', {
     term: TermSchema,
     index: IndexSchema,
     lastTerm: TermSchema,
-    membership: Membership,
+    membership: MembershipSchema,
   }),
   'timeout-now': raft('timeout-now', { term: TermSchema }),
+  /** A follower asks the leader for a read index. */
   'read-request': raft('read-request', { id: Whole() }),
   'read-reply': raft('read-reply', { id: Whole(), index: IndexSchema, ok: Type.Boolean() }),
 };
-const CommittedEntries = Type.Object(
+const CommittedEntriesSchema = Type.Object(
   { prevIndex: IndexSchema, prevTerm: TermSchema, ...entries, commit: IndexSchema, epoch: EpochStamp },
   CLOSED,
 );
+export type CommittedEntries = TypeOf<typeof CommittedEntriesSchema>;
 
 // ---- leases ----------------------------------------------------------------------------------------------------------
 
-const LEASE_KEY = { taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema };
-const Leases = list(Type.Object(LEASE_KEY, CLOSED), LEASES);
-const ShortLeases = list(Type.Object({ ...LEASE_KEY, leaseMs: Whole(1) }, CLOSED), LEASES);
-const LEASE = {
+const REPLICA = { taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema };
+const Leases = list(Type.Object(REPLICA, CLOSED), LEASES);
+const ShortLeases = list(Type.Object({ ...REPLICA, leaseMs: Whole(1) }, CLOSED), LEASES);
+export const LEASE_MESSAGES = {
+  /** Holder -> master, one for all its exclusive slots. `seq` rises; the holder remembers the send time of each. */
   'lease-renew': define('lease-renew', {
     seq: Whole(),
     leases: Leases,
+    /** Replicas the holder proves dead (boot reaped them): the master need not wait for their lease. */
     released: Leases,
+    /** All of it was granted before and lasts for a while yet: the answer may come with the master's next heartbeat. */
     patient: Type.Optional(Type.Literal(true)),
   }),
+  /**
+   * Master -> holder. `acked` are renewed as of the send time of `seq`; `refused` must stop now.
+   * `short` are renewed like `acked`, but for their own length; since version 9.
+   */
   'lease-ack': define('lease-ack', { seq: Whole(), acked: Leases, refused: Leases, short: Type.Optional(ShortLeases) }),
 };
 
 // ---- facts -----------------------------------------------------------------------------------------------------------
 
+/** A part of a peer's facts that changed. Applies on top of `base`; a receiver at another version asks for all. */
 const Delta = Type.Object(
   {
     nodeId: NodeIdSchema,
     incarnation: IncarnationSchema,
     base: Whole(),
     version: Whole(),
+    /** Everything but `copies`; null = unchanged. */
     head: Null(FactsHeadSchema),
     changedCopies: list(ReplicaFactSchema, LIMITS.tasks),
+    /** Keys `TASKID.SLOT.GENERATION` of replicas gone. */
     removedCopies: list(Str(512), REMOVED),
   },
   CLOSED,
 );
+export type FactsDelta = TypeOf<typeof Delta>;
 const FACTS = {
   'facts-full': define('facts-full', { facts: NodeFactsSchema }),
   'facts-delta': define('facts-delta', { delta: Delta }),
+  /** Anti-entropy: the versions I hold; answer with what is newer, and ask for what I have newer. */
   'facts-digest': define('facts-digest', {
     digest: list(Type.Tuple([NodeIdSchema, IncarnationSchema, Whole()]), LIMITS.peers),
     reply: Type.Boolean(),
+    /** It says nothing of the peers that it leaves out. Since version 9. */
     partial: Type.Optional(Type.Literal(true)),
   }),
   'facts-want': define('facts-want', { nodes: list(NodeIdSchema, LIMITS.peers) }),
@@ -202,13 +221,18 @@ const ApplyResult = Type.Union([
     CLOSED,
   ),
 ]);
-const PROVISIONAL = { taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema };
+/** A replica of a slot under a provisional generation. */
+const ProvisionalKey = Type.Object(REPLICA, CLOSED);
+export type ProvisionalKey = TypeOf<typeof ProvisionalKey>;
 const CONTROL = {
+  /** While no majority is in reach: how fit the sender is to be caretaker of its side (Bully: newest log, then rank). */
   'caretaker-bid': define('caretaker-bid', { term: TermSchema, index: IndexSchema, rank: Type.Number() }),
+  /** The caretaker to one machine of its side: replicas to run, and replicas that lost against another of their slot. */
   'caretaker-orders': define('caretaker-orders', {
-    starts: list(Type.Object({ ...PROVISIONAL, reason: Reason }, CLOSED), LIMITS.caretakerOrders),
-    drops: list(Type.Object(PROVISIONAL, CLOSED), LIMITS.caretakerOrders),
+    starts: list(Type.Object({ ...REPLICA, reason: Reason }, CLOSED), LIMITS.caretakerOrders),
+    drops: list(ProvisionalKey, LIMITS.caretakerOrders),
   }),
+  /** A submission handed directly (besides the topic); answered by `submission-verdict` once settled. */
   submission: define('submission', { submission: SubmissionSchema }),
   'submission-verdict': define('submission-verdict', {
     id: TaskIdSchema,
@@ -216,6 +240,7 @@ const CONTROL = {
     index: IndexSchema,
     reason: Reason,
   }),
+  /** Commands forwarded to the master, answered one by one; `requestId` is the sender's. */
   propose: define('propose', { requestId: Whole(), command: CommandMessage }),
   'propose-result': define('propose-result', {
     requestId: Whole(),
@@ -228,23 +253,24 @@ const CONTROL = {
 
 // ---- what goes where -------------------------------------------------------------------------------------------------
 
-type MessageOf<T extends Record<string, TSchema>> = { [K in keyof T]: Static<T[K]> }[keyof T];
 const CHANNELS = {
-  membership: MEMBERSHIP,
-  raft: RAFT,
-  lease: LEASE,
+  membership: MEMBERSHIP_MESSAGES,
+  raft: RAFT_MESSAGES,
+  lease: LEASE_MESSAGES,
   facts: FACTS,
   control: CONTROL,
 } as const satisfies Record<Channel, Record<string, TSchema>>;
-export type WireMessage = {
-  [C in Channel]: { readonly channel: C; readonly message: MessageOf<(typeof CHANNELS)[C]> };
+export type ChannelMessage = {
+  [C in Channel]: { readonly channel: C; readonly message: OneOf<(typeof CHANNELS)[C]> };
 }[Channel];
+export type FactsMessage = OneOf<typeof FACTS>;
+export type ControlMessage = OneOf<typeof CONTROL>;
 
-const MEMBERS = { updates: MEMBERSHIP.updates, 'facts-delta': FACTS['facts-delta'] };
-export type WireGossip =
-  | { readonly topic: 'tasks'; readonly message: Static<typeof SubmissionSchema> }
-  | { readonly topic: 'members'; readonly message: MessageOf<typeof MEMBERS> }
-  | { readonly topic: 'log'; readonly message: Static<typeof CommittedEntries> };
+const MEMBERS = { updates: MEMBERSHIP_MESSAGES.updates, 'facts-delta': FACTS['facts-delta'] };
+export type GossipMessage =
+  | { readonly topic: 'tasks'; readonly message: TypeOf<typeof SubmissionSchema> }
+  | { readonly topic: 'members'; readonly message: OneOf<typeof MEMBERS> }
+  | { readonly topic: 'log'; readonly message: TypeOf<typeof CommittedEntriesSchema> };
 
 /** Every message by `CHANNEL/TYPE` or `gossip/TOPIC`, to be frozen at a release. The `members` topic reuses channel messages. */
 export const MESSAGE_SCHEMAS: Readonly<Record<string, TSchema>> = Object.fromEntries([
@@ -252,7 +278,7 @@ export const MESSAGE_SCHEMAS: Readonly<Record<string, TSchema>> = Object.fromEnt
     Object.entries(schemas).map(([type, schema]) => [`${channel}/${type}`, schema]),
   ),
   ['gossip/tasks', SubmissionSchema],
-  ['gossip/log', CommittedEntries],
+  ['gossip/log', CommittedEntriesSchema],
 ]);
 
 type Check = (value: unknown, sizeBytes: number) => Checked<unknown>;
@@ -270,16 +296,16 @@ const byType = (schemas: Record<string, TSchema>): Check => {
   };
 };
 const channelChecks: Readonly<Record<Channel, Check>> = {
-  membership: byType(MEMBERSHIP),
-  raft: byType(RAFT),
-  lease: byType(LEASE),
+  membership: byType(MEMBERSHIP_MESSAGES),
+  raft: byType(RAFT_MESSAGES),
+  lease: byType(LEASE_MESSAGES),
   facts: byType(FACTS),
   control: byType(CONTROL),
 };
 const topicChecks: Readonly<Record<Topic, Check>> = {
   tasks: checker(SubmissionSchema),
   members: byType(MEMBERS),
-  log: checker(CommittedEntries),
+  log: checker(CommittedEntriesSchema),
 };
 
 /** The channel is not in the bytes: the transport carries it. */
@@ -288,9 +314,9 @@ export function encodeMessage(_channel: Channel, message: object): Uint8Array {
 }
 
 /** Never throws; bytes over LIMITS.rpcFrameBytes are refused unread. */
-export function decodeMessage(channel: Channel, bytes: Uint8Array): Checked<WireMessage> {
+export function decodeMessage(channel: Channel, bytes: Uint8Array): Checked<ChannelMessage> {
   const checked = open(bytes, channelChecks[channel]);
-  return checked.ok ? { ok: true, value: { channel, message: checked.value } as WireMessage } : checked;
+  return checked.ok ? { ok: true, value: { channel, message: checked.value } as ChannelMessage } : checked;
 }
 
 export function encodeGossip(gossip: { readonly topic: Topic; readonly message: object }): Uint8Array {
@@ -301,9 +327,9 @@ export function encodeGossip(gossip: { readonly topic: Topic; readonly message: 
  * Never throws. The transport holds gossip to LIMITS.gossipFrameBytes; here the limit is that of a frame, since a range of
  * the log is answered in the same form.
  */
-export function decodeGossip(topic: Topic, bytes: Uint8Array): Checked<WireGossip> {
+export function decodeGossip(topic: Topic, bytes: Uint8Array): Checked<GossipMessage> {
   const checked = open(bytes, topicChecks[topic]);
-  return checked.ok ? { ok: true, value: { topic, message: checked.value } as WireGossip } : checked;
+  return checked.ok ? { ok: true, value: { topic, message: checked.value } as GossipMessage } : checked;
 }
 
 function open(bytes: Uint8Array, check: Check): Checked<unknown> {

@@ -1,15 +1,9 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
-import { ReplicaCause } from './cause.ts';
 import type { Brand, ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
 import { LIMITS } from './limits.ts';
-import { FAULT_IMPACTS, FAULT_LIMITS } from './machine-faults.ts';
-import { Ipv4, TaskSpec } from './task-spec.ts';
-import { HOST_ACCESS_LIMITS } from './host-access.ts';
-import { MAX_EMULATED } from './platform.ts';
 
-// Schemas of what stands in the log and travels between peers. Each has the type of its counterpart in records.ts and
-// facts.ts (test/model/schema-types.test.ts holds them together).
+// The parts that the schemas of records, commands, facts and messages share.
 
 export const CLOSED = { additionalProperties: false } as const;
 const MAX = Number.MAX_SAFE_INTEGER;
@@ -46,21 +40,30 @@ export const GenerationSchema = Type.Object(
 export const DataSetIdSchema = Id<Brand<string, 'DataSetId'>>('^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}\\.[0-9]{1,3}$');
 export const ChunkIdSchema = Id<Brand<string, 'ChunkId'>>('^[A-Za-z0-9]{1,128}$');
 export const Holders = Type.Array(NodeIdSchema, { minItems: 1, maxItems: LIMITS.holdersPerBackup });
-/** A backup as its machine proposes it. */
+
 export const BackupSchema = Type.Object(
   {
+    /** The root of the snapshot's tree. All other chunks are reachable from it. */
     root: ChunkIdSchema,
+    /** The replica's generation, and the snapshot's number in it, from 1. The highest pair is the newest backup. */
     generation: GenerationSchema,
     sequence: Whole(1),
+    /** The id of the generation's epoch. Separate recoveries may have issued the same generation number. */
     epochId: Type.Optional(Str(128)),
+    /** The committed backup that the data descends from: the replica's last one or its `base`. Null if none. */
     parent: Null(ChunkIdSchema),
     at: WallSchema,
+    /** The machine that ran the replica. */
     source: NodeIdSchema,
+    /** Machines on which every chunk is durable. May include the source. */
     holders: Holders,
     files: Whole(),
+    /** The size of the data, and the stored size of the chunks that this snapshot added. */
     sizeBytes: Whole(),
     newBytes: Whole(),
+    /** The number of sockets, devices, mount points and subvolumes that were skipped. Absent if they were not counted. */
     leftOut: Type.Optional(Whole()),
+    /** The part of `files` and `sizeBytes` that is process memory. */
     memory: Type.Optional(Type.Object({ files: Whole(), sizeBytes: Whole() }, CLOSED)),
   },
   CLOSED,
@@ -72,7 +75,9 @@ export const VerifiedSchema = Type.Object(
     at: WallSchema,
     by: NodeIdSchema,
     sizeBytes: Whole(),
+    /** Duration of the restore, excluding the comparison. */
     ms: Whole(),
+    /** Empty if the restored files match the snapshot. */
     error: Str(1024),
   },
   CLOSED,
@@ -85,13 +90,14 @@ export const DrillSchema = Type.Object(
     by: NodeIdSchema,
     sizeBytes: Whole(),
     restoreMs: Whole(),
+    /** Time from the start request until the replica was healthy or had exited successfully. */
     startMs: Whole(),
+    /** Empty if the drill passed. */
     error: Str(1024),
   },
   CLOSED,
 );
 
-const HostPaths = Type.Array(Str(HOST_ACCESS_LIMITS.pathLength), { maxItems: HOST_ACCESS_LIMITS.paths });
 const LABELS = 256;
 export const Labels = Type.Record(Str(128), Str(1024), { maxProperties: LABELS });
 export const PeerName = Type.String({ pattern: '^[^\\u0000-\\u001f/]{1,128}$' });
@@ -101,201 +107,14 @@ export const Availability = Type.Union([Type.Literal('active'), Type.Literal('dr
 export const Reason = Str(2048);
 export const Evidence = Type.Array(Str(1024), { maxItems: 64 });
 
-const EpochId = Str(128);
-const Epoch = Whole(0, 999_999_999);
-const EpochIds = Type.Array(EpochId, { maxItems: LIMITS.epochs });
-const Nodes = Type.Array(NodeIdSchema, { maxItems: LIMITS.peers });
-export const ClusterSchema = Type.Object(
-  {
-    clusterId: ClusterIdSchema,
-    epoch: Epoch,
-    epochId: EpochId,
-    name: Str(128),
-    version: Type.Optional(Whole()),
-    lease: Type.Optional(
-      Type.Object({ leaseMs: Whole(), clockRateError: Type.Number({ minimum: -1, maximum: 1 }) }, CLOSED),
-    ),
-    parents: Type.Optional(EpochIds),
-    unsettled: Type.Optional(Type.Object({ machines: Nodes, accounted: Nodes }, CLOSED)),
-  },
-  CLOSED,
-);
-export const EpochFields = { epoch: Epoch, epochId: EpochId, dead: Nodes } as const;
-export const NodeList = Nodes;
+export const EpochId = Str(128);
+export const Epoch = Whole(0, 999_999_999);
+export const EpochIds = Type.Array(EpochId, { maxItems: LIMITS.epochs });
+export const NodeList = Type.Array(NodeIdSchema, { maxItems: LIMITS.peers });
 /** Stamp of consensus messages; absent where the cluster was never recovered. */
 export const EpochStamp = Type.Optional(EpochId);
-const Leaving = Type.Optional(Type.Union([Type.Literal('by itself'), Type.Literal('ordered')]));
-const EpochFact = Type.Object(
-  { number: Epoch, id: EpochId, parents: EpochIds, led: Type.Boolean(), leaving: Leaving },
-  CLOSED,
-);
 
-/** A peer as it asks to be admitted (PeerRecord without admittedAt). */
-export const PeerSchema = Type.Object(
-  {
-    nodeId: NodeIdSchema,
-    name: PeerName,
-    addresses: Addresses,
-    labels: Labels,
-    priority: Type.Integer({ minimum: -1_000_000, maximum: 1_000_000 }),
-    witness: Type.Boolean(),
-    availability: Availability,
-    maintenance: Type.Optional(Type.Union([Type.Literal('restart'), Type.Literal('shutdown')])),
-  },
-  CLOSED,
-);
-
-export const InvitationSchema = Type.Object(
-  {
-    id: Type.String({ pattern: '^[A-Za-z0-9_-]{1,128}$' }),
-    key: Str(128),
-    expiresAt: WallSchema,
-    usesLeft: Whole(0, 1_000_000),
-  },
-  CLOSED,
-);
-
-export const SubmissionSchema = Type.Object(
-  { id: TaskIdSchema, spec: TaskSpec, nonce: Str(128), expiresAt: WallSchema, from: NodeIdSchema },
-  CLOSED,
-);
-
-const ReplicaStateSchema = Type.Union([
-  Type.Literal('preparing'),
-  Type.Literal('starting'),
-  Type.Literal('running'),
-  Type.Literal('backoff'),
-  Type.Literal('stopping'),
-  Type.Literal('stopped'),
-  Type.Literal('finished'),
-  Type.Literal('failed'),
-]);
-const HealthSchema = Type.Union([
-  Type.Literal('none'),
-  Type.Literal('starting'),
-  Type.Literal('healthy'),
-  Type.Literal('unhealthy'),
-]);
 export const ExitCode = Null(Type.Integer({ minimum: -2_147_483_648, maximum: 4_294_967_295 }));
-
-export const ReplicaFactSchema = Type.Object(
-  {
-    taskId: TaskIdSchema,
-    slot: SlotNumber,
-    generation: GenerationSchema,
-    specVersion: Type.Optional(Whole(1)),
-    state: ReplicaStateSchema,
-    health: HealthSchema,
-    hasServed: Type.Optional(Type.Literal(true)),
-    startedAt: Null(WallSchema),
-    exitCode: ExitCode,
-    restarts: Whole(),
-    error: Str(8192),
-    cause: Type.Optional(ReplicaCause),
-    handle: Str(256),
-    address: Type.Optional(Ipv4),
-    ports: Type.Array(
-      Type.Object(
-        {
-          container: Whole(0, 65535),
-          host: Whole(0, 65535),
-          protocol: Type.Union([Type.Literal('tcp'), Type.Literal('udp')]),
-        },
-        CLOSED,
-      ),
-      { maxItems: 256 },
-    ),
-  },
-  CLOSED,
-);
-
-const Amount = Type.Number({ minimum: 0 });
-const Resources = Type.Object(
-  {
-    cpus: Amount,
-    memoryBytes: Amount,
-    diskBytes: Amount,
-    gpus: Type.Array(Type.Object({ name: Str(256), memoryBytes: Amount }, CLOSED), { maxItems: 64 }),
-    devices: Type.Array(Str(128), { maxItems: 256 }),
-    canFenceProcesses: Type.Optional(Type.Literal(true)),
-    canReplicate: Type.Optional(Type.Literal(true)),
-    hostAccess: Type.Optional(
-      Type.Object(
-        {
-          allow: HostPaths,
-          paths: HostPaths,
-          empty: Type.Optional(HostPaths),
-          special: Type.Optional(HostPaths),
-          missing: Type.Optional(HostPaths),
-          isPartial: Type.Optional(Type.Literal(true)),
-        },
-        CLOSED,
-      ),
-    ),
-  },
-  CLOSED,
-);
-const Load = Type.Object(
-  {
-    cpuUsage: Type.Number(),
-    cpuFrequencyMHz: Null(Type.Number()),
-    memoryUsedBytes: Type.Number(),
-    diskUsedBytes: Type.Number(),
-    temperatureC: Null(Type.Number()),
-    battery: Null(Type.Object({ percent: Type.Number(), charging: Type.Boolean() }, CLOSED)),
-    fansRpm: Type.Array(Type.Number(), { maxItems: 64 }),
-    gpus: Type.Array(
-      Type.Object(
-        { usage: Null(Type.Number()), memoryUsedBytes: Null(Type.Number()), temperatureC: Null(Type.Number()) },
-        CLOSED,
-      ),
-      { maxItems: 64 },
-    ),
-  },
-  CLOSED,
-);
-
-const MachineFault = Type.Object(
-  {
-    kind: Str(FAULT_LIMITS.kindLength),
-    affects: Type.Array(Type.Enum(FAULT_IMPACTS), { maxItems: 16 }),
-    cause: Str(FAULT_LIMITS.textLength),
-    remedy: Str(FAULT_LIMITS.textLength),
-    unreachable: Type.Optional(Type.Array(NodeIdSchema, { maxItems: FAULT_LIMITS.unreachable })),
-    recovering: Type.Optional(Type.Literal(true)),
-  },
-  CLOSED,
-);
-
-const FACTS_HEAD = {
-  nodeId: NodeIdSchema,
-  incarnation: IncarnationSchema,
-  version: Whole(),
-  name: Str(128),
-  addresses: Addresses,
-  bootProbe: Addresses,
-  agentVersion: Str(64),
-  wireVersion: Whole(),
-  os: Str(64),
-  arch: Str(64),
-  emulates: Type.Optional(Type.Array(Str(64), { maxItems: MAX_EMULATED })),
-  runtimes: Type.Array(Type.Union([Type.Literal('docker'), Type.Literal('process')]), { maxItems: 8 }),
-  problems: Type.Array(Str(2048), { maxItems: 64 }),
-  faults: Type.Optional(Type.Array(MachineFault, { maxItems: FAULT_LIMITS.perMachine })),
-  canFence: Type.Boolean(),
-  resources: Resources,
-  load: Load,
-  labels: Labels,
-  priority: Type.Number(),
-  witness: Type.Boolean(),
-  epoch: Type.Optional(EpochFact),
-  images: Type.Array(Str(512), { maxItems: 4096 }),
-} as const;
-export const FactsHeadSchema = Type.Object(FACTS_HEAD, CLOSED);
-export const NodeFactsSchema = Type.Object(
-  { ...FACTS_HEAD, copies: Type.Array(ReplicaFactSchema, { maxItems: LIMITS.tasks }) },
-  CLOSED,
-);
 
 export type Checked<T> = { readonly ok: true; readonly value: T } | { readonly ok: false; readonly error: string };
 

@@ -1,262 +1,349 @@
-import type { DataBase } from './backups.ts';
-import type { EndCause, IdleCause, MoveCause } from './cause.ts';
-import type { Generation } from './generation.ts';
-import type { ClusterId, LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
+import { Type } from 'typebox';
+import { HoldSchema, LiveCheckSchema } from './backup-checks.ts';
+import { EndCause, IdleCause, MoveCause } from './cause.ts';
 import type { IncidentKind } from './incidents.ts';
-import type { RestoreReport } from './restore-report.ts';
-import type { TaskSpec } from './task-spec.ts';
+import {
+  Addresses,
+  Availability,
+  BackupSchema,
+  ChunkIdSchema,
+  CLOSED,
+  ClusterIdSchema,
+  DataSetIdSchema,
+  DrillSchema,
+  Epoch,
+  EpochId,
+  EpochIds,
+  GenerationSchema,
+  IndexSchema,
+  Labels,
+  NodeIdSchema,
+  NodeList,
+  Null,
+  PeerName,
+  Str,
+  TaskIdSchema,
+  VerifiedSchema,
+  WallSchema,
+  Whole,
+} from './record-schemas.ts';
+import { RestoreReportSchema } from './restore-report.ts';
+import type { TypeOf } from './schema-type.ts';
+import { TaskSpec } from './task-spec.ts';
 
 // Replicated records: the same on every peer at the same applied index (core/state), mirrored into LevelDB.
+//
+// Their schemas also check what comes from another peer in a snapshot. What does not fit must not reach the store: a peer that
+// kept it could not start again. Texts and lists that no command carries whole have no limits here; the log had them.
 
 /** What a lease is worth: L, and r, by which clocks may run apart. */
-export interface LeaseTerms {
-  readonly leaseMs: number;
-  readonly clockRateError: number;
-}
+const LeaseTerms = Type.Object({ leaseMs: Whole(), clockRateError: Type.Number({ minimum: -1, maximum: 1 }) }, CLOSED);
+export type LeaseTerms = TypeOf<typeof LeaseTerms>;
 
-export interface ClusterRecord {
-  readonly clusterId: ClusterId;
-  readonly epoch: number;
-  /** Random id of the epoch: logs of different epochs never mix. */
-  readonly epochId: string;
-  readonly name: string;
-  /** The records version that every member supports (cluster-version.ts). Absent: 7. */
-  readonly version?: number;
-  /** As the founder's settings have it, for good. Absent: the usual terms. */
-  readonly lease?: LeaseTerms;
-  /** Ids of the epochs before this one, oldest first. Absent in a cluster that was never recovered. */
-  readonly parents?: readonly string[];
-  /**
-   * After a recovery: the machines of the epochs before, and those of them that can grant no lease there any more (they are of
-   * this epoch now, or an operator named them dead). Gone once that is all of them.
-   */
-  readonly unsettled?: { readonly machines: readonly NodeId[]; readonly accounted: readonly NodeId[] };
-}
+export const ClusterSchema = Type.Object(
+  {
+    clusterId: ClusterIdSchema,
+    epoch: Epoch,
+    /** Random id of the epoch: logs of different epochs never mix. */
+    epochId: EpochId,
+    name: Str(128),
+    /** The records version that every member supports (cluster-version.ts). Absent: 7. */
+    version: Type.Optional(Whole()),
+    /** As the founder's settings have it, for good. Absent: the usual terms. */
+    lease: Type.Optional(LeaseTerms),
+    /** Ids of the epochs before this one, oldest first. Absent in a cluster that was never recovered. */
+    parents: Type.Optional(EpochIds),
+    /**
+     * After a recovery: the machines of the epochs before, and those of them that can grant no lease there any more (they are of
+     * this epoch now, or an operator named them dead). Gone once that is all of them.
+     */
+    unsettled: Type.Optional(Type.Object({ machines: NodeList, accounted: NodeList }, CLOSED)),
+  },
+  CLOSED,
+);
+export type ClusterRecord = TypeOf<typeof ClusterSchema>;
 
 /** Why a peer stops. `restart`: its tasks stay and wait for it. `shutdown`: its machine goes off, and it stops them first. */
-export type Maintenance = 'restart' | 'shutdown';
+const Maintenance = Type.Union([Type.Literal('restart'), Type.Literal('shutdown')]);
+export type Maintenance = TypeOf<typeof Maintenance>;
 
+/** A peer as it asks to be admitted. */
+export const PeerSchema = Type.Object(
+  {
+    nodeId: NodeIdSchema,
+    name: PeerName,
+    addresses: Addresses,
+    labels: Labels,
+    priority: Type.Integer({ minimum: -1_000_000, maximum: 1_000_000 }),
+    witness: Type.Boolean(),
+    /** `drain`: keeps what it must finish moving, gets nothing new. */
+    availability: Availability,
+    /** Announced by the peer before it stops, and cleared by it when it is back. Since version 8. */
+    maintenance: Type.Optional(Maintenance),
+  },
+  CLOSED,
+);
 /** An admitted peer: the allow-list. */
-export interface PeerRecord {
-  readonly nodeId: NodeId;
-  readonly name: string;
-  readonly addresses: readonly string[];
-  readonly labels: Readonly<Record<string, string>>;
-  readonly priority: number;
-  readonly witness: boolean;
-  /** `drain`: keeps what it must finish moving, gets nothing new. */
-  readonly availability: 'active' | 'drain';
-  /** Announced by the peer before it stops, and cleared by it when it is back. Since version 8. */
-  readonly maintenance?: Maintenance;
-  readonly admittedAt: LogIndex;
-}
+const PeerRecord = Type.Object({ ...PeerSchema.properties, admittedAt: IndexSchema });
+export type PeerRecord = TypeOf<typeof PeerRecord>;
 
-export interface InvitationRecord {
-  /** Public id of the invitation key, carried by the token. */
-  readonly id: string;
-  /** The invitation key, base64url, 32 bytes. Known to admitted peers only. */
-  readonly key: string;
-  readonly expiresAt: WallMs;
-  readonly usesLeft: number;
-}
+export const InvitationSchema = Type.Object(
+  {
+    /** Public id of the invitation key, carried by the token. */
+    id: Type.String({ pattern: '^[A-Za-z0-9_-]{1,128}$' }),
+    /** The invitation key, base64url, 32 bytes. Known to admitted peers only. */
+    key: Str(128),
+    expiresAt: WallSchema,
+    usesLeft: Whole(0, 1_000_000),
+  },
+  CLOSED,
+);
+export type InvitationRecord = TypeOf<typeof InvitationSchema>;
 
-/** Null: to any other machine. */
-export interface Move {
-  readonly to: NodeId | null;
+/** A submission as it travels on the `tasks` topic and over RPC. */
+export const SubmissionSchema = Type.Object(
+  {
+    /** Client's own id or CID of (spec, nonce, expiry). */
+    id: TaskIdSchema,
+    spec: TaskSpec,
+    nonce: Str(128),
+    expiresAt: WallSchema,
+    /** The peer that took it in (whose signature vouches for it). */
+    from: NodeIdSchema,
+  },
+  CLOSED,
+);
+export type Submission = TypeOf<typeof SubmissionSchema>;
+
+const ended = {
+  node: NodeIdSchema,
+  exitCode: Null(Type.Integer()),
+  error: Type.String(),
+  at: WallSchema,
+};
+const chosen = Type.Optional(Type.Literal(true));
+const Base = Type.Object({
+  root: ChunkIdSchema,
+  generation: GenerationSchema,
+  sequence: Whole(),
+  chosen,
+  holders: Type.Array(NodeIdSchema),
+  at: WallSchema,
+  sizeBytes: Whole(),
+});
+
+const Move = Type.Object({
+  /** Null: to any other machine. */
+  to: Null(NodeIdSchema),
   /** Not an operator but its machine asks for it, because the disk of its replicated volume fails. Since version 9. */
-  readonly diskError?: true;
-}
+  diskError: Type.Optional(Type.Literal(true)),
+});
+export type Move = TypeOf<typeof Move>;
 
 /** The replica that a slot with data was taken from. */
-export interface PreviousReplica {
-  readonly node: NodeId;
-  readonly generation: Generation;
+const PreviousReplica = Type.Object({
+  node: NodeIdSchema,
+  generation: GenerationSchema,
   /** It was handed over with all its writes. */
-  readonly released?: true;
-}
+  released: Type.Optional(Type.Literal(true)),
+});
+export type PreviousReplica = TypeOf<typeof PreviousReplica>;
+
+const restore = Type.Optional(RestoreReportSchema);
 
 /** A slot's assignment states. They move forward only, within one generation. */
-export type SlotState =
+const SlotState = Type.Union([
   /** No open assignment; waits for the scheduler. */
-  | {
-      readonly kind: 'pending';
-      readonly reason: string;
-      readonly cause?: IdleCause;
-      /** No generation of it was ever given away, high as its number is: there is no lease to wait for. */
-      readonly neverHeld?: true;
-    }
+  Type.Object({
+    kind: Type.Literal('pending'),
+    reason: Type.String(),
+    cause: Type.Optional(IdleCause),
+    /** No generation of it was ever given away, high as its number is: there is no lease to wait for. */
+    neverHeld: Type.Optional(Type.Literal(true)),
+  }),
   /** Node holds generation. */
-  | {
-      readonly kind: 'assigned';
-      readonly node: NodeId;
-      readonly at: WallMs;
-      /** The replica that runs there was started under this provisional generation and adopted as it ran: it keeps that name. */
-      readonly adopted?: Generation;
-      /** An operator wants it elsewhere. */
-      readonly move?: Move;
-      /** The newest backup at that moment. Absent: the task has no backup, or there is no data yet. */
-      readonly base?: DataBase;
-      /** Since version 9. */
-      readonly previous?: PreviousReplica;
-      /** Others were evicted for it, and it starts when they have stopped. Since version 9. */
-      readonly evicts?: true;
-    }
+  Type.Object({
+    kind: Type.Literal('assigned'),
+    node: NodeIdSchema,
+    at: WallSchema,
+    /** The replica that runs there was started under this provisional generation and adopted as it ran: it keeps that name. */
+    adopted: Type.Optional(GenerationSchema),
+    /** An operator wants it elsewhere. */
+    move: Type.Optional(Move),
+    /** The newest backup at that moment. Absent: the task has no backup, or there is no data yet. */
+    base: Type.Optional(Base),
+    /** Others were evicted for it, and it starts when they have stopped. Since version 9. */
+    evicts: Type.Optional(Type.Literal(true)),
+    /** Since version 9. */
+    previous: Type.Optional(PreviousReplica),
+  }),
   /** Closed by the master: renewed only while its replica stops; may be granted again once the lease has run out. */
-  | {
-      readonly kind: 'closed';
-      readonly node: NodeId;
-      readonly at: WallMs;
-      readonly reason: string;
-      readonly cause?: MoveCause;
-      /** Why it was closed: it goes there, if that is still possible. */
-      readonly move?: Move;
-      /** Its machine has handed it over: the replica is gone, and all that it wrote is in the newest backup. */
-      readonly released?: true;
-      /** Its machine cannot run it: the hand-over is awaited for a limited time only. */
-      readonly evacuate?: true;
-      /** It made room for a higher priority. Since version 9. */
-      readonly evicted?: true;
-    }
+  Type.Object({
+    kind: Type.Literal('closed'),
+    node: NodeIdSchema,
+    at: WallSchema,
+    reason: Type.String(),
+    cause: Type.Optional(MoveCause),
+    /** Why it was closed: it goes there, if that is still possible. */
+    move: Type.Optional(Move),
+    /** Its machine has handed it over: the replica is gone, and all that it wrote is in the newest backup. */
+    released: Type.Optional(Type.Literal(true)),
+    /** Its machine cannot run it: the hand-over is awaited for a limited time only. */
+    evacuate: Type.Optional(Type.Literal(true)),
+    /** It made room for a higher priority. Since version 9. */
+    evicted: Type.Optional(Type.Literal(true)),
+  }),
   /** The run ended by itself and is not to be repeated. */
-  | {
-      readonly kind: 'finished';
-      readonly cause?: IdleCause;
-      readonly node: NodeId;
-      readonly exitCode: number | null;
-      readonly error: string;
-      readonly at: WallMs;
-    }
-  | {
-      readonly kind: 'failed';
-      readonly node: NodeId;
-      readonly exitCode: number | null;
-      readonly error: string;
-      readonly at: WallMs;
-    };
+  Type.Object({ kind: Type.Literal('finished'), cause: Type.Optional(IdleCause), ...ended }),
+  Type.Object({ kind: Type.Literal('failed'), ...ended }),
+]);
+export type SlotState = TypeOf<typeof SlotState>;
 
-export interface SlotRecord {
-  readonly slot: number;
+const SlotRecord = Type.Object({
+  slot: Whole(),
   /** Highest generation ever committed for this slot; g = 0 before the first assignment. */
-  readonly generation: Generation;
-  readonly state: SlotState;
+  generation: GenerationSchema,
+  state: SlotState,
   /** Provisional generations up to this one (of the same base) have lost against the committed replica. */
-  readonly dropped?: Generation;
+  dropped: Type.Optional(GenerationSchema),
   /**
    * Of a task with backup: the provisional generation that became this one. Data written under either name is one history,
    * also after the assignment is over.
    */
-  readonly grewFrom?: Generation;
+  grewFrom: Type.Optional(GenerationSchema),
   /** The length of this generation's lease, if it is shorter than the cluster's. It never changes. Since version 9. */
-  readonly shortLeaseMs?: number;
+  shortLeaseMs: Type.Optional(Whole(1)),
   /** What this generation started from, after a failover or a move. Since version 9. */
-  readonly restore?: RestoreReport;
-}
+  restore,
+});
+export type SlotRecord = TypeOf<typeof SlotRecord>;
+
+type DecisionKind =
+  | IncidentKind
+  | 'accepted'
+  | 'assigned'
+  | 'closed'
+  | 'dropped'
+  | 'finished'
+  | 'failed'
+  | 'waiting'
+  | 'stopped'
+  | 'updated'
+  | 'restarted'
+  | 'restored';
 
 /** One recorded decision with its evidence: what `task-org why` prints. */
-export interface Decision {
-  readonly at: WallMs;
-  readonly index: LogIndex;
-  readonly slot: number;
+const Decision = Type.Object({
+  at: WallSchema,
+  index: IndexSchema,
+  slot: Whole(-1),
   /** The peer that decided (the master of that term). */
-  readonly by: NodeId;
-  readonly what:
-    | IncidentKind
-    | 'accepted'
-    | 'assigned'
-    | 'closed'
-    | 'dropped'
-    | 'finished'
-    | 'failed'
-    | 'waiting'
-    | 'stopped'
-    | 'updated'
-    | 'restarted'
-    | 'restored';
-  readonly generation: Generation | null;
-  readonly node: NodeId | null;
-  readonly reason: string;
+  by: NodeIdSchema,
+  what: Type.Unsafe<DecisionKind>(Type.String()),
+  generation: Null(GenerationSchema),
+  node: Null(NodeIdSchema),
+  reason: Type.String(),
   /** Of `closed`, and of the `assigned` that follows. */
-  readonly cause?: MoveCause;
+  cause: Type.Optional(MoveCause),
   /** Facts the decision rests on, already in plain words and ids: suspecters, confirmers, scores of candidates. */
-  readonly evidence: readonly string[];
+  evidence: Type.Array(Type.String()),
   /** Of `restored`. Since version 9. */
-  readonly restore?: RestoreReport;
-}
+  restore,
+});
+export type Decision = TypeOf<typeof Decision>;
+
+export const UpdateStatusSchema = Type.Object({
+  revision: Whole(1),
+  status: Type.Enum(['updating', 'completed', 'rolling-back', 'rolled-back', 'paused', 'failed', 'superseded']),
+  message: Type.String(),
+});
+export type UpdateStatus = TypeOf<typeof UpdateStatusSchema>;
 
 /** An earlier spec, and the slots that a rolling update has not yet taken from it. */
-export interface HeldVersion {
-  readonly specVersion: number;
-  readonly spec: TaskSpec;
-  readonly slots: readonly number[];
-}
+const HeldVersion = Type.Object({ specVersion: Whole(), spec: TaskSpec, slots: Type.Array(Whole()) });
+export type HeldVersion = TypeOf<typeof HeldVersion>;
 
-export interface UpdateStatus {
-  readonly revision: number;
-  readonly status: 'updating' | 'completed' | 'rolling-back' | 'rolled-back' | 'paused' | 'failed' | 'superseded';
-  readonly message: string;
-}
-
-export interface TaskRecord {
-  readonly id: TaskId;
-  readonly spec: TaskSpec;
+const StoredTask = Type.Object({
+  id: TaskIdSchema,
+  spec: TaskSpec,
   /** Raised by a restart order and by every update of more than `backup`; a replica of an older version is replaced. */
-  readonly specVersion: number;
-  /** The document was changed after it was accepted, without a new version, so replicas keep running. */
-  readonly amended?: true;
+  specVersion: Whole(),
   /** Set when a rollback lowers `specVersion`. */
-  readonly highestSpecVersion?: number;
+  highestSpecVersion: Type.Optional(Whole()),
   /** Spec versions that differ only by restarts which keep the containers' files. Void unless `to` is current. Since version 9. */
-  readonly restarts?: { readonly from: number; readonly to: number };
+  restarts: Type.Optional(Type.Object({ from: Whole(), to: Whole() })),
   /** The stop grace that the last stop or restart named, and the spec version after it. Since version 9. */
-  readonly stopOrder?: { readonly graceMs: number; readonly specVersion: number };
+  stopOrder: Type.Optional(Type.Object({ graceMs: Whole(), specVersion: Whole() })),
   /** Present during a rolling update; read it through task-update.ts. */
-  readonly rollout?: { readonly held: readonly HeldVersion[]; readonly draining: readonly number[] };
+  rollout: Type.Optional(Type.Object({ held: Type.Array(HeldVersion), draining: Type.Array(Whole()) })),
   /** The latest update. Absent: there was none. */
-  readonly update?: UpdateStatus;
+  update: Type.Optional(UpdateStatusSchema),
+  /** The document was changed after it was accepted, without a new version, so replicas keep running. */
+  amended: Type.Optional(Type.Literal(true)),
   /** Adopted from the image's VOLUME paths, as reported by a machine that ran it. Absent: none. */
-  readonly imageVolumes?: TaskSpec['volumes'];
-  readonly desired: 'running' | 'stopped';
-  readonly acceptedAt: WallMs;
-  readonly acceptedIndex: LogIndex;
-  readonly submittedBy: NodeId;
+  imageVolumes: Type.Optional(TaskSpec.properties.volumes),
+  desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),
+  acceptedAt: WallSchema,
+  acceptedIndex: IndexSchema,
+  submittedBy: NodeIdSchema,
+});
+/** Slots and decisions are stored as records of their own. */
+export interface TaskRecord extends TypeOf<typeof StoredTask> {
   readonly slots: readonly SlotRecord[];
   /** Newest last; bounded by LIMITS.decisionsPerTask. */
   readonly decisions: readonly Decision[];
-}
-
-/** A submission as it travels on the `tasks` topic and over RPC. */
-export interface Submission {
-  /** Client's own id or CID of (spec, nonce, expiry). */
-  readonly id: TaskId;
-  readonly spec: TaskSpec;
-  readonly nonce: string;
-  readonly expiresAt: WallMs;
-  /** The peer that took it in (whose signature vouches for it). */
-  readonly from: NodeId;
 }
 
 /** Why the state machine refuses a command. */
 export type RefusalCode = 'name_in_use' | 'not_found' | 'stale' | 'already_exists' | 'refused' | 'limit';
 
 /** The verdict on a submission id, remembered for twice the expiry so that nothing removed comes back. */
-export interface SubmissionVerdict {
-  readonly id: TaskId;
-  readonly verdict: 'accepted' | 'refused' | 'removed';
+const SubmissionVerdict = Type.Object({
+  id: TaskIdSchema,
+  verdict: Type.Union([Type.Literal('accepted'), Type.Literal('refused'), Type.Literal('removed')]),
   /** Of a refusal: so that whoever asks again is answered as the first time. */
-  readonly code: RefusalCode | null;
-  readonly index: LogIndex;
-  readonly reason: string;
+  code: Null(Type.Unsafe<RefusalCode>(Type.String())),
+  index: IndexSchema,
+  reason: Type.String(),
   /** Of a task that was removed because it ended. */
-  readonly cause?: EndCause;
-  readonly forgetAt: WallMs;
-}
+  cause: Type.Optional(EndCause),
+  forgetAt: WallSchema,
+});
+export type SubmissionVerdict = TypeOf<typeof SubmissionVerdict>;
 
-export interface ClusterEvent {
-  readonly index: LogIndex;
-  readonly at: WallMs;
-  readonly type: string;
-  readonly subject: string;
-  readonly message: string;
+const ClusterEvent = Type.Object({
+  index: IndexSchema,
+  at: WallSchema,
+  type: Type.String(),
+  subject: Type.String(),
+  message: Type.String(),
   /** Of `slot.restored`. Since version 9. */
-  readonly restore?: RestoreReport;
-}
+  restore,
+});
+export type ClusterEvent = TypeOf<typeof ClusterEvent>;
+
+const Backup = Type.Object({ ...BackupSchema.properties, chosen, held: Type.Optional(HoldSchema) });
+const Branch = Type.Object({ ...Backup.properties, index: IndexSchema, reason: Type.String() });
+
+export const RECORD_SCHEMAS = {
+  cluster: ClusterSchema,
+  peer: PeerRecord,
+  invitation: InvitationSchema,
+  setting: Str(4096),
+  version: Whole(),
+  verdict: SubmissionVerdict,
+  data: Type.Object({
+    id: DataSetIdSchema,
+    taskId: TaskIdSchema,
+    backups: Type.Array(Backup),
+    branches: Type.Array(Branch),
+    verified: Type.Optional(VerifiedSchema),
+    drilled: Type.Optional(DrillSchema),
+    compared: Type.Optional(LiveCheckSchema),
+    lowMark: Type.Optional(Type.Object({ files: Whole(), sizeBytes: Whole(), at: WallSchema })),
+  }),
+  event: ClusterEvent,
+  task: StoredTask,
+  slot: SlotRecord,
+  decision: Decision,
+};

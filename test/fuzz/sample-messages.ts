@@ -1,12 +1,12 @@
 import type { RaftMessage } from '../../src/core/consensus/types.ts';
 import type { LeaseMessage } from '../../src/core/lease/types.ts';
 import type { MembershipMessage } from '../../src/core/membership/types.ts';
-import type { CommittedEntries, HostFacts } from '../../src/core/peer/types.ts';
+import type { HostFacts } from '../../src/core/peer/types.ts';
 import { encodeCommand } from '../../src/model/command-codec.ts';
 import type { Command } from '../../src/model/commands.ts';
 import type { ReplicaFact, NodeFacts } from '../../src/model/facts.ts';
 import { incarnation, logIndex, term } from '../../src/model/ids.ts';
-import type { ControlMessage, FactsMessage } from '../../src/model/peer-messages.ts';
+import type { CommittedEntries, ControlMessage, FactsMessage } from '../../src/model/message-schemas.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
 import { AT, commands, GENERATION, N0, N1, N2, PROVISIONAL, specs, submission, TASK } from './samples.ts';
 

@@ -1,47 +1,37 @@
-import type { Static } from 'typebox';
 import { expect, expectTypeOf, it } from 'vitest';
 import type { RaftMessage } from '../../src/core/consensus/types.ts';
-import type { LeaseMessage } from '../../src/core/lease/types.ts';
-import type { MembershipMessage } from '../../src/core/membership/types.ts';
-import type { CommittedEntries, GossipMessage } from '../../src/core/peer/types.ts';
-import { COMMAND_SCHEMAS } from '../../src/model/command-codec.ts';
-import type { Command, CommandType } from '../../src/model/commands.ts';
+import type { DataBase, DataSetRecord } from '../../src/model/backups.ts';
+import { COMMAND_SCHEMAS, type CommandType } from '../../src/model/commands.ts';
 import type { NodeFacts } from '../../src/model/facts.ts';
-import type { WireGossip, WireMessage } from '../../src/model/message-schemas.ts';
-import type { ControlMessage, FactsMessage } from '../../src/model/peer-messages.ts';
-import type { NodeFactsSchema, PeerSchema, SubmissionSchema } from '../../src/model/record-schemas.ts';
-import type { PeerRecord, Submission } from '../../src/model/records.ts';
+import type { Generation } from '../../src/model/generation.ts';
+import type { HostAccess } from '../../src/model/host-access.ts';
+import type { NodeId } from '../../src/model/ids.ts';
+import type { MachineFault } from '../../src/model/machine-faults.ts';
+import type { GenerationSchema } from '../../src/model/record-schemas.ts';
+import type { RECORD_SCHEMAS, SlotState, TaskRecord } from '../../src/model/records.ts';
+import type { TypeOf } from '../../src/model/schema-type.ts';
+import type { TaskSpec } from '../../src/model/task-spec.ts';
 
-// The model imports nothing of the cores, so the schemas of their messages stand beside the types. Here both are held
-// together, in both directions, by the type checker.
-
-type Deep<T> = T extends Uint8Array | string | number | boolean | null | undefined
-  ? T
-  : T extends readonly [infer A, infer B, infer C]
-    ? [Deep<A>, Deep<B>, Deep<C>]
-    : T extends readonly (infer I)[]
-      ? Deep<I>[]
-      : { -readonly [K in keyof T]: Deep<T[K]> };
-type Message<C extends WireMessage['channel']> = Extract<WireMessage, { channel: C }>['message'];
-
-it('schemas and types say the same', () => {
-  expectTypeOf<Message<'membership'>>().toExtend<MembershipMessage>();
-  expectTypeOf<Deep<MembershipMessage>>().toExtend<Message<'membership'>>();
-  expectTypeOf<Message<'raft'>>().toExtend<RaftMessage>();
-  expectTypeOf<Deep<RaftMessage>>().toExtend<Message<'raft'>>();
-  expectTypeOf<Message<'lease'>>().toExtend<LeaseMessage>();
-  expectTypeOf<Deep<LeaseMessage>>().toExtend<Message<'lease'>>();
-  expectTypeOf<Message<'facts'>>().toExtend<FactsMessage>();
-  expectTypeOf<Deep<FactsMessage>>().toExtend<Message<'facts'>>();
-  expectTypeOf<Message<'control'>['type']>().toEqualTypeOf<ControlMessage['type']>();
-  expectTypeOf<WireGossip['topic']>().toEqualTypeOf<GossipMessage['topic']>();
-  expectTypeOf<Deep<CommittedEntries>>().toExtend<Extract<WireGossip, { topic: 'log' }>['message']>();
-  expectTypeOf<Static<typeof NodeFactsSchema>>().toExtend<NodeFacts>();
-  expectTypeOf<Deep<NodeFacts>>().toExtend<Static<typeof NodeFactsSchema>>();
-  expectTypeOf<Static<typeof PeerSchema>>().toExtend<Omit<PeerRecord, 'admittedAt'>>();
-  expectTypeOf<Static<typeof SubmissionSchema>>().toExtend<Submission>();
-  expectTypeOf<
-    { [K in CommandType]: Omit<Static<(typeof COMMAND_SCHEMAS)[K]>, 'v'> }[CommandType]
-  >().toExtend<Command>();
+it('every command schema is listed under its own type', () => {
+  expectTypeOf<keyof typeof COMMAND_SCHEMAS>().toEqualTypeOf<CommandType>();
   for (const [type, schema] of Object.entries(COMMAND_SCHEMAS)) expect(schema.properties.type.const).toBe(type);
+});
+
+it('derived types are deeply readonly, and keep brands, bytes and the task spec', () => {
+  type Entry = Extract<RaftMessage, { type: 'append' }>['entries'][number];
+  expectTypeOf<Extract<Entry['payload'], { kind: 'command' }>['bytes']>().toEqualTypeOf<Uint8Array>();
+  expectTypeOf<Pick<NodeFacts, 'nodeId' | 'images'>>().toEqualTypeOf<{
+    readonly nodeId: NodeId;
+    readonly images: readonly string[];
+  }>();
+  expectTypeOf<TaskRecord['spec']>().toEqualTypeOf<TaskSpec>();
+});
+
+it('the types that are written beside a schema say the same', () => {
+  expectTypeOf<TypeOf<typeof GenerationSchema>>().toEqualTypeOf<Generation>();
+  expectTypeOf<NonNullable<NodeFacts['faults']>[number]>().toEqualTypeOf<MachineFault>();
+  expectTypeOf<NonNullable<NodeFacts['resources']['hostAccess']>>().toEqualTypeOf<HostAccess>();
+  expectTypeOf<NonNullable<Extract<SlotState, { kind: 'assigned' }>['base']>>().toEqualTypeOf<DataBase>();
+  expectTypeOf<TypeOf<typeof RECORD_SCHEMAS.data>>().toExtend<DataSetRecord>();
+  expectTypeOf<DataSetRecord>().toExtend<TypeOf<typeof RECORD_SCHEMAS.data>>();
 });

@@ -1,5 +1,6 @@
-import type { ChannelMessage, PeerEvent } from '../../core/peer/types.ts';
+import type { PeerEvent } from '../../core/peer/types.ts';
 import type { LogIndex, NodeId } from '../../model/ids.ts';
+import type { ChannelMessage } from '../../model/message-schemas.ts';
 import { garbled } from './flawed-disk.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';

@@ -1,5 +1,5 @@
-import type { GossipMessage, PeerEvent } from '../../core/peer/types.ts';
-import { encodeGossip } from '../../model/message-schemas.ts';
+import type { PeerEvent } from '../../core/peer/types.ts';
+import { encodeGossip, type GossipMessage } from '../../model/message-schemas.ts';
 import type { Rng } from '../../model/random.ts';
 import { WIRE_TOPICS } from '../../model/wire.ts';
 import type { Topic } from '../../ports/transport.ts';

@@ -1,5 +1,6 @@
-import type { GossipMessage, PeerEffect, PeerEvent } from '../../core/peer/types.ts';
+import type { PeerEffect, PeerEvent } from '../../core/peer/types.ts';
 import type { NodeId } from '../../model/ids.ts';
+import type { GossipMessage } from '../../model/message-schemas.ts';
 import type { Rng } from '../../model/random.ts';
 import { flawedArrival, flawedMessage, forgedAnswers } from './flawed-wire.ts';
 import { GossipMesh } from './gossip-mesh.ts';

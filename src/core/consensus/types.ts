@@ -1,4 +1,6 @@
 import type { DurationMs, LogIndex, MonoMs, NodeId, Term } from '../../model/ids.ts';
+import type { LogEntrySchema, MembershipSchema, RAFT_MESSAGES } from '../../model/message-schemas.ts';
+import type { OneOf, TypeOf, Without } from '../../model/schema-type.ts';
 
 // Raft (Ongaro & Ousterhout 2014; section numbers of Ongaro's thesis where given), with PreVote (9.6), CheckQuorum (6.2),
 // joint consensus (4.3), leadership transfer (3.10), ReadIndex (6.4), learners (4.2.1), and one departure that only
@@ -42,19 +44,9 @@ export const DEFAULT_CONSENSUS_CONFIG: ConsensusConfig = {
 };
 
 /** `voters` decide; while `outgoing` is set, a majority of both sets is needed (joint consensus, thesis 4.3). */
-export interface Membership {
-  readonly voters: readonly NodeId[];
-  readonly outgoing: readonly NodeId[] | null;
-}
+export type Membership = TypeOf<typeof MembershipSchema>;
 
-export interface LogEntry {
-  readonly index: LogIndex;
-  readonly term: Term;
-  readonly payload:
-    | { readonly kind: 'noop' }
-    | { readonly kind: 'command'; readonly bytes: Uint8Array }
-    | { readonly kind: 'membership'; readonly membership: Membership };
-}
+export type LogEntry = TypeOf<typeof LogEntrySchema>;
 
 export interface HardState {
   readonly term: Term;
@@ -72,58 +64,8 @@ export interface ConsensusRestore {
   readonly mayVote: boolean;
 }
 
-export type RaftMessage =
-  | {
-      readonly type: 'vote-request';
-      readonly term: Term;
-      readonly preVote: boolean;
-      readonly transfer: boolean;
-      readonly lastIndex: LogIndex;
-      readonly lastTerm: Term;
-      readonly rank: number;
-    }
-  | {
-      readonly type: 'vote-reply';
-      readonly term: Term;
-      readonly preVote: boolean;
-      readonly granted: boolean;
-      /** With a vote: for how long this peer has answered no leader, nor led. Not said: no time at all. */
-      readonly quietMs?: number;
-    }
-  | {
-      readonly type: 'append';
-      readonly term: Term;
-      readonly prevIndex: LogIndex;
-      readonly prevTerm: Term;
-      readonly entries: readonly LogEntry[];
-      readonly commit: LogIndex;
-      readonly round: number;
-      readonly learner: boolean;
-      /** The receiver has lost entries that it acknowledged to this leader. */
-      readonly rolledBack?: boolean;
-    }
-  | {
-      readonly type: 'append-reply';
-      readonly term: Term;
-      readonly ok: boolean /** ok: last durable match; not ok: follower's hint of where to try. */;
-      readonly index: LogIndex;
-      readonly hintTerm: Term;
-      readonly round: number;
-      readonly applied: LogIndex;
-      readonly mayVote: boolean;
-    }
-  /** The follower's log is behind the leader's first entry: fetch a snapshot (over the bulk channel), then say so. */
-  | {
-      readonly type: 'snapshot-offer';
-      readonly term: Term;
-      readonly index: LogIndex;
-      readonly lastTerm: Term;
-      readonly membership: Membership;
-    }
-  | { readonly type: 'timeout-now'; readonly term: Term }
-  /** A follower asks the leader for a read index / forwards nothing else. */
-  | { readonly type: 'read-request'; readonly id: number }
-  | { readonly type: 'read-reply'; readonly id: number; readonly index: LogIndex; readonly ok: boolean };
+/** The epoch is added and checked outside this core, in core/peer. */
+export type RaftMessage = Without<OneOf<typeof RAFT_MESSAGES>, 'epoch'>;
 
 export type ConsensusEvent =
   | { readonly type: 'tick' }

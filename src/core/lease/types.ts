@@ -1,5 +1,7 @@
 import type { Generation } from '../../model/generation.ts';
 import type { DurationMs, MonoMs, TaskId } from '../../model/ids.ts';
+import type { LEASE_MESSAGES } from '../../model/message-schemas.ts';
+import type { TypeOf } from '../../model/schema-type.ts';
 
 // Leases of exclusive slots (Gray & Cheriton 1989).
 
@@ -38,25 +40,8 @@ export interface ShortLease extends LeaseKey {
   readonly leaseMs: number;
 }
 
-/** Holder -> master, one for all its exclusive slots. `seq` rises; the holder remembers the send time of each. */
-export interface RenewMessage {
-  readonly type: 'lease-renew';
-  readonly seq: number;
-  readonly leases: readonly LeaseKey[];
-  /** Replicas the holder proves dead (boot reaped them): the master need not wait for their lease. */
-  readonly released: readonly LeaseKey[];
-  /** All of it was granted before and lasts for a while yet: the answer may come with the master's next heartbeat. */
-  readonly patient?: true;
-}
-/** Master -> holder. `acked` are renewed as of the send time of `seq`; `refused` must stop now. */
-export interface RenewAckMessage {
-  readonly type: 'lease-ack';
-  readonly seq: number;
-  readonly acked: readonly LeaseKey[];
-  readonly refused: readonly LeaseKey[];
-  /** Renewed like `acked`, but for their own length. Since version 9. */
-  readonly short?: readonly ShortLease[];
-}
+export type RenewMessage = TypeOf<(typeof LEASE_MESSAGES)['lease-renew']>;
+export type RenewAckMessage = TypeOf<(typeof LEASE_MESSAGES)['lease-ack']>;
 export type LeaseMessage = RenewMessage | RenewAckMessage;
 
 export type LeaseDeadline = {

@@ -1,4 +1,6 @@
 import type { DurationMs, Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
+import type { MEMBERSHIP_MESSAGES, MemberUpdateSchema } from '../../model/message-schemas.ts';
+import type { OneOf, TypeOf } from '../../model/schema-type.ts';
 
 // SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2017), where a member is two processes:
 // the agent (probed over the peer's long-lived stream) and boot (probed over UDP). See README.md beside this file.
@@ -41,7 +43,7 @@ export const DEFAULT_MEMBERSHIP_CONFIG: MembershipConfig = {
   lateTickMs: 100 as DurationMs,
 };
 
-export type MemberStatus = 'alive' | 'suspect' | 'agent-down' | 'dead' | 'left';
+export type MemberStatus = MemberUpdate['status'];
 
 export interface MemberView {
   readonly id: NodeId;
@@ -62,38 +64,9 @@ export interface MemberView {
 }
 
 /** One update as it spreads. `dead` and `suspect` name who said so; ordering by (incarnation, severity). */
-export interface MemberUpdate {
-  readonly id: NodeId;
-  readonly status: MemberStatus;
-  readonly incarnation: Incarnation;
-  readonly accusers: readonly NodeId[];
-}
+export type MemberUpdate = TypeOf<typeof MemberUpdateSchema>;
 
-export type MembershipMessage =
-  | {
-      readonly type: 'ping';
-      readonly seq: number;
-      readonly incarnation: Incarnation;
-      readonly updates: readonly MemberUpdate[];
-    }
-  | {
-      readonly type: 'ack';
-      readonly seq: number;
-      readonly incarnation: Incarnation;
-      readonly updates: readonly MemberUpdate[];
-    }
-  | { readonly type: 'ping-req'; readonly seq: number; readonly target: NodeId }
-  /** Answer to ping-req: what the helper's own probe of agent and boot found. */
-  | {
-      readonly type: 'ping-req-ack';
-      readonly seq: number;
-      readonly target: NodeId;
-      readonly agent: boolean;
-      readonly boot: boolean;
-    }
-  | { readonly type: 'updates'; readonly updates: readonly MemberUpdate[] }
-  /** Anti-entropy when two peers meet; `reply` asks for the other's list. */
-  | { readonly type: 'push-pull'; readonly reply: boolean; readonly updates: readonly MemberUpdate[] };
+export type MembershipMessage = OneOf<typeof MEMBERSHIP_MESSAGES>;
 
 export type MembershipEvent =
   /** Driven at the time `nextWake` named. `lateMs`: how late the driver's timer fired. */

@@ -1,7 +1,7 @@
 import type { ReplicaFact, NodeFacts } from '../../model/facts.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { Incarnation, NodeId } from '../../model/ids.ts';
-import type { FactsDelta, FactsMessage } from '../../model/peer-messages.ts';
+import type { FactsDelta, FactsMessage } from '../../model/message-schemas.ts';
 import type { HostFacts } from './types.ts';
 
 // Observed facts: one document per peer, owned by it, last writer wins per (incarnation, version). Changes travel as

@@ -1,7 +1,7 @@
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ReplicaFact, EpochFact, NodeFacts } from '../../model/facts.ts';
 import type { Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
-import type { FactsDelta, FactsMessage } from '../../model/peer-messages.ts';
+import type { FactsDelta, FactsMessage } from '../../model/message-schemas.ts';
 import type { Rng } from '../../model/random.ts';
 import type { MemberView } from '../membership/types.ts';
 import { createFactsStore } from './facts-store.ts';

@@ -1,5 +1,5 @@
+import type { CommittedEntries } from '../../model/message-schemas.ts';
 import type { PeerContext } from './context.ts';
-import type { CommittedEntries } from './types.ts';
 
 /** Entries sent on the log topic in one message; above this only the commit index goes out and learners fetch. */
 const LOG_TOPIC_BYTES = 48 * 1024;

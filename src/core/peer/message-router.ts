@@ -1,5 +1,5 @@
 import type { NodeId } from '../../model/ids.ts';
-import type { FactsMessage } from '../../model/peer-messages.ts';
+import type { FactsMessage, GossipMessage } from '../../model/message-schemas.ts';
 import type { LeaseMessage } from '../lease/types.ts';
 import type { MembershipEvent } from '../membership/types.ts';
 import type { Caretaking } from './caretaking.ts';
@@ -7,7 +7,7 @@ import type { Epochs } from './epochs.ts';
 import type { PeerContext } from './context.ts';
 import type { Proposals } from './proposals.ts';
 import type { Submissions } from './submissions.ts';
-import type { GossipMessage, PeerEvent } from './types.ts';
+import type { PeerEvent } from './types.ts';
 
 // What comes in from other peers, to whom it belongs. Nothing of a peer that is not on the allow-list is looked at.
 

@@ -2,7 +2,7 @@ import { encodeCommand } from '../../model/command-codec.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { type LogIndex, logIndex, type NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { ControlMessage } from '../../model/peer-messages.ts';
+import type { ControlMessage } from '../../model/message-schemas.ts';
 import type { ConsensusEffect } from '../consensus/types.ts';
 import { control, type PeerContext } from './context.ts';
 import type { LeaderRole } from './leader.ts';

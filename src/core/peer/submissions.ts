@@ -2,7 +2,7 @@ import { withoutPins } from '../../model/image-pin.ts';
 import type { ApplyResult } from '../../model/commands.ts';
 import { logIndex, type MonoMs, type NodeId, type TaskId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { ControlMessage } from '../../model/peer-messages.ts';
+import type { ControlMessage } from '../../model/message-schemas.ts';
 import type { Submission } from '../../model/records.ts';
 import { wasChanged } from '../state/apply-tasks.ts';
 import { sameValue } from '../state/stable.ts';

@@ -1,19 +1,12 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import type { EpochFact, NodeFacts } from '../../model/facts.ts';
 import type { Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
-import type { ControlMessage, FactsMessage } from '../../model/peer-messages.ts';
+import type { ChannelMessage, CommittedEntries, GossipMessage } from '../../model/message-schemas.ts';
 import type { ClusterEvent, Maintenance, Submission } from '../../model/records.ts';
 import type { ProvisionalOrder } from '../caretaker/types.ts';
-import type {
-  ConsensusConfig,
-  ConsensusRole,
-  LogEntry,
-  Membership,
-  PersistOp,
-  RaftMessage,
-} from '../consensus/types.ts';
-import type { LeaseConfig, LeaseDeadline, LeaseKey, LeaseMessage, SlotKey } from '../lease/types.ts';
-import type { MemberChange, MembershipConfig, MembershipMessage, MemberUpdate } from '../membership/types.ts';
+import type { ConsensusConfig, ConsensusRole, Membership, PersistOp } from '../consensus/types.ts';
+import type { LeaseConfig, LeaseDeadline, LeaseKey, SlotKey } from '../lease/types.ts';
+import type { MemberChange, MembershipConfig } from '../membership/types.ts';
 import type { ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
 import type { StatePut } from '../state/types.ts';
 
@@ -46,34 +39,10 @@ export const DEFAULT_PEER_TIMES = {
   submissionRetryMs: 2_000,
 } as const satisfies Partial<PeerConfig>;
 
-export type ChannelMessage =
-  | { readonly channel: 'membership'; readonly message: MembershipMessage }
-  | { readonly channel: 'raft'; readonly message: RaftMessage & Stamped }
-  | { readonly channel: 'lease'; readonly message: LeaseMessage }
-  | { readonly channel: 'facts'; readonly message: FactsMessage }
-  | { readonly channel: 'control'; readonly message: ControlMessage };
-
 /** The epoch of a recovered cluster; absent in one that never was. */
 export interface Stamped {
   readonly epoch?: string;
 }
-
-export interface CommittedEntries extends Stamped {
-  readonly prevIndex: LogIndex;
-  readonly prevTerm: Term;
-  readonly entries: readonly LogEntry[];
-  readonly commit: LogIndex;
-}
-
-export type GossipMessage =
-  | { readonly topic: 'tasks'; readonly message: Submission }
-  | {
-      readonly topic: 'members';
-      readonly message:
-        | { readonly type: 'updates'; readonly updates: readonly MemberUpdate[] }
-        | Extract<FactsMessage, { type: 'facts-delta' }>;
-    }
-  | { readonly topic: 'log'; readonly message: CommittedEntries };
 
 export interface ClientProposal {
   readonly requestId: number;

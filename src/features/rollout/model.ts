@@ -11,8 +11,7 @@ import {
   WallSchema,
   Whole,
 } from '../../model/record-schemas.ts';
-import type { TaskRecord } from '../../model/records.ts';
-import { UpdateStatusSchema } from '../../model/state-schemas.ts';
+import { type TaskRecord, UpdateStatusSchema } from '../../model/records.ts';
 import { TaskSpec } from '../../model/task-spec.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 

@@ -1,7 +1,8 @@
 import { readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
-import { checker, NodeIdSchema, ReplicaFactSchema } from '../../../model/record-schemas.ts';
+import { ReplicaFactSchema } from '../../../model/facts.ts';
+import { checker, NodeIdSchema } from '../../../model/record-schemas.ts';
 import { Ipv4 } from '../../../model/task-spec.ts';
 import type { ServiceReplica } from '../core/directory.ts';
 
