@@ -6,6 +6,7 @@ import {
   saveCredentials,
 } from '../adapters/data-dir/data-dir.ts';
 import { joinCluster } from '../adapters/libp2p/join.ts';
+import { restoreState } from '../core/state/snapshot.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../model/errors.ts';
 import { clusterId, nodeId } from '../model/ids.ts';
@@ -13,7 +14,7 @@ import { decodeToken, type JoinToken } from '../model/token.ts';
 import type { Log } from '../ports/log.ts';
 import { beginClusterChange, closeJoinRequest, joinRequest } from '../adapters/data-dir/cluster-change.ts';
 import { createCatalog } from '../core/state/catalog.ts';
-import { applyEntry, restoreState } from '../core/state/state.ts';
+import { applyEntry } from '../core/state/state.ts';
 import { FEATURE_CORES } from '../features/cores.ts';
 import { removeAbandonedNetwork } from '../features/network/service.ts';
 import { whyNotEmpty } from '../features/pairing/core.ts';

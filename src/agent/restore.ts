@@ -9,6 +9,7 @@ import type { ReplicaId } from '../core/reconcile/types.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import { nextIncarnation } from '../core/peer/rollback.ts';
 import { type DurationMs, type MonoMs, type NodeId, nodeId, type WallMs } from '../model/ids.ts';
+import { parseJson } from '../model/json.ts';
 import { LIMITS } from '../model/limits.ts';
 import type { Store, StoreContents } from '../ports/store.ts';
 import { FEATURE_CORES } from '../features/cores.ts';
@@ -63,12 +64,8 @@ const Remembered = Compile(
 
 /** A help for the first dial, no more: what cannot be read is left out. */
 function rememberedPeers(stored: string | undefined): readonly { readonly id: string; readonly addresses: string[] }[] {
-  try {
-    const peers: unknown = JSON.parse(stored ?? '[]');
-    return Remembered.Check(peers) ? peers : [];
-  } catch {
-    return [];
-  }
+  const peers = parseJson(stored);
+  return Remembered.Check(peers) ? peers : [];
 }
 
 /** What the peer core starts from: the store's contents and boot's registry. */

@@ -1,16 +1,16 @@
-import { readFileSync } from 'node:fs';
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { readText } from '../adapters/host/sysfs.ts';
 import { freezerOf } from '../adapters/process/fence-target.ts';
 import {
   BOOT_GRACE_MS,
   BOOT_LIMITS,
   DEFAULT_STOP_ALLOWANCE_MS,
-  type KillTarget,
   NO_DEADLINE,
   type PausedBy,
   type RegisteredReplica,
 } from '../model/boot-protocol.ts';
+import { parseJson } from '../model/json.ts';
 import { isRegistration, isStopAllowance, isTime } from './agent-messages.ts';
 import { guardFile } from './guard.ts';
 
@@ -39,22 +39,13 @@ export interface StoredRegistry {
 }
 
 function readStored(dir: string): StoredRegistry | undefined {
-  try {
-    return parseRegistry(readFileSync(join(dir, 'registry.json'), 'utf8'));
-  } catch {
-    // None: the guard of an earlier boot goes by its own file until it is replaced.
-    return undefined;
-  }
+  // None: the guard of an earlier boot goes by its own file until it is replaced.
+  return parseRegistry(readText(join(dir, 'registry.json'), 'utf8') ?? '');
 }
 
 /** Undefined if the file is truncated (a full disk) or invalid. Accepting part of it would leave replicas without a deadline. */
 export function parseRegistry(text: string): StoredRegistry | undefined {
-  let stored: unknown;
-  try {
-    stored = JSON.parse(text);
-  } catch {
-    return undefined;
-  }
+  const stored = parseJson(text);
   if (typeof stored !== 'object' || stored === null) return undefined;
   const { bootId, stopAllowanceMs, copies } = stored as Partial<StoredRegistry>;
   if (typeof bootId !== 'string' || !isStopAllowance(stopAllowanceMs)) return undefined;
@@ -115,13 +106,7 @@ export class Registry {
 
   /** Says why not, or undefined when it is taken. */
   register(
-    replica: {
-      readonly copyId: string;
-      readonly exclusive: boolean;
-      readonly targets: readonly KillTarget[];
-      readonly deadlineMs: number | null;
-      readonly disposable: boolean;
-    },
+    replica: Omit<RegisteredReplica, 'killedAtMs'> & { readonly disposable: boolean },
     nowMs: number,
   ): string | undefined {
     if (this.#replicas.size >= BOOT_LIMITS.replicas && !this.#replicas.has(replica.copyId))

@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { cgroupMounts } from '../adapters/process/cgroup-fs.ts';
 import { readProcStat } from '../adapters/process/proc-fs.ts';
+import { sendSignal } from '../adapters/process/send-signal.ts';
 import { backoffMs } from '../model/backoff.ts';
 import type { KillTarget, SelfTestResult } from '../model/boot-protocol.ts';
 
@@ -71,7 +72,7 @@ async function testGroup(kill: Kill): Promise<string | undefined> {
     await ended;
     return child.signalCode === 'SIGKILL' ? undefined : `it ended by ${child.signalCode ?? child.exitCode} instead`;
   } finally {
-    if (child.signalCode === null) killGroup(pgid);
+    if (child.signalCode === null) sendSignal(-pgid, 'SIGKILL');
   }
 }
 
@@ -124,15 +125,7 @@ async function killOneIn(dir: string, kill: Kill): Promise<string | undefined> {
     return child.signalCode === 'SIGKILL' ? undefined : `it ended by ${child.signalCode ?? child.exitCode} instead`;
   } finally {
     // Also whatever it had started before it was moved.
-    killGroup(child.pid);
-  }
-}
-
-function killGroup(pgid: number): void {
-  try {
-    process.kill(-pgid, 'SIGKILL');
-  } catch {
-    // gone
+    sendSignal(-child.pid, 'SIGKILL');
   }
 }
 

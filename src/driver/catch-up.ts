@@ -1,7 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
 import type { Peer } from '../core/peer/peer.ts';
 import type { PeerEffect, PeerEvent } from '../core/peer/types.ts';
-import { dumpState } from '../core/state/state.ts';
+import { dumpState } from '../core/state/snapshot.ts';
 import { decodeCbor } from '../model/cbor.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { type LogIndex, logIndex, type NodeId } from '../model/ids.ts';

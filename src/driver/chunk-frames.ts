@@ -4,9 +4,7 @@ import type { ByteStream } from '../ports/transport.ts';
 
 // A chunk on its way: a frame (`splitFrames`) of one byte of length, the id, the stored bytes.
 
-export const encodeChunk = (chunk: StoredBytes): Uint8Array => Buffer.concat([headOf(chunk), chunk.stored]);
-
-/** The same into a stream, without a copy of the stored bytes. */
+/** Does not copy the stored bytes. */
 export async function writeChunk(stream: Pick<ByteStream, 'write'>, chunk: StoredBytes): Promise<void> {
   await stream.write(headOf(chunk));
   await stream.write(chunk.stored);

@@ -15,11 +15,12 @@ import {
   type GossipMessage,
 } from '../model/message-schemas.ts';
 import type { Submission } from '../model/records.ts';
+import type { Channel, Topic } from '../model/wire.ts';
 import type { SupervisorLink, SupervisorProber } from '../ports/boot.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import type { DiskRefusal, Store } from '../ports/store.ts';
-import type { Channel, Topic, Transport } from '../ports/transport.ts';
+import type { Transport } from '../ports/transport.ts';
 import { createBatcher } from './batcher.ts';
 import { type CatchUp, createCatchUp } from './catch-up.ts';
 import { DelayMeter, type Delays } from './delay-meter.ts';

@@ -1,11 +1,11 @@
 import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
-import type { Membership } from '../core/consensus/types.ts';
+import type { SnapshotPoint } from '../core/consensus/types.ts';
 import type { Catalog, StatePut } from '../core/state/types.ts';
 import { decodeCbor } from '../model/cbor.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { frame, splitFrames } from '../model/framing.ts';
-import { type LogIndex, logIndex, type Term } from '../model/ids.ts';
+import { logIndex } from '../model/ids.ts';
 import { LIMITS } from '../model/limits.ts';
 import { checker, EpochStamp, IndexSchema, NodeIdSchema, Null, TermSchema } from '../model/record-schemas.ts';
 import { checkStatePair, KERNEL_CATALOG } from '../core/state/catalog.ts';
@@ -16,10 +16,7 @@ import { checkStatePair, KERNEL_CATALOG } from '../core/state/catalog.ts';
 const PAIRS_PER_PART = 64;
 const MAX_PART_BYTES = LIMITS.rpcFrameBytes * 8;
 
-export interface SnapshotHeader {
-  readonly index: LogIndex;
-  readonly term: Term;
-  readonly membership: Membership;
+export interface SnapshotHeader extends SnapshotPoint {
   /** Of a recovered cluster. */
   readonly epoch?: string;
 }

@@ -30,7 +30,7 @@ import {
   WallSchema,
 } from './record-schemas.ts';
 import { ClusterSchema, InvitationSchema, PeerSchema, type RefusalCode, SubmissionSchema } from './records.ts';
-import type { OneOf, TypeOf, Without } from './schema-type.ts';
+import type { UnionOf, TypeOf, Without } from './schema-type.ts';
 import { SEED_PATTERN, TaskSpec } from './task-spec.ts';
 
 // Intents: what stands in the replicated log. Encoded as dag-cbor {v: 1, ...command}. Applied by core/state, the same on
@@ -196,7 +196,7 @@ export const COMMAND_SCHEMAS = {
   }),
 } as const;
 
-export type Command = Without<OneOf<typeof COMMAND_SCHEMAS>, 'v'>;
+export type Command = Without<UnionOf<typeof COMMAND_SCHEMAS>, 'v'>;
 export type CommandType = Command['type'];
 export type CommandMeta = Pick<Command, 'by' | 'at'>;
 export type FeatureCommand = Omit<Extract<Command, { type: 'feature' }>, keyof CommandMeta>;

@@ -23,14 +23,11 @@ import {
 } from './record-schemas.ts';
 import { SubmissionSchema } from './records.ts';
 import { describeValue } from './schema-check.ts';
-import type { OneOf, TypeOf } from './schema-type.ts';
-import { type WIRE_CHANNELS, type WIRE_TOPICS, WIRE_VERSION } from './wire.ts';
+import type { UnionOf, TypeOf } from './schema-type.ts';
+import { type Channel, type Topic, WIRE_VERSION } from './wire.ts';
 
 // Messages between peers as bytes: dag-cbor of [wire version, message]. Everything a peer receives is checked here, once,
 // against a compiled schema; what does not fit is a value with a reason, never an exception.
-
-type Channel = (typeof WIRE_CHANNELS)[number];
-type Topic = (typeof WIRE_TOPICS)[number];
 
 const LEASES = 8192;
 /** Removed replicas named in one delta. */
@@ -261,15 +258,15 @@ const CHANNELS = {
   control: CONTROL,
 } as const satisfies Record<Channel, Record<string, TSchema>>;
 export type ChannelMessage = {
-  [C in Channel]: { readonly channel: C; readonly message: OneOf<(typeof CHANNELS)[C]> };
+  [C in Channel]: { readonly channel: C; readonly message: UnionOf<(typeof CHANNELS)[C]> };
 }[Channel];
-export type FactsMessage = OneOf<typeof FACTS>;
-export type ControlMessage = OneOf<typeof CONTROL>;
+export type FactsMessage = UnionOf<typeof FACTS>;
+export type ControlMessage = UnionOf<typeof CONTROL>;
 
 const MEMBERS = { updates: MEMBERSHIP_MESSAGES.updates, 'facts-delta': FACTS['facts-delta'] };
 export type GossipMessage =
   | { readonly topic: 'tasks'; readonly message: TypeOf<typeof SubmissionSchema> }
-  | { readonly topic: 'members'; readonly message: OneOf<typeof MEMBERS> }
+  | { readonly topic: 'members'; readonly message: UnionOf<typeof MEMBERS> }
   | { readonly topic: 'log'; readonly message: TypeOf<typeof CommittedEntriesSchema> };
 
 /** Every message by `CHANNEL/TYPE` or `gossip/TOPIC`, to be frozen at a release. The `members` topic reuses channel messages. */

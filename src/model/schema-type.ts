@@ -17,7 +17,7 @@ type DeepReadonly<T> = T extends string | number | Uint8Array | Embedded
 export type TypeOf<S extends TSchema> = DeepReadonly<Static<S>>;
 
 /** The values that fit any schema of a table. */
-export type OneOf<T extends Record<string, TSchema>> = { [K in keyof T]: TypeOf<T[K]> }[keyof T];
+export type UnionOf<T extends Record<string, TSchema>> = { [K in keyof T]: TypeOf<T[K]> }[keyof T];
 
 /** `Omit` for each member of a union. */
 export type Without<T, K extends string> = T extends unknown ? Omit<T, K> : never;

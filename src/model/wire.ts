@@ -20,9 +20,11 @@ export const ADMISSION_LABEL = 'task-org admission v1';
 
 /** Channels of the framed stream by their number on the wire. Append only. */
 export const WIRE_CHANNELS = ['membership', 'raft', 'lease', 'facts', 'control'] as const;
+export type Channel = (typeof WIRE_CHANNELS)[number];
 
 /** Gossip topics, each named `task-org/<clusterId>/<topic>`. */
 export const WIRE_TOPICS = ['tasks', 'members', 'log'] as const;
+export type Topic = (typeof WIRE_TOPICS)[number];
 
 /** Kinds of RPC frame: `u32 length | u8 kind | u32 id | u8 text length | text | payload`, big endian. */
 export const RPC_KIND = {

@@ -1,7 +1,6 @@
 import type { ReplicaId } from '../core/reconcile/types.ts';
-import type { PausedBy } from '../model/boot-protocol.ts';
+import type { KillTarget, PausedBy } from '../model/boot-protocol.ts';
 import type { MonoMs, NodeId } from '../model/ids.ts';
-import type { KillTarget } from './runtime.ts';
 
 /** The agent's line to its supervisor, which fences exclusive replicas at their deadline whatever happens to the agent. */
 export interface SupervisorLink {

@@ -1,8 +1,6 @@
 import type { LiveFindings } from '../model/backup-checks.ts';
 import type { ChunkId, DataPart, DataSize } from '../model/backups.ts';
 
-export type { DataPart };
-
 /**
  * Captures directory trees into the chunk store and restores them, on worker threads. A snapshot's root chunk and the index
  * chunks below it list every file (name bytes, mode, owner, times, links, xattrs, holes) and its content chunks.

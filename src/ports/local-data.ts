@@ -1,6 +1,5 @@
 import type { LocalStamp } from '../core/backup/start.ts';
-import type { DataSetId } from '../model/backups.ts';
-import type { DataPart } from './data-trees.ts';
+import type { DataPart, DataSetId } from '../model/backups.ts';
 
 /** This machine's records of the data on its disk. Every change is durable when its call resolves. */
 export interface LocalData {

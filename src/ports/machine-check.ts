@@ -1,7 +1,5 @@
 import type { CheckResult } from '../model/machine-faults.ts';
 
-export type { CheckResult };
-
 /** A condition of this machine that the agent checks periodically. Runs of one check never overlap. */
 export interface MachineCheck {
   /** Lower-case words with hyphens, unique among all checks. Users see it in JSON and as a metric label. */

@@ -1,12 +1,10 @@
 import type { ReplicaName } from '../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../core/reconcile/types.ts';
+import type { DataPart } from '../model/backups.ts';
 import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Volume } from '../model/image-volumes.ts';
 import type { ContainerAccess } from './container-access.ts';
-import type { DataPart } from './data-trees.ts';
 import type { OutputReader, OutputStart } from './output-reader.ts';
-
-export type { KillTarget };
 
 /** Where replicas run. Adapters: docker, process, fake (test). All pass test/contract/runtime-contract.ts. */
 export interface Runtime {

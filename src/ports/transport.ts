@@ -1,5 +1,7 @@
+import type { KnownPeer } from '../core/peer/topology.ts';
 import type { NodeId } from '../model/ids.ts';
 import type { TaskOrgError } from '../model/errors.ts';
+import type { Channel, Topic } from '../model/wire.ts';
 
 /**
  * Messages between admitted peers. Adapters: libp2p, and a memory one for tests; both pass test/contract/transport-contract.ts.
@@ -56,15 +58,6 @@ export interface RejectedPeer {
   readonly peer: NodeId;
   readonly address: string;
   readonly reason: string;
-}
-
-/** Channels of the framed stream. */
-export type Channel = 'membership' | 'raft' | 'lease' | 'facts' | 'control';
-export type Topic = 'tasks' | 'members' | 'log';
-
-export interface KnownPeer {
-  readonly id: NodeId;
-  readonly addresses: readonly string[];
 }
 
 export interface TransportHandlers {

@@ -2,7 +2,7 @@ import { longestRunning } from '../core/master/provisional.ts';
 import { slotText } from '../core/lease/keys.ts';
 import { replicaKey } from '../core/peer/facts-store.ts';
 import type { Peer } from '../core/peer/peer.ts';
-import { hasLost } from '../core/state/state.ts';
+import { hasLost } from '../core/state/provisional.ts';
 import type { ReplicaFact } from '../model/facts.ts';
 import { type Generation, sameBase } from '../model/generation.ts';
 import type { NodeId } from '../model/ids.ts';

@@ -1,7 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
 import { expect, it } from 'vitest';
 import { createImageFacts } from '../../src/agent/image-facts.ts';
-import { createState } from '../../src/core/state/state.ts';
+import { createState } from '../../src/core/state/snapshot.ts';
 import { fitList } from '../../src/features/images/service/image-operations.ts';
 import { LIMITS } from '../../src/model/limits.ts';
 

@@ -5,8 +5,7 @@ import type { Machine } from '../../src/chaos/sim/machine.ts';
 import type { Meter } from '../../src/chaos/sim/meter.ts';
 import type { ClusterId } from '../../src/model/ids.ts';
 import { encodeMessage } from '../../src/model/message-schemas.ts';
-import { RPC_HEADER_BYTES } from '../../src/model/wire.ts';
-import type { Topic } from '../../src/ports/transport.ts';
+import { RPC_HEADER_BYTES, type Topic } from '../../src/model/wire.ts';
 
 // Bytes are those of the real encodings, above the stream multiplexer: without yamux, Noise and TCP.
 

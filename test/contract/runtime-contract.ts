@@ -3,10 +3,11 @@ import { join } from 'node:path';
 import { afterEach, describe, expect, test } from 'vitest';
 import { formatReplicaId } from '../../src/core/reconcile/replica-id.ts';
 import type { DesiredReplica, ObservedReplica } from '../../src/core/reconcile/types.ts';
+import type { KillTarget } from '../../src/model/boot-protocol.ts';
 import { TaskOrgError } from '../../src/model/errors.ts';
 import { taskId } from '../../src/model/ids.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
-import type { KillTarget, LogChunk, Runtime, RuntimeEvent } from '../../src/ports/runtime.ts';
+import type { LogChunk, Runtime, RuntimeEvent } from '../../src/ports/runtime.ts';
 
 /** One machine with one runtime; what it runs outlives a Runtime. */
 export interface RuntimeBed {

@@ -4,11 +4,12 @@ import { join } from 'node:path';
 import { createProcessRuntime } from '../../src/adapters/process/process-runtime.ts';
 import { formatReplicaId } from '../../src/core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../src/core/reconcile/types.ts';
+import type { KillTarget } from '../../src/model/boot-protocol.ts';
 import type { Generation } from '../../src/model/generation.ts';
 import { clusterId, nodeId, taskId } from '../../src/model/ids.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
 import type { Log } from '../../src/ports/log.ts';
-import type { ExecOptions, KillTarget, Runtime, RuntimeEvent } from '../../src/ports/runtime.ts';
+import type { ExecOptions, Runtime, RuntimeEvent } from '../../src/ports/runtime.ts';
 
 export type Exited = Extract<RuntimeEvent, { type: 'exited' }>;
 export const never = new AbortController().signal;

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { dumpState } from '../../src/core/state/state.ts';
+import { dumpState } from '../../src/core/state/snapshot.ts';
 import type { StatePut } from '../../src/core/state/types.ts';
 import { decodeSnapshot, encodeSnapshot } from '../../src/driver/snapshot-stream.ts';
 import { logIndex, nodeId, term } from '../../src/model/ids.ts';

@@ -1,7 +1,9 @@
+import type { KnownPeer } from '../../src/core/peer/topology.ts';
 import { TaskOrgError, toTaskOrgError } from '../../src/model/errors.ts';
 import type { NodeId } from '../../src/model/ids.ts';
 import { LIMITS } from '../../src/model/limits.ts';
-import type { ByteStream, Channel, KnownPeer, Topic, Transport, TransportHandlers } from '../../src/ports/transport.ts';
+import type { Channel, Topic } from '../../src/model/wire.ts';
+import type { ByteStream, Transport, TransportHandlers } from '../../src/ports/transport.ts';
 import { Redialer } from '../../src/adapters/libp2p/redial.ts';
 import { bytePipe } from '../../src/driver/byte-pipe.ts';
 

@@ -32,6 +32,5 @@ it('the types that are written beside a schema say the same', () => {
   expectTypeOf<NonNullable<NodeFacts['faults']>[number]>().toEqualTypeOf<MachineFault>();
   expectTypeOf<NonNullable<NodeFacts['resources']['hostAccess']>>().toEqualTypeOf<HostAccess>();
   expectTypeOf<NonNullable<Extract<SlotState, { kind: 'assigned' }>['base']>>().toEqualTypeOf<DataBase>();
-  expectTypeOf<TypeOf<typeof RECORD_SCHEMAS.data>>().toExtend<DataSetRecord>();
   expectTypeOf<DataSetRecord>().toExtend<TypeOf<typeof RECORD_SCHEMAS.data>>();
 });

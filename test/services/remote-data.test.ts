@@ -1,6 +1,6 @@
 import { encode } from '@ipld/dag-cbor';
 import { expect, it } from 'vitest';
-import { createState } from '../../src/core/state/state.ts';
+import { createState } from '../../src/core/state/snapshot.ts';
 import type { DataSetId, DataSetRecord } from '../../src/model/backups.ts';
 import { createRemoteData } from '../../src/features/backup/service/remote-data.ts';
 

@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import { describe, expect, it } from 'vitest';
-import { createState } from '../../src/core/state/state.ts';
+import { createState } from '../../src/core/state/snapshot.ts';
 import { TaskOrgError } from '../../src/model/errors.ts';
 import type { ReplicaFact, NodeFacts } from '../../src/model/facts.ts';
 import { nodeId, taskId, wallMs } from '../../src/model/ids.ts';

@@ -9,7 +9,6 @@ import {
   type KillTarget,
   type PausedBy,
   type RegisteredReplica,
-  type SelfTestResult,
 } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { MonoMs } from '../../model/ids.ts';
@@ -24,14 +23,7 @@ export interface IpcChannel extends EventEmitter {
   readonly connected?: boolean;
 }
 
-export interface BootFacts {
-  readonly bootId: string;
-  readonly bootPid: number;
-  readonly agentRestarts: number;
-  /** UDP port for other peers' probes; 0 = none. */
-  readonly probePort: number;
-  readonly selfTest: SelfTestResult;
-}
+export type BootFacts = Omit<Extract<BootToAgent, { type: 'hello' }>, 'type' | 'version' | 'registry'>;
 
 interface Waiting {
   readonly resolve: () => void;

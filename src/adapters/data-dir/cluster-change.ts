@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
-import { mkdir, open, rename, rm } from 'node:fs/promises';
+import { mkdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { type ClusterCredentials, readOptional, saveCredentials, writeWhole } from './data-dir.ts';
+import { type ClusterCredentials, readOptionalText, saveCredentials, syncDirectory, writeWhole } from './data-dir.ts';
 
 // Moves a data directory from one cluster to another, or to none. Every step can be repeated after a crash.
 
@@ -14,18 +14,13 @@ const STAGING = 'cluster-change';
 const CLUSTER_FILES = `cluster.json epoch.json epochs db votes chunks trees data volumes work copies branches images
   replicated job-files job-logs logs sandbox scratch network telemetry`.split(/\s+/);
 
-const readText = async (path: string): Promise<string | undefined> => {
-  const bytes = await readOptional(path);
-  return bytes && Buffer.from(bytes).toString();
-};
-
 export async function requestJoin(dataDir: string, token: string): Promise<void> {
   await rm(join(dataDir, FAILURE), { force: true });
   await writeWhole(join(dataDir, REQUEST), Buffer.from(token));
 }
 
-export const joinRequest = (dataDir: string): Promise<string | undefined> => readText(join(dataDir, REQUEST));
-export const joinFailure = (dataDir: string): Promise<string | undefined> => readText(join(dataDir, FAILURE));
+export const joinRequest = (dataDir: string): Promise<string | undefined> => readOptionalText(join(dataDir, REQUEST));
+export const joinFailure = (dataDir: string): Promise<string | undefined> => readOptionalText(join(dataDir, FAILURE));
 
 export async function closeJoinRequest(dataDir: string, failure?: string): Promise<void> {
   if (failure !== undefined) await writeWhole(join(dataDir, FAILURE), Buffer.from(failure));
@@ -35,10 +30,7 @@ export async function closeJoinRequest(dataDir: string, failure?: string): Promi
 export const hasLeft = (dataDir: string): boolean => existsSync(join(dataDir, STAGING, 'left'));
 
 async function syncDirectories(...paths: string[]): Promise<void> {
-  for (const path of paths) {
-    const directory = await open(path, 'r');
-    await directory.sync().finally(() => directory.close());
-  }
+  for (const path of paths) await syncDirectory(path);
 }
 
 /** Without `next`, the peer starts over as a new machine. */

@@ -8,6 +8,7 @@ import { Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ClusterId, clusterId } from '../../model/ids.ts';
+import { parseJson } from '../../model/json.ts';
 
 // What stands in a peer's data directory besides the store: its key and its cluster's credentials, mode 0600.
 
@@ -83,13 +84,11 @@ export async function syncDirectory(path: string): Promise<void> {
 }
 
 /** Undefined when it is not there, or no JSON. */
-export async function readJson(path: string): Promise<unknown> {
+export const readJson = async (path: string): Promise<unknown> => parseJson(await readOptionalText(path));
+
+export async function readOptionalText(path: string): Promise<string | undefined> {
   const bytes = await readOptional(path);
-  try {
-    return bytes && (JSON.parse(new TextDecoder().decode(bytes)) as unknown);
-  } catch {
-    return undefined;
-  }
+  return bytes && new TextDecoder().decode(bytes);
 }
 
 export const readOptional = async (path: string): Promise<Uint8Array | undefined> => {

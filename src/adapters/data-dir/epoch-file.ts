@@ -2,7 +2,8 @@ import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import { TaskOrgError } from '../../model/errors.ts';
-import { readOptional, writeWhole } from './data-dir.ts';
+import { parseJson } from '../../model/json.ts';
+import { readOptionalText, writeWhole } from './data-dir.ts';
 
 // Which epoch of its cluster a peer is of, once there was a recovery, and what it is to do about one when it next starts.
 
@@ -38,14 +39,9 @@ const FILE = 'epoch.json';
 /** Undefined: the cluster was never recovered. Throws data_dir_unusable when the file cannot be read or understood. */
 export async function loadEpoch(dataDir: string): Promise<EpochFile | undefined> {
   const path = join(dataDir, FILE);
-  const bytes = await readOptional(path);
-  if (bytes === undefined) return undefined;
-  let value: unknown;
-  try {
-    value = JSON.parse(new TextDecoder().decode(bytes));
-  } catch {
-    value = undefined;
-  }
+  const text = await readOptionalText(path);
+  if (text === undefined) return undefined;
+  const value = parseJson(text);
   if (validator.Check(value)) return value;
   throw new TaskOrgError(
     'data_dir_unusable',

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
-import { readOptional, writeWhole } from './data-dir.ts';
+import { readOptionalText, writeWhole } from './data-dir.ts';
 
 // Checks that run before anything in the data directory is opened.
 
@@ -9,15 +9,10 @@ const FORMAT_VERSION = 1;
 const FORMAT_FILE = 'format-version';
 const DUPLICATE_FILE = 'duplicate-identity';
 
-const readText = async (path: string): Promise<string | undefined> => {
-  const bytes = await readOptional(path);
-  return bytes && new TextDecoder().decode(bytes).trim();
-};
-
 /** Records the layout version, or throws wrong_version for a newer one and data_dir_unusable for a rejected clone. */
 export async function checkDataDir(dir: string): Promise<void> {
   const path = join(dir, FORMAT_FILE);
-  const found = await readText(path);
+  const found = (await readOptionalText(path))?.trim();
   if (found === undefined) await writeWhole(path, Buffer.from(`${FORMAT_VERSION}\n`));
   else if (!/^[1-9]\d{0,5}$/.test(found))
     throw new TaskOrgError('data_dir_unusable', `${path} does not hold a version number`, {
@@ -31,7 +26,7 @@ export async function checkDataDir(dir: string): Promise<void> {
         hint: 'install the release that last ran here, or a newer one; nothing was changed',
       },
     );
-  const duplicate = await readText(join(dir, DUPLICATE_FILE));
+  const duplicate = (await readOptionalText(join(dir, DUPLICATE_FILE)))?.trim();
   if (duplicate !== undefined) throw new TaskOrgError('data_dir_unusable', duplicate, { hint: duplicateHint(dir) });
 }
 

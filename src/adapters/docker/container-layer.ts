@@ -16,10 +16,10 @@ import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
-import { LAYER_PARTS } from '../../model/backups.ts';
+import { type DataPart, LAYER_PARTS } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { parseJson } from '../../model/json.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
 import { volumeDirectory } from './container-data.ts';
 import { isRunning, LABEL, LAYER_VOLUME, type Owner, volumeName } from './container-spec.ts';
 import { type Beginning, giveMemory, noteWhyNot, type Program, saveMemory, wordsIn } from './container-memory.ts';
@@ -208,12 +208,8 @@ async function expectItsImage(api: EngineApi, id: string, { spec }: DesiredRepli
 }
 
 function readImage(words: string | undefined): Static<typeof LayerOf> | undefined {
-  try {
-    const value: unknown = JSON.parse(words ?? '');
-    return layerOfCheck.Check(value) ? value : undefined;
-  } catch {
-    return undefined;
-  }
+  const value = parseJson(words);
+  return layerOfCheck.Check(value) ? value : undefined;
 }
 
 /** With these settings the kernel leaves parts of changed files and directories in the image, and only notes where. */

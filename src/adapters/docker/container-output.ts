@@ -1,6 +1,7 @@
 import { access, constants } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
+import { parseJson } from '../../model/json.ts';
 import { LIMITS } from '../../model/limits.ts';
 import {
   OUTPUT_BLOCK_BYTES,
@@ -71,12 +72,8 @@ export function openJsonFile(path: string, from: 'start' | 'end' | TailPosition)
 function parseJsonLines(text: string): TimedOutput[] {
   const groups: { stream: LogChunk['stream']; at: number; text: string }[] = [];
   for (const line of text.split('\n')) {
-    let entry: { log?: unknown; stream?: unknown; time?: unknown } | null = null;
-    try {
-      if (line !== '') entry = JSON.parse(line);
-    } catch {
-      // Damaged by a power cut or a full disk.
-    }
+    // A line may be damaged by a power cut or a full disk.
+    const entry = parseJson(line) as { log?: unknown; stream?: unknown; time?: unknown } | null | undefined;
     if (typeof entry?.log !== 'string') continue;
     const stream = entry.stream === 'stderr' ? 'stderr' : 'stdout';
     const at = Date.parse(String(entry.time)) || 0;

@@ -1,3 +1,4 @@
+import type { DataPart } from '../../model/backups.ts';
 import { imageFor } from '../../model/image-pin.ts';
 import type { ReplicaName } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
@@ -6,7 +7,6 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
 import type { ContainerAccess } from '../../ports/container-access.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type { OutputReader, OutputStart } from '../../ports/output-reader.ts';
 import type {

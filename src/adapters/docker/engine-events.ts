@@ -3,6 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { ReplicaId } from '../../core/reconcile/types.ts';
 import { BOOT_LIMITS } from '../../model/boot-protocol.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
+import { parseJson } from '../../model/json.ts';
 import type { RuntimeEvent } from '../../ports/runtime.ts';
 import { type Owner, ownLabels, readLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
@@ -83,7 +84,7 @@ export async function followEvents(
   };
 
   const take = async (line: string): Promise<void> => {
-    const event = parse(line);
+    const event = parseJson(line) as EngineEvent | undefined;
     const nano = BigInt(Math.round(event?.timeNano ?? 0));
     const replicaId = readLabels(event?.Actor?.Attributes ?? {})?.replicaId;
     const id = event?.Actor?.ID ?? '';
@@ -165,13 +166,5 @@ async function eachLine(stream: Readable, take: (line: string) => Promise<void>)
     held = lines.pop() ?? '';
     if (held.length > LINE_LIMIT) throw new Error('an endless line in the event stream');
     for (const line of lines) if (line !== '') await take(line);
-  }
-}
-
-function parse(line: string): EngineEvent | undefined {
-  try {
-    return JSON.parse(line) as EngineEvent;
-  } catch {
-    return undefined;
   }
 }

@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import { pollUntil } from '../../driver/retry.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
@@ -6,6 +5,7 @@ import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { cgroupPids } from '../process/cgroup-fs.ts';
 import { isAlive } from '../process/kill-target.ts';
 import { signalNumber } from '../process/launcher.ts';
+import { readStatus } from '../process/proc-fs.ts';
 
 // Containers outlive a killed engine. They are then stopped through their cgroups, so that their data can move.
 
@@ -62,11 +62,4 @@ function initProcess(pids: readonly number[]): number | undefined {
 }
 
 /** A process's ids, from this PID namespace down to its own. */
-function namespacePids(pid: number): number[] {
-  try {
-    const line = /^NSpid:\s+(.*)$/m.exec(readFileSync(`/proc/${pid}/status`, 'latin1'))?.[1];
-    return line?.split(/\s+/).map(Number) ?? [];
-  } catch {
-    return [];
-  }
-}
+const namespacePids = (pid: number): number[] => readStatus(pid, 'NSpid')?.split(/\s+/).map(Number) ?? [];

@@ -1,3 +1,4 @@
+import { parseJson } from '../../model/json.ts';
 import { checkValue } from '../../model/schema-check.ts';
 import { commandOfTest } from '../../model/task-document-health.ts';
 import { HealthCheck, type TaskSpec } from '../../model/task-spec.ts';
@@ -59,12 +60,6 @@ async function healthLabel(api: EngineApi, image: string, spec: TaskSpec): Promi
 }
 
 export function readHealthLabel(labels: Readonly<Record<string, string>> | null): { imageHealthCheck?: HealthCheck } {
-  try {
-    const value: unknown = JSON.parse(labels?.[HEALTH_LABEL] || 'null');
-    return value !== null && checkValue(HealthCheck, value).length === 0
-      ? { imageHealthCheck: value as HealthCheck }
-      : {};
-  } catch {
-    return {};
-  }
+  const value = parseJson(labels?.[HEALTH_LABEL]);
+  return checkValue(HealthCheck, value).length === 0 ? { imageHealthCheck: value as HealthCheck } : {};
 }

@@ -1,12 +1,11 @@
 import { hash } from 'node:crypto';
 import { join, posix } from 'node:path';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
-import { dataSetOf } from '../../model/backups.ts';
+import { type DataPart, dataSetOf } from '../../model/backups.ts';
 import { imageVolumeAt } from '../../model/data-paths.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { imageFor } from '../../model/image-pin.ts';
 import { MAX_IMAGE_VOLUMES, type Volume } from '../../model/image-volumes.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
 import { copyOnce } from '../data-dir/copy-once.ts';
 import { engineVolumeDirectory, replicatedDirectory } from './container-data.ts';
 import {

@@ -1,5 +1,6 @@
-import { readFileSync, writeFileSync } from 'node:fs';
 import { setPriority } from 'node:os';
+import { readProcStat } from '../process/proc-fs.ts';
+import { writeText } from './sysfs.ts';
 
 // A machine that is busy with its tasks must still hear its neighbours: a peer that waits for a CPU loses mastery and leases,
 // and moves tasks for nothing. So boot and agent go before them, where the system lets them (root, or CAP_SYS_NICE).
@@ -15,19 +16,11 @@ export function raisePriority(): boolean {
   } catch {
     return false;
   }
-  try {
-    // Where sessions are scheduled as groups (sched(7), autogroup), niceness counts only within one. That of somebody's terminal,
-    // with all that runs there, is not ours to raise.
-    const isOwnSession = sessionIn(readFileSync('/proc/self/stat', 'latin1')) === process.pid;
-    if (isOwnSession) writeFileSync('/proc/self/autogroup', String(PEER_NICENESS));
-  } catch {
-    // a kernel without them, or a process in a cgroup of its own
-  }
+  // Where sessions are scheduled as groups (sched(7), autogroup), niceness counts only within one. That of somebody's terminal,
+  // with all that runs there, is not ours to raise.
+  if (readProcStat(process.pid)?.session === process.pid) writeText('/proc/self/autogroup', String(PEER_NICENESS));
   return true;
 }
-
-/** The sixth field of proc(5)'s stat; the second, a name, may hold anything. */
-const sessionIn = (stat: string): number => Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[3]);
 
 /** A task's process, started by one that was raised, as any other. */
 export function usualPriority(pid: number): void {

@@ -2,6 +2,7 @@ import { decode, encode } from '@ipld/dag-cbor';
 import type { Stream } from '@libp2p/interface';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import {
+  type Channel,
   errorCode,
   RPC_HEADER_BYTES,
   RPC_KIND,
@@ -9,7 +10,6 @@ import {
   WIRE_CHANNELS,
   WIRE_VERSION,
 } from '../../model/wire.ts';
-import type { Channel } from '../../ports/transport.ts';
 import type { Lane } from './rate-limiter.ts';
 import type { Counters } from './counters.ts';
 import { deadline } from './deadline.ts';

@@ -3,8 +3,7 @@ import { type GossipSub, gossipsub, type Message, StrictSign, TopicValidatorResu
 import type { Connection, PeerId, Topology } from '@libp2p/interface';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
-import { WIRE_TOPICS } from '../../model/wire.ts';
-import type { Topic } from '../../ports/transport.ts';
+import { type Topic, WIRE_TOPICS } from '../../model/wire.ts';
 import type { RateLimiter } from './rate-limiter.ts';
 import type { Counters } from './counters.ts';
 import type { NodeComponents } from './node.ts';

@@ -1,6 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
+import type { KnownPeer } from '../../core/peer/topology.ts';
 import { type NodeId, nodeId } from '../../model/ids.ts';
-import type { JoinGrant, JoinRequest, KnownPeer } from '../../ports/transport.ts';
+import type { JoinGrant, JoinRequest } from '../../ports/transport.ts';
 import { readMessage } from './admission.ts';
 import { FrameError } from './frame-reader.ts';
 

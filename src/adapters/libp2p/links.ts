@@ -1,7 +1,7 @@
 import type { Connection, Stream } from '@libp2p/interface';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
-import type { Channel } from '../../ports/transport.ts';
+import type { Channel } from '../../model/wire.ts';
 import { abortConnection } from './abort-connection.ts';
 import type { RateLimiter } from './rate-limiter.ts';
 import type { Counters, TransportLog } from './counters.ts';

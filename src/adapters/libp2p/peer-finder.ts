@@ -1,6 +1,6 @@
+import type { KnownPeer } from '../../core/peer/topology.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
-import type { KnownPeer } from '../../ports/transport.ts';
 import type { AddressBook } from './address-book.ts';
 import type { Counters, TransportLog } from './counters.ts';
 import { type AddressDialer, race } from './dialer.ts';

@@ -1,7 +1,8 @@
 import { backoffMs } from '../../model/backoff.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { Channel, Misconduct } from '../../ports/transport.ts';
+import type { Channel } from '../../model/wire.ts';
+import type { Misconduct } from '../../ports/transport.ts';
 import type { Counters, TransportLog } from './counters.ts';
 
 // What a member may cost the others. Each kind of traffic has a budget per peer (a token bucket), many times what an honest

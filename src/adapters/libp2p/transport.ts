@@ -1,18 +1,11 @@
 import type { Connection, Stream } from '@libp2p/interface';
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id';
+import type { KnownPeer } from '../../core/peer/topology.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type {
-  ByteStream,
-  Channel,
-  KnownPeer,
-  Misconduct,
-  RejectedPeer,
-  Topic,
-  Transport,
-  TransportHandlers,
-} from '../../ports/transport.ts';
+import type { Channel, Topic } from '../../model/wire.ts';
+import type { ByteStream, Misconduct, RejectedPeer, Transport, TransportHandlers } from '../../ports/transport.ts';
 import { AddressBook, ipOf } from './address-book.ts';
 import { type AdmissionKey, secretKey } from './admission.ts';
 import { PreAuthLimits } from './pre-auth-limits.ts';

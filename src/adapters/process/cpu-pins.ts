@@ -1,5 +1,5 @@
-import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
+import { readStatus } from './proc-fs.ts';
 
 /** Which cores whole-number CPU shares are pinned to: always the cores with the fewest replicas on them, lowest first. */
 export class CpuPins {
@@ -52,12 +52,8 @@ export class CpuPins {
 
 /** Cores this process may use. */
 export function usableCores(): number[] {
-  try {
-    const list = /^Cpus_allowed_list:\s*(\S+)$/m.exec(readFileSync('/proc/self/status', 'latin1'))?.[1];
-    if (list !== undefined) return parseCores(list);
-  } catch {
-    // no /proc
-  }
+  const list = readStatus('self', 'Cpus_allowed_list');
+  if (list) return parseCores(list);
   return Array.from({ length: availableParallelism() }, (_, core) => core);
 }
 

@@ -5,6 +5,7 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { readText, writeText } from '../host/sysfs.ts';
 import { cgroupTree } from './cgroup-fs.ts';
+import { sendSignal } from './send-signal.ts';
 
 // Halts and resumes every process of a replica: by the freezer of its cgroup (v2: cgroup.freeze; v1: freezer.state), or with
 // SIGSTOP to its process group. Neither can be caught or refused by the processes.
@@ -43,11 +44,7 @@ export async function freeze(
 /** Idempotent; silent where nothing is left. */
 export function thaw(target: KillTarget): void {
   if (target.type === 'process-group') {
-    try {
-      process.kill(-target.pgid, 'SIGCONT');
-    } catch {
-      // it is gone
-    }
+    sendSignal(-target.pgid, 'SIGCONT');
     return;
   }
   for (const group of freezers(target.paths)) writeText(group.file, group.off);

@@ -5,6 +5,7 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import { readText, subdirectories, writeText } from '../host/sysfs.ts';
 import { cgroupMounts, cgroupPids, cgroupTree } from './cgroup-fs.ts';
 import { listProcesses, readProcStat } from './proc-fs.ts';
+import { pidExists, sendSignal } from './send-signal.ts';
 
 // Kills a replica with neither agent nor engine: SIGKILL to every process of its cgroup (v2: cgroup.kill; v1: freeze, kill,
 // thaw), or of its process group and session. Shared by the runtimes and the supervisor, so it imports next to nothing.
@@ -70,7 +71,7 @@ async function freezeAndKill(dir: string): Promise<void> {
   try {
     const until = performance.now() + FREEZE_WAIT_MS;
     while (frozen && readText(freezer) === 'FREEZING' && performance.now() < until) await pause(FIRST_PAUSE_MS);
-    for (const pid of cgroupPids(dir)) if (pid > 0) signal(pid);
+    for (const pid of cgroupPids(dir)) if (pid > 0) sendSignal(pid, 'SIGKILL');
   } finally {
     if (frozen) for (const each of cgroupTree(dir)) writeText(join(each, 'freezer.state'), 'THAWED');
   }
@@ -127,11 +128,11 @@ async function killGroup(pgid: number, startTicks: number, deadline: number): Pr
   if (!Number.isInteger(pgid) || pgid <= 1) return false;
   for (let retries = 0; ; retries++) {
     // Listing all processes can take seconds on a busy machine. Signal first, and let the caller signal its other targets.
-    if ((readProcStat(pgid)?.startTicks ?? startTicks) === startTicks) signal(-pgid);
+    if ((readProcStat(pgid)?.startTicks ?? startTicks) === startTicks) sendSignal(-pgid, 'SIGKILL');
     await pause(backoffMs(FIRST_PAUSE_MS, LONGEST_PAUSE_MS, retries));
     const left = members(pgid, startTicks);
     if (left.length === 0) return true;
-    for (const pid of left) signal(pid);
+    for (const pid of left) sendSignal(pid, 'SIGKILL');
     if (retries > 0 && performance.now() > deadline) return false;
   }
 }
@@ -143,29 +144,12 @@ async function killGroup(pgid: number, startTicks: number, deadline: number): Pr
  */
 function members(pgid: number, startTicks: number): number[] {
   const all = listProcesses();
-  if (all.length === 0) return groupExists(pgid) ? [-pgid] : []; // no /proc (macOS): the group only
+  if (all.length === 0) return pidExists(-pgid) ? [-pgid] : []; // no /proc (macOS): the group only
   const leader = readProcStat(pgid);
   if (leader && leader.startTicks !== startTicks) return [];
   return all
     .filter((p) => (p.pgrp === pgid || p.session === pgid) && p.state !== 'Z' && p.state !== 'X')
     .map((p) => p.pid);
-}
-
-function groupExists(pgid: number): boolean {
-  try {
-    process.kill(-pgid, 0);
-    return true;
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code === 'EPERM';
-  }
-}
-
-function signal(pid: number): void {
-  try {
-    process.kill(pid, 'SIGKILL');
-  } catch {
-    // gone, or not ours: the next look tells
-  }
 }
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));

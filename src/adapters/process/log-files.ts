@@ -1,16 +1,7 @@
-import {
-  closeSync,
-  openSync,
-  readFileSync,
-  readSync,
-  renameSync,
-  statSync,
-  truncateSync,
-  writeFileSync,
-  writeSync,
-} from 'node:fs';
+import { closeSync, openSync, readSync, renameSync, statSync, truncateSync, writeFileSync, writeSync } from 'node:fs';
 import { appendFile, open, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { readNumber, readText } from '../host/sysfs.ts';
 
 // A process replica writes its output to plain files, so that it needs no agent. A file that has grown to LOG_FILE_BYTES is
 // copied to `.1` and emptied in place (the writer appends to an open file, which cannot be taken away from it): what is
@@ -135,13 +126,7 @@ async function rotateFile(path: string, keepBytes: number): Promise<void> {
 }
 
 /** The offset that the first byte of `.1` had before the rotation. */
-export function rotatedFrom(path: string): number {
-  try {
-    return Number(readFileSync(`${path}.1.from`, 'latin1')) || 0;
-  } catch {
-    return 0;
-  }
-}
+export const rotatedFrom = (path: string): number => readNumber(`${path}.1.from`) ?? 0;
 
 function copyRest(path: string, temporary: string, at: number): void {
   const from = openSync(path, 'r');
@@ -156,15 +141,10 @@ function copyRest(path: string, temporary: string, at: number): void {
 }
 
 export function readTimes(path: string): TimeSample[] {
-  try {
-    return readFileSync(path, 'latin1')
-      .trim()
-      .split('\n')
-      .map((line) => ({ ms: Number(line.split(' ')[0]), size: Number(line.split(' ')[1]) }))
-      .filter((t) => Number.isSafeInteger(t.ms) && Number.isSafeInteger(t.size));
-  } catch {
-    return [];
-  }
+  return (readText(path) ?? '')
+    .split('\n')
+    .map((line) => ({ ms: Number(line.split(' ')[0]), size: Number(line.split(' ')[1]) }))
+    .filter((t) => Number.isSafeInteger(t.ms) && Number.isSafeInteger(t.size));
 }
 
 /** The first sample that had seen the byte at `offset`; now, when none has. */

@@ -47,6 +47,10 @@ export function isSameProcess(pid: number, startTicks: number): boolean {
   return stat !== undefined && stat.startTicks === startTicks && stat.state !== 'Z' && stat.state !== 'X';
 }
 
+/** A field of /proc/PID/status, such as `VmRSS`, as it is written there. */
+export const readStatus = (pid: number | 'self', field: string): string | undefined =>
+  new RegExp(`^${field}:\\s*(.*)$`, 'm').exec(readText(`/proc/${pid}/status`) ?? '')?.[1];
+
 export function listProcesses(): ProcStat[] {
   let names: string[];
   try {

@@ -12,6 +12,7 @@ import { fullEnv, type ReplicaRecord } from './replica-record.ts';
 import { launchBeside, signalNumber } from './launcher.ts';
 import { inNetworkOf } from './own-network.ts';
 import { listProcesses, readProcStat } from './proc-fs.ts';
+import { sendSignal } from './send-signal.ts';
 import { resolveUser } from './users.ts';
 
 /** Output chunks held for a slow reader before the command is held up. */
@@ -47,13 +48,7 @@ export async function execInReplica(
   const how = { argv, cwd, env, oomScore, ...user, ...before, interactive: options.interactive };
   const { child, pid, open } = await launchBeside(how);
   const startTicks = readProcStat(pid)?.startTicks ?? 0;
-  const end = (): void => {
-    try {
-      process.kill(-pid, 'SIGKILL');
-    } catch {
-      // gone
-    }
-  };
+  const end = (): void => void sendSignal(-pid, 'SIGKILL');
   const exitCode = new Promise<number>((resolve) => {
     child.once('exit', (code, name) => {
       onEnd();

@@ -1,6 +1,8 @@
-import { linkSync, readFileSync, renameSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
+import { linkSync, renameSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
+import { readText } from '../host/sysfs.ts';
 import { bootId, isSameProcess, readProcStat } from './proc-fs.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { pidExists, sendSignal } from './send-signal.ts';
 
 /** A process by a name that is never given again. */
 export interface ProcessName {
@@ -15,25 +17,16 @@ export const nameProcess = (pid: number): ProcessName => ({ pid, startTicks: rea
 
 export function isRunning({ pid, startTicks, boot }: ProcessName): boolean {
   if (boot !== undefined && boot !== bootId()) return false;
-  if (startTicks !== 0) return isSameProcess(pid, startTicks);
-  try {
-    return process.kill(pid, 0);
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code === 'EPERM';
-  }
+  return startTicks !== 0 ? isSameProcess(pid, startTicks) : pidExists(pid);
 }
 
 export function readProcessFile(path: string): ProcessName | undefined {
-  try {
-    const words = readFileSync(path, 'utf8').trim().split(' ');
-    const [pid, startTicks] = words.map(Number);
-    const boot = words[2];
-    return Number.isInteger(pid) && (pid ?? 0) > 1 && Number.isInteger(startTicks)
-      ? { pid: pid as number, startTicks: startTicks as number, ...(boot ? { boot } : {}) }
-      : undefined;
-  } catch {
-    return undefined;
-  }
+  const words = (readText(path) ?? '').split(' ');
+  const [pid, startTicks] = words.map(Number);
+  const boot = words[2];
+  return Number.isInteger(pid) && (pid ?? 0) > 1 && Number.isInteger(startTicks)
+    ? { pid: pid as number, startTicks: startTicks as number, ...(boot ? { boot } : {}) }
+    : undefined;
 }
 
 const text = ({ pid, startTicks }: ProcessName): string => `${pid} ${startTicks} ${bootId()}\n`;
@@ -47,12 +40,7 @@ export function writeProcessFile(path: string, name: ProcessName): void {
 /** SIGKILL to the process that a file names, if it is still the same one. Says whether it was. */
 export function killNamed(name: ProcessName | undefined): boolean {
   if (name === undefined || name.pid === process.pid || !isRunning(name)) return false;
-  try {
-    process.kill(name.pid, 'SIGKILL');
-    return true;
-  } catch {
-    return false;
-  }
+  return sendSignal(name.pid, 'SIGKILL');
 }
 
 /**

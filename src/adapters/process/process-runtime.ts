@@ -3,21 +3,20 @@ import { basename, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
-import { BOOT_LIMITS } from '../../model/boot-protocol.ts';
+import type { DataPart } from '../../model/backups.ts';
+import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type { OutputReader, OutputStart } from '../../ports/output-reader.ts';
 import type {
-  ReplicaStats,
   ExecOptions,
   ExecSession,
-  KillTarget,
   Limits,
   LogChunk,
+  ReplicaStats,
   Runtime,
   RuntimeEvent,
   RuntimeInfo,
@@ -37,6 +36,7 @@ import { KILLED, ProcessReplica } from './process-replica.ts';
 import { execInReplica } from './process-exec.ts';
 import { openProcessOutput } from './process-output.ts';
 import { processStats } from './process-stats.ts';
+import { sendSignal } from './send-signal.ts';
 import { Spawner } from './spawner.ts';
 import { type StartContext, startReplica } from './start-replica.ts';
 import { endUnrecorded } from './unrecorded.ts';
@@ -224,11 +224,7 @@ class ProcessRuntime implements Runtime {
   async #signalGroup(replica: ProcessReplica, number: number, until: AbortSignal): Promise<void> {
     while (replica.running && !until.aborted && replica.isAlive()) {
       if (commandPid(replica.record.pid) !== undefined) {
-        try {
-          process.kill(-replica.record.pid, number);
-        } catch {
-          // it ended in between
-        }
+        sendSignal(-replica.record.pid, number);
         return;
       }
       await delay(COMMAND_LOOK_MS, undefined, { signal: until }).catch(() => {});

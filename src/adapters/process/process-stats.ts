@@ -1,9 +1,9 @@
-import { readFileSync } from 'node:fs';
 import type { ReplicaStats } from '../../ports/runtime.ts';
+import { readText } from '../host/sysfs.ts';
 import { cgroupPids } from './cgroup-fs.ts';
 import { cgroupUsage } from './replica-cgroup.ts';
 import type { ReplicaRecord } from './replica-record.ts';
-import { listProcesses, readProcStat, TICKS_PER_SECOND } from './proc-fs.ts';
+import { listProcesses, readProcStat, readStatus, TICKS_PER_SECOND } from './proc-fs.ts';
 
 export interface CpuSample {
   readonly atMs: number;
@@ -55,22 +55,12 @@ export function processStats(
 }
 
 /** From `status`, which counts in KiB. `stat` counts in pages, whose size differs between kernels. */
-function residentBytes(pid: number): number {
-  try {
-    return Number(/^VmRSS:\s*(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'latin1'))?.[1] ?? 0) * 1024;
-  } catch {
-    return 0;
-  }
-}
+const residentBytes = (pid: number): number => Number.parseInt(readStatus(pid, 'VmRSS') ?? '0', 10) * 1024;
 
 function ioOf(pid: number): { read: number; written: number } {
-  try {
-    const text = readFileSync(`/proc/${pid}/io`, 'latin1');
-    return {
-      read: Number(/^read_bytes: (\d+)$/m.exec(text)?.[1] ?? 0),
-      written: Number(/^write_bytes: (\d+)$/m.exec(text)?.[1] ?? 0),
-    };
-  } catch {
-    return { read: 0, written: 0 };
-  }
+  const text = readText(`/proc/${pid}/io`) ?? '';
+  return {
+    read: Number(/^read_bytes: (\d+)$/m.exec(text)?.[1] ?? 0),
+    written: Number(/^write_bytes: (\d+)$/m.exec(text)?.[1] ?? 0),
+  };
 }

@@ -2,6 +2,7 @@ import { readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
+import { parseJson } from '../../model/json.ts';
 import { PortSpec } from '../../model/task-spec.ts';
 
 // The record of a process replica. It is written before the command runs, so that a restarted agent finds every replica. It is
@@ -45,11 +46,7 @@ export async function writeRecord(dir: string, record: ReplicaRecord): Promise<v
 
 /** Undefined: no record, or one that is not ours to understand. */
 export async function readRecord(dir: string): Promise<ReplicaRecord | undefined> {
-  try {
-    return parseRecord(await readFile(join(dir, RECORD_FILE), 'utf8'));
-  } catch {
-    return undefined;
-  }
+  return parseRecord(await readFile(join(dir, RECORD_FILE), 'utf8').catch(() => ''));
 }
 
 export function storedEnv(
@@ -68,9 +65,8 @@ export async function fullEnv({ env, secretEnv, pid }: ReplicaRecord): Promise<R
   return { ...env, ...Object.fromEntries(secret) };
 }
 
-/** Throws SyntaxError. */
 export function parseRecord(text: string): ReplicaRecord | undefined {
-  const value: unknown = JSON.parse(text);
+  const value = parseJson(text);
   return validator.Check(value) ? value : undefined;
 }
 

@@ -1,5 +1,5 @@
-import { readFileSync } from 'node:fs';
 import { TaskOrgError } from '../../model/errors.ts';
+import { readText } from '../host/sysfs.ts';
 
 /**
  * `name`, `uid`, `name:group` or `uid:gid` to numbers, by /etc/passwd and /etc/group. `null` = stay who we are. Throws
@@ -25,11 +25,9 @@ export function resolveUser(user: string): { readonly uid: number | null; readon
 }
 
 function lines(path: string): string[][] {
-  try {
-    return readFileSync(path, 'utf8')
-      .split('\n')
-      .map((line) => line.split(':'));
-  } catch {
-    return [];
-  }
+  return (
+    readText(path, 'utf8')
+      ?.split('\n')
+      .map((line) => line.split(':')) ?? []
+  );
 }

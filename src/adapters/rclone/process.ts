@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { TaskOrgError } from '../../model/errors.ts';
+import { parseJson } from '../../model/json.ts';
 import { findCommand } from '../process/command-path.ts';
 
 export const INSTALL_HINT = 'install rclone 1.60 or newer, for example with `apt install rclone`';
@@ -83,12 +84,9 @@ function openUnlinked(contents: string): number {
 }
 
 function parseLogLine(line: string): LogEntry {
-  try {
-    const entry = JSON.parse(line) as LogEntry;
-    if (typeof entry.msg === 'string') return entry;
-  } catch {
-    // Older versions write fatal errors, and whatever precedes the setup of the log, as plain text.
-  }
+  const entry = parseJson(line) as LogEntry | null | undefined;
+  if (typeof entry?.msg === 'string') return entry;
+  // Older versions write fatal errors, and whatever precedes the setup of the log, as plain text.
   const msg = line.replace(/^[\d/]+ [\d:]+ /, '');
   return { level: /^(DEBUG|INFO|NOTICE)/.exec(msg)?.[1]?.toLowerCase() ?? 'error', msg };
 }

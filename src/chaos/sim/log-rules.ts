@@ -1,6 +1,7 @@
 import type { LogEntry, Membership, PersistOp, RaftMessage } from '../../core/consensus/types.ts';
+import { createState, dumpState } from '../../core/state/snapshot.ts';
 import { sameValue } from '../../core/state/stable.ts';
-import { applyEntry, createState, dumpState } from '../../core/state/state.ts';
+import { applyEntry } from '../../core/state/state.ts';
 import type { ClusterState, StatePut } from '../../core/state/types.ts';
 import { compareGeneration, formatGeneration, type Generation } from '../../model/generation.ts';
 import type { LogIndex, NodeId, TaskId, Term } from '../../model/ids.ts';

@@ -2,7 +2,7 @@ import type { LeaseKey, RenewAckMessage } from '../../core/lease/types.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import type { PeerOptions } from '../../core/peer/options.ts';
 import type { PeerEvent } from '../../core/peer/types.ts';
-import { dumpState } from '../../core/state/state.ts';
+import { dumpState } from '../../core/state/snapshot.ts';
 import { NO_DEADLINE } from '../../model/boot-protocol.ts';
 import { logIndex, type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';

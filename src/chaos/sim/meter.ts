@@ -1,4 +1,4 @@
-import type { Topic } from '../../ports/transport.ts';
+import type { Topic } from '../../model/wire.ts';
 import type { RpcKind } from './gossip-mesh.ts';
 import type { Machine } from './machine.ts';
 

@@ -12,7 +12,7 @@ import { placeOnCluster } from '../master/place-on-cluster.ts';
 import { hasEnded, isLive, longestRunning } from '../master/provisional.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
 import { peerName } from '../state/peer-name.ts';
-import { hasLost } from '../state/state.ts';
+import { hasLost } from '../state/provisional.ts';
 import {
   type CaretakerConfig,
   type CaretakerContext,

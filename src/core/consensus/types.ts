@@ -1,6 +1,6 @@
 import type { DurationMs, LogIndex, MonoMs, NodeId, Term } from '../../model/ids.ts';
-import type { LogEntrySchema, MembershipSchema, RAFT_MESSAGES } from '../../model/message-schemas.ts';
-import type { OneOf, TypeOf, Without } from '../../model/schema-type.ts';
+import type { CommittedEntries, LogEntrySchema, MembershipSchema, RAFT_MESSAGES } from '../../model/message-schemas.ts';
+import type { UnionOf, TypeOf, Without } from '../../model/schema-type.ts';
 
 // Raft (Ongaro & Ousterhout 2014; section numbers of Ongaro's thesis where given), with PreVote (9.6), CheckQuorum (6.2),
 // joint consensus (4.3), leadership transfer (3.10), ReadIndex (6.4), learners (4.2.1), and one departure that only
@@ -48,6 +48,13 @@ export type Membership = TypeOf<typeof MembershipSchema>;
 
 export type LogEntry = TypeOf<typeof LogEntrySchema>;
 
+/** Where a snapshot ends in the log, and who votes there. */
+export type SnapshotPoint = {
+  readonly index: LogIndex;
+  readonly term: Term;
+  readonly membership: Membership;
+};
+
 export interface HardState {
   readonly term: Term;
   readonly votedFor: NodeId | null;
@@ -56,7 +63,7 @@ export interface HardState {
 /** What a starting peer read back from its disk. `entries` are contiguous and follow `snapshot.index`. */
 export interface ConsensusRestore {
   readonly hardState: HardState;
-  readonly snapshot: { readonly index: LogIndex; readonly term: Term; readonly membership: Membership };
+  readonly snapshot: SnapshotPoint;
   readonly entries: readonly LogEntry[];
   /** Index applied to the durable state machine (>= snapshot.index): entries up to here are not handed out again. */
   readonly applied: LogIndex;
@@ -65,7 +72,7 @@ export interface ConsensusRestore {
 }
 
 /** The epoch is added and checked outside this core, in core/peer. */
-export type RaftMessage = Without<OneOf<typeof RAFT_MESSAGES>, 'epoch'>;
+export type RaftMessage = Without<UnionOf<typeof RAFT_MESSAGES>, 'epoch'>;
 
 export type ConsensusEvent =
   | { readonly type: 'tick' }
@@ -92,20 +99,9 @@ export type ConsensusEvent =
   /** `patient`: it may wait for the next heartbeat, instead of beginning a round of its own. */
   | { readonly type: 'read-index'; readonly id: number; readonly patient?: boolean }
   /** A snapshot fetched after `install-snapshot` is durable in the state store. */
-  | {
-      readonly type: 'snapshot-installed';
-      readonly index: LogIndex;
-      readonly term: Term;
-      readonly membership: Membership;
-    }
+  | ({ readonly type: 'snapshot-installed' } & SnapshotPoint)
   /** Committed entries from the log topic or a neighbour's range reply (learners only). They must join on. */
-  | {
-      readonly type: 'committed-entries';
-      readonly prevIndex: LogIndex;
-      readonly prevTerm: Term;
-      readonly entries: readonly LogEntry[];
-      readonly commit: LogIndex;
-    }
+  | ({ readonly type: 'committed-entries' } & Omit<CommittedEntries, 'epoch'>)
   /** The leader's connection is gone: start PreVote soon instead of waiting for the whole timeout. */
   | { readonly type: 'leader-lost' }
   /** This peer's disk is known to have gone back in time: it gives up its vote until it is readmitted. */
@@ -149,25 +145,13 @@ export type ConsensusEffect =
   | { readonly type: 'role'; readonly role: ConsensusRole; readonly term: Term; readonly leader: NodeId | null }
   | { readonly type: 'membership'; readonly membership: Membership; readonly committed: boolean }
   | { readonly type: 'read-ready'; readonly id: number; readonly ok: boolean; readonly index: LogIndex }
-  | {
-      readonly type: 'install-snapshot';
-      readonly from: NodeId;
-      readonly index: LogIndex;
-      readonly term: Term;
-      readonly membership: Membership;
-    }
+  | ({ readonly type: 'install-snapshot'; readonly from: NodeId } & SnapshotPoint)
   /** The leader found this peer's log rolled back, and the vote is given up. */
   | { readonly type: 'rolled-back' }
   /** A learner is missing entries [from, to): ask any neighbour. */
   | { readonly type: 'fetch-entries'; readonly from: LogIndex; readonly to: LogIndex }
   /** Leader only: entries newly committed, to be published on the log topic for the learners not sent to directly. */
-  | {
-      readonly type: 'publish-committed';
-      readonly prevIndex: LogIndex;
-      readonly prevTerm: Term;
-      readonly entries: readonly LogEntry[];
-      readonly commit: LogIndex;
-    };
+  | ({ readonly type: 'publish-committed' } & Omit<CommittedEntries, 'epoch'>);
 
 /** What others may read of the core at any time. */
 export interface ConsensusView {

@@ -1,7 +1,7 @@
 import type { NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
-import { hostPortKey } from '../scheduling/scheduling.ts';
+import { hostPortKey } from '../scheduling/filters.ts';
 import type { Candidate } from '../scheduling/types.ts';
 import { isOfEpoch } from './recovery.ts';
 import type { MasterContext } from './types.ts';

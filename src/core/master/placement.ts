@@ -4,7 +4,7 @@ import { LIMITS } from '../../model/limits.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { slotText } from '../lease/keys.ts';
 import type { Placement, PlacementRequest } from '../scheduling/types.ts';
-import { lastHolder, nextGeneration } from '../state/state.ts';
+import { lastHolder, nextGeneration } from '../state/apply-slots.ts';
 import { type MasterState, nameOf } from './master-state.ts';
 import { causeField, closeCause } from '../state/causes.ts';
 import {

@@ -3,7 +3,7 @@ import { sameBase } from '../../model/generation.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { hasLost } from '../state/state.ts';
+import { hasLost } from '../state/provisional.ts';
 import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 

@@ -1,8 +1,8 @@
 import type { MonoMs } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import { lastHolder } from '../state/apply-slots.ts';
 import { longestGraceMs } from '../state/restarts.ts';
-import { lastHolder } from '../state/state.ts';
 import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 import { membersOf } from '../state/groups.ts';

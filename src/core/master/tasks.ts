@@ -7,11 +7,11 @@ import { assertNever, type MonoMs, monoMs, type NodeId, type TaskId } from '../.
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { owesHandOver } from '../backup/hand-over.ts';
+import { lastHolder, nextGeneration } from '../state/apply-slots.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { isAddedSlot } from '../state/apply-data.ts';
-import { lastHolder, nextGeneration } from '../state/state.ts';
 import { awaitNewestData } from './cold-start.ts';
 import { mayCloseAt } from './close-delay.ts';
 import { landed, type MasterState, nameOf } from './master-state.ts';

@@ -1,6 +1,6 @@
 import type { DurationMs, Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
 import type { MEMBERSHIP_MESSAGES, MemberUpdateSchema } from '../../model/message-schemas.ts';
-import type { OneOf, TypeOf } from '../../model/schema-type.ts';
+import type { UnionOf, TypeOf } from '../../model/schema-type.ts';
 
 // SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2017), where a member is two processes:
 // the agent (probed over the peer's long-lived stream) and boot (probed over UDP). See README.md beside this file.
@@ -66,7 +66,7 @@ export interface MemberView {
 /** One update as it spreads. `dead` and `suspect` name who said so; ordering by (incarnation, severity). */
 export type MemberUpdate = TypeOf<typeof MemberUpdateSchema>;
 
-export type MembershipMessage = OneOf<typeof MEMBERSHIP_MESSAGES>;
+export type MembershipMessage = UnionOf<typeof MEMBERSHIP_MESSAGES>;
 
 export type MembershipEvent =
   /** Driven at the time `nextWake` named. `lateMs`: how late the driver's timer fired. */

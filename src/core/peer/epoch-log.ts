@@ -1,6 +1,7 @@
 import { type LogIndex, logIndex, type NodeId, term } from '../../model/ids.ts';
 import type { ConsensusRestore, PersistOp } from '../consensus/types.ts';
-import { applyEntry, restoreState } from '../state/state.ts';
+import { restoreState } from '../state/snapshot.ts';
+import { applyEntry } from '../state/state.ts';
 import type { StatePut } from '../state/types.ts';
 import { createCatalog } from '../state/catalog.ts';
 import type { FeatureCore } from './feature.ts';

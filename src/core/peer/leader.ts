@@ -1,15 +1,12 @@
 import type { Command } from '../../model/commands.ts';
-import type { NodeFacts } from '../../model/facts.ts';
-import type { MonoMs, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
-import type { Submission } from '../../model/records.ts';
-import type { ConsensusView } from '../consensus/types.ts';
+import type { MonoMs, NodeId, TaskId, Term } from '../../model/ids.ts';
 import { createLeaseGranter, type GranterEffect } from '../lease/granter.ts';
 import { shortLeaseMsOf, slotText } from '../lease/keys.ts';
 import { termsOf } from '../lease/terms.ts';
 import type { RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
 import { createMaster } from '../master/master.ts';
-import type { MasterMark, Waiting } from '../master/types.ts';
-import type { MemberChange, MemberView } from '../membership/types.ts';
+import type { MasterContext, MasterMark, Waiting } from '../master/types.ts';
+import type { MemberChange } from '../membership/types.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { PeerConfig } from './types.ts';
@@ -23,14 +20,7 @@ export type LeaderRoleEffect =
   | { readonly type: 'change-voters'; readonly voters: readonly NodeId[] }
   | { readonly type: 'transfer'; readonly to: NodeId };
 
-export interface LeaderRoleContext {
-  readonly state: ClusterState;
-  readonly members: ReadonlyMap<NodeId, MemberView>;
-  readonly facts: ReadonlyMap<NodeId, NodeFacts>;
-  readonly consensus: ConsensusView;
-  readonly pending: ReadonlyMap<TaskId, Submission>;
-  readonly wall: WallMs;
-}
+export type LeaderRoleContext = Omit<MasterContext, 'granter' | 'evidenceOf'>;
 
 export interface LeaderRole {
   mark(what: MasterMark): void;

@@ -10,7 +10,7 @@ import { majorityDelayMs } from '../membership/delay.ts';
 import { createMembership } from '../membership/membership.ts';
 import type { MemberChange, MembershipEvent, MemberView } from '../membership/types.ts';
 import { createCatalog } from '../state/catalog.ts';
-import { restoreState } from '../state/state.ts';
+import { restoreState } from '../state/snapshot.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createCaretaking } from './caretaking.ts';
 import type { PeerContext } from './context.ts';

@@ -4,7 +4,7 @@ import type { Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from '../../
 import type { ChannelMessage, CommittedEntries, GossipMessage } from '../../model/message-schemas.ts';
 import type { ClusterEvent, Maintenance, Submission } from '../../model/records.ts';
 import type { ProvisionalOrder } from '../caretaker/types.ts';
-import type { ConsensusConfig, ConsensusRole, Membership, PersistOp } from '../consensus/types.ts';
+import type { ConsensusConfig, ConsensusRole, Membership, PersistOp, SnapshotPoint } from '../consensus/types.ts';
 import type { LeaseConfig, LeaseDeadline, LeaseKey, SlotKey } from '../lease/types.ts';
 import type { MemberChange, MembershipConfig } from '../membership/types.ts';
 import type { ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
@@ -69,13 +69,7 @@ export type PeerEvent =
   | { readonly type: 'proven-dead'; readonly keys: readonly LeaseKey[] }
   | { readonly type: 'prefetch-failed'; readonly slot: SlotKey }
   | { readonly type: 'range-reply'; readonly entries: CommittedEntries }
-  | {
-      readonly type: 'snapshot-installed';
-      readonly index: LogIndex;
-      readonly term: Term;
-      readonly membership: Membership;
-      readonly pairs: readonly StatePut[];
-    }
+  | ({ readonly type: 'snapshot-installed'; readonly pairs: readonly StatePut[] } & SnapshotPoint)
   | { readonly type: 'client-submit'; readonly requestId: number; readonly submission: Submission }
   | { readonly type: 'client-propose'; readonly requestId: number; readonly command: Command }
   /** What clients asked for in one turn of the event loop: appended, sent and made durable together. */
@@ -126,13 +120,7 @@ export type PeerEffect =
       readonly to: LogIndex;
       readonly peers: readonly NodeId[];
     }
-  | {
-      readonly type: 'fetch-snapshot';
-      readonly from: NodeId;
-      readonly index: LogIndex;
-      readonly term: Term;
-      readonly membership: Membership;
-    }
+  | ({ readonly type: 'fetch-snapshot'; readonly from: NodeId } & SnapshotPoint)
   | { readonly type: 'client-reply'; readonly requestId: number; readonly result: ClientResult }
   /** This peer's epoch was superseded by a recovery: set the log aside and start again as a learner of that one. */
   | { readonly type: 'rejoin'; readonly epochId: string; readonly from: NodeId }

@@ -21,9 +21,6 @@ import { reserved } from '../../model/reservations.ts';
 // Which machine runs a slot: filters, then scores, as in swarmkit's scheduler (moby/swarmkit, manager/scheduler), with its
 // Explain: a slot that waits says why, machine by machine. README.md beside this file has the order of the scores.
 
-export { parseConstraint } from '../../model/constraint.ts';
-export { hostPortKey } from './filters.ts';
-
 export interface PlaceOptions {
   /** Images of machines in reach that are no candidates: they can be fetched from there. */
   readonly imagesElsewhere?: readonly string[];

@@ -28,7 +28,6 @@ import {
   VERSION_KEY,
   verdictKey,
 } from './keys.ts';
-import { createHash, stableText } from './stable.ts';
 import type { ClusterState, StatePut } from './types.ts';
 import { clusterVersion, requireSupported, UpgradeRequired, VERSION_SETTING } from '../../model/cluster-version.ts';
 import { KERNEL_CATALOG } from './catalog.ts';
@@ -177,15 +176,4 @@ function append<T>(map: Map<string, T[]>, key: string, item: T): void {
   const list = map.get(key);
   if (list === undefined) map.set(key, [item]);
   else list.push(item);
-}
-
-/** 32 hex digits over all records and the applied index: the same on all peers at the same index. O(n). */
-export function stateDigest(state: ClusterState): string {
-  const hash = createHash();
-  hash.add(String(state.applied));
-  for (const { key, value } of dumpState(state)) {
-    hash.add(key);
-    hash.add(stableText(value));
-  }
-  return hash.digest();
 }

@@ -29,11 +29,6 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 // the same state, the same results and the same durable puts. Departure: none; the rules of fencing that commands obey here
 // are this project's own (README.md beside this file).
 
-export { dataSetsOf, nextBase, ownerOf } from './apply-data.ts';
-export { lastHolder, nextGeneration } from './apply-slots.ts';
-export { hasLost } from './provisional.ts';
-export { createState, dumpState, restoreState, stateDigest } from './snapshot.ts';
-
 /**
  * Applies the command at `index`, which must be above all applied before. Changes the maps in place, in time that depends on
  * the change alone. A refused command changes nothing, apart from the verdict on its submission and what had expired.

@@ -1,7 +1,8 @@
 import { type DiskSpace, reserveBytesOf, shortageOf } from '../../model/disk-space.ts';
+import type { CheckResult } from '../../model/machine-faults.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import type { CheckResult, MachineCheck } from '../../ports/machine-check.ts';
+import type { MachineCheck } from '../../ports/machine-check.ts';
 import type { DiskRefusal } from '../../ports/store.ts';
 
 const EVERY_MS = 3_000;

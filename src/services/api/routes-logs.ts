@@ -1,7 +1,7 @@
 import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import type { Peer } from '../../core/peer/peer.ts';
-import { lastHolder } from '../../core/state/state.ts';
+import { lastHolder } from '../../core/state/apply-slots.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { TaskRecord } from '../../model/records.ts';

@@ -1,7 +1,7 @@
 import { copiesHeld, DEFAULT_COPIES, runsOn } from '../../core/backup/recovery-estimate.ts';
 import type { WhatIf } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
-import { dataSetsOf } from '../../core/state/state.ts';
+import { dataSetsOf } from '../../core/state/apply-data.ts';
 import {
   type BackupRecord,
   type BranchRecord,

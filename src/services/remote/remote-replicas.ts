@@ -1,13 +1,13 @@
 import { encode } from '@ipld/dag-cbor';
 import { Type } from 'typebox';
 import { Compile } from 'typebox/compile';
+import { lastHolder } from '../../core/state/apply-slots.ts';
 import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
 import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId } from '../../core/reconcile/types.ts';
 import { keepsContainers } from '../../core/state/restarts.ts';
-import { lastHolder } from '../../core/state/state.ts';
 import type { RuntimeDriver } from '../../driver/runtime-driver.ts';
 import { decodeCbor } from '../../model/cbor.ts';
 import { TaskOrgError } from '../../model/errors.ts';

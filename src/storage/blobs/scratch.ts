@@ -1,7 +1,7 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { DataPart } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
 
 /** The part names that runtimes use. Names from a snapshot's index become paths, so they are not trusted. */
 const PART = /^(work|layer|image|memory|volume\/[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62})$/;

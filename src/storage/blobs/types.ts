@@ -1,9 +1,9 @@
 import type { Peer } from '../../core/peer/peer.ts';
-import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkId, DataPart } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { ChunkStore, StoredBytes } from '../../ports/chunk-store.ts';
 import type { Clock } from '../../ports/clock.ts';
-import type { Capture, CaptureRequest, ChunkChanges, DataPart, DataTrees } from '../../ports/data-trees.ts';
+import type { Capture, CaptureRequest, ChunkChanges, DataTrees } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type { ChunkExchange, Content } from '../transfer/chunk-exchange.ts';
 

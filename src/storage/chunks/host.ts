@@ -1,5 +1,6 @@
 import * as fs from 'node:fs';
 import { isSameProcess, readProcStat } from '../../adapters/process/proc-fs.ts';
+import { pidExists } from '../../adapters/process/send-signal.ts';
 
 type Stat = { readonly size: number; readonly mtimeMs: number };
 
@@ -38,14 +39,6 @@ export const THIS_MACHINE: StoreHost = {
   wall: () => Date.now(),
   mono: () => Number(process.hrtime.bigint()) / 1e6,
   life: () => [process.pid, readProcStat(process.pid)?.startTicks ?? 0],
-  lives: (pid, startTicks) => {
-    if (startTicks > 0) return isSameProcess(pid, startTicks);
-    // Without /proc, any process with this pid counts as the same one.
-    try {
-      process.kill(pid, 0);
-      return true;
-    } catch (cause) {
-      return (cause as NodeJS.ErrnoException).code === 'EPERM';
-    }
-  },
+  // Without /proc, any process with this pid counts as the same one.
+  lives: (pid, startTicks) => (startTicks > 0 ? isSameProcess(pid, startTicks) : pidExists(pid)),
 };

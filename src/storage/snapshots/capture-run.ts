@@ -1,8 +1,8 @@
-import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkId, DataPart } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { bytesOfName } from '../../model/file-names.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { Capture, CaptureRequest, ChunkChanges, DataPart } from '../../ports/data-trees.ts';
+import type { Capture, CaptureRequest, ChunkChanges } from '../../ports/data-trees.ts';
 import type { ChangeTracker } from './change-tracker.ts';
 import { type Contents, type ContentChunker, PACKED_BYTES } from './contents.ts';
 import { changesIn, flushChanges } from './flush-changes.ts';

@@ -1,5 +1,4 @@
-import type { ChunkId } from '../../model/backups.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
+import type { ChunkId, DataPart } from '../../model/backups.ts';
 import type { PartTree } from './index-writer.ts';
 import { canWatch, PartWatch } from './part-watch.ts';
 import { OpenPath } from './tree.ts';

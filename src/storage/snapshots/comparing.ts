@@ -1,7 +1,7 @@
 import { closeSync, constants, fstatSync, lstatSync, openSync, readlinkSync } from 'node:fs';
-import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkId, DataPart } from '../../model/backups.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
-import type { DataPart, TreeChange } from '../../ports/data-trees.ts';
+import type { TreeChange } from '../../ports/data-trees.ts';
 import { type Entry, entriesOf, LoadedChunks, partNamed, type Piece, piecesOf, readRoot } from './index-reader.ts';
 import { readerOf } from './read-at.ts';
 import type { Part } from './snapshot-format.ts';

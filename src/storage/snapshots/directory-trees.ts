@@ -1,13 +1,12 @@
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import type { LiveFindings } from '../../model/backup-checks.ts';
-import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkId, DataPart } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type {
   Capture,
   CaptureRequest,
-  DataPart,
   DataTrees,
   LiveRequest,
   RepairOptions,

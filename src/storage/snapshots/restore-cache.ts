@@ -1,6 +1,5 @@
-import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkId, DataPart } from '../../model/backups.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
 import type { CaptureJob } from './capture-run.ts';
 import { fileRowsOf } from './comparing.ts';
 import { PACKED_BYTES } from './contents.ts';

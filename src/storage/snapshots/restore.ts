@@ -1,8 +1,7 @@
 import { ftruncateSync, mkdirSync, statfsSync, writeSync } from 'node:fs';
-import { type ChunkId, LAYER_PARTS } from '../../model/backups.ts';
+import { type ChunkId, type DataPart, LAYER_PARTS } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
 import { Directories } from './directories.ts';
 import {
   type Entry,

@@ -1,7 +1,6 @@
-import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkId, DataPart } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
-import type { DataPart } from '../../ports/data-trees.ts';
 import { compareNames, type FileRows, fileRowsOf } from './comparing.ts';
 import { Directories } from './directories.ts';
 import { type Entry, entriesOf, dataBytes, isLarge, readRoot } from './index-reader.ts';

@@ -1,12 +1,13 @@
 import { hash } from 'node:crypto';
 import type { MessagePort } from 'node:worker_threads';
 import { serve } from '../../adapters/worker/serve.ts';
+import type { DataPart } from '../../model/backups.ts';
 import { chunkIdOf } from '../../model/chunk-id.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 import type { ChunkFiles, StoredChunk } from '../../ports/chunks.ts';
-import type { Capture, DataPart } from '../../ports/data-trees.ts';
+import type { Capture } from '../../ports/data-trees.ts';
 import { Chunker } from '../chunks/chunker.ts';
 import { Sealing } from '../chunks/sealing.ts';
 import { captureTrees } from './capture.ts';

@@ -341,7 +341,7 @@ export async function writeStored(store: RawChunks, ids: readonly ChunkId[], to:
 export const framesIn = ({ source }: Pick<ByteStream, 'source'>): AsyncIterable<Frame> =>
   splitFrames(source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes });
 
-/** Stores one chunk per frame (`encodeChunk`) durably. Returns their bytes. */
+/** Stores one chunk per frame (`writeChunk`) durably. Returns their bytes. */
 export async function takeChunks(
   store: Pick<ChunkStore, 'accept' | 'flush'>,
   frames: AsyncIterable<Frame>,

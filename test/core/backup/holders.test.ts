@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { holdersFor, type StoreCandidate, storeCandidates } from '../../../src/core/backup/holders.ts';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import { type DataSetId, dataSetOf } from '../../../src/model/backups.ts';
 import { type NodeId, nodeId } from '../../../src/model/ids.ts';
 import type { PeerRecord } from '../../../src/model/records.ts';

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { createCaretaker } from '../../../src/core/caretaker/caretaker.ts';
 import type { CaretakerContext } from '../../../src/core/caretaker/types.ts';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import { type MonoMs, monoMs, nodeId } from '../../../src/model/ids.ts';
 
 const A = nodeId('a');

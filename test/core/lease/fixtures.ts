@@ -1,5 +1,5 @@
 import type { LeaseKey } from '../../../src/core/lease/types.ts';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import type { ClusterState } from '../../../src/core/state/types.ts';
 import type { Generation } from '../../../src/model/generation.ts';
 import { type LogIndex, monoMs, type NodeId, nodeId, taskId, wallMs } from '../../../src/model/ids.ts';

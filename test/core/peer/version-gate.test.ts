@@ -1,11 +1,13 @@
 import { describe, expect, it } from 'vitest';
 import { createLogApplier } from '../../../src/core/peer/log-applier.ts';
 import { checkProposal, upgradeBlockers } from '../../../src/core/peer/version-gate.ts';
-import { applyEntry, createState, dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
+import { createState, dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
+import { applyEntry } from '../../../src/core/state/state.ts';
 import { clusterVersion } from '../../../src/model/cluster-version.ts';
 import { encodeCommand } from '../../../src/model/command-codec.ts';
 import { logIndex, nodeId } from '../../../src/model/ids.ts';
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
+import { stateDigest } from '../state/state-digest.ts';
 
 const bytes = (command: object) => encodeCommand({ by: 'n1', at: 1, ...command } as never);
 const peer = (id: string) => ({

@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { pinned } from '../../fixtures/image-versions.ts';
-import { parseConstraint, place } from '../../../src/core/scheduling/scheduling.ts';
+import { place } from '../../../src/core/scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../../../src/core/scheduling/types.ts';
-import { matchesConstraint } from '../../../src/model/constraint.ts';
+import { matchesConstraint, parseConstraint } from '../../../src/model/constraint.ts';
 import { type NodeId, nodeId } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { taskSpec } from '../../model/fixtures.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
+import { dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
 import { checkStatePair } from '../../../src/core/state/catalog.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import { logIndex, nodeId, wallMs } from '../../../src/model/ids.ts';
@@ -21,6 +21,7 @@ import {
   update,
 } from './fixtures.ts';
 import { G, code, kept, of, reason, roots, stateOf } from './data-story.ts';
+import { stateDigest } from './state-digest.ts';
 
 // What is ordered and noted about a slot's data (protocols 6), beside the backups that its replicas make.
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { nextGeneration } from '../../../src/core/state/state.ts';
+import { nextGeneration } from '../../../src/core/state/apply-slots.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { nextGeneration } from '../../../src/core/state/state.ts';
+import { nextGeneration } from '../../../src/core/state/apply-slots.ts';
 import type { Applied } from '../../../src/core/state/types.ts';
 import { nodeId, taskId } from '../../../src/model/ids.ts';
 import { admit, assign, close, type Draft, init, story, submit } from './fixtures.ts';

@@ -1,4 +1,5 @@
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import type { Applied, ClusterState } from '../../../src/core/state/types.ts';
 import { type ChunkId, chunkId, dataSetOf, type TakenBackup } from '../../../src/model/backups.ts';
 import type { Command, CommandMeta } from '../../../src/model/commands.ts';

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { keepsContainer, orderedGraceMs } from '../../../src/core/state/restarts.ts';
-import { applyEntry, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { applyEntry } from '../../../src/core/state/state.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
 import { encodeCommand } from '../../../src/model/command-codec.ts';
 import type { Command } from '../../../src/model/commands.ts';

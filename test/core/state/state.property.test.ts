@@ -1,13 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import {
-  apply,
-  createState,
-  dumpState,
-  nextGeneration,
-  restoreState,
-  stateDigest,
-} from '../../../src/core/state/state.ts';
+import { nextGeneration } from '../../../src/core/state/apply-slots.ts';
+import { createState, dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import type { ClusterState, StatePut } from '../../../src/core/state/types.ts';
 import { compareBackup, dataSetOf, partsOfDataSet } from '../../../src/model/backups.ts';
 import { decodeCommand, encodeCommand } from '../../../src/model/command-codec.ts';
@@ -35,6 +30,7 @@ import {
   taken,
   update,
 } from './fixtures.ts';
+import { stateDigest } from './state-digest.ts';
 
 // Any sequence of commands, sensible or not: what was written equals what is held, a restored peer equals one that was there
 // all the time, the indexes equal a scan, generations strictly rise, and no removed id comes back.

@@ -1,13 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import {
-  apply,
-  applyEntry,
-  createState,
-  dumpState,
-  nextGeneration,
-  restoreState,
-  stateDigest,
-} from '../../../src/core/state/state.ts';
+import { nextGeneration } from '../../../src/core/state/apply-slots.ts';
+import { createState, dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
+import { apply, applyEntry } from '../../../src/core/state/state.ts';
 import type { Applied } from '../../../src/core/state/types.ts';
 import { encodeCommand } from '../../../src/model/command-codec.ts';
 import type { Command } from '../../../src/model/commands.ts';
@@ -31,6 +25,7 @@ import {
   submit,
   update,
 } from './fixtures.ts';
+import { stateDigest } from './state-digest.ts';
 
 const withTask = (...more: Draft[]) => story(init, admit('n2'), submit('t1'), ...more);
 const code = ({ result }: Pick<Applied, 'result'>): string => (result.ok ? 'ok' : result.code);

@@ -1,6 +1,7 @@
 import type { TSchema } from 'typebox';
 import { afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
 import { plainSchema } from '../../../config/tooling/schema-set.ts';
+import { dumpState } from '../../../src/core/state/snapshot.ts';
 import { runCampaign } from '../../simulate/campaign.ts';
 import { Network } from '../../../src/chaos/sim/network.ts';
 import { World } from '../../../src/chaos/sim/world.ts';
@@ -102,7 +103,7 @@ describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 
     const catalog = released.createCatalog(released.FEATURE_CORES);
     const twins = new WeakMap<ClusterState, ClusterState>();
     const outcome = ({ result, puts }: Applied) => stableText([result.ok, puts]);
-    const { applyEntry, dumpState } = current;
+    const { applyEntry } = current;
     vi.spyOn(current, 'applyEntry').mockImplementation((state, index, bytes, read) => {
       const twin = twins.get(state) ?? released.restoreState(dumpState(state), state.applied, catalog);
       twins.set(state, twin);

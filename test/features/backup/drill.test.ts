@@ -8,12 +8,11 @@ import { createSystemClock } from '../../../src/adapters/clock/system-clock.ts';
 import { runDrill } from '../../../src/features/backup/service/drill.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { createSandboxes } from '../../../src/driver/sandboxes.ts';
-import { dataSetOf, type DataSetRecord } from '../../../src/model/backups.ts';
+import { type DataPart, dataSetOf, type DataSetRecord } from '../../../src/model/backups.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import { clusterId, nodeId } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
-import type { DataPart } from '../../../src/ports/data-trees.ts';
 import { admit, assign, commit, init, POLICY, story, submit, taken } from '../../core/state/fixtures.ts';
 
 // A task of n1 with a backup on n2, rehearsed on n2 with real processes; only records and chunks are made up.

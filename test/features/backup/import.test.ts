@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { backupCore, importBackups, MAX_IMPORTED_SETS } from '../../../src/features/backup/core.ts';
 import { type DataSetId, newestBackup } from '../../../src/model/backups.ts';
 import { encodeCbor } from '../../../src/model/cbor.ts';

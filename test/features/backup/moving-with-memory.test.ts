@@ -7,11 +7,11 @@ import { createBackupScheduler } from '../../../src/features/backup/service/back
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { createSetLocks } from '../../../src/features/backup/service/set-locks.ts';
 import { createRuntimeDriver } from '../../../src/driver/runtime-driver.ts';
-import { dataSetOf } from '../../../src/model/backups.ts';
+import { type DataPart, dataSetOf } from '../../../src/model/backups.ts';
 import { monoMs, nodeId, taskId, wallMs } from '../../../src/model/ids.ts';
 import type { SlotState } from '../../../src/model/records.ts';
 import type { SupervisorLink } from '../../../src/ports/boot.ts';
-import type { CaptureRequest, DataPart } from '../../../src/ports/data-trees.ts';
+import type { CaptureRequest } from '../../../src/ports/data-trees.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { Runtime, StopOptions } from '../../../src/ports/runtime.ts';
 import { taskSpec } from '../../model/fixtures.ts';

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { chooseBackups as chooseByIds } from '../../../src/features/backup/cli/backup/stack.ts';
 import { backupCore, chooseBackups } from '../../../src/features/backup/core.ts';
 import { dataSetOf, newestBackup } from '../../../src/model/backups.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import { shippedController } from '../../../src/features/mounts/core/shipped.ts';
 import { type DataSetRecord, dataSetOf } from '../../../src/model/backups.ts';
 import { monoMs } from '../../../src/model/ids.ts';

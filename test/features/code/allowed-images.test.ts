@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import type { Change } from '../../../src/core/state/types.ts';
-import { createState } from '../../../src/core/state/state.ts';
 import { allowedImages, changeAllowedImages, isAllowedImage } from '../../../src/features/code/core/allowed-images.ts';
 import { checkImageName } from '../../../src/features/code/schemas.ts';
 

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import type { Change } from '../../../src/core/state/types.ts';
-import { createState } from '../../../src/core/state/state.ts';
 import {
   announceExecutor,
   assignRun,

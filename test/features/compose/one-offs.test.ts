@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { applyEntry, createState, dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
+import { createState, dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
+import { applyEntry } from '../../../src/core/state/state.ts';
 import { taskNamed } from '../../../src/core/state/task-named.ts';
 import { planImages } from '../../../src/features/compose/cli/images-for-up.ts';
 import { refreshIntervalMs } from '../../../src/features/compose/cli/pull-policy.ts';
@@ -30,6 +31,7 @@ import type { TaskRecord } from '../../../src/model/records.ts';
 import { parseTaskDocument } from '../../../src/model/task-document.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { assign, close, type Draft, desire, end, init, POLICY, START } from '../../core/state/fixtures.ts';
+import { stateDigest } from '../../core/state/state-digest.ts';
 import { taskSpec } from '../../model/fixtures.ts';
 import { errorsOf, load, web } from './project.ts';
 

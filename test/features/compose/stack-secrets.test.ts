@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
 import { SECRET_TABLES } from '../../../src/features/secrets/model.ts';
 import type { Command } from '../../../src/model/commands.ts';

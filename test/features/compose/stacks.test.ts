@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { applyEntry, createState, dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
+import { createState, dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
+import { applyEntry } from '../../../src/core/state/state.ts';
 import { deploymentCommands, removeStack } from '../../../src/features/compose/core/commands.ts';
 import { dependenciesToAwait, unmetDependency } from '../../../src/features/compose/core/dependencies.ts';
 import { stacks, stagedParts } from '../../../src/features/compose/model.ts';
@@ -25,6 +26,7 @@ import {
   submit,
   taken,
 } from '../../core/state/fixtures.ts';
+import { stateDigest } from '../../core/state/state-digest.ts';
 import { taskSpec } from '../../model/fixtures.ts';
 import { taskNamed } from '../../../src/core/state/task-named.ts';
 

@@ -1,7 +1,8 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { ApiClient } from '../../../src/client/api-client.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { containersCore, slotHostname } from '../../../src/features/containers/core.ts';
 import { hostnameKeeper } from '../../../src/features/containers/hostname-keeper.ts';
 import { hostnameRestore } from '../../../src/features/containers/restore.ts';

@@ -1,7 +1,6 @@
 import { hash, randomBytes } from 'node:crypto';
 import { Readable } from 'node:stream';
 import type { ApiClient } from '../../../src/client/api-client.ts';
-import { encodeChunk } from '../../../src/driver/chunk-frames.ts';
 import type { ExportView } from '../../../src/features/export/view.ts';
 import type { ImageView } from '../../../src/features/images/client.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
@@ -12,6 +11,7 @@ import { frame } from '../../../src/model/framing.ts';
 import { Sealing } from '../../../src/storage/chunks/sealing.ts';
 import { digestsOf, encodeIndex } from '../../../src/storage/snapshots/snapshot-format.ts';
 import { idsIn } from '../../../src/storage/transfer/chunk-messages.ts';
+import { encodeChunk } from '../../fixtures/chunk-frame.ts';
 
 export const DATA_KEY = new Uint8Array(32).fill(7);
 export const MONDAY = Date.parse('2026-05-25T08:00:00Z');

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import { FetchedImages } from '../../../src/features/images/service/fetched-images.ts';
 import { cleanUpImages } from '../../../src/features/images/service/image-cleanup.ts';
 import { pinnedReference } from '../../../src/model/image-pin.ts';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { ImageUser } from '../../../src/adapters/docker/images/image-users.ts';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import { createImageRemoval } from '../../../src/features/images/service/image-removal.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 

@@ -1,8 +1,9 @@
 import { createClusterView } from '../../../src/core/master/cluster-view.ts';
 import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import type { CommandDescriptor } from '../../../src/core/state/types.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
 import { configureScheduler, submitJob } from '../../../src/features/jobs/core/commands.ts';
 import { jobs } from '../../../src/features/jobs/core/records.ts';

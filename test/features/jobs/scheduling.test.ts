@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { checkStatePair } from '../../../src/core/state/catalog.ts';
-import { dumpState, restoreState } from '../../../src/core/state/state.ts';
+import { dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
 import { cancelJob, configureScheduler, removeJob } from '../../../src/features/jobs/core/commands.ts';
 import { separateCores, tasksOn } from '../../../src/features/jobs/core/cores.ts';
 import { indexOf, jobs } from '../../../src/features/jobs/core/records.ts';

@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import { liveRoots } from '../../../src/core/backup/repair.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { mountsCore } from '../../../src/features/mounts/core.ts';
 import { rolloutCore } from '../../../src/features/rollout/core.ts';
 import { rollBack } from '../../../src/features/rollout/rollback.ts';

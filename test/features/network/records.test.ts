@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import type { MemberStatus } from '../../../src/core/membership/types.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { networkDocument } from '../../../src/cli/commands/task/network-options.ts';
 import { networkCore } from '../../../src/features/network/core/commands.ts';
 import { type ServiceReplica, serviceDirectory } from '../../../src/features/network/core/directory.ts';

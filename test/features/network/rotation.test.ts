@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { buildZone } from '../../../src/features/dns/core.ts';
 import { networkCore } from '../../../src/features/network/core/commands.ts';
 import { serviceDirectory } from '../../../src/features/network/core/directory.ts';

@@ -1,7 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { applyEntry, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { applyEntry } from '../../../src/core/state/state.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
 import { addSchedule } from '../../../src/features/jobs/core/commands.ts';
 import { schedules } from '../../../src/features/jobs/core.ts';

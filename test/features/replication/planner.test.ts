@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import { Planner } from '../../../src/features/replication/service/planner.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it, vi } from 'vitest';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import { describeRestore } from '../../../src/model/restore-report.ts';
 import { replicationProblems, summarizeReplication, taskLosesNothing } from '../../../src/features/replication/text.ts';
 import { FeatureViews } from '../../../src/services/api/feature-views.ts';

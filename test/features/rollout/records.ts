@@ -1,7 +1,8 @@
 import { expect } from 'vitest';
 import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState, dumpState } from '../../../src/core/state/state.ts';
+import { createState, dumpState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { rolloutController } from '../../../src/features/rollout/core/controller.ts';
 import { oneOffCore } from '../../../src/features/compose/core.ts';
 import { rolloutCore } from '../../../src/features/rollout/core.ts';

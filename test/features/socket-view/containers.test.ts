@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import type { MemberStatus } from '../../../src/core/membership/types.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import {
   type Listing,
   listContainers,

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import { VIEW_DIRECTORY } from '../../../src/features/socket-view/model.ts';
 import { Publisher } from '../../../src/features/socket-view/service/publisher.ts';
 import { saveMounts } from '../../../src/features/socket-view/service/readers.ts';

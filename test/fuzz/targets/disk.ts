@@ -9,7 +9,8 @@ import { KEY, LOCAL_PREFIX, PENDING_PREFIX, statePrefix } from '../../../src/ada
 import { decodeVote, encodeVote, NO_HASH, type VoteRecord } from '../../../src/adapters/level/vote-file.ts';
 import { restoredPeer } from '../../../src/agent/restore.ts';
 import { createPeer } from '../../../src/core/peer/peer.ts';
-import { apply, createState, dumpState, restoreState } from '../../../src/core/state/state.ts';
+import { createState, dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import { decodeSnapshot, encodeSnapshot } from '../../../src/driver/snapshot-stream.ts';
 import { resolveConfig } from '../../../src/model/config.ts';
 import { logIndex, monoMs, term, wallMs } from '../../../src/model/ids.ts';

@@ -1,9 +1,11 @@
-import { applyEntry, createState, dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
+import { createState, dumpState, restoreState } from '../../../src/core/state/snapshot.ts';
+import { applyEntry } from '../../../src/core/state/state.ts';
 import { COMMAND_BYTES, decodeCommand, encodeCommand } from '../../../src/model/command-codec.ts';
 import { logIndex } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
 import { decodeGossip, decodeMessage, encodeGossip, encodeMessage } from '../../../src/model/message-schemas.ts';
 import { WIRE_CHANNELS, WIRE_TOPICS } from '../../../src/model/wire.ts';
+import { stateDigest } from '../../core/state/state-digest.ts';
 import {
   committed,
   controlMessages,

@@ -1,6 +1,6 @@
 import { encode } from '@ipld/dag-cbor';
 import type { Peer } from '../../../src/core/peer/peer.ts';
-import { createState } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
 import {
   createBackupCoverage,
   METHOD_COVERAGE,

@@ -22,7 +22,6 @@ import {
   encodeGrant,
   encodeJoinRequest,
 } from '../../../src/adapters/libp2p/join-messages.ts';
-import { encodeChunk } from '../../../src/driver/chunk-frames.ts';
 import { chunkIdOf } from '../../../src/model/chunk-id.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
 import { clusterId, nodeId } from '../../../src/model/ids.ts';
@@ -36,6 +35,7 @@ import {
   FRAME,
   encodeError as streamError,
 } from '../../../src/services/remote/stream-frames.ts';
+import { encodeChunk } from '../../fixtures/chunk-frame.ts';
 import { join } from '../mutate-bytes.ts';
 import { membershipMessages } from '../sample-messages.ts';
 import { FuzzFailure, type FuzzTarget, LIMIT_MS, type Verdict } from '../target.ts';

@@ -1,6 +1,8 @@
 import type { ClientResult } from '../../../src/core/peer/types.ts';
+import { nextGeneration } from '../../../src/core/state/apply-slots.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { apply, createState, nextGeneration } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import type { ClusterState } from '../../../src/core/state/types.ts';
 import { backupCore } from '../../../src/features/backup/core.ts';
 import type { Command, CommandMeta } from '../../../src/model/commands.ts';

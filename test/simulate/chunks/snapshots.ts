@@ -1,13 +1,12 @@
 import { hash } from 'node:crypto';
 import { Sealing } from '../../../src/storage/chunks/sealing.ts';
-import type { ChunkId } from '../../../src/model/backups.ts';
+import type { ChunkId, DataPart } from '../../../src/model/backups.ts';
 import { chunkIdOf } from '../../../src/model/chunk-id.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
 import type { ChunkFiles } from '../../../src/ports/chunks.ts';
 import type {
   Capture,
   CaptureRequest,
-  DataPart,
   DataTrees,
   RepairResult,
   UpdateRequest,

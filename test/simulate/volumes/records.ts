@@ -1,6 +1,8 @@
+import { nextGeneration } from '../../../src/core/state/apply-slots.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { replicatedVolumes, type VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
-import { apply, createState, nextGeneration } from '../../../src/core/state/state.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
 import type { ClusterState, CommandDescriptor } from '../../../src/core/state/types.ts';
 import { replicationCore } from '../../../src/features/replication/core.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';

@@ -1,7 +1,8 @@
 import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
 import type { Coverage, Observation } from '../../../core/backup/missing-writes.ts';
-import { lastHolder, ownerOf } from '../../../core/state/state.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { lastHolder } from '../../../core/state/apply-slots.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { readMessage } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';

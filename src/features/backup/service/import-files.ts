@@ -1,11 +1,17 @@
 import { mkdir } from 'node:fs/promises';
-import { type BackupRecord, dataSetOf, LAYER_PARTS, newestBackup, type TakenBackup } from '../../../model/backups.ts';
+import {
+  type BackupRecord,
+  type DataPart,
+  dataSetOf,
+  LAYER_PARTS,
+  newestBackup,
+  type TakenBackup,
+} from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { volumesOf } from '../../../model/image-volumes.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { holdsSharedVolumes } from '../../../model/shared-volumes.ts';
 import { keepsLayer } from '../../../model/task-spec.ts';
-import type { DataPart } from '../../../ports/data-trees.ts';
 import { requireSaved } from '../../../services/saved-volume.ts';
 import type { BackupContext } from './context.ts';
 

@@ -1,6 +1,6 @@
 import { isSaved, type LocalStamp } from '../../../core/backup/start.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
-import { ownerOf } from '../../../core/state/state.ts';
 import { type DataSetId, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
 import type { AsideData } from '../../../ports/local-data.ts';

@@ -1,7 +1,8 @@
 import { canReuseLocalData, isSameReplica, type LocalStamp } from '../../../core/backup/start.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { nextGeneration } from '../../../core/state/apply-slots.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
-import { nextGeneration, ownerOf } from '../../../core/state/state.ts';
 import {
   backupOf,
   baseOf,

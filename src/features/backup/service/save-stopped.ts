@@ -1,7 +1,8 @@
 import { isDataToHandOver } from '../../../core/backup/hand-over.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { lastHolder } from '../../../core/state/apply-slots.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import { membersOf } from '../../../core/state/groups.ts';
-import { lastHolder, ownerOf } from '../../../core/state/state.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { type DataSetId, newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';

@@ -1,5 +1,5 @@
 import { couldGoOn } from '../../../core/master/what-if.ts';
-import { ownerOf } from '../../../core/state/state.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
 import { type DataSetId, type DataSize, newestBackup } from '../../../model/backups.ts';
 import type { BackupContext } from './context.ts';
 

@@ -1,5 +1,5 @@
 import { isRolledBack, type LocalStamp } from '../../../core/backup/start.ts';
-import { ownerOf } from '../../../core/state/state.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
 import { type DataPart, type DataSetId, newestBackup } from '../../../model/backups.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { BackupContext } from './context.ts';

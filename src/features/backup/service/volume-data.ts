@@ -2,8 +2,8 @@ import { readdir } from 'node:fs/promises';
 import { openLocalData } from '../../../adapters/data-dir/local-data.ts';
 import { canReuseLocalData, isSameReplica, type LocalStamp, withNewestBase } from '../../../core/backup/start.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
-import { ownerOf } from '../../../core/state/state.ts';
 import {
   backupOf,
   baseOf,

@@ -1,4 +1,5 @@
-import type { CheckResult, MachineCheck } from '../../../ports/machine-check.ts';
+import type { CheckResult } from '../../../model/machine-faults.ts';
+import type { MachineCheck } from '../../../ports/machine-check.ts';
 import type { Topology } from '../core/links.ts';
 import type { IptablesState } from './iptables.ts';
 import { isForwardingOff, linkDefect, type ReadText, readText } from './kernel.ts';

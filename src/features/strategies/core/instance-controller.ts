@@ -1,6 +1,6 @@
 import { termsOf } from '../../../core/lease/terms.ts';
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
-import { lastHolder } from '../../../core/state/state.ts';
+import { lastHolder } from '../../../core/state/apply-slots.ts';
 import type { Command, CommandMeta } from '../../../model/commands.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';

@@ -4,10 +4,12 @@ import { type FailoverPlan, planFailover, type Yielded } from '../../../core/mas
 import type { TaskSlot } from '../../../core/master/preemption.ts';
 import type { ControllerContext, ControllerStep } from '../../../core/peer/controllers.ts';
 import type { Placement } from '../../../core/scheduling/types.ts';
+import { nextGeneration } from '../../../core/state/apply-slots.ts';
 import { putTask, withSlot } from '../../../core/state/change.ts';
 import { groupMachine, membersOf } from '../../../core/state/groups.ts';
 import { jobOf } from '../../../core/state/preemption.ts';
-import { apply, dumpState, nextGeneration, restoreState } from '../../../core/state/state.ts';
+import { dumpState, restoreState } from '../../../core/state/snapshot.ts';
+import { apply } from '../../../core/state/state.ts';
 import type { Change, ClusterState, SlotRef } from '../../../core/state/types.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { NodeFacts, ReplicaFact } from '../../../model/facts.ts';
