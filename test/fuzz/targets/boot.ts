@@ -193,7 +193,6 @@ const replicaRecord: FuzzTarget = {
   weight: 4,
   maxBytes: 64 * 1024,
   limitMs: LIMIT_MS,
-  refusal: (error) => error instanceof SyntaxError,
   decode: (bytes) => (parseRecord(textOf(bytes)) === undefined ? 'refused' : 'accepted'),
 };
 
