@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import type { ReconcileEvent } from '../core/reconcile/types.ts';
 import type { NodeId } from '../model/ids.ts';
 import type { MachineCheck } from '../ports/machine-check.ts';
@@ -6,6 +5,7 @@ import type { BeforeEndHook, PreStartHook } from '../ports/replica-hooks.ts';
 import type { StreamServer } from '../ports/transport.ts';
 import type { ApiContext } from './api/context.ts';
 import type { ViewHook } from './api/feature-views.ts';
+import type { Routes } from './api/openapi.ts';
 
 /** A part of the peer RPC. Both return undefined for a method that is not theirs. */
 export interface RpcHandler {
@@ -16,9 +16,9 @@ export interface RpcHandler {
 /** The part of a feature that runs in the agent. Creating it must be cheap: load heavy code on first use. */
 export interface FeatureService extends RpcHandler {
   /** Adds routes below `/v1`. */
-  routes?(app: FastifyInstance, api: ApiContext): void;
+  routes?(app: Routes, api: ApiContext): void;
   /** Adds routes outside `/v1`, and hooks for all routes. */
-  rootRoutes?(app: FastifyInstance, api: ApiContext): void;
+  rootRoutes?(app: Routes, api: ApiContext): void;
   readonly views?: ViewHook;
   /** Called once all routes can answer. */
   onApiReady?(): Promise<void>;

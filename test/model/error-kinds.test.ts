@@ -1,5 +1,4 @@
 import { encode } from '@ipld/dag-cbor';
-import type { FastifyInstance } from 'fastify';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { notListed, throwIfRefused } from '../../src/adapters/libp2p/admission.ts';
 import { decodeError, encodeError } from '../../src/adapters/libp2p/framed-stream.ts';
@@ -9,7 +8,7 @@ import { isReplicationWarning, networkProblemsIn, receivedKind } from '../../src
 import * as frames from '../../src/services/remote/stream-frames.ts';
 import { notStored } from '../../src/storage/blobs/replicate.ts';
 import { ApiClient } from '../../src/client/api-client.ts';
-import { errors } from '../../src/services/api/openapi.ts';
+import { route, type Routes } from '../../src/services/api/openapi.ts';
 import { createApi } from '../../src/services/api/server.ts';
 import { recordsApi } from '../fixtures/records-api.ts';
 
@@ -35,7 +34,7 @@ describe('the kind of an error', () => {
 
   it('survives the HTTP API, with the same code and status', async () => {
     const fail = () => Promise.reject(new TaskOrgError('not_found', 'reworded', { kind: 'is_schedule' }));
-    const routes = (app: FastifyInstance) => void app.get('/fail', { schema: { response: errors } }, fail);
+    const routes = (app: Routes) => void app.get('/fail', route('viewer', 'Fail', {}), fail);
     const app = await createApi((await recordsApi()).ctx, [{ routes }]);
     onTestFinished(() => app.close());
     const client = new ApiClient({ host: await app.listen({ host: '127.0.0.1', port: 0 }) });

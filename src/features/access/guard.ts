@@ -1,12 +1,22 @@
 import type { IncomingMessage, RequestListener } from 'node:http';
-import type { FastifyInstance, FastifyRequest } from 'fastify';
+import type { FastifyContextConfig, FastifyInstance, FastifyRequest } from 'fastify';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { AuditLog } from './audit.ts';
 import { type Credentials, type Principal, unauthorized } from './credentials.ts';
-import { includesRole, LOCAL_USER } from './model.ts';
-import { requiredRole } from './policy.ts';
+import { includesRole, LOCAL_USER, type Role } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
 import { withoutEnvValues } from './redact.ts';
+
+declare module 'fastify' {
+  /** Set by `route` of services/api/openapi.ts. */
+  interface FastifyContextConfig {
+    role?: Role | 'public';
+    audit?: boolean;
+  }
+}
+
+/** A route that declares no role is for admins only. */
+export const requiredRole = (config: FastifyContextConfig | undefined): Role | 'public' => config?.role ?? 'admin';
 
 export const CONTENT_SECURITY_POLICY =
   "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; " +
@@ -60,7 +70,7 @@ export function installGuard(
   const countFailure = createAttemptLimit(() => performance.now());
 
   app.addHook('onRoute', (route) => {
-    const role = route.config?.role ?? requiredRole(String(route.method), route.url);
+    const role = requiredRole(route.config);
     const documented = { 'x-role': role, security: role === 'public' ? [] : [{ token: [] }] };
     route.schema = { ...route.schema, ...documented };
   });
@@ -68,8 +78,8 @@ export function installGuard(
   app.addHook('onRequest', async (request, reply) => {
     if (!networkRequests.has(request.raw)) return;
     checkHostAndOrigin(request, isOwnHost);
-    const { config, url = '' } = request.routeOptions;
-    const needed = request.is404 ? 'viewer' : (config.role ?? requiredRole(request.method, url));
+    const { config } = request.routeOptions;
+    const needed = request.is404 ? 'viewer' : requiredRole(config);
     if (needed === 'public') return;
     const token = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
     if (token === undefined) throw unauthorized('a token is required');
@@ -81,8 +91,7 @@ export function installGuard(
       });
     if (reply.raw.closed) throw new TaskOrgError('aborted', 'the client left');
     networkRequests.set(request.raw, principal);
-    // Reading an export discloses the data keys.
-    const isAudited = config.audit ?? (!['GET', 'HEAD'].includes(request.method) || url === '/v1/export');
+    const isAudited = config.audit ?? !['GET', 'HEAD'].includes(request.method);
     if (isAudited && !request.is404) audit.track(request, reply, principal);
     // Streams end with their token. A DELETE is no stream, and may be revoking that very token.
     if (request.method === 'DELETE') return;

@@ -1,8 +1,8 @@
-import type { FastifyInstance } from 'fastify';
-import { type Static, type TSchema, Type } from 'typebox';
+import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
-import { errors, query } from '../../services/api/openapi.ts';
+import { query, route, type Routes } from '../../services/api/openapi.ts';
+import { itemsOf } from '../../services/api/schemas.ts';
 import type { FeatureContext } from '../context.ts';
 import { auditEntries, oldestFirst } from './core.ts';
 import type { Credentials, Principal } from './credentials.ts';
@@ -22,11 +22,6 @@ import {
 } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
 
-const returns = (schema: TSchema) => ({ 200: schema, ...errors });
-const lists = (item: TSchema) => returns(Type.Object({ items: Type.Array(item) }));
-const changed = returns(Type.Object({ changed: Type.Boolean() }));
-const viewer = { role: 'viewer', audit: false } as const;
-
 const NewToken = Type.Object(
   { name: Name, role: Role, expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 3650 * 86_400_000 })) },
   CLOSED,
@@ -40,28 +35,20 @@ function expectNoSession(principal: Principal): Principal {
   return principal;
 }
 
-export function tokenRoutes(app: FastifyInstance, { clock }: FeatureContext, credentials: Credentials): void {
-  app.get('/api-tokens', { schema: { summary: 'API tokens and sessions', response: lists(ApiTokenView) } }, () => ({
+export function tokenRoutes(app: Routes, { clock }: FeatureContext, credentials: Credentials): void {
+  app.get('/api-tokens', route('admin', 'API tokens and sessions', itemsOf(ApiTokenView)), () => ({
     items: credentials.list(),
   }));
-  app.post<{ Body: Static<typeof NewToken> }>(
-    '/api-tokens',
-    { schema: { summary: 'Create an API token', body: NewToken, response: returns(IssuedToken) } },
-    (request) => {
-      const { name, role, expiresMs } = request.body;
-      const expiresAt = expiresMs === undefined ? null : clock.wall() + expiresMs;
-      return credentials.issue({ name, role, expiresAt }, principalOf(request).name);
-    },
-  );
-  app.delete<{ Params: { name: string } }>(
+  app.post('/api-tokens', route('admin', 'Create an API token', IssuedToken, { body: NewToken }), (request) => {
+    const { name, role, expiresMs } = request.body;
+    const expiresAt = expiresMs === undefined ? null : clock.wall() + expiresMs;
+    return credentials.issue({ name, role, expiresAt }, principalOf(request).name);
+  });
+  app.delete(
     '/api-tokens/:name',
-    {
-      schema: {
-        summary: 'Revoke a token by name or id, or a session by id',
-        params: Type.Object({ name: Name }),
-        response: changed,
-      },
-    },
+    route('admin', 'Revoke a token by name or id, or a session by id', Type.Object({ changed: Type.Boolean() }), {
+      params: Type.Object({ name: Name }),
+    }),
     async ({ params: { name } }) => {
       await credentials.catchUp();
       const token =
@@ -73,18 +60,14 @@ export function tokenRoutes(app: FastifyInstance, { clock }: FeatureContext, cre
   );
 }
 
-export function sessionRoutes(app: FastifyInstance, credentials: Credentials, listeners: Listeners): void {
+export function sessionRoutes(app: Routes, credentials: Credentials, listeners: Listeners): void {
   const countAttempt = createAttemptLimit(() => performance.now());
-  app.post<{ Body: { role?: Role } }>(
+  app.post(
     '/sign-in-links',
-    {
-      config: viewer,
-      schema: {
-        summary: 'Create a single-use sign-in link for this peer, with your role or a lower one',
-        body: Type.Object({ role: Type.Optional(Role) }, CLOSED),
-        response: returns(SignInLink),
-      },
-    },
+    route('viewer', 'Create a single-use sign-in link for this peer, with your role or a lower one', SignInLink, {
+      body: Type.Object({ role: Type.Optional(Role) }, CLOSED),
+      audit: false,
+    }),
     (request) => {
       const issuer = expectNoSession(principalOf(request));
       const { role = issuer.role } = request.body;
@@ -98,13 +81,12 @@ export function sessionRoutes(app: FastifyInstance, credentials: Credentials, li
       return { ...link, url: urls[0], urls };
     },
   );
-  app.post<{ Body: Static<typeof SignIn> }>(
+  app.post(
     '/session',
     {
-      config: { role: 'public' },
+      ...route('public', "Sign in with a link's code or an API token", IssuedToken, { body: SignIn }),
       bodyLimit: 1024,
       onRequest: async (request) => countAttempt(request.ip),
-      schema: { summary: "Sign in with a link's code or an API token", body: SignIn, response: returns(IssuedToken) },
     },
     async ({ body: { code, token } }) => {
       if ((code === undefined) === (token === undefined))
@@ -114,43 +96,33 @@ export function sessionRoutes(app: FastifyInstance, credentials: Credentials, li
       return credentials.openSession(expectNoSession(principal));
     },
   );
-  app.get(
+  app.get('/session', route('viewer', 'Your name and role', Identity), principalOf);
+  app.delete(
     '/session',
-    { config: viewer, schema: { summary: 'Your name and role', response: returns(Identity) } },
-    principalOf,
+    route('viewer', 'Sign out', Type.Object({ changed: Type.Boolean() }), { audit: false }),
+    async (request) => {
+      const session = credentials.active(principalOf(request).id ?? '');
+      if (session?.kind !== 'session') return { changed: false };
+      await credentials.revoke(session);
+      return { changed: true };
+    },
   );
-  app.delete('/session', { config: viewer, schema: { summary: 'Sign out', response: changed } }, async (request) => {
-    const session = credentials.active(principalOf(request).id ?? '');
-    if (session?.kind !== 'session') return { changed: false };
-    await credentials.revoke(session);
-    return { changed: true };
-  });
 }
 
-export function infoRoutes(app: FastifyInstance, ctx: FeatureContext, listeners: Listeners): void {
+export function infoRoutes(app: Routes, ctx: FeatureContext, listeners: Listeners): void {
   app.get(
     '/endpoints',
-    { config: viewer, schema: { summary: 'API addresses of this and connected peers', response: lists(EndpointView) } },
+    route('viewer', 'API addresses of this and connected peers', itemsOf(EndpointView)),
     async () => ({ items: await listEndpoints(ctx, listeners.urls()) }),
   );
+  app.get('/ca', route('viewer', "The cluster's CA certificate", Type.Object({ pem: Type.String() })), async () => ({
+    pem: await (await import('./certificates.ts')).caCertificate(ctx),
+  }));
   app.get(
-    '/ca',
-    {
-      config: viewer,
-      schema: { summary: "The cluster's CA certificate", response: returns(Type.Object({ pem: Type.String() })) },
-    },
-    async () => ({ pem: await (await import('./certificates.ts')).caCertificate(ctx) }),
-  );
-  app.get<{ Querystring: { since?: number } }>(
     '/audit',
-    {
-      config: { role: 'operator' },
-      schema: {
-        summary: 'Who changed what over the network',
-        querystring: query({ since: Type.Optional(Type.Number({ description: 'epoch ms' })) }),
-        response: lists(AuditEntry),
-      },
-    },
+    route('operator', 'Who changed what over the network', itemsOf(AuditEntry), {
+      querystring: query({ since: Type.Optional(Type.Number({ description: 'epoch ms' })) }),
+    }),
     ({ query: { since = 0 } }) => ({
       items: [...auditEntries.all(ctx.driver.peer.state()).values()].filter(({ at }) => at >= since).sort(oldestFirst),
     }),

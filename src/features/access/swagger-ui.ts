@@ -1,7 +1,7 @@
 import { createReadStream } from 'node:fs';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
-import type { FastifyInstance } from 'fastify';
+import { hiddenRoute, type Routes } from '../../services/api/openapi.ts';
 import { CONTENT_SECURITY_POLICY } from './guard.ts';
 
 // Only the files of @fastify/swagger-ui are used: its plugin would be loaded at every start of the agent.
@@ -15,8 +15,8 @@ SwaggerUIBundle({ dom_id: '#api', spec: { ...spec, servers: [{ url: location.ori
 const SCRIPT = 'text/javascript; charset=utf-8';
 const FILES = { 'swagger-ui.css': 'text/css; charset=utf-8', 'swagger-ui-bundle.js': SCRIPT };
 
-export function swaggerUiRoutes(app: FastifyInstance): void {
-  const options = { schema: { hide: true }, config: { role: 'public' } } as const;
+export function swaggerUiRoutes(app: Routes): void {
+  const options = hiddenRoute('public');
   // Swagger UI sets style attributes.
   const policy = `${CONTENT_SECURITY_POLICY}; style-src-attr 'unsafe-inline'`;
   for (const path of ['/docs', '/docs/'])

@@ -1,11 +1,11 @@
-import type { FastifyInstance, FastifyRequest } from 'fastify';
+import type { FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
 import { includesRole } from '../access/model.ts';
 import { principalOf } from '../access/service.ts';
 import {
@@ -41,14 +41,9 @@ function toEntry(image: string): string {
   return entry;
 }
 
-export function allowedImageRoutes(app: FastifyInstance, { driver, self, clock }: ApiContext): void {
-  const response = { 200: AllowedImages, ...errors };
+export function allowedImageRoutes(app: Routes, { driver, self, clock }: ApiContext): void {
   const view = (): AllowedImages => ({ items: allowedImages(driver.peer.state()).map((image) => ({ image })) });
-  app.get(
-    '/code/images',
-    { config: { role: 'viewer' }, schema: { summary: 'The images that submitters may use', response } },
-    view,
-  );
+  app.get('/code/images', route('viewer', 'The images that submitters may use', AllowedImages), view);
 
   // Normalizing may add `:latest`.
   const entry = Type.String({ maxLength: 500, description: 'NAME:TAG, NAME:* for every tag, or NAME@DIGEST' });
@@ -57,14 +52,10 @@ export function allowedImageRoutes(app: FastifyInstance, { driver, self, clock }
     ['allow', 'Let submitters use images'],
     ['disallow', 'Take images off the list for submitters'],
   ] as const)
-    app.post<{ Body: { images: string[] } }>(
-      `/code/images/${verb}`,
-      { config: { role: 'operator' }, schema: { summary, body, response } },
-      async (request) => {
-        const change = { images: request.body.images.map(toEntry), allow: verb === 'allow' };
-        const command = changeAllowedImages.create({ by: self, at: clock.wall() }, change);
-        expectOk(await driver.propose(command), `${verb} images`);
-        return view();
-      },
-    );
+    app.post(`/code/images/${verb}`, route('operator', summary, AllowedImages, { body }), async (request) => {
+      const change = { images: request.body.images.map(toEntry), allow: verb === 'allow' };
+      const command = changeAllowedImages.create({ by: self, at: clock.wall() }, change);
+      expectOk(await driver.propose(command), `${verb} images`);
+      return view();
+    });
 }

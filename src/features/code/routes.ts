@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto';
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
+import type { FastifyReply, FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { bytesOf, errors, query } from '../../services/api/openapi.ts';
+import { bytesOf, query, route, type Routes } from '../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../services/api/streaming.ts';
 import { activeRuns, allRuns, cancelRun, getRun, submitRun } from './core/commands.ts';
 import { CODE_LIMITS, FILE_NAMES, type FileName, MIB, oneOf, type Run, TAR_NAMES } from './model.ts';
@@ -29,7 +29,6 @@ const MIN_BODY_BYTES = 128 * 1024;
 const WAIT_MS = 25_000;
 
 const params = Type.Object({ id: Type.String({ minLength: 1, description: 'id, or a unique start of it' }) });
-const response = { 200: RunView, ...errors };
 
 const busy = (reason: string) =>
   new TaskOrgError('busy', `busy: ${reason}`, { retryable: true, hint: 'try again later' });
@@ -72,16 +71,16 @@ function limitUploads() {
   };
 }
 
-function submitRoute(app: FastifyInstance, api: ApiContext, { worker, files, offers }: CodeParts): void {
+function submitRoute(app: Routes, api: ApiContext, { worker, files, offers }: CodeParts): void {
   const { driver, self, clock } = api;
   // Zips are unpacked one at a time, to bound memory.
   let previous: Promise<unknown> = Promise.resolve();
-  app.post<{ Body: RunRequest }>(
+  app.post(
     '/code',
     {
+      ...route('submitter', 'Compile and run a program', RunView, { body: RunRequest, status: 201 }),
       bodyLimit: BODY_BYTES,
       onRequest: limitUploads(),
-      schema: { summary: 'Compile and run a program', body: RunRequest, response: { 201: RunView, ...errors } },
     },
     async (request, reply) => {
       const { body } = request;
@@ -112,18 +111,14 @@ function downloadName({ spec }: Run, name: FileName): string {
   return `${name}.${TAR_NAMES.some((one) => one === name) ? 'tar' : 'txt'}`;
 }
 
-function downloadRoute(app: FastifyInstance, api: ApiContext, { worker, files }: CodeParts): void {
+function downloadRoute(app: Routes, api: ApiContext, { worker, files }: CodeParts): void {
   const path = Type.Optional(Type.String({ description: 'one file of the tar `cases`, `case-outputs` or `outputs`' }));
-  app.get<{ Params: { id: string; file: FileName }; Querystring: { path?: string } }>(
+  app.get(
     '/code/:id/files/:file',
-    {
-      schema: {
-        summary: 'Download an input or output of a run',
-        params: Type.Object({ ...params.properties, file: oneOf(FILE_NAMES) }),
-        querystring: query({ path }),
-        response: { 200: bytesOf('application/octet-stream', 'the file'), ...errors },
-      },
-    },
+    route('submitter', 'Download an input or output of a run', bytesOf('application/octet-stream', 'the file'), {
+      params: Type.Object({ ...params.properties, file: oneOf(FILE_NAMES) }),
+      querystring: query({ path }),
+    }),
     async ({ params: { id, file: name }, query: { path } }, reply) => {
       const signal = whileWaited(reply);
       if (activeRuns.get(api.driver.peer.state(), id)) await api.driver.readCurrent();
@@ -156,32 +151,25 @@ function downloadRoute(app: FastifyInstance, api: ApiContext, { worker, files }:
   );
 }
 
-export function codeRoutes(app: FastifyInstance, api: ApiContext, parts: CodeParts): void {
+export function codeRoutes(app: Routes, api: ApiContext, parts: CodeParts): void {
   const { driver, self, clock } = api;
   const view = async (id: string) => viewRun(driver.peer.state(), await findRun(api, id));
   submitRoute(app, api, parts);
   downloadRoute(app, api, parts);
   allowedImageRoutes(app, api);
 
-  app.get<{ Querystring: SearchQuery }>(
-    '/code',
-    { schema: { summary: 'Search runs', querystring: SearchQuery, response: { 200: RunPage, ...errors } } },
-    (request) => searchRuns(driver.peer.state(), request.query, clock.wall()),
+  app.get('/code', route('viewer', 'Search runs', RunPage, { querystring: SearchQuery }), (request) =>
+    searchRuns(driver.peer.state(), request.query, clock.wall()),
   );
 
-  app.get(
-    '/code/executors',
-    {
-      schema: { summary: 'The slots of the machines that run code', response: { 200: Executors, ...errors } },
-      config: { role: 'viewer' },
-    },
-    () => viewExecutors(driver.peer.state(), parts.files.isAlive),
+  app.get('/code/executors', route('viewer', 'The slots of the machines that run code', Executors), () =>
+    viewExecutors(driver.peer.state(), parts.files.isAlive),
   );
 
   const wait = Type.Optional(Type.Boolean({ description: 'answer when the run has finished, or after 25 s' }));
-  app.get<{ Params: { id: string }; Querystring: { wait?: boolean } }>(
+  app.get(
     '/code/:id',
-    { schema: { summary: 'Status and result of a run', params, querystring: query({ wait }), response } },
+    route('viewer', 'Status and result of a run', RunView, { params, querystring: query({ wait }) }),
     async (request, reply) => {
       const { id } = await findRun(api, request.params.id);
       if (request.query.wait) await untilFinished(api, id, whileWaited(reply));
@@ -189,13 +177,9 @@ export function codeRoutes(app: FastifyInstance, api: ApiContext, parts: CodePar
     },
   );
 
-  app.post<{ Params: { id: string } }>(
-    '/code/:id/cancel',
-    { schema: { summary: 'Cancel a run', params, response } },
-    async (request) => {
-      const { id } = await findRun(api, request.params.id);
-      expectOk(await driver.propose(cancelRun.create({ by: self, at: clock.wall() }, { id })), `cancel run ${id}`);
-      return view(id);
-    },
-  );
+  app.post('/code/:id/cancel', route('submitter', 'Cancel a run', RunView, { params }), async (request) => {
+    const { id } = await findRun(api, request.params.id);
+    expectOk(await driver.propose(cancelRun.create({ by: self, at: clock.wall() }, { id })), `cancel run ${id}`);
+    return view(id);
+  });
 }

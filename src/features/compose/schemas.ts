@@ -7,7 +7,6 @@ import { STACK_LIMITS, StackName } from './model.ts';
 // Bodies of the stack routes.
 
 export const StackParams = Type.Object({ name: StackName });
-export type OfStack = { Params: Static<typeof StackParams> };
 
 export const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
 const Names = (description: string) => Type.Optional(Type.Array(Str(128), { maxItems: 1000, description }));

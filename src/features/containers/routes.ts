@@ -1,5 +1,5 @@
 import type { Readable } from 'node:stream';
-import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
+import type { FastifyReply } from 'fastify';
 import { Type } from 'typebox';
 import { encodeCbor, readMessage } from '../../model/cbor.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
@@ -8,7 +8,7 @@ import { checker } from '../../model/record-schemas.ts';
 import type { ByteStream } from '../../ports/transport.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { findTaskOrContainer } from '../../services/api/find-task.ts';
-import { bytesOf, errors, query, TaskParam } from '../../services/api/openapi.ts';
+import { bytesOf, query, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { streamOf, TAR_TYPE, whileWaited } from '../../services/api/streaming.ts';
 import {
   type AccessRequest,
@@ -25,76 +25,59 @@ const checkPath = checker(PathView);
 const checkProcesses = checker(ProcessesView);
 const checkWritten = checker(WrittenView);
 
-type Route = { Params: { task: string }; Querystring: { slot?: number; path?: string; asUser?: boolean } };
+type PathRequest = { params: { task: string }; query: { slot?: number; path?: string; asUser?: boolean } };
 
 const slot = Type.Optional(Type.Integer({ minimum: 0 }));
 const AtPath = query({ slot, path: ContainerPath });
-/** Files and command lines can hold secrets, so reading them is treated like `exec`. */
-const config = { role: 'operator', audit: true } as const;
 
-export function containerRoutes(app: FastifyInstance, api: ApiContext): void {
-  const ask = async (action: AccessRequest['action'], request: FastifyRequest<Route>, reply: FastifyReply) => {
+/** Files and command lines can hold secrets, so reading them has the role of `exec`, and is audited. */
+export function containerRoutes(app: Routes, api: ApiContext): void {
+  const ask = async (action: AccessRequest['action'], request: PathRequest, reply: FastifyReply) => {
     const stream = await openAccess(api, action, request, reply);
     await stream.end();
     return stream;
   };
-  app.get<Route>(
+  app.get(
     '/tasks/:task/processes',
-    {
-      config,
-      schema: {
-        summary: 'Processes of a running container',
-        params: TaskParam,
-        querystring: query({ slot }),
-        response: { 200: ProcessesView, ...errors },
-      },
-    },
+    route('operator', 'Processes of a running container', ProcessesView, {
+      params: TaskParam,
+      querystring: query({ slot }),
+      audit: true,
+    }),
     async (request, reply) => await answerOf(await ask('processes', request, reply), checkProcesses),
   );
-  app.get<Route>(
+  app.get(
     '/tasks/:task/files/stat',
-    {
-      config,
-      schema: {
-        summary: 'What is at a path in a running container',
-        params: TaskParam,
-        querystring: AtPath,
-        response: { 200: PathView, ...errors },
-      },
-    },
+    route('operator', 'What is at a path in a running container', PathView, {
+      params: TaskParam,
+      querystring: AtPath,
+      audit: true,
+    }),
     async (request, reply) => await answerOf(await ask('stat', request, reply), checkPath),
   );
-  app.get<Route>(
+  app.get(
     '/tasks/:task/files',
-    {
-      config,
-      schema: {
-        summary: 'Copy files out of a running container',
-        params: TaskParam,
-        querystring: AtPath,
-        response: { 200: bytesOf(TAR_TYPE, 'the last component of the path, and all below it'), ...errors },
-      },
-    },
+    route(
+      'operator',
+      'Copy files out of a running container',
+      bytesOf(TAR_TYPE, 'the last component of the path, and all below it'),
+      { params: TaskParam, querystring: AtPath, audit: true },
+    ),
     async (request, reply) => {
       const archive = await streamOf((await ask('read', request, reply)).source, (bytes) => bytes);
       return await reply.type(TAR_TYPE).send(archive);
     },
   );
-  app.put<Route>(
+  app.put(
     '/tasks/:task/files',
-    {
-      config,
-      schema: {
-        summary: 'Unpack an archive into a directory of a running container',
-        params: TaskParam,
-        querystring: query({
-          ...AtPath.properties,
-          asUser: Type.Optional(Type.Boolean({ description: "give the files to the container's user" })),
-        }),
-        body: bytesOf(TAR_TYPE, 'a tar archive'),
-        response: { 200: WrittenView, ...errors },
-      },
-    },
+    route('operator', 'Unpack an archive into a directory of a running container', WrittenView, {
+      params: TaskParam,
+      querystring: query({
+        ...AtPath.properties,
+        asUser: Type.Optional(Type.Boolean({ description: "give the files to the container's user" })),
+      }),
+      body: bytesOf(TAR_TYPE, 'a tar archive'),
+    }),
     async (request, reply) => {
       if (request.headers['content-type'] !== TAR_TYPE)
         throw new TaskOrgError('invalid_input', `expected a body of ${TAR_TYPE}`);
@@ -115,7 +98,7 @@ export function containerRoutes(app: FastifyInstance, api: ApiContext): void {
 async function openAccess(
   api: ApiContext,
   action: AccessRequest['action'],
-  request: FastifyRequest<Route>,
+  request: PathRequest,
   reply: FastifyReply,
 ): Promise<ByteStream> {
   const { peer } = api.driver;

@@ -1,11 +1,10 @@
 import { randomInt } from 'node:crypto';
 import { isIP } from 'node:net';
 import dnsPacket, { type Answer } from 'dns-packet';
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { type Endpoint, formatEndpoint } from '../../model/endpoint.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
 import { exchange } from './forwarder.ts';
 import { RCODE } from './message.ts';
 import { reverseName } from './model.ts';
@@ -39,19 +38,10 @@ const ResolveView = Type.Object({
 export type ResolveView = Static<typeof ResolveView>;
 
 /** `localServer` starts the DNS server if necessary. */
-export function dnsRoutes(
-  app: FastifyInstance,
-  localServer: () => Promise<{ domain: string; server: Endpoint }>,
-): void {
-  app.get<{ Querystring: Static<typeof ResolveQuery> }>(
+export function dnsRoutes(app: Routes, localServer: () => Promise<{ domain: string; server: Endpoint }>): void {
+  app.get(
     '/resolve',
-    {
-      schema: {
-        summary: "Look a name up in this peer's DNS server",
-        querystring: ResolveQuery,
-        response: { 200: ResolveView, ...errors },
-      },
-    },
+    route('viewer', "Look a name up in this peer's DNS server", ResolveView, { querystring: ResolveQuery }),
     async ({ query }): Promise<ResolveView> => {
       const isAddress = isIP(query.name) !== 0;
       const name = isAddress ? `${reverseName(query.name)}.` : query.name;

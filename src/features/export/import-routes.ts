@@ -1,10 +1,9 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { takeChunks } from '../../storage/transfer/chunk-exchange.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { blocksOf } from '../../ports/images.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
 import { whileWaited, withBody } from '../../services/api/streaming.ts';
 import { SEED_PATTERN } from '../../model/task-spec.ts';
 import type { ForeignChunks } from '../../storage/blobs/open-blobs.ts';
@@ -19,20 +18,16 @@ import { commitRoutes, type SnapshotDeps, stagingRoutes } from './snapshot-route
 export type ExportDeps = SnapshotDeps & Pick<JobFilesService, 'upload'> & Pick<MountService, 'replaceParts'>;
 export type ExportApiContext = ApiContext & ExportDeps;
 
-export function importRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
+export function importRoutes(app: Routes, ctx: ExportApiContext): void {
   seedImportRoute(app, ctx);
   jobInputsImportRoute(app, ctx);
   stagingRoutes(app, ctx);
   commitRoutes(app, ctx);
   app.put(
     '/images',
-    {
-      schema: {
-        summary: "Load an exported image into this machine's engine",
-        body: FramesBody,
-        response: { 200: Type.Object({ image: Type.String() }), ...errors },
-      },
-    },
+    route('operator', "Load an exported image into this machine's engine", Type.Object({ image: Type.String() }), {
+      body: FramesBody,
+    }),
     (request, reply) =>
       withBody(request, FRAMES_TYPE, async (source) => {
         const signal = whileWaited(reply);
@@ -52,17 +47,13 @@ export function importRoutes(app: FastifyInstance, ctx: ExportApiContext): void 
   );
 }
 
-function seedImportRoute(app: FastifyInstance, ctx: ExportApiContext): void {
-  app.put<{ Params: { seed: string } }>(
+function seedImportRoute(app: Routes, ctx: ExportApiContext): void {
+  app.put(
     '/import/seeds/:seed',
-    {
-      schema: {
-        summary: 'Import the project files of one relative bind from an export',
-        params: Type.Object({ seed: Type.String({ pattern: SEED_PATTERN }) }),
-        body: FramesBody,
-        response: { 200: Type.Object({}), ...errors },
-      },
-    },
+    route('admin', 'Import the project files of one relative bind from an export', Type.Object({}), {
+      params: Type.Object({ seed: Type.String({ pattern: SEED_PATTERN }) }),
+      body: FramesBody,
+    }),
     (request, reply) =>
       withBody(request, FRAMES_TYPE, async (source) => {
         const signal = whileWaited(reply);
@@ -77,20 +68,18 @@ function seedImportRoute(app: FastifyInstance, ctx: ExportApiContext): void {
   );
 }
 
-function jobInputsImportRoute(app: FastifyInstance, ctx: ExportApiContext): void {
-  const schema = {
-    summary: 'Import the inputs of a schedule from an export',
-    body: FramesBody,
-    response: { 200: Uploaded, ...errors },
-  };
-  app.put('/import/job-inputs', { schema }, (request, reply) =>
-    withBody(request, FRAMES_TYPE, (source) => {
-      const signal = whileWaited(reply);
-      const inPart = (path: string): string => path.slice(FILES_PART.length + 1);
-      return withSnapshot(ctx, source, signal, (trees, root) =>
-        ctx.upload(packFiles(trees.walk(root, FILES_PART, signal), inPart), signal),
-      );
-    }),
+function jobInputsImportRoute(app: Routes, ctx: ExportApiContext): void {
+  app.put(
+    '/import/job-inputs',
+    route('admin', 'Import the inputs of a schedule from an export', Uploaded, { body: FramesBody }),
+    (request, reply) =>
+      withBody(request, FRAMES_TYPE, (source) => {
+        const signal = whileWaited(reply);
+        const inPart = (path: string): string => path.slice(FILES_PART.length + 1);
+        return withSnapshot(ctx, source, signal, (trees, root) =>
+          ctx.upload(packFiles(trees.walk(root, FILES_PART, signal), inPart), signal),
+        );
+      }),
   );
 }
 

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { importRecord } from '../../core/state/catalog.ts';
 import { decodeCbor } from '../../model/cbor.ts';
@@ -7,7 +6,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
 import type { Transport } from '../../ports/transport.ts';
 import { expectOk } from '../../services/api/context.ts';
-import { bytesOf, errors, NodeParam, query } from '../../services/api/openapi.ts';
+import { bytesOf, NodeParam, query, route, type Routes } from '../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../services/api/streaming.ts';
 import { findNode } from '../../services/api/views.ts';
 import { METHOD_DIRECT, METHOD_GET } from '../../storage/transfer/chunk-exchange.ts';
@@ -30,19 +29,18 @@ const DirectAddress = Type.Object({
 });
 export type DirectAddress = Static<typeof DirectAddress>;
 
-export function exportRoutes(app: FastifyInstance, ctx: ExportApiContext & ViewDeps): void {
+export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): void {
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
 
-  app.post<{ Body: Static<typeof ExportedRecord> }>(
+  app.post(
     '/import/records',
-    {
-      schema: {
-        summary: 'Import one record of an export; an existing one is kept',
-        body: ExportedRecord,
-        response: { 200: Type.Object({ imported: Type.Boolean() }), ...errors },
-      },
-    },
+    route(
+      'admin',
+      'Import one record of an export; an existing one is kept',
+      Type.Object({ imported: Type.Boolean() }),
+      { body: ExportedRecord },
+    ),
     async ({ body: { key, value } }) => {
       const decoded = decodeCbor(Buffer.from(value, 'base64url'), COMMAND_BYTES);
       if (!decoded.ok) throw new TaskOrgError('invalid_input', `value: ${decoded.error}`);
@@ -55,40 +53,34 @@ export function exportRoutes(app: FastifyInstance, ctx: ExportApiContext & ViewD
     },
   );
 
-  app.get<{ Querystring: { task?: string; stack?: string } }>(
+  app.get(
     '/export',
-    {
-      schema: {
-        summary: 'Read the records and data keys for an export (linearizable)',
-        querystring: query({
-          task: Type.Optional(Type.String({ description: 'this task alone' })),
-          stack: Type.Optional(Type.String({ description: 'this stack alone' })),
-        }),
-        response: { 200: ExportView, ...errors },
-      },
-    },
+    route('admin', 'Read the records and data keys for an export (linearizable)', ExportView, {
+      querystring: query({
+        task: Type.Optional(Type.String({ description: 'this task alone' })),
+        stack: Type.Optional(Type.String({ description: 'this stack alone' })),
+      }),
+      // Reading an export discloses the data keys.
+      audit: true,
+    }),
     async (request) => {
       expectOk(await ctx.driver.readCurrent(), 'export');
       return viewExport(ctx, request.query, await ctx.needs());
     },
   );
 
-  app.post<{ Params: { node: string }; Body: { method: string; payload: string } }>(
+  app.post(
     '/nodes/:node/stream',
-    {
-      schema: {
-        summary: "Stream a machine's stored chunks and images",
-        params: NodeParam,
-        body: Type.Object(
-          {
-            method: Type.Union([METHOD_GET, METHOD_DESCRIBE, METHOD_BLOCKS].map((m) => Type.Literal(m))),
-            payload: Type.String({ description: 'base64url' }),
-          },
-          { additionalProperties: false },
-        ),
-        response: { 200: bytesOf(FRAMES_TYPE, 'frames'), ...errors },
-      },
-    },
+    route('admin', "Stream a machine's stored chunks and images", bytesOf(FRAMES_TYPE, 'frames'), {
+      params: NodeParam,
+      body: Type.Object(
+        {
+          method: Type.Union([METHOD_GET, METHOD_DESCRIBE, METHOD_BLOCKS].map((m) => Type.Literal(m))),
+          payload: Type.String({ description: 'base64url' }),
+        },
+        { additionalProperties: false },
+      ),
+    }),
     async ({ params, body }, reply) => {
       const payload = new Uint8Array(Buffer.from(body.payload, 'base64url'));
       const stream = await ctx.openStream(findNode(peer, params.node), body.method, payload, whileWaited(reply));
@@ -97,16 +89,14 @@ export function exportRoutes(app: FastifyInstance, ctx: ExportApiContext & ViewD
     },
   );
 
-  app.post<{ Params: { node: string }; Body: { method: string } }>(
+  app.post(
     '/nodes/:node/direct',
-    {
-      schema: {
-        summary: "Get the address and a temporary key for fetching a machine's chunks or image blocks directly",
-        params: NodeParam,
-        body: Type.Object({ method: Type.Enum([METHOD_DIRECT, METHOD_DIRECT_BLOCKS]) }, CLOSED),
-        response: { 200: DirectAddress, ...errors },
-      },
-    },
+    route(
+      'admin',
+      "Get the address and a temporary key for fetching a machine's chunks or image blocks directly",
+      DirectAddress,
+      { params: NodeParam, body: Type.Object({ method: Type.Enum([METHOD_DIRECT, METHOD_DIRECT_BLOCKS]) }, CLOSED) },
+    ),
     async ({ params, body }) => {
       const node = findNode(peer, params.node);
       const host = ctx.transport.hostOf(node);

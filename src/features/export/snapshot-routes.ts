@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { DEFAULT_COPIES } from '../../core/backup/recovery-estimate.ts';
 import { chunkId, type DataSetId, dataSetOf, newestBackup, type TakenBackup } from '../../model/backups.ts';
@@ -7,7 +6,7 @@ import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { CLOSED, DataSetIdSchema, SlotNumber } from '../../model/record-schemas.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { errors, query, TaskParam } from '../../services/api/openapi.ts';
+import { query, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { untilGone } from '../../services/api/stop-task.ts';
 import { whileWaited, withBody } from '../../services/api/streaming.ts';
 import { findTask } from '../../services/api/views.ts';
@@ -33,10 +32,10 @@ const ChunkIds = Type.Object({ chunks: Type.Array(Type.String(), { maxItems: LIM
 const Root = Type.Object({ root: Type.String({ description: 'from /import/snapshots' }) }, CLOSED);
 
 /** These change no record, so a client can send all data before it changes the cluster. */
-export function stagingRoutes(app: FastifyInstance, ctx: Context): void {
+export function stagingRoutes(app: Routes, ctx: Context): void {
   app.get(
     '/import/space',
-    { schema: { summary: 'Free space for an import on this machine', response: { 200: ImportSpace, ...errors } } },
+    route('admin', 'Free space for an import on this machine', ImportSpace),
     async (_request, reply) => {
       const { availableBytes, usedBytes, freeBytes, ballastBytes } = await ctx.blobs.usage(whileWaited(reply));
       // Without backups, what the store holds is from an earlier attempt, and is not stored twice.
@@ -44,62 +43,54 @@ export function stagingRoutes(app: FastifyInstance, ctx: Context): void {
       return { availableBytes: availableBytes + reusable, freeBytes: Math.max(0, freeBytes - ballastBytes) };
     },
   );
-  app.post<{ Body: Static<typeof ChunkIds> }>(
+  app.post(
     '/import/missing',
-    {
-      schema: {
-        summary: 'Select the chunks of an export that this machine has not received yet',
-        body: ChunkIds,
-        response: { 200: ChunkIds, ...errors },
-      },
-    },
+    route('admin', 'Select the chunks of an export that this machine has not received yet', ChunkIds, {
+      body: ChunkIds,
+    }),
     async (request, reply) => ({
       chunks: await ctx.blobs.foreign.snapshots.missing(request.body.chunks.map(chunkId), whileWaited(reply)),
     }),
   );
   app.put(
     '/import/snapshots',
-    {
-      schema: {
-        summary: 'Store a snapshot out of an export on this machine, for an hour after the last import',
-        body: FramesBody,
-        response: { 200: Staged, ...errors },
-      },
-    },
+    route('admin', 'Store a snapshot out of an export on this machine, for an hour after the last import', Staged, {
+      body: FramesBody,
+    }),
     (request, reply) => withBody(request, FRAMES_TYPE, (source) => receive(ctx, source, whileWaited(reply))),
   );
 }
 
 /** These make a snapshot the newest backup of a data set. */
-export function commitRoutes(app: FastifyInstance, ctx: Context): void {
-  type Slot = { Params: { task: string }; Querystring: { slot: number } };
-  const response = { 200: Sizes, ...errors };
-  const schema = { params: TaskParam, querystring: query({ slot: SlotNumber }), response };
-  app.post<Slot & { Body: Static<typeof Root> }>(
+export function commitRoutes(app: Routes, ctx: Context): void {
+  app.post(
     '/tasks/:task/snapshot',
-    { schema: { ...schema, summary: 'Replace all data of a stopped task by an imported snapshot', body: Root } },
+    route('admin', 'Replace all data of a stopped task by an imported snapshot', Sizes, {
+      params: TaskParam,
+      querystring: query({ slot: SlotNumber }),
+      body: Root,
+    }),
     ({ params, query: { slot }, body }, reply) => {
       const load = async () => ctx.blobs.foreign.snapshots.get(chunkId(body.root));
       return replaceData(ctx, params.task, slot, load, whileWaited(reply));
     },
   );
   const summary = 'Replace all data of a stopped task by a snapshot out of an export, exact in every attribute';
-  app.put<Slot>('/tasks/:task/snapshot', { schema: { ...schema, summary, body: FramesBody } }, (request, reply) =>
-    withBody(request, FRAMES_TYPE, (source) => {
-      const signal = whileWaited(reply);
-      return replaceData(ctx, request.params.task, request.query.slot, () => receive(ctx, source, signal), signal);
-    }),
+  app.put(
+    '/tasks/:task/snapshot',
+    route('admin', summary, Sizes, { params: TaskParam, querystring: query({ slot: SlotNumber }), body: FramesBody }),
+    (request, reply) =>
+      withBody(request, FRAMES_TYPE, (source) => {
+        const signal = whileWaited(reply);
+        return replaceData(ctx, request.params.task, request.query.slot, () => receive(ctx, source, signal), signal);
+      }),
   );
-  app.post<{ Params: { set: DataSetId }; Body: Static<typeof Root> }>(
+  app.post(
     '/import/data-sets/:set',
-    {
-      schema: {
-        summary: 'Keep an imported snapshot as the data that a future task starts with',
-        params: Type.Object({ set: DataSetIdSchema }),
-        body: Root,
-        response,
-      },
-    },
+    route('admin', 'Keep an imported snapshot as the data that a future task starts with', Sizes, {
+      params: Type.Object({ set: DataSetIdSchema }),
+      body: Root,
+    }),
     async ({ params: { set }, body }, reply) => {
       const snapshot = ctx.blobs.foreign.snapshots.get(chunkId(body.root));
       const backup = await replicate(ctx, set, snapshot, DEFAULT_COPIES, whileWaited(reply));

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
@@ -7,7 +6,7 @@ import { normalizeImage } from '../../model/image-reference.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { taskAt } from '../../model/task-update.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { errors, query } from '../../services/api/openapi.ts';
+import { query, route, type Routes } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { whileWaited } from '../../services/api/streaming.ts';
 import { listing, nodeName } from '../../services/api/views.ts';
@@ -36,18 +35,13 @@ export type RemovalView = Static<typeof RemovalView>;
 
 const pinnedTags = (spec: TaskSpec): string[] => currentPins(spec).map((pin) => pinnedReference(spec.image, pin));
 
-export function replicaImageRoute(app: FastifyInstance, api: ApiContext, { list }: ImageOperations): void {
+export function replicaImageRoute(app: Routes, api: ApiContext, { list }: ImageOperations): void {
   const { peer } = api.driver;
-  app.get<{ Querystring: { stack?: string } }>(
+  app.get(
     '/images/replicas',
-    {
-      config: { role: 'viewer' },
-      schema: {
-        summary: 'The version of the image of each replica',
-        querystring: query({ stack: Type.Optional(Type.String({ maxLength: 63, description: 'only of this stack' })) }),
-        response: { 200: listOf(ReplicaImage), ...errors },
-      },
-    },
+    route('viewer', 'The version of the image of each replica', listOf(ReplicaImage), {
+      querystring: query({ stack: Type.Optional(Type.String({ maxLength: 63, description: 'only of this stack' })) }),
+    }),
     async ({ query: { stack } }, reply) => {
       const lists = await list(whileWaited(reply));
       const tasks = [...peer.state().tasks.values()].filter(
@@ -81,23 +75,16 @@ export function replicaImageRoute(app: FastifyInstance, api: ApiContext, { list 
   );
 }
 
-export function removalRoute(
-  app: FastifyInstance,
-  api: ApiContext,
-  { list }: ImageOperations,
-  removal: ImageRemoval,
-): void {
+export function removalRoute(app: Routes, api: ApiContext, { list }: ImageOperations, removal: ImageRemoval): void {
   const { peer } = api.driver;
-  app.post<{ Body: { images: string[] } }>(
+  app.post(
     '/images/remove',
-    {
-      config: { role: 'operator' },
-      schema: {
-        summary: 'Remove images from every machine, unless a task, a revision or a container uses them',
-        body: Type.Object({ images: References }, { additionalProperties: false }),
-        response: { 200: listOf(RemovalView), ...errors },
-      },
-    },
+    route(
+      'operator',
+      'Remove images from every machine, unless a task, a revision or a container uses them',
+      listOf(RemovalView),
+      { body: Type.Object({ images: References }, { additionalProperties: false }) },
+    ),
     async ({ body: { images } }, reply) => {
       if (!clusterSupports(peer.state(), REMOVAL_SINCE))
         throw new TaskOrgError('refused', 'removing images needs this release on every machine', {

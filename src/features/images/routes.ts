@@ -1,8 +1,7 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { findNode, listing, nodeName } from '../../services/api/views.ts';
 import { ImageView, viewImages } from '../../services/api/views-images.ts';
@@ -28,44 +27,37 @@ export interface BringLine {
   readonly percent: number;
 }
 
-export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
+export function imageRoutes(app: Routes, ctx: ImageApiContext): void {
   const { peer } = ctx.driver;
   pullRoute(app, ctx);
 
-  app.get(
-    '/images',
-    { schema: { summary: 'Images of all machines', response: { 200: listOf(ImageView), ...errors } } },
-    async () => {
-      const lists = await ctx.images.list(new AbortController().signal);
-      const specs = [...peer.state().tasks.values()].map(({ spec }) => spec);
-      const items = viewImages(
-        [...lists].map(([node, images]) => [nodeName(peer, node), images]),
-        specs,
-      );
-      return listing(ctx, items);
-    },
-  );
+  app.get('/images', route('viewer', 'Images of all machines', listOf(ImageView)), async () => {
+    const lists = await ctx.images.list(new AbortController().signal);
+    const specs = [...peer.state().tasks.values()].map(({ spec }) => spec);
+    const items = viewImages(
+      [...lists].map(([node, images]) => [nodeName(peer, node), images]),
+      specs,
+    );
+    return listing(ctx, items);
+  });
 
-  app.post<{ Body: { image: string; nodes?: string[] } }>(
+  app.post(
     '/images/bring',
-    {
-      schema: {
-        summary: 'Copy an image between machines; streams progress as JSON lines',
-        body: Type.Object(
-          {
-            image: Type.String({ minLength: 1, maxLength: 512 }),
-            nodes: Type.Optional(
-              Type.Array(Type.String({ maxLength: 128 }), {
-                minItems: 1,
-                maxItems: MAX_NODES,
-                description: 'this machine by default',
-              }),
-            ),
-          },
-          { additionalProperties: false },
-        ),
-      },
-    },
+    route('operator', 'Copy an image between machines; streams progress as JSON lines', null, {
+      body: Type.Object(
+        {
+          image: Type.String({ minLength: 1, maxLength: 512 }),
+          nodes: Type.Optional(
+            Type.Array(Type.String({ maxLength: 128 }), {
+              minItems: 1,
+              maxItems: MAX_NODES,
+              description: 'this machine by default',
+            }),
+          ),
+        },
+        { additionalProperties: false },
+      ),
+    }),
     async (request, reply) => {
       const { image, nodes } = request.body;
       const to = [...new Set(nodes === undefined ? [ctx.self] : nodes.map((node) => findNode(peer, node)))];
@@ -103,24 +95,20 @@ export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
   );
 }
 
-function pullRoute(app: FastifyInstance, ctx: ImageApiContext): void {
+function pullRoute(app: Routes, ctx: ImageApiContext): void {
   const summary = "Pull a tag from its registry and update the machines' tags; streams progress as JSON lines";
-  app.post<{ Body: PullRequest }>(
-    '/images/pull',
-    { config: { role: 'operator' }, schema: { summary, body: PullRequest } },
-    async (request, reply) => {
-      reply.hijack();
-      reply.raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
-      const line = (one: PullLine): void => void reply.raw.write(`${JSON.stringify(one)}\n`);
-      try {
-        const report = (words: string): void => line({ state: 'working', words });
-        line({ state: 'done', ...(await ctx.images.pull(request.body, report, whileWaited(reply))) });
-      } catch (cause) {
-        const { message, hint } = toTaskOrgError(cause);
-        line({ state: 'failed', words: message, ...(hint !== undefined && { hint }) });
-      }
-      reply.raw.end();
-      return reply;
-    },
-  );
+  app.post('/images/pull', route('operator', summary, null, { body: PullRequest }), async (request, reply) => {
+    reply.hijack();
+    reply.raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
+    const line = (one: PullLine): void => void reply.raw.write(`${JSON.stringify(one)}\n`);
+    try {
+      const report = (words: string): void => line({ state: 'working', words });
+      line({ state: 'done', ...(await ctx.images.pull(request.body, report, whileWaited(reply))) });
+    } catch (cause) {
+      const { message, hint } = toTaskOrgError(cause);
+      line({ state: 'failed', words: message, ...(hint !== undefined && { hint }) });
+    }
+    reply.raw.end();
+    return reply;
+  });
 }

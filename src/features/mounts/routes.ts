@@ -1,12 +1,12 @@
 import { mkdir } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { NAME_PATTERN, SEED_PATTERN } from '../../model/task-spec.ts';
-import { bytesOf, errors } from '../../services/api/openapi.ts';
+import { bytesOf, route, type Routes } from '../../services/api/openapi.ts';
+import { itemsOf } from '../../services/api/schemas.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../services/api/streaming.ts';
 import { unpackFiles, whatIsAt } from '../../services/archive/unpack.ts';
 import { commit } from '../../services/commit.ts';
@@ -16,7 +16,7 @@ import { seedPrefix } from './document.ts';
 import { DeployedTask, deployedTasks } from './grouping.ts';
 import { volumesWithData } from './project-data.ts';
 import { SEED_PART } from './seeding.ts';
-import { arrangeVolumes, type Holding, newestOf, partsIn, replaceParts } from './stored-volumes.ts';
+import { arrangeVolumes, newestOf, partsIn, replaceParts } from './stored-volumes.ts';
 
 const MAX_MOUNTS = 2048;
 const Name = Type.String({ pattern: NAME_PATTERN });
@@ -34,52 +34,39 @@ const Wanted = Type.Object(
 const Missing = Type.Object({ seeds: Type.Array(Seed), volumes: Type.Array(Name) });
 export type Missing = Static<typeof Missing>;
 export type ConflictView = Static<typeof Conflicts>;
-const response = { 200: Type.Object({}), ...errors };
 const body = bytesOf(TAR_TYPE, 'a tar archive of one file or directory');
 
-export function projectRoutes(app: FastifyInstance, ctx: MountContext, isCurrent: () => Promise<boolean>): void {
+export function projectRoutes(app: Routes, ctx: MountContext, isCurrent: () => Promise<boolean>): void {
   const expectCurrent = async (): Promise<void> => {
     if (!(await isCurrent())) throw new TaskOrgError('no_quorum', 'no master answers; try again', { retryable: true });
   };
-  app.get<{ Params: Static<typeof Project> }>(
+  app.get(
     '/mounts/projects/:project',
-    {
-      schema: {
-        summary: 'Names of the volumes in which a project has data',
-        params: Project,
-        response: { 200: Type.Object({ items: Type.Array(Type.String()) }), ...errors },
-      },
-    },
+    route('operator', 'Names of the volumes in which a project has data', itemsOf(Type.String()), { params: Project }),
     async ({ params }, reply) => {
       await expectCurrent();
       return { items: await volumesWithData(ctx, params.project, whileWaited(reply)) };
     },
   );
-  app.get<{ Params: Static<typeof Project> }>(
+  app.get(
     '/mounts/projects/:project/tasks',
-    {
-      schema: {
-        summary: "A project's services and the owners of its groups, with their volumes",
-        params: Project,
-        response: { 200: Type.Object({ items: Type.Array(DeployedTask) }), ...errors },
-      },
-    },
+    route('operator', "A project's services and the owners of its groups, with their volumes", itemsOf(DeployedTask), {
+      params: Project,
+    }),
     async ({ params }) => {
       await expectCurrent();
       const tasks = [...ctx.peer.state().tasks.values()].filter(({ spec }) => spec.stack === params.project);
       return { items: deployedTasks(tasks) };
     },
   );
-  app.post<{ Params: Static<typeof Project>; Body: Static<typeof Wanted> }>(
+  app.post(
     '/mounts/projects/:project',
-    {
-      schema: {
-        summary: "Give a project's stored volumes to the tasks that will hold them; returns what the cluster lacks",
-        params: Project,
-        body: Wanted,
-        response: { 200: Missing, ...errors },
-      },
-    },
+    route(
+      'operator',
+      "Give a project's stored volumes to the tasks that will hold them; returns what the cluster lacks",
+      Missing,
+      { params: Project, body: Wanted },
+    ),
     async ({ params, body: { seeds, volumes } }, reply) => {
       await expectCurrent();
       return {
@@ -88,9 +75,9 @@ export function projectRoutes(app: FastifyInstance, ctx: MountContext, isCurrent
       };
     },
   );
-  app.delete<{ Params: Static<typeof Project> }>(
+  app.delete(
     '/mounts/projects/:project',
-    { schema: { summary: "Remove a project's uploaded files that no task uses", params: Project, response } },
+    route('operator', "Remove a project's uploaded files that no task uses", Type.Object({}), { params: Project }),
     async ({ params }) => {
       const meta = { by: ctx.peer.self, at: ctx.clock.wall() };
       await commit(ctx, 'removing project files', removeSeeds.create(meta, { prefix: seedPrefix(params.project) }));
@@ -99,7 +86,7 @@ export function projectRoutes(app: FastifyInstance, ctx: MountContext, isCurrent
   );
   app.get(
     '/mounts/conflicts',
-    { schema: { summary: 'Local edits that were not delivered', response: { 200: Type.Array(Conflicts), ...errors } } },
+    route('viewer', 'Local edits that were not delivered', Type.Array(Conflicts)),
     async () => {
       await isCurrent();
       const state = ctx.peer.state();
@@ -108,10 +95,13 @@ export function projectRoutes(app: FastifyInstance, ctx: MountContext, isCurrent
   );
 }
 
-export function uploadRoutes(app: FastifyInstance, ctx: MountContext): void {
-  app.put<{ Params: { seed: string } }>(
+export function uploadRoutes(app: Routes, ctx: MountContext): void {
+  app.put(
     '/mounts/seeds/:seed',
-    { schema: { summary: 'Upload the files of a relative bind', params: Type.Object({ seed: Seed }), body, response } },
+    route('operator', 'Upload the files of a relative bind', Type.Object({}), {
+      params: Type.Object({ seed: Seed }),
+      body,
+    }),
     (request, reply) =>
       withBody(request, TAR_TYPE, async (source) => {
         const signal = whileWaited(reply);
@@ -126,9 +116,9 @@ export function uploadRoutes(app: FastifyInstance, ctx: MountContext): void {
       }),
   );
   const params = Type.Object({ task: Name, volume: Name });
-  app.put<{ Params: Holding }>(
+  app.put(
     '/mounts/volumes/:task/:volume',
-    { schema: { summary: 'Upload a volume for a task that does not exist yet', params, body, response } },
+    route('operator', 'Upload a volume for a task that does not exist yet', Type.Object({}), { params, body }),
     (request, reply) =>
       withBody(request, TAR_TYPE, async (source) => {
         const signal = whileWaited(reply);

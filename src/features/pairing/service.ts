@@ -1,7 +1,6 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import type { ApiContext } from '../../services/api/context.ts';
-import { errors, NodeParam } from '../../services/api/openapi.ts';
+import { NodeParam, route, type Routes } from '../../services/api/openapi.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { readClusterKey } from './keys.ts';
@@ -29,46 +28,32 @@ export function createPairingService(ctx: FeatureContext): FeatureService {
   };
 }
 
-function pairingRoutes(app: FastifyInstance, ctx: FeatureContext, pairing: () => Pairing): void {
-  app.get(
-    '/pending-nodes',
-    { schema: { summary: 'Search the LAN for machines to admit', response: { 200: PendingNodes, ...errors } } },
-    () => pairing().list(),
+function pairingRoutes(app: Routes, ctx: FeatureContext, pairing: () => Pairing): void {
+  app.get('/pending-nodes', route('viewer', 'Search the LAN for machines to admit', PendingNodes), () =>
+    pairing().list(),
   );
-  app.post<{ Params: { node: string }; Body: { code: string } }>(
+  app.post(
     '/pending-nodes/:node/admit',
-    {
-      schema: {
-        summary: 'Admit a pending machine with its pairing code',
-        params: NodeParam,
-        body: Type.Object({ code: Type.String({ maxLength: 64 }) }, CLOSED),
-        response: { 200: AdmittedNode, ...errors },
-      },
-    },
+    route('admin', 'Admit a pending machine with its pairing code', AdmittedNode, {
+      params: NodeParam,
+      body: Type.Object({ code: Type.String({ maxLength: 64 }) }, CLOSED),
+    }),
     ({ params, body }) => pairing().admit(params.node, body.code),
   );
-  app.get(
-    '/pairing',
-    { schema: { summary: "This machine's pairing code", response: { 200: PairingView, ...errors } } },
-    () => pairing().view(),
-  );
-  app.post<{ Body: { force?: boolean; dryRun?: boolean } }>(
+  app.get('/pairing', route('admin', "This machine's pairing code", PairingView), () => pairing().view());
+  app.post(
     '/leave',
-    {
-      schema: {
-        summary: 'Remove this machine from its cluster and stop its peer',
-        body: Type.Object(
-          {
-            force: Type.Optional(
-              Type.Boolean({ description: 'Even if it runs tasks or has the only copy of a backup.' }),
-            ),
-            dryRun: Type.Optional(Type.Boolean({ description: 'Only check that the others keep a majority.' })),
-          },
-          CLOSED,
-        ),
-        response: { 200: AdmittedNode, ...errors },
-      },
-    },
+    route('admin', 'Remove this machine from its cluster and stop its peer', AdmittedNode, {
+      body: Type.Object(
+        {
+          force: Type.Optional(
+            Type.Boolean({ description: 'Even if it runs tasks or has the only copy of a backup.' }),
+          ),
+          dryRun: Type.Optional(Type.Boolean({ description: 'Only check that the others keep a majority.' })),
+        },
+        CLOSED,
+      ),
+    }),
     async ({ body }) => {
       if (body.dryRun) checkLeave(ctx);
       else await leave(ctx, body.force === true);

@@ -1,10 +1,9 @@
-import type { FastifyInstance } from 'fastify';
 import { definitionVersion, EDITED_MEANWHILE } from '../../core/state/definition-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { socketWarnings } from '../../model/task-socket-view.ts';
 import { type ApiContext, commitAndApply, expectOk } from '../../services/api/context.ts';
-import { errors, TaskParam } from '../../services/api/openapi.ts';
+import { route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { findTask } from '../../services/api/views.ts';
 import { hiddenVolumeWarnings } from '../../services/api/volume-warnings.ts';
 import { Definition, EditRequest, EditView } from './schemas.ts';
@@ -46,32 +45,23 @@ async function editTask(api: ApiContext, name: string, { text, version, dryRun }
   };
 }
 
-export function definitionRoutes(app: FastifyInstance, api: ApiContext): void {
+export function definitionRoutes(app: Routes, api: ApiContext): void {
   // The text has the environment's values, which viewers may not see.
-  const config = { role: 'operator' } as const;
-  app.get<{ Params: { task: string } }>(
+  app.get(
     '/tasks/:task/definition',
-    {
-      config,
-      schema: { summary: 'A task as YAML to edit', params: TaskParam, response: { 200: Definition, ...errors } },
-    },
+    route('operator', 'A task as YAML to edit', Definition, { params: TaskParam }),
     async ({ params }): Promise<Definition> => {
       const task = await findEditable(api, params.task);
       const { definitionText } = await import('./document.ts');
       return { text: await definitionText(api, [task.spec]), version: definitionVersion([task]) };
     },
   );
-  app.put<{ Params: { task: string }; Body: EditRequest }>(
+  app.put(
     '/tasks/:task/definition',
-    {
-      config,
-      schema: {
-        summary: 'Apply an edited definition, unless the task has changed since it was read',
-        params: TaskParam,
-        body: EditRequest,
-        response: { 200: EditView, ...errors },
-      },
-    },
+    route('operator', 'Apply an edited definition, unless the task has changed since it was read', EditView, {
+      params: TaskParam,
+      body: EditRequest,
+    }),
     ({ params, body }) => editTask(api, params.task, body),
   );
 }

@@ -1,10 +1,9 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { SECRET_KINDS, type SecretKind, SecretName } from '../../model/task-secrets.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { listing } from '../../services/api/views.ts';
 import { encrypt, fingerprint } from './cipher.ts';
@@ -67,36 +66,29 @@ export async function storeSecret(
   return { name, changed };
 }
 
-export function secretRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function secretRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
-  const response = { 200: Changed, ...errors };
   for (const kind of SECRET_KINDS) {
-    app.get(
+    app.get(`/${kind}s`, route('viewer', `List ${kind}s, without their values`, listOf(SecretView)), () => {
+      const users = usersOf(peer.state(), kind);
+      const items = [...SECRET_TABLES[kind].all(peer.state()).values()]
+        .map(
+          ({ sealed: _sealed, versionOf: _versionOf, ...shown }): SecretView => ({
+            ...shown,
+            tasks: [...(users.get(shown.name) ?? [])].sort(),
+          }),
+        )
+        .sort((a, b) => (a.name < b.name ? -1 : 1));
+      return listing(ctx, items);
+    });
+    app.post(
       `/${kind}s`,
-      { schema: { summary: `List ${kind}s, without their values`, response: { 200: listOf(SecretView), ...errors } } },
-      () => {
-        const users = usersOf(peer.state(), kind);
-        const items = [...SECRET_TABLES[kind].all(peer.state()).values()]
-          .map(
-            ({ sealed: _sealed, versionOf: _versionOf, ...shown }): SecretView => ({
-              ...shown,
-              tasks: [...(users.get(shown.name) ?? [])].sort(),
-            }),
-          )
-          .sort((a, b) => (a.name < b.name ? -1 : 1));
-        return listing(ctx, items);
-      },
-    );
-    app.post<{ Body: Static<typeof CreateBody> }>(
-      `/${kind}s`,
-      { schema: { summary: `Create a ${kind}; the same value again has no effect`, body: CreateBody, response } },
+      route('operator', `Create a ${kind}; the same value again has no effect`, Changed, { body: CreateBody }),
       ({ body }) => storeSecret(ctx, kind, body),
     );
-    app.delete<{ Params: { name: string } }>(
+    app.delete(
       `/${kind}s/:name`,
-      {
-        schema: { summary: `Remove a ${kind} that no task uses`, params: Type.Object({ name: SecretName }), response },
-      },
+      route('operator', `Remove a ${kind} that no task uses`, Changed, { params: Type.Object({ name: SecretName }) }),
       async ({ params: { name } }) => {
         if (SECRET_TABLES[kind].get(peer.state(), name) === undefined)
           throw new TaskOrgError('not_found', `there is no ${kind} ${name}`, { hint: `task-org ${kind} ls` });

@@ -1,11 +1,10 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { pollUntil } from '../../driver/retry.ts';
 import { encodeCbor, readMessage } from '../../model/cbor.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { checker, Whole } from '../../model/record-schemas.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
 import { isThere } from '../../services/api/task-data.ts';
 import { nodeName } from '../../services/api/views.ts';
 import type { FeatureContext } from '../context.ts';
@@ -36,12 +35,12 @@ export class PortCheck {
     return this.#answer(readMessage(payload, checker(Question), METHOD).index).then(encodeCbor);
   }
 
-  routes(app: FastifyInstance): void {
-    const schema = {
-      summary: 'Ask every machine for the ingress ports that it cannot open',
-      response: { 200: IngressCheck, ...errors },
-    };
-    app.get('/network/ports', { config: { role: 'viewer' }, schema }, () => this.#askAll());
+  routes(app: Routes): void {
+    app.get(
+      '/network/ports',
+      route('viewer', 'Ask every machine for the ingress ports that it cannot open', IngressCheck),
+      () => this.#askAll(),
+    );
   }
 
   async #askAll(): Promise<IngressCheck> {

@@ -1,9 +1,9 @@
-import type { FastifyInstance } from 'fastify';
-import { Type } from 'typebox';
+import type { FastifyReply } from 'fastify';
+import { type TObject, Type } from 'typebox';
 import { toCsv } from '../../model/csv.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
 import { findNode, findTask, nodeName } from '../../services/api/views.ts';
 import { resolutionFor } from './core.ts';
 import type { TelemetryExchange } from './exchange.ts';
@@ -48,27 +48,39 @@ function select({ driver: { peer }, clock }: ApiContext, table: Table, query: Te
   return { selection, lookupError };
 }
 
-export function telemetryRoutes(app: FastifyInstance, api: ApiContext, exchange: TelemetryExchange): void {
+/** An answer that is a page of rows, as JSON or CSV. */
+export const tableOf = (row: TObject) => ({
+  description: 'rows',
+  content: { 'application/json': { schema: pageOf(row) }, 'text/csv': { schema: Type.String() } },
+});
+
+export const sendCsv = (
+  reply: FastifyReply,
+  row: TObject,
+  items: Record<string, unknown>[],
+  truncated: boolean,
+): FastifyReply =>
+  reply
+    .type('text/csv; charset=utf-8')
+    .header('x-truncated', String(truncated))
+    .send(toCsv(Object.keys(row.properties), items));
+
+export function telemetryRoutes(app: Routes, api: ApiContext, exchange: TelemetryExchange): void {
   for (const table of ['sys_info', 'proc_info'] as const) {
-    const content = { 'application/json': { schema: pageOf(TABLES[table]) }, 'text/csv': { schema: Type.String() } };
-    const schema = {
-      summary: `Resource usage of ${table === 'sys_info' ? 'machines' : 'replicas'} over time`,
-      querystring: TelemetryQuery,
-      response: { 200: { description: 'rows', content }, ...errors },
-    };
-    app.get<{ Querystring: TelemetryQuery }>(
+    app.get(
       `/telemetry/${table}`,
-      { config: { role: 'viewer' }, schema },
+      route(
+        'viewer',
+        `Resource usage of ${table === 'sys_info' ? 'machines' : 'replicas'} over time`,
+        tableOf(TABLES[table]),
+        { querystring: TelemetryQuery },
+      ),
       async ({ query }, reply) => {
         const { selection, lookupError } = select(api, table, query);
         const { samples, truncated, unreachable } = await exchange.query(selection);
         if (samples.length === 0 && lookupError) throw lookupError;
         const items = samples.toReversed().flatMap(viewRows);
-        if (query.format === 'csv')
-          return reply
-            .type('text/csv; charset=utf-8')
-            .header('x-truncated', String(truncated))
-            .send(toCsv(Object.keys(TABLES[table].properties), items));
+        if (query.format === 'csv') return sendCsv(reply, TABLES[table], items, truncated);
         const names = unreachable
           .filter((id) => id === (selection.node ?? id))
           .map((id) => nodeName(api.driver.peer, id));

@@ -8,7 +8,7 @@ import { telemetryRoutes } from './routes.ts';
 import { Sampler } from './sampler.ts';
 import { TelemetryStore } from './store.ts';
 
-export { viewRows } from './routes.ts';
+export { sendCsv, tableOf, viewRows } from './routes.ts';
 
 const FLUSH_MS = 30_000;
 

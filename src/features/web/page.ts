@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { extname, join } from 'node:path';
-import type { FastifyInstance } from 'fastify';
 import { TaskOrgError } from '../../model/errors.ts';
+import { hiddenRoute, type Routes } from '../../services/api/openapi.ts';
 
 const TYPES: Readonly<Record<string, string>> = {
   '.js': 'text/javascript; charset=utf-8',
@@ -15,11 +15,11 @@ const policy = (nonce: string): string =>
   `default-src 'none'; script-src 'self'; style-src 'self' 'nonce-${nonce}'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`;
 
 /** Serves the built page, which holds no data and needs no sign-in. */
-export function registerPage(app: FastifyInstance, dir = join(import.meta.dirname, 'web')): void {
+export function registerPage(app: Routes, dir = join(import.meta.dirname, 'web')): void {
   const notFound = (): never => {
     throw new TaskOrgError('not_found', 'the page has no such file', { hint: 'reload the page' });
   };
-  const options = { config: { role: 'public' }, schema: { hide: true } } as const;
+  const options = hiddenRoute('public');
   app.get('/', options, async (_request, reply) => {
     const html = await readFile(join(dir, 'index.html'), 'utf8').catch(notFound);
     const nonce = randomBytes(16).toString('base64');

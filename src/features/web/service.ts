@@ -1,7 +1,7 @@
 import { PassThrough } from 'node:stream';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { bytesOf, errors } from '../../services/api/openapi.ts';
+import { bytesOf, route } from '../../services/api/openapi.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import { MemberHistory, type OwnersOf } from './member-history.ts';
 import { registerPage } from './page.ts';
@@ -9,10 +9,6 @@ import { terminalRoutes } from './terminals.ts';
 import { ClusterWatch } from './watch.ts';
 
 const NDJSON = 'application/x-ndjson';
-const schema = {
-  summary: 'Follow machines, tasks and the latest failover',
-  response: { 200: bytesOf(NDJSON, 'One update a line: first all tasks, then those that changed.'), ...errors },
-};
 
 /** The page, and the routes that it needs besides the ordinary API. */
 export function createWebService(ownersOf: OwnersOf): FeatureService {
@@ -30,14 +26,25 @@ export function createWebService(ownersOf: OwnersOf): FeatureService {
     rootRoutes: (app) => registerPage(app),
     routes(app, api) {
       terminalRoutes(app, api);
-      app.get('/watch', { config: { role: 'viewer' }, schema, exposeHeadRoute: false }, (_request, reply) => {
-        watch ??= new ClusterWatch(api, historyOf(api));
-        if (watch.isFull)
-          throw new TaskOrgError('busy', 'too many pages are open on this peer', { hint: 'use another peer' });
-        const stream = new PassThrough();
-        watch.add(stream);
-        return reply.type(NDJSON).send(stream);
-      });
+      app.get(
+        '/watch',
+        {
+          ...route(
+            'viewer',
+            'Follow machines, tasks and the latest failover',
+            bytesOf(NDJSON, 'One update a line: first all tasks, then those that changed.'),
+          ),
+          exposeHeadRoute: false,
+        },
+        (_request, reply) => {
+          watch ??= new ClusterWatch(api, historyOf(api));
+          if (watch.isFull)
+            throw new TaskOrgError('busy', 'too many pages are open on this peer', { hint: 'use another peer' });
+          const stream = new PassThrough();
+          watch.add(stream);
+          return reply.type(NDJSON).send(stream);
+        },
+      );
     },
     stop() {
       unsubscribe?.();

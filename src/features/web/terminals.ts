@@ -1,10 +1,9 @@
 import { randomUUID } from 'node:crypto';
 import { PassThrough, Readable } from 'node:stream';
-import type { FastifyInstance } from 'fastify';
-import { type Static, Type } from 'typebox';
+import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { bytesOf, errors, TaskParam } from '../../services/api/openapi.ts';
+import { bytesOf, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { FRAMES_TYPE } from '../../services/api/routes-replicas.ts';
 import { whileWaited } from '../../services/api/streaming.ts';
 import { findTask } from '../../services/api/views.ts';
@@ -27,29 +26,16 @@ const Open = Type.Object(
 );
 const Input = Type.Object({ text: Type.Optional(Type.String()), size: Type.Optional(Size) }, CLOSED);
 
-const SCHEMAS = {
-  open: {
-    summary: 'Open a terminal in a replica; closing the response ends it',
-    params: TaskParam,
-    body: Open,
-    response: {
-      200: bytesOf(FRAMES_TYPE, 'Frames, as for exec. The Location header names the route for input.'),
-      ...errors,
-    },
-  },
-  input: {
-    summary: 'Type into a terminal, or resize it',
-    params: Type.Object({ id: Type.String() }),
-    body: Input,
-    response: { 200: Type.Object({}), ...errors },
-  },
-};
-
-export function terminalRoutes(app: FastifyInstance, api: ApiContext): void {
+export function terminalRoutes(app: Routes, api: ApiContext): void {
   const inputs = new Map<string, PassThrough>();
-  app.post<{ Params: { task: string }; Body: Static<typeof Open> }>(
+  app.post(
     '/tasks/:task/terminal',
-    { config: { role: 'operator' }, schema: SCHEMAS.open },
+    route(
+      'operator',
+      'Open a terminal in a replica; closing the response ends it',
+      bytesOf(FRAMES_TYPE, 'Frames, as for exec. The Location header names the route for input.'),
+      { params: TaskParam, body: Open },
+    ),
     ({ params, body: { slot, command, size } }, reply) => {
       const task = findTask(api.driver.peer, params.task);
       api.remote.expectReplica(task, slot);
@@ -79,9 +65,13 @@ export function terminalRoutes(app: FastifyInstance, api: ApiContext): void {
         .send(Readable.from(output(), { objectMode: false }));
     },
   );
-  app.post<{ Params: { id: string }; Body: Static<typeof Input> }>(
+  app.post(
     '/terminals/:id',
-    { config: { role: 'operator', audit: false }, schema: SCHEMAS.input },
+    route('operator', 'Type into a terminal, or resize it', Type.Object({}), {
+      params: Type.Object({ id: Type.String() }),
+      body: Input,
+      audit: false,
+    }),
     ({ params, body }) => {
       const input = inputs.get(params.id);
       if (!input) throw new TaskOrgError('not_found', 'the terminal is closed');

@@ -1,18 +1,16 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
+import { itemsOf } from '../../services/api/schemas.ts';
 import { Name } from '../access/model.ts';
 import { addWebhook, removeWebhook, webhooks } from './core.ts';
 import { eventsOf, FIRST_ALERT_TYPES, NewWebhook, type Webhook, WebhookView } from './model.ts';
 import { sealTarget, sendAlert } from './send.ts';
 
-type Named = { Params: { name: string } };
 const params = Type.Object({ name: Name });
-const response = { 200: WebhookView, ...errors };
 
-export function webhookRoutes(app: FastifyInstance, api: ApiContext): void {
+export function webhookRoutes(app: Routes, api: ApiContext): void {
   const { driver } = api;
   const meta = () => ({ by: api.self, at: api.clock.wall() });
   const find = async (name: string): Promise<Webhook> => {
@@ -22,49 +20,41 @@ export function webhookRoutes(app: FastifyInstance, api: ApiContext): void {
     return hook;
   };
 
-  app.get(
-    '/webhooks',
-    { schema: { summary: 'Webhooks', response: { 200: Type.Object({ items: Type.Array(WebhookView) }), ...errors } } },
-    () => ({
-      items: [...webhooks.all(driver.peer.state()).values()]
-        .map((hook) => ({ ...hook, events: eventsOf(hook) }))
-        .sort((a, b) => a.name.localeCompare(b.name)),
-    }),
-  );
-  app.post<{ Body: NewWebhook }>(
-    '/webhooks',
-    { schema: { summary: 'Send alerts to a URL', body: NewWebhook, response } },
-    async ({ body }) => {
-      const { name, format, events = [...FIRST_ALERT_TYPES] } = body;
-      const url = URL.parse(body.url);
-      if (url?.protocol !== 'http:' && url?.protocol !== 'https:')
-        throw new TaskOrgError('invalid_input', 'url: expected an http:// or https:// URL');
-      if (format === 'ntfy' && !/\/[\w-]{1,64}$/.test(url.pathname))
-        throw new TaskOrgError('invalid_input', 'url: expected the URL of a topic, such as https://ntfy.sh/TOPIC');
-      const hook = {
-        name,
-        events,
-        ...(format && { format }),
-        origin: url.origin,
-        sealed: sealTarget(api, body),
-        sinceIndex: driver.peer.state().applied,
-      };
-      expectOk(await driver.propose(addWebhook.create(meta(), hook)), `webhook ${name}`);
-      return hook;
-    },
-  );
-  app.delete<Named>(
+  app.get('/webhooks', route('admin', 'Webhooks', itemsOf(WebhookView)), () => ({
+    items: [...webhooks.all(driver.peer.state()).values()]
+      .map((hook) => ({ ...hook, events: eventsOf(hook) }))
+      .sort((a, b) => a.name.localeCompare(b.name)),
+  }));
+  app.post('/webhooks', route('admin', 'Send alerts to a URL', WebhookView, { body: NewWebhook }), async ({ body }) => {
+    const { name, format, events = [...FIRST_ALERT_TYPES] } = body;
+    const url = URL.parse(body.url);
+    if (url?.protocol !== 'http:' && url?.protocol !== 'https:')
+      throw new TaskOrgError('invalid_input', 'url: expected an http:// or https:// URL');
+    if (format === 'ntfy' && !/\/[\w-]{1,64}$/.test(url.pathname))
+      throw new TaskOrgError('invalid_input', 'url: expected the URL of a topic, such as https://ntfy.sh/TOPIC');
+    const hook = {
+      name,
+      events,
+      ...(format && { format }),
+      origin: url.origin,
+      sealed: sealTarget(api, body),
+      sinceIndex: driver.peer.state().applied,
+    };
+    expectOk(await driver.propose(addWebhook.create(meta(), hook)), `webhook ${name}`);
+    return hook;
+  });
+  app.delete(
     '/webhooks/:name',
-    { schema: { summary: 'Remove a webhook', params, response } },
+    route('admin', 'Remove a webhook', WebhookView, { params }),
     async ({ params: { name } }) => {
       const hook = await find(name);
       expectOk(await driver.propose(removeWebhook.create(meta(), { name })), `webhook ${name}`);
       return hook;
     },
   );
-  app.post<Named>(
+  app.post(
     '/webhooks/:name/test',
-    { schema: { summary: 'Send a test alert from this peer', params, response } },
+    route('admin', 'Send a test alert from this peer', WebhookView, { params }),
     async ({ params: { name } }) => {
       const hook = await find(name);
       await sendAlert(

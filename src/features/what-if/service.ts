@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { SiteWhatIfView } from '../../model/offsite-views.ts';
-import { errors, NodeParam } from '../../services/api/openapi.ts';
+import { NodeParam, route } from '../../services/api/openapi.ts';
 import { WhatIfView } from '../../services/api/schemas-data.ts';
 import { whatIfView } from '../../services/api/task-data.ts';
 import { findNode, nodeName } from '../../services/api/views.ts';
@@ -14,24 +14,17 @@ export const createWhatIfService = (): FeatureService => ({
     const { peer } = driver;
     app.get(
       '/cluster/what-if',
-      {
-        config: { role: 'viewer' },
-        schema: {
-          summary: 'What the off-site targets would bring back if every machine were lost now',
-          response: { 200: SiteWhatIfView, ...errors },
-        },
-      },
+      route('viewer', 'What the off-site targets would bring back if every machine were lost now', SiteWhatIfView),
       async () => (await import('./core.ts')).whatIfSite(peer.state(), clock.wall()),
     );
-    app.get<{ Params: { node: string } }>(
+    app.get(
       '/nodes/:node/what-if',
-      {
-        schema: {
-          summary: 'What would be lost if this machine died now: the placement that would follow, without doing it',
-          params: NodeParam,
-          response: { 200: WhatIfView, ...errors },
-        },
-      },
+      route(
+        'viewer',
+        'What would be lost if this machine died now: the placement that would follow, without doing it',
+        WhatIfView,
+        { params: NodeParam },
+      ),
       async (request) => {
         const node = findNode(peer, request.params.node);
         const { whatIfPlanned } = await import('./core.ts');

@@ -1,5 +1,7 @@
+import type { IncomingMessage, ServerResponse } from 'node:http';
 import fastJson from 'fast-json-stringify';
-import { type TSchema, Type } from 'typebox';
+import type { FastifyBaseLogger, FastifyInstance, FastifyTypeProvider, RawServerDefault } from 'fastify';
+import { type Static, type TSchema, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import { TaskDocument } from '../../model/task-document-schema.ts';
 import { ErrorView } from './schemas.ts';
@@ -26,7 +28,7 @@ export const TAGS = {
 export const tagsOf = (url: string): string[] =>
   Object.entries(TAGS).flatMap(([tag, segments]) => (segments.includes(url.split('/')[2] ?? '') ? tag : []));
 
-export const errors = { '4xx': ErrorView, '5xx': ErrorView };
+const ERRORS = { '4xx': ErrorView, '5xx': ErrorView };
 export const TaskParam = Type.Object({
   task: Type.String({ description: 'name, id, or a unique start or end of the id (6 characters or more)' }),
 });
@@ -37,11 +39,48 @@ export const NodeParam = Type.Object({
 export const query = <P extends Parameters<typeof Type.Object>[0]>(properties: P) =>
   Type.Object(properties, { additionalProperties: false });
 
-/** A route's options. `role`: the least that may call it. `request`: the schemas of its `params`, `querystring` and `body`. */
-export const route = <const R extends string>(role: R, summary: string, answer: object, request: object = {}) => ({
-  config: { role },
-  schema: { summary, ...request, response: { 200: answer, ...errors } },
-});
+interface TypesFromSchemas extends FastifyTypeProvider {
+  readonly validator: this['schema'] extends TSchema ? Static<this['schema']> : unknown;
+}
+
+/** Where routes are added. A handler's `params`, `query` and `body` have the types of its route's schemas. */
+export type Routes = FastifyInstance<
+  RawServerDefault,
+  IncomingMessage,
+  ServerResponse,
+  FastifyBaseLogger,
+  TypesFromSchemas
+>;
+
+interface RouteDetails {
+  readonly params?: TSchema;
+  readonly querystring?: TSchema;
+  readonly body?: TSchema;
+  readonly description?: string;
+  /** Default: every method but GET and HEAD is audited. */
+  readonly audit?: boolean;
+  /** Of the answer; 200 by default. */
+  readonly status?: number;
+  /** Schemas of failures by status, in place of the usual ones. */
+  readonly errors?: object;
+}
+
+/** A route's options. `role`: the least that may call it over the network. `answer`: null if the handler writes it by itself. */
+export function route<const Role extends string, Details extends RouteDetails>(
+  role: Role,
+  summary: string,
+  answer: object | null,
+  details: Details = {} as Details,
+) {
+  const { audit, status = 200, errors = ERRORS, ...request } = details;
+  return {
+    config: { role, ...(audit !== undefined && { audit }) },
+    schema: { summary, ...request, ...(answer && { response: { [status]: answer, ...errors } }) },
+  };
+}
+
+/** The options of a route that the OpenAPI document leaves out. */
+export const hiddenRoute = <const Role extends string>(role: Role) => ({ config: { role }, schema: { hide: true } });
 
 /** A body or answer that is a stream of bytes. */
 export const bytesOf = (contentType: string, description: string) => ({

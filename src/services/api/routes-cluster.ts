@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { shrinksVoters } from '../../core/consensus/voters.ts';
 import { upgradeBlockers } from '../../core/peer/version-gate.ts';
@@ -9,10 +8,10 @@ import type { NodeId } from '../../model/ids.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { replicatesByDefault } from './default-replication.ts';
-import { errors, NodeParam, query } from './openapi.ts';
+import { NodeParam, query, route, type Routes } from './openapi.ts';
 import { hasMajorityWithout, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
 import { recoveryRoutes } from './routes-recovery.ts';
-import { ChangeView, ClusterView, EventView, listOf, NodeView, SettingView, TokenView } from './schemas.ts';
+import { ChangeView, ClusterView, EventView, itemsOf, listOf, NodeView, SettingView, TokenView } from './schemas.ts';
 import {
   findNode,
   listing,
@@ -27,17 +26,17 @@ import {
   viewUnaccounted,
 } from './views.ts';
 
-export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function clusterRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
 
   app.get(
     '/version',
-    {
-      schema: {
-        summary: 'Version and identity',
-        response: { 200: Type.Object({ version: Type.String(), node: Type.String(), clusterId: Type.String() }) },
-      },
-    },
+    route(
+      'viewer',
+      'Version and identity',
+      Type.Object({ version: Type.String(), node: Type.String(), clusterId: Type.String() }),
+      { errors: {} },
+    ),
     () => ({
       version: ctx.version,
       node: ctx.self,
@@ -45,63 +44,59 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
     }),
   );
 
-  app.get(
-    '/cluster',
-    { schema: { summary: 'Master, term, quorum, peers and who sees them', response: { 200: ClusterView, ...errors } } },
-    async () => {
-      const state = peer.state();
-      const views = await ctx.viewsOfPeers();
-      const view = peer.consensus();
-      const leader = peer.leader();
-      const isOnline = (id: NodeId): boolean => id === ctx.self || peer.members().get(id)?.status === 'alive';
-      const seenBy = (id: NodeId): string[] =>
-        [...views].filter(([from, seen]) => from !== id && seen[id] === 'alive').map(([from]) => nodeName(peer, from));
-      return {
-        clusterId: ctx.clusterId,
-        name: state.cluster?.name ?? '',
-        epoch: state.cluster?.epoch ?? 0,
-        self: ctx.self,
-        master: leader,
-        masterName: leader === null ? null : nodeName(peer, leader),
-        term: view.term,
-        quorum: quorumOf(peer),
-        voters: view.membership.voters.map((v) => nodeName(peer, v)),
-        voting: {
-          hasMajority: hasMajorityWithout(peer, null),
-          outgoing: view.membership.outgoing?.map((v) => nodeName(peer, v)) ?? null,
-          catchingUp: view.membership.voters.filter((v) => !mayVote(peer, v)).map((v) => nodeName(peer, v)),
-          shrink: shrinksVoters(state.settings),
-        },
-        ...(replicatesByDefault(state) && { defaultReplication: 'sync' }),
-        commit: view.commit,
-        applied: state.applied,
-        peers: [...state.peers.keys()].map((id) => ({
-          id,
-          name: nodeName(peer, id),
-          status: viewNode(peer, id, ctx.clock.mono()).status,
-          seenBy: seenBy(id),
-        })),
-        pendingSubmissions: peer.pending().size,
-        side: viewSide(peer, ctx.clock.mono()),
-        epochId: state.cluster?.epochId ?? '',
-        conflicts: viewConflicts(peer),
-        unaccounted: viewUnaccounted(peer),
-        version: {
-          current: clusterVersion(state),
-          supported: RECORDS_VERSION,
-          waitingFor: upgradeBlockers(state, peer.facts(), isOnline).map((id) => nodeName(peer, id)),
-        },
-        rejected: ctx.rejectedPeers().map((one) => ({ ...one, peer: nodeName(peer, one.peer) })),
-        misconduct: viewMisconduct(peer, ctx.misconduct()),
-        ...ctx.views.problemFields(),
-        oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
-      };
-    },
-  );
+  app.get('/cluster', route('viewer', 'Master, term, quorum, peers and who sees them', ClusterView), async () => {
+    const state = peer.state();
+    const views = await ctx.viewsOfPeers();
+    const view = peer.consensus();
+    const leader = peer.leader();
+    const isOnline = (id: NodeId): boolean => id === ctx.self || peer.members().get(id)?.status === 'alive';
+    const seenBy = (id: NodeId): string[] =>
+      [...views].filter(([from, seen]) => from !== id && seen[id] === 'alive').map(([from]) => nodeName(peer, from));
+    return {
+      clusterId: ctx.clusterId,
+      name: state.cluster?.name ?? '',
+      epoch: state.cluster?.epoch ?? 0,
+      self: ctx.self,
+      master: leader,
+      masterName: leader === null ? null : nodeName(peer, leader),
+      term: view.term,
+      quorum: quorumOf(peer),
+      voters: view.membership.voters.map((v) => nodeName(peer, v)),
+      voting: {
+        hasMajority: hasMajorityWithout(peer, null),
+        outgoing: view.membership.outgoing?.map((v) => nodeName(peer, v)) ?? null,
+        catchingUp: view.membership.voters.filter((v) => !mayVote(peer, v)).map((v) => nodeName(peer, v)),
+        shrink: shrinksVoters(state.settings),
+      },
+      ...(replicatesByDefault(state) && { defaultReplication: 'sync' }),
+      commit: view.commit,
+      applied: state.applied,
+      peers: [...state.peers.keys()].map((id) => ({
+        id,
+        name: nodeName(peer, id),
+        status: viewNode(peer, id, ctx.clock.mono()).status,
+        seenBy: seenBy(id),
+      })),
+      pendingSubmissions: peer.pending().size,
+      side: viewSide(peer, ctx.clock.mono()),
+      epochId: state.cluster?.epochId ?? '',
+      conflicts: viewConflicts(peer),
+      unaccounted: viewUnaccounted(peer),
+      version: {
+        current: clusterVersion(state),
+        supported: RECORDS_VERSION,
+        waitingFor: upgradeBlockers(state, peer.facts(), isOnline).map((id) => nodeName(peer, id)),
+      },
+      rejected: ctx.rejectedPeers().map((one) => ({ ...one, peer: nodeName(peer, one.peer) })),
+      misconduct: viewMisconduct(peer, ctx.misconduct()),
+      ...ctx.views.problemFields(),
+      oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
+    };
+  });
 
   recoveryRoutes(app, ctx);
 
-  app.get('/nodes', { schema: { summary: 'Machines', response: { 200: listOf(NodeView), ...errors } } }, () =>
+  app.get('/nodes', route('viewer', 'Machines', listOf(NodeView)), () =>
     listing(
       ctx,
       [...peer.state().peers.keys()]
@@ -110,36 +105,26 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
     ),
   );
 
-  app.get<{ Params: { node: string } }>(
-    '/nodes/:node',
-    { schema: { summary: 'One machine', params: NodeParam, response: { 200: NodeView, ...errors } } },
-    (request) => viewNode(peer, findNode(peer, request.params.node), ctx.clock.mono()),
+  app.get('/nodes/:node', route('viewer', 'One machine', NodeView, { params: NodeParam }), (request) =>
+    viewNode(peer, findNode(peer, request.params.node), ctx.clock.mono()),
   );
 
   for (const [verb, availability, summary] of [
     ['drain', 'drain', 'Move its tasks away and give it nothing new'],
     ['undrain', 'active', 'Let it run tasks again'],
   ] as const) {
-    app.post<{ Params: { node: string } }>(
-      `/nodes/:node/${verb}`,
-      { schema: { summary, params: NodeParam, response: { 200: ChangeView, ...errors } } },
-      async (request) => {
-        const nodeId = findNode(peer, request.params.node);
-        return proposeOrThrow(ctx, verb, { type: 'peer.update', nodeId, patch: { availability } });
-      },
-    );
+    app.post(`/nodes/:node/${verb}`, route('operator', summary, ChangeView, { params: NodeParam }), async (request) => {
+      const nodeId = findNode(peer, request.params.node);
+      return proposeOrThrow(ctx, verb, { type: 'peer.update', nodeId, patch: { availability } });
+    });
   }
 
-  app.delete<{ Params: { node: string }; Querystring: { force?: boolean } }>(
+  app.delete(
     '/nodes/:node',
-    {
-      schema: {
-        summary: 'Remove a machine and rotate the cluster secret',
-        params: NodeParam,
-        querystring: query({ force: Type.Optional(Type.Boolean({ description: 'also one that is alive' })) }),
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route('admin', 'Remove a machine and rotate the cluster secret', ChangeView, {
+      params: NodeParam,
+      querystring: query({ force: Type.Optional(Type.Boolean({ description: 'also one that is alive' })) }),
+    }),
     async (request) => {
       const nodeId = findNode(peer, request.params.node);
       const status = viewNode(peer, nodeId, ctx.clock.mono()).status;
@@ -163,16 +148,10 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
   );
 
-  app.post<{ Body: { expiresMs?: number; uses?: number } }>(
+  app.post(
     '/tokens',
     {
-      // No body asks for the defaults.
-      preValidation: (request, _reply, done) => {
-        request.body ??= {};
-        done();
-      },
-      schema: {
-        summary: 'Make a join token',
+      ...route('admin', 'Make a join token', TokenView, {
         body: Type.Object(
           {
             expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 30 * 86_400_000 })),
@@ -180,7 +159,11 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
           },
           { additionalProperties: false },
         ),
-        response: { 200: TokenView, ...errors },
+      }),
+      // No body asks for the defaults.
+      preValidation: (request, _reply, done) => {
+        request.body ??= {};
+        done();
       },
     },
     async (request) => {
@@ -191,18 +174,14 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
   );
 
-  app.get<{ Querystring: { since?: number; follow?: boolean } }>(
+  app.get(
     '/events',
-    {
-      schema: {
-        summary: 'List events; follow=true streams them as JSON lines',
-        querystring: query({
-          since: Type.Optional(Type.Number({ description: 'epoch ms' })),
-          follow: Type.Optional(Type.Boolean()),
-        }),
-        response: { 200: listOf(EventView), ...errors },
-      },
-    },
+    route('viewer', 'List events; follow=true streams them as JSON lines', listOf(EventView), {
+      querystring: query({
+        since: Type.Optional(Type.Number({ description: 'epoch ms' })),
+        follow: Type.Optional(Type.Boolean()),
+      }),
+    }),
     async (request, reply) => {
       const since = request.query.since ?? 0;
       const kept = peer
@@ -276,14 +255,7 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
   );
 
-  app.get(
-    '/config',
-    {
-      schema: {
-        summary: "This machine's settings and where each came from",
-        response: { 200: Type.Object({ items: Type.Array(SettingView) }), ...errors },
-      },
-    },
-    () => ({ items: [...ctx.configShown()] }),
-  );
+  app.get('/config', route('admin', "This machine's settings and where each came from", itemsOf(SettingView)), () => ({
+    items: [...ctx.configShown()],
+  }));
 }

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import type { Peer } from '../../core/peer/peer.ts';
 import { lastHolder } from '../../core/state/state.ts';
@@ -9,7 +8,7 @@ import type { KeptLogOptions, LogEvent } from '../../ports/kept-logs.ts';
 import { encodeFrame, FRAME } from '../remote/stream-frames.ts';
 import type { ApiContext } from './context.ts';
 import { findTaskOrContainer } from './find-task.ts';
-import { bytesOf, errors, query, TaskParam } from './openapi.ts';
+import { bytesOf, query, route, type Routes, TaskParam } from './openapi.ts';
 import { FRAMES_TYPE, sendFrames } from './routes-replicas.ts';
 import { isThere } from './task-data.ts';
 
@@ -82,23 +81,18 @@ async function fromKept(ctx: ApiContext, name: string, q: LogsQuery, signal: Abo
   return q.elsewhere ? (async function* () {})() : fromRuntime(ctx, name, q, signal);
 }
 
-export function logRoutes(app: FastifyInstance, ctx: ApiContext): void {
-  app.get<{ Params: { task: string }; Querystring: LogsQuery }>(
+export function logRoutes(app: Routes, ctx: ApiContext): void {
+  app.get(
     '/tasks/:task/logs',
-    {
-      schema: {
-        summary: 'Output of a replica, wherever it runs or ran',
-        params: TaskParam,
-        querystring: LogsQuery,
-        response: {
-          200: bytesOf(
-            FRAMES_TYPE,
-            'Frames: one byte of kind (1 stdout, 2 stderr, 6 error as JSON), four of length (big endian), the bytes. With history, previous or elsewhere also 7: a line from task-org, such as a restart.',
-          ),
-          ...errors,
-        },
-      },
-    },
+    route(
+      'viewer',
+      'Output of a replica, wherever it runs or ran',
+      bytesOf(
+        FRAMES_TYPE,
+        'Frames: one byte of kind (1 stdout, 2 stderr, 6 error as JSON), four of length (big endian), the bytes. With history, previous or elsewhere also 7: a line from task-org, such as a restart.',
+      ),
+      { params: TaskParam, querystring: LogsQuery },
+    ),
     async ({ params: { task }, query: q }, reply) => {
       const gone = new AbortController();
       reply.raw.on('close', () => gone.abort());

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { pollUntil } from '../../driver/retry.ts';
 import { dataSetOf } from '../../model/backups.ts';
@@ -9,7 +8,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { prefetchForMove } from './prefetch-for-move.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
-import { errors, TaskParam } from './openapi.ts';
+import { route, type Routes, TaskParam } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
 import { findNode, findTask } from './views.ts';
 import { groupOwner, membersOf } from '../../core/state/groups.ts';
@@ -42,18 +41,14 @@ const MoveBody = Type.Object(
 );
 
 /** A planned move: prefetch the data, stop the replica, take a final backup, and start the next replica from it. */
-export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function moveRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
-  app.post<{ Params: { task: string }; Body: Static<typeof MoveBody> }>(
+  app.post(
     '/tasks/:task/move',
-    {
-      schema: {
-        summary: 'Move a running replica to another machine, with its data',
-        params: TaskParam,
-        body: MoveBody,
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route('operator', 'Move a running replica to another machine, with its data', ChangeView, {
+      params: TaskParam,
+      body: MoveBody,
+    }),
     async (request) => {
       const named = findTask(peer, request.params.task);
       const task = groupOwner(peer.state(), named.spec) ?? named;

@@ -1,8 +1,7 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
-import { errors } from './openapi.ts';
+import { route, type Routes } from './openapi.ts';
 import { RecoveryView } from './schemas.ts';
 import { isThere } from './task-data.ts';
 import { findNode, nodeName, viewConflicts } from './views.ts';
@@ -12,14 +11,16 @@ import { findNode, nodeName, viewConflicts } from './views.ts';
 const RISKS =
   'what only the lost machines know is lost; if their majority is still running somewhere, two clusters run until one of them is given up';
 
-export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function recoveryRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
 
-  app.post<{ Body: { force?: boolean; dead?: string[] } }>(
+  app.post(
     '/cluster/recover',
-    {
-      schema: {
-        summary: "Recover from the permanent loss of a majority with this peer's records; restarts the agent",
+    route(
+      'admin',
+      "Recover from the permanent loss of a majority with this peer's records; restarts the agent",
+      RecoveryView,
+      {
         body: Type.Object(
           {
             force: Type.Optional(Type.Boolean({ description: 'must be true' })),
@@ -32,9 +33,8 @@ export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
           },
           { additionalProperties: false },
         ),
-        response: { 200: RecoveryView, ...errors },
       },
-    },
+    ),
     async (request) => {
       const dead = (request.body.dead ?? []).map((name) => findNode(peer, name));
       const alive = dead.find(isThere(peer));
@@ -58,15 +58,16 @@ export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
   );
 
-  app.post<{ Body: { epochId: string } }>(
+  app.post(
     '/cluster/rejoin',
-    {
-      schema: {
-        summary: "Join another epoch, setting this peer's records aside; restarts the agent",
+    route(
+      'admin',
+      "Join another epoch, setting this peer's records aside; restarts the agent",
+      Type.Object({ epochId: Type.String() }),
+      {
         body: Type.Object({ epochId: Type.String({ minLength: 1, maxLength: 128 }) }, { additionalProperties: false }),
-        response: { 200: Type.Object({ epochId: Type.String() }), ...errors },
       },
-    },
+    ),
     async (request) => {
       const { epochId } = request.body;
       if (!viewConflicts(peer).some((c) => c.epochId === epochId))

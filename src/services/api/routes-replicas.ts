@@ -1,6 +1,6 @@
 import { finished } from 'node:stream/promises';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { FastifyInstance, FastifyReply } from 'fastify';
+import type { FastifyReply } from 'fastify';
 import { Type } from 'typebox';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -8,7 +8,7 @@ import type { ExecOptions } from '../../ports/runtime.ts';
 import { decodeFrames, encodeError } from '../remote/stream-frames.ts';
 import type { ApiContext } from './context.ts';
 import { findTaskOrContainer } from './find-task.ts';
-import { bytesOf, errors, query, TaskParam } from './openapi.ts';
+import { bytesOf, query, route, type Routes, TaskParam } from './openapi.ts';
 import { listOf, StatsView } from './schemas.ts';
 import { listing, nodeName } from './views.ts';
 
@@ -22,27 +22,23 @@ export const FRAMES_TYPE = 'application/x-task-org-frames';
 /** Exec options, as JSON in base64url. */
 export const EXEC_HEADER = 'x-task-org-exec';
 
-type TaskParams = { Params: { task: string } };
-
-export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function replicaRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
 
-  app.post<TaskParams & { Querystring: { slot?: number } }>(
+  app.post(
     '/tasks/:task/exec',
-    {
-      schema: {
-        summary: 'Run a command inside a replica, wherever it runs',
+    route(
+      'operator',
+      'Run a command inside a replica, wherever it runs',
+      bytesOf(FRAMES_TYPE, 'Frames: 1 stdout, 2 stderr; last 3 exit as JSON, or 6 error as JSON.'),
+      {
         description: `Options in the ${EXEC_HEADER} header: JSON in base64url with command, env, tty, interactive, detach, user, workdir, size.`,
         params: TaskParam,
         querystring: query({ slot: Type.Optional(Type.Integer({ minimum: 0 })) }),
         body: bytesOf(FRAMES_TYPE, 'Frames: 0 input, 4 terminal size as JSON, 5 end of input.'),
-        response: {
-          200: bytesOf(FRAMES_TYPE, 'Frames: 1 stdout, 2 stderr; last 3 exit as JSON, or 6 error as JSON.'),
-          ...errors,
-        },
       },
-    },
+    ),
     async (request, reply) => {
       const task = findTaskOrContainer(peer, request.params.task);
       const options = execOptions(request.headers[EXEC_HEADER]);
@@ -64,12 +60,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
 
   app.get(
     '/stats',
-    {
-      schema: {
-        summary: 'Resource usage of replicas on all reachable machines',
-        response: { 200: listOf(StatsView), ...errors },
-      },
-    },
+    route('viewer', 'Resource usage of replicas on all reachable machines', listOf(StatsView)),
     async () => {
       const nodes = await ctx.remote.stats(AbortSignal.timeout(5000));
       const items = nodes.flatMap(({ node, rows }) =>

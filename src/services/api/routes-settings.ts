@@ -1,11 +1,10 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { SHRINK_VOTERS_SETTING } from '../../core/consensus/voters.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { expectReplicationSupported, REPLICATION_SETTING } from './default-replication.ts';
-import { errors } from './openapi.ts';
-import { ChangeView } from './schemas.ts';
+import { route, type Routes } from './openapi.ts';
+import { ChangeView, itemsOf } from './schemas.ts';
 
 // Small values that people and programs keep in the cluster's log: on every peer, agreed on, at most LIMITS.settings of them
 // together with the cluster's own. The cluster's own settings are not reachable by key: every key begins with `user.`.
@@ -19,26 +18,20 @@ const Body = Type.Object(
 
 const OWN = 'user.';
 
-export function settingRoutes(app: FastifyInstance, ctx: ApiContext): void {
-  app.put<{ Body: { shrinkVoters?: boolean; replication?: 'sync' | 'none' } }>(
+export function settingRoutes(app: Routes, ctx: ApiContext): void {
+  app.put(
     '/cluster/settings',
-    {
-      schema: {
-        summary: 'Change settings of the whole cluster',
-        body: Type.Object(
-          {
-            shrinkVoters: Type.Optional(
-              Type.Boolean({ description: 'leave one voter while only two machines are up' }),
-            ),
-            replication: Type.Optional(
-              Type.Enum(['sync', 'none'], { description: 'default for new tasks with backups' }),
-            ),
-          },
-          { additionalProperties: false, minProperties: 1 },
-        ),
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route('admin', 'Change settings of the whole cluster', ChangeView, {
+      body: Type.Object(
+        {
+          shrinkVoters: Type.Optional(Type.Boolean({ description: 'leave one voter while only two machines are up' })),
+          replication: Type.Optional(
+            Type.Enum(['sync', 'none'], { description: 'default for new tasks with backups' }),
+          ),
+        },
+        { additionalProperties: false, minProperties: 1 },
+      ),
+    }),
     async ({ body: { shrinkVoters, replication } }) => {
       const set = (key: string, value: string) =>
         proposeOrThrow(ctx, 'cluster configure', { type: 'setting.set', key, value });
@@ -50,14 +43,12 @@ export function settingRoutes(app: FastifyInstance, ctx: ApiContext): void {
 
   app.get(
     '/settings',
-    {
-      schema: {
-        summary: "The values kept in the cluster's log, as this peer has applied them",
-        response: {
-          200: Type.Object({ items: Type.Array(Type.Object({ key: Type.String(), value: Type.String() })) }),
-        },
-      },
-    },
+    route(
+      'operator',
+      "The values kept in the cluster's log, as this peer has applied them",
+      itemsOf(Type.Object({ key: Type.String(), value: Type.String() })),
+      { errors: {} },
+    ),
     () => ({
       items: [...ctx.driver.peer.state().settings]
         .filter(([key]) => key.startsWith(OWN))
@@ -65,31 +56,28 @@ export function settingRoutes(app: FastifyInstance, ctx: ApiContext): void {
     }),
   );
 
-  app.get<{ Params: { key: string } }>(
+  app.get(
     '/settings/:key',
-    {
-      schema: {
-        summary: 'Read one value (linearizable); empty if unset',
-        params: Params,
-        response: { 200: Type.Object({ key: Type.String(), value: Type.String() }), ...errors },
-      },
-    },
+    route(
+      'operator',
+      'Read one value (linearizable); empty if unset',
+      Type.Object({ key: Type.String(), value: Type.String() }),
+      { params: Params },
+    ),
     async ({ params: { key } }) => {
       expectOk(await ctx.driver.readCurrent(), 'setting');
       return { key, value: ctx.driver.peer.state().settings.get(key) ?? '' };
     },
   );
 
-  app.put<{ Params: { key: string }; Body: { value: string } }>(
+  app.put(
     '/settings/:key',
-    {
-      schema: {
-        summary: `Keep a small value in the cluster's log (${LIMITS.settings} settings in all); answered when it is committed`,
-        params: Params,
-        body: Body,
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route(
+      'operator',
+      `Keep a small value in the cluster's log (${LIMITS.settings} settings in all); answered when it is committed`,
+      ChangeView,
+      { params: Params, body: Body },
+    ),
     (request) =>
       proposeOrThrow(ctx, 'setting', { type: 'setting.set', key: request.params.key, value: request.body.value }),
   );

@@ -1,5 +1,4 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { blockedHere } from '../../core/master/slots.ts';
 import { sameValue } from '../../core/state/stable.ts';
@@ -17,7 +16,7 @@ import type { TaskSpec } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { withDefaultReplication } from './default-replication.ts';
 import { withDefaultRetention } from './default-retention.ts';
-import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
+import { query, route, type Routes, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { ChangeView, SubmitView, TaskDetail, TaskList, type TaskView, VerdictView, WhyView } from './schemas.ts';
 import { stopInOrder, untilGone } from './stop-task.ts';
 import { isThere } from './task-data.ts';
@@ -33,7 +32,6 @@ const QUOTE_TIMEOUT_MS = 5000;
 
 /** A submission nobody could settle is given up after this (protocol default). */
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
-type TaskParams = { Params: { task: string } };
 
 /**
  * `id`: the client's own. A task that got it before the upgrade is the same task, although it lacks the newer defaults.
@@ -84,7 +82,7 @@ const waits = (ctx: ApiContext, task: TaskRecord): boolean =>
       (state.kind === 'assigned' && !isThere(ctx.driver.peer)(state.node)),
   );
 
-export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function taskRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
   const ended = (t: TaskView): boolean => t.desired !== 'running' || t.state === 'finished';
   /** Whether it is assigned to a machine that cannot run it. */
@@ -105,17 +103,13 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     return { ...look(peer, ...answers), taskFields: ctx.views.taskFields() };
   };
 
-  app.get<{ Querystring: { all?: boolean } }>(
+  app.get(
     '/tasks',
-    {
-      schema: {
-        summary: 'Tasks',
-        querystring: query({
-          all: Type.Optional(Type.Boolean({ description: 'include stopped and finished tasks' })),
-        }),
-        response: { 200: TaskList, ...errors },
-      },
-    },
+    route('viewer', 'Tasks', TaskList, {
+      querystring: query({
+        all: Type.Optional(Type.Boolean({ description: 'include stopped and finished tasks' })),
+      }),
+    }),
     async (request) => {
       const waiting = [...peer.state().tasks.values()].some((task) => waits(ctx, task)) ? ctx.waiting(null) : new Map();
       const answers = await Promise.all([waiting, ctx.data.looks(), ctx.views.ask()]);
@@ -128,31 +122,23 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
 
   submitRoutes(app, ctx);
 
-  app.get<TaskParams>(
-    '/tasks/:task',
-    { schema: { summary: 'Inspect a task', params: TaskParam, response: { 200: TaskDetail, ...errors } } },
-    async (request) => {
-      const task = findTask(peer, request.params.task);
-      const l = await lookAtOne(task);
-      return {
-        ...viewTask(l, task),
-        spec: task.spec,
-        decisions: viewDecisions(peer, task),
-        waiting: viewWaiting(l, task),
-      };
-    },
-  );
+  app.get('/tasks/:task', route('viewer', 'Inspect a task', TaskDetail, { params: TaskParam }), async (request) => {
+    const task = findTask(peer, request.params.task);
+    const l = await lookAtOne(task);
+    return {
+      ...viewTask(l, task),
+      spec: task.spec,
+      decisions: viewDecisions(peer, task),
+      waiting: viewWaiting(l, task),
+    };
+  });
 
-  app.put<TaskParams>(
+  app.put(
     '/tasks/:task',
-    {
-      schema: {
-        summary: 'Update a task; an unchanged document has no effect',
-        params: TaskParam,
-        body: TaskDocumentBody,
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route('operator', 'Update a task; an unchanged document has no effect', ChangeView, {
+      params: TaskParam,
+      body: TaskDocumentBody,
+    }),
     async (request) => {
       const task = findTask(peer, request.params.task);
       const spec = await ctx.images.resolve(parseTask(ctx, request.body, undefined, task.spec), task.spec);
@@ -169,24 +155,20 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
   );
 
   const desire = (verb: string, summary: string, desired: 'running' | 'stopped', restart: boolean): void => {
-    app.post<TaskParams>(
-      `/tasks/:task/${verb}`,
-      { schema: { summary, params: TaskParam, response: { 200: ChangeView, ...errors } } },
-      async (request) => {
-        const task = findTask(peer, request.params.task);
-        const pins = restart ? (await ctx.images.resolve(task.spec, task.spec)).imagePins : undefined;
-        const changed = await proposeOrThrow(ctx, `${verb} ${task.spec.name}`, {
-          type: 'task.desire',
-          taskId: task.id,
-          desired,
-          restart,
-          ...(pins && { repin: { image: task.spec.image, pins } }),
-        });
-        // Whoever reads its data next reads its newest backup.
-        if (desired === 'stopped' && task.spec.backup !== undefined) await untilGone(ctx, task);
-        return changed;
-      },
-    );
+    app.post(`/tasks/:task/${verb}`, route('operator', summary, ChangeView, { params: TaskParam }), async (request) => {
+      const task = findTask(peer, request.params.task);
+      const pins = restart ? (await ctx.images.resolve(task.spec, task.spec)).imagePins : undefined;
+      const changed = await proposeOrThrow(ctx, `${verb} ${task.spec.name}`, {
+        type: 'task.desire',
+        taskId: task.id,
+        desired,
+        restart,
+        ...(pins && { repin: { image: task.spec.image, pins } }),
+      });
+      // Whoever reads its data next reads its newest backup.
+      if (desired === 'stopped' && task.spec.backup !== undefined) await untilGone(ctx, task);
+      return changed;
+    });
   };
   desire(
     'stop',
@@ -197,21 +179,17 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
   desire('start', 'Run a stopped task again', 'running', false);
   desire('restart', 'Stop and start a task where it is', 'running', true);
 
-  app.delete<TaskParams & { Querystring: { force?: boolean; volumes?: boolean } }>(
+  app.delete(
     '/tasks/:task',
-    {
-      schema: {
-        summary: 'Remove a task; its data stays, and the next task of that name finds it',
-        params: TaskParam,
-        querystring: query({
-          force: Type.Optional(Type.Boolean({ description: 'also a running one' })),
-          volumes: Type.Optional(
-            Type.Boolean({ description: 'its data too: backups, branches, and what machines have' }),
-          ),
-        }),
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route('operator', 'Remove a task; its data stays, and the next task of that name finds it', ChangeView, {
+      params: TaskParam,
+      querystring: query({
+        force: Type.Optional(Type.Boolean({ description: 'also a running one' })),
+        volumes: Type.Optional(
+          Type.Boolean({ description: 'its data too: backups, branches, and what machines have' }),
+        ),
+      }),
+    }),
     async (request) => {
       const task = findTask(peer, request.params.task);
       const stays = whySharedTaskStays(task, request.query.volumes === true);
@@ -238,15 +216,9 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
   );
 
-  app.get<TaskParams>(
+  app.get(
     '/tasks/:task/why',
-    {
-      schema: {
-        summary: 'The recorded decisions, and why it waits',
-        params: TaskParam,
-        response: { 200: WhyView, ...errors },
-      },
-    },
+    route('viewer', 'The recorded decisions, and why it waits', WhyView, { params: TaskParam }),
     async (request) => {
       const task = findTask(peer, request.params.task);
       const [l, lastOutput] = await Promise.all([
@@ -276,15 +248,9 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
   );
 
-  app.get<{ Params: { id: string } }>(
+  app.get(
     '/submissions/:id',
-    {
-      schema: {
-        summary: 'Status of a submission',
-        params: Type.Object({ id: Type.String() }),
-        response: { 200: VerdictView, ...errors },
-      },
-    },
+    route('viewer', 'Status of a submission', VerdictView, { params: Type.Object({ id: Type.String() }) }),
     (request) => {
       const id = request.params.id as TaskId;
       const verdict = peer.state().verdicts.get(id);
@@ -295,19 +261,17 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
   );
 }
 
-function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
-  const schema = {
-    body: TaskDocumentBody,
-    querystring: query({
-      id: Type.Optional(
-        Type.String({ pattern: '^[A-Za-z0-9_.-]{1,64}$', description: 'own id; the same id twice is one task' }),
-      ),
-    }),
-    response: { 200: SubmitView, ...errors },
-  };
-  app.post<{ Querystring: { id?: string } }>(
+function submitRoutes(app: Routes, ctx: ApiContext): void {
+  app.post(
     '/tasks',
-    { schema: { summary: "Submit a task and wait for the master's verdict", ...schema } },
+    route('operator', "Submit a task and wait for the master's verdict", SubmitView, {
+      body: TaskDocumentBody,
+      querystring: query({
+        id: Type.Optional(
+          Type.String({ pattern: '^[A-Za-z0-9_.-]{1,64}$', description: 'own id; the same id twice is one task' }),
+        ),
+      }),
+    }),
     async (request) => {
       const { id } = request.query;
       const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body, id)), id);
@@ -328,14 +292,21 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
       };
     },
   );
-  app.post<{ Querystring: { id?: string } }>(
+  app.post(
     '/publish',
-    {
-      schema: {
-        summary: 'Publish a task on the gossip topic without waiting; GET /v1/submissions/{id} has the verdict',
-        ...schema,
+    route(
+      'operator',
+      'Publish a task on the gossip topic without waiting; GET /v1/submissions/{id} has the verdict',
+      SubmitView,
+      {
+        body: TaskDocumentBody,
+        querystring: query({
+          id: Type.Optional(
+            Type.String({ pattern: '^[A-Za-z0-9_.-]{1,64}$', description: 'own id; the same id twice is one task' }),
+          ),
+        }),
       },
-    },
+    ),
     async (request) => {
       const { id } = request.query;
       const submission = makeSubmission(ctx, parseTask(ctx, request.body, id), id);

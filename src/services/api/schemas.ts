@@ -1,4 +1,4 @@
-import { type Static, Type } from 'typebox';
+import { type Static, type TSchema, Type } from 'typebox';
 import type { EndCause, MoveCause, ReplicaCause } from '../../model/cause.ts';
 import { LastOutput } from '../../model/last-output.ts';
 import { OffsiteCopyView, OffsiteProblems } from '../../model/offsite-views.ts';
@@ -129,7 +129,8 @@ export const Knowledge = Type.Object({
   appliedIndex: Type.Number(),
   hasQuorum: Type.Boolean(),
 });
-export const listOf = <T extends Parameters<typeof Type.Array>[0]>(item: T) =>
+export const itemsOf = <T extends TSchema>(item: T) => Type.Object({ items: Type.Array(item) });
+export const listOf = <T extends TSchema>(item: T) =>
   Type.Object({ items: Type.Array(item), seenBy: Knowledge, oldestFactMs: Type.Number() });
 
 export const TaskList = Type.Object({ ...listOf(TaskView).properties, offsiteProblems: OffsiteProblems });

@@ -1,11 +1,11 @@
 import { chmod, rm } from 'node:fs/promises';
 import swagger from '@fastify/swagger';
-import Fastify, { type FastifyInstance } from 'fastify';
+import Fastify from 'fastify';
 import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ApiContext } from './context.ts';
 import { registerJsonParser } from './json-body.ts';
-import { compileSerializer, compileValidator, TAGS, tagsOf } from './openapi.ts';
+import { compileSerializer, compileValidator, hiddenRoute, type Routes, TAGS, tagsOf } from './openapi.ts';
 import { clusterRoutes } from './routes-cluster.ts';
 import { replicaRoutes } from './routes-replicas.ts';
 import { settingRoutes } from './routes-settings.ts';
@@ -47,8 +47,8 @@ const unused = (): never => {
 };
 
 /** The routes, not listening anywhere yet. */
-export async function createApi(ctx: ApiContext, features: readonly FeatureService[]): Promise<FastifyInstance> {
-  const app: FastifyInstance = Fastify({
+export async function createApi(ctx: ApiContext, features: readonly FeatureService[]): Promise<Routes> {
+  const app: Routes = Fastify({
     logger: false,
     bodyLimit: LIMITS.rpcFrameBytes,
     forceCloseConnections: true,
@@ -95,7 +95,7 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
   });
   for (const feature of features) feature.rootRoutes?.(app, ctx);
   await app.register(
-    async (v1) => {
+    async (v1: Routes) => {
       clusterRoutes(v1, ctx);
       taskRoutes(v1, ctx);
       moveRoutes(v1, ctx);
@@ -103,11 +103,11 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
       logRoutes(v1, ctx);
       settingRoutes(v1, ctx);
       for (const feature of features) feature.routes?.(v1, ctx);
-      v1.get('/openapi.json', { schema: { hide: true } }, () => app.swagger());
+      v1.get('/openapi.json', hiddenRoute('public'), () => app.swagger());
     },
     { prefix: '/v1' },
   );
-  app.get('/metrics', { schema: { hide: true } }, async (request, reply) => {
+  app.get('/metrics', hiddenRoute('viewer'), async (request, reply) => {
     void reply.type('text/plain; version=0.0.4');
     const text = await ctx.metrics();
     // promtool rejects gauges with a counter's suffix. The Unix socket keeps them for programs that read them there.

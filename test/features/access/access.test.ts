@@ -7,7 +7,7 @@ import { ApiClient } from '../../../src/client/api-client.ts';
 import { caCertificate, serverCertificate } from '../../../src/features/access/certificates.ts';
 import { Credentials } from '../../../src/features/access/credentials.ts';
 import { Listeners } from '../../../src/features/access/listeners.ts';
-import { requiredRole } from '../../../src/features/access/policy.ts';
+import { requiredRole } from '../../../src/features/access/guard.ts';
 import { createAttemptLimit } from '../../../src/features/access/rate-limit.ts';
 import { withoutEnvValues } from '../../../src/features/access/redact.ts';
 import type { FeatureContext } from '../../../src/features/context.ts';
@@ -98,8 +98,8 @@ it('limits attempts per address and minute', () => {
   attempt('a');
 });
 
-it('keeps an unlisted route for admins', () => {
-  expect(requiredRole('GET', '/v1/tasks/:task/new')).toBe('admin');
+it('keeps a route without a role for admins', () => {
+  expect([undefined, {}, { audit: false }].map(requiredRole)).toEqual(['admin', 'admin', 'admin']);
 });
 
 it("hides the environment values of a job's tasks", () => {

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { placeElsewhere } from '../../../core/master/what-if.ts';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
@@ -6,32 +5,28 @@ import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
-import { errors } from '../../../services/api/openapi.ts';
+import { route, type Routes } from '../../../services/api/openapi.ts';
 import { DrillView } from '../../../services/api/schemas-data.ts';
 import { isThere, whatIfView } from '../../../services/api/task-data.ts';
 import { findNode, named, nodeName } from '../../../services/api/views.ts';
 import { findSlot, viewDrill } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
-import { VolumeParam, type VolumeParams } from './volumes.ts';
+import { VolumeParam } from './volumes.ts';
 
 const NEVER = new AbortController().signal;
 
-export function drillRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
+export function drillRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
-  app.post<VolumeParams & { Body: { on?: string } }>(
+  app.post(
     '/volumes/:volume/drill',
-    {
-      schema: {
-        summary: 'Start a temporary replica from the newest backup on the failover machine',
-        params: VolumeParam,
-        body: Type.Object(
-          { on: Type.Optional(Type.String({ description: 'on this machine instead' })) },
-          { additionalProperties: false },
-        ),
-        response: { 200: DrillView, ...errors },
-      },
-    },
+    route('operator', 'Start a temporary replica from the newest backup on the failover machine', DrillView, {
+      params: VolumeParam,
+      body: Type.Object(
+        { on: Type.Optional(Type.String({ description: 'on this machine instead' })) },
+        { additionalProperties: false },
+      ),
+    }),
     async (request) => {
       const { id, task, slot, set } = findSlot(peer, request.params.volume);
       const record = task?.slots[slot];

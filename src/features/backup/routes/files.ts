@@ -1,5 +1,4 @@
 import { join } from 'node:path';
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { importFiles } from '../service/import-files.ts';
 import type { BackupRecord } from '../../../model/backups.ts';
@@ -8,10 +7,10 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { DataPart, Xattr } from '../../../ports/data-trees.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
 import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
-import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
+import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 import { continued, streamOf, TAR_TYPE, whileWaited, withBody } from '../../../services/api/streaming.ts';
-import { type VolumeParams, VolumeParam } from './volumes.ts';
+import { VolumeParam } from './volumes.ts';
 import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
@@ -26,24 +25,19 @@ const Path = Type.Optional(
   }),
 );
 
-export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
+export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   const { ctx: data } = ctx.data;
   app.addContentTypeParser(TAR_TYPE, (_request, payload, done) => done(null, payload));
 
-  app.get<VolumeParams & { Querystring: { backup: string } }>(
+  app.get(
     '/volumes/:volume/changes',
-    {
-      schema: {
-        summary: 'Compare a backup or branch with the newest backup, as JSON lines',
-        params: VolumeParam,
-        querystring: query({ backup: Type.String() }),
-        response: {
-          200: bytesOf('application/x-ndjson', '{path, change: added | removed | changed, sizeBytes, wasBytes}'),
-          ...errors,
-        },
-      },
-    },
+    route(
+      'operator',
+      'Compare a backup or branch with the newest backup, as JSON lines',
+      bytesOf('application/x-ndjson', '{path, change: added | removed | changed, sizeBytes, wasBytes}'),
+      { params: VolumeParam, querystring: query({ backup: Type.String() }) },
+    ),
     async (request, reply) => {
       const slot = findSlot(peer, request.params.volume);
       const signal = whileWaited(reply);
@@ -57,17 +51,18 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
   );
 
-  app.get<VolumeParams & { Querystring: { path?: string; backup?: string } }>(
+  app.get(
     '/volumes/:volume/files',
-    {
-      schema: {
-        summary: 'Files of a backup (default: the newest) as a tar stream',
+    route(
+      'operator',
+      'Files of a backup (default: the newest) as a tar stream',
+      bytesOf(TAR_TYPE, 'the last component of the path, and all below it'),
+      {
         description: 'Without a path, the archive keeps hard links, holes and extended attributes.',
         params: VolumeParam,
         querystring: query({ path: Path, backup: Type.Optional(Type.String()) }),
-        response: { 200: bytesOf(TAR_TYPE, 'the last component of the path, and all below it'), ...errors },
       },
-    },
+    ),
     async (request, reply) => {
       const slot = findSlot(peer, request.params.volume);
       if (request.query.backup === undefined) expectOwnData(slot.task);
@@ -85,22 +80,20 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
   );
 
-  app.put<VolumeParams & { Querystring: { path?: string } }>(
+  app.put(
     '/volumes/:volume/files',
-    {
-      schema: {
-        summary: 'Copy files into the data of a stopped task',
+    route(
+      'operator',
+      'Copy files into the data of a stopped task',
+      Type.Object({ backup: Type.String(), files: Type.Number(), sizeBytes: Type.Number() }),
+      {
         description:
           'With a path as `docker cp` does: into it when it is a directory, else under that name. Without: all data is replaced by that of an archive made without a path.',
         params: VolumeParam,
         querystring: query({ path: Path }),
         body: bytesOf(TAR_TYPE, 'a tar archive'),
-        response: {
-          200: Type.Object({ backup: Type.String(), files: Type.Number(), sizeBytes: Type.Number() }),
-          ...errors,
-        },
       },
-    },
+    ),
     async (request, reply) => {
       const signal = whileWaited(reply);
       return await withBody(request, TAR_TYPE, (source) =>

@@ -1,9 +1,9 @@
-import type { FastifyInstance } from 'fastify';
+import type { Routes } from '../../../services/api/openapi.ts';
 import type { BackupApiContext } from './context.ts';
 import { drillRoutes } from './drill.ts';
 import { fileRoutes } from './files.ts';
 import { dataRoutes } from './volumes.ts';
 
-export function backupRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
+export function backupRoutes(app: Routes, ctx: BackupApiContext): void {
   for (const add of [dataRoutes, drillRoutes, fileRoutes]) add(app, ctx);
 }

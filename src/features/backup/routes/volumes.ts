@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -10,7 +9,7 @@ import { backupDocumentOf } from '../../../model/task-document-backup.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { proposeOrThrow } from '../../../services/api/context.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
-import { errors, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { query, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
@@ -25,7 +24,7 @@ import {
   viewVolume,
 } from '../../../services/api/views-data.ts';
 import { releaseHolds } from '../core-checks.ts';
-import { type BackupNowOptions, backUpSlot } from './backup-now.ts';
+import { backUpSlot } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
 import { restoreMoved } from './restore-moved.ts';
@@ -35,24 +34,16 @@ import { verifySet } from './verify.ts';
 export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
 });
-export type VolumeParams = { Params: { volume: string } };
-type TaskParams = { Params: { task: string } };
 const OfTask = query({ task: Type.Optional(Type.String({ description: 'of this task, or TASK.SLOT, only' })) });
 const BackupId = Type.String({ description: 'id, or a unique start or end of it (6 characters or more)' });
 
-export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
+export function dataRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   const slots = (task: string | undefined) => (task === undefined ? allSlotData(peer) : findSlots(peer, task));
 
-  app.get<{ Querystring: { task?: string } }>(
+  app.get(
     '/backups',
-    {
-      schema: {
-        summary: 'Backups and branches, newest first',
-        querystring: OfTask,
-        response: { 200: listOf(BackupView), ...errors },
-      },
-    },
+    route('viewer', 'Backups and branches, newest first', listOf(BackupView), { querystring: OfTask }),
     (request) =>
       listing(
         ctx,
@@ -60,15 +51,9 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       ),
   );
 
-  app.get<{ Querystring: { task?: string } }>(
+  app.get(
     '/volumes',
-    {
-      schema: {
-        summary: 'The data of every slot, also of removed tasks',
-        querystring: OfTask,
-        response: { 200: listOf(VolumeView), ...errors },
-      },
-    },
+    route('viewer', 'The data of every slot, also of removed tasks', listOf(VolumeView), { querystring: OfTask }),
     async (request) => {
       const [looks, views] = await Promise.all([ctx.data.looks(), ctx.views.ask()]);
       return listing(
@@ -78,15 +63,9 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
   );
 
-  app.get<VolumeParams>(
+  app.get(
     '/volumes/:volume',
-    {
-      schema: {
-        summary: "One slot's data with its backups and branches",
-        params: VolumeParam,
-        response: { 200: VolumeDetail, ...errors },
-      },
-    },
+    route('viewer', "One slot's data with its backups and branches", VolumeDetail, { params: VolumeParam }),
     async (request) => {
       const slot = findSlot(peer, request.params.volume);
       const { id, set } = slot;
@@ -102,25 +81,23 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   changeRoutes(app, ctx);
 }
 
-function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
+function policyRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
-  app.post<TaskParams & { Querystring: BackupNowOptions & { slot?: number } }>(
+  app.post(
     '/tasks/:task/backup',
-    {
-      schema: {
-        summary: 'Back up now; returns once other machines have the backup',
+    route(
+      'operator',
+      'Back up now; returns once other machines have the backup',
+      Type.Object({ items: Type.Array(BackupView), warnings: Type.Optional(Type.Array(Type.String())) }),
+      {
         params: TaskParam,
         querystring: query({
           slot: Type.Optional(SlotNumber),
           memory: Type.Optional(Type.Boolean({ description: 'with what runs in it, of the same instant (CRIU)' })),
           pin: Type.Optional(Type.Boolean({ description: 'keep it until it is removed, as `backup now` does' })),
         }),
-        response: {
-          200: Type.Object({ items: Type.Array(BackupView), warnings: Type.Optional(Type.Array(Type.String())) }),
-          ...errors,
-        },
       },
-    },
+    ),
     async (request) => {
       const { slot: only } = request.query;
       const found = findSlots(peer, request.params.task).filter(({ slot }) => only === undefined || slot === only);
@@ -135,16 +112,14 @@ function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
   );
 
-  app.put<TaskParams & { Body: { backup?: unknown } }>(
+  app.put(
     '/tasks/:task/backup',
-    {
-      schema: {
-        summary: "Change the backup policy without a restart; takes a task document's `backup` field",
-        params: TaskParam,
-        body: TaskDocumentBody,
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route(
+      'operator',
+      "Change the backup policy without a restart; takes a task document's `backup` field",
+      ChangeView,
+      { params: TaskParam, body: TaskDocumentBody },
+    ),
     async (request) => {
       const task = findTask(peer, request.params.task);
       const { backup: _backup, ...spec } = task.spec;
@@ -187,24 +162,20 @@ function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpe
   throw new TaskOrgError('invalid_input', 'the backup policy is not as expected', { details: parsed.issues });
 }
 
-function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
+function changeRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
-  app.post<VolumeParams & { Body: { backup?: string; stop?: boolean } }>(
+  app.post(
     '/volumes/:volume/restore',
-    {
-      schema: {
-        summary: 'Restore a backup or branch; the current data is kept as a branch',
-        params: VolumeParam,
-        body: Type.Object(
-          {
-            backup: Type.Optional(BackupId),
-            stop: Type.Optional(Type.Boolean({ description: 'a running task is stopped for it, and started again' })),
-          },
-          { additionalProperties: false },
-        ),
-        response: { 200: RestoreView, ...errors },
-      },
-    },
+    route('operator', 'Restore a backup or branch; the current data is kept as a branch', RestoreView, {
+      params: VolumeParam,
+      body: Type.Object(
+        {
+          backup: Type.Optional(BackupId),
+          stop: Type.Optional(Type.Boolean({ description: 'a running task is stopped for it, and started again' })),
+        },
+        { additionalProperties: false },
+      ),
+    }),
     async (request) => {
       const slot = findSlot(peer, request.params.volume);
       const [backup, mayStop] = [findBackup(slot, request.body.backup), request.body.stop === true];
@@ -212,15 +183,11 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
   );
 
-  app.post<VolumeParams>(
+  app.post(
     '/volumes/:volume/verify',
-    {
-      schema: {
-        summary: 'Test-restore the newest backup and compare it with the live volume',
-        params: VolumeParam,
-        response: { 200: TrialView, ...errors },
-      },
-    },
+    route('operator', 'Test-restore the newest backup and compare it with the live volume', TrialView, {
+      params: VolumeParam,
+    }),
     async (request) => {
       const { id, set } = findSlot(peer, request.params.volume);
       if (set === undefined || newestBackup(set) === undefined)
@@ -229,15 +196,9 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
   );
 
-  app.post<VolumeParams>(
+  app.post(
     '/volumes/:volume/release',
-    {
-      schema: {
-        summary: 'Let held backups expire again',
-        params: VolumeParam,
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route('admin', 'Let held backups expire again', ChangeView, { params: VolumeParam }),
     async (request) => {
       const { id } = findSlot(peer, request.params.volume);
       const meta = { by: ctx.self, at: ctx.clock.wall() };
@@ -245,15 +206,11 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
   );
 
-  app.delete<{ Params: { volume: string; backup: string } }>(
+  app.delete(
     '/volumes/:volume/backups/:backup',
-    {
-      schema: {
-        summary: 'Discard a backup or branch',
-        params: Type.Object({ ...VolumeParam.properties, backup: BackupId }),
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route('operator', 'Discard a backup or branch', ChangeView, {
+      params: Type.Object({ ...VolumeParam.properties, backup: BackupId }),
+    }),
     async (request) => {
       const slot = findSlot(peer, request.params.volume);
       const { root } = findBackup(slot, request.params.backup);
@@ -261,15 +218,14 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
   );
 
-  app.delete<VolumeParams>(
+  app.delete(
     '/volumes/:volume',
-    {
-      schema: {
-        summary: 'Delete the backups, branches and local data of a removed task, or of the shared volumes of jobs',
-        params: VolumeParam,
-        response: { 200: ChangeView, ...errors },
-      },
-    },
+    route(
+      'operator',
+      'Delete the backups, branches and local data of a removed task, or of the shared volumes of jobs',
+      ChangeView,
+      { params: VolumeParam },
+    ),
     async (request) => {
       const { id, task } = findSlot(peer, request.params.volume);
       if (task !== undefined && holdsSharedVolumes(task.spec)) {

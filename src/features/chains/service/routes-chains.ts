@@ -1,9 +1,9 @@
-import type { FastifyInstance } from 'fastify';
-import { Type } from 'typebox';
+import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { wallMs } from '../../../model/ids.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, query, route } from '../../../services/api/openapi.ts';
+import { documentBody, query, route, type Routes } from '../../../services/api/openapi.ts';
+import { itemsOf } from '../../../services/api/schemas.ts';
 import { shippedBy } from '../../mounts/model.ts';
 import {
   applyChainCommand,
@@ -32,8 +32,7 @@ const ForceQuery = query({ force: Type.Optional(Type.Boolean({ description: 'sto
 const Removed = Type.Object({ removed: Type.String() });
 const DocumentBody = documentBody(ChainDocument);
 
-type OfChain = { Params: { chain: string }; Querystring: { session?: string; force?: boolean } };
-type OfSession = { Params: { chain: string; session: string }; Querystring: { force?: boolean } };
+type SessionParam = Static<typeof SessionParam>;
 
 /** Checks the document, its machines, secrets and host access, and pins its images. */
 async function admitChain(api: ApiContext, document: unknown): Promise<ChainSpec> {
@@ -67,7 +66,7 @@ function unknownMachines({ driver }: ApiContext, { source, handlers }: ChainSpec
   );
 }
 
-export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
+export function chainRoutes(app: Routes, api: ApiContext, load: LoadRuntime): void {
   const { peer } = api.driver;
   const show = (name: string) => viewChain(api.driver.clusterView(), findChain(peer.state(), name));
   const ofChain = { params: ChainParam };
@@ -78,11 +77,11 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
     return await load();
   };
 
-  app.get('/chains', route('viewer', 'List chains', Type.Object({ items: Type.Array(ChainView) })), () => ({
+  app.get('/chains', route('viewer', 'List chains', itemsOf(ChainView)), () => ({
     items: [...chains.all(peer.state()).keys()].sort().map(show),
   }));
 
-  app.get<OfChain>('/chains/:chain', route('viewer', 'A chain with its sessions', ChainView, ofChain), ({ params }) =>
+  app.get('/chains/:chain', route('viewer', 'A chain with its sessions', ChainView, ofChain), ({ params }) =>
     show(params.chain),
   );
 
@@ -96,7 +95,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
     },
   );
 
-  app.delete<OfChain>(
+  app.delete(
     '/chains/:chain',
     route('operator', 'Remove a chain', Removed, { ...ofChain, querystring: ForceQuery }),
     async ({ params: { chain }, query: { force = false } }) => {
@@ -105,7 +104,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
     },
   );
 
-  app.get<OfChain>(
+  app.get(
     '/chains/:chain/plan',
     route('viewer', 'The best plan now, and why', PlanView, { ...ofChain, querystring: query(SESSION_QUERY) }),
     async ({ params: { chain }, query: { session } }) => {
@@ -130,9 +129,9 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
     init: ['Create a session', (runtime, target) => runtime.commit(initSessionCommand, target, target.chain)],
     start: ['Plan a session and start its handlers', (runtime, target) => start(api, runtime, target)],
     stop: ["Remove a session's tasks", (runtime, target) => runtime.commit(stopSessionCommand, target, target.chain)],
-  } satisfies Record<string, [string, (runtime: ChainRuntime, target: OfSession['Params']) => Promise<void>]>;
+  } satisfies Record<string, [string, (runtime: ChainRuntime, target: SessionParam) => Promise<void>]>;
   for (const [action, [summary, run]] of Object.entries(actions))
-    app.post<OfSession>(
+    app.post(
       `/chains/:chain/sessions/:session/${action}`,
       route('operator', summary, SessionView, { params: SessionParam }),
       async ({ params: { chain, session } }) => {
@@ -144,7 +143,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
       },
     );
 
-  app.delete<OfSession>(
+  app.delete(
     '/chains/:chain/sessions/:session',
     route('operator', 'Delete a session', Removed, { params: SessionParam, querystring: ForceQuery }),
     async ({ params: { chain, session }, query: { force = false } }) => {
@@ -155,7 +154,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
 }
 
 /** Refuses a start whose bounds cannot be met, before any task exists. */
-async function start(api: ApiContext, runtime: ChainRuntime, { chain, session }: OfSession['Params']): Promise<void> {
+async function start(api: ApiContext, runtime: ChainRuntime, { chain, session }: SessionParam): Promise<void> {
   const state = api.driver.peer.state();
   const record = sessionOf(state, chain, session);
   if (record && isActive(record))

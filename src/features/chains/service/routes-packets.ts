@@ -1,8 +1,7 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, query, route } from '../../../services/api/openapi.ts';
+import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../../services/api/streaming.ts';
 import { PACKETS_TYPE } from '../frames.ts';
 import { CHAIN_LIMITS } from '../model.ts';
@@ -10,8 +9,6 @@ import type { ProfileEvent } from '../model/views.ts';
 import { findChain } from './cluster.ts';
 import { readPacket, servePacket, serveStream } from './http-entry.ts';
 import { ChainParam, type LoadRuntime, SESSION_QUERY } from './routes-chains.ts';
-
-type Request = { Params: { chain: string }; Querystring: { session?: string; count?: number } };
 
 const ANY_BYTES = 'application/octet-stream';
 const PROFILE_COUNT = Type.Integer({ minimum: 1, maximum: 1000, description: 'packets per measurement; default: 10' });
@@ -26,19 +23,17 @@ async function* withErrorLine(events: AsyncIterable<ProfileEvent>): AsyncGenerat
 }
 
 /** Packets are too frequent for the audit log. */
-const sendRoute = (summary: string, answer: object, body: object) => ({
-  ...route('submitter', summary, answer, { params: ChainParam, querystring: query(SESSION_QUERY), body }),
-  config: { role: 'submitter', audit: false } as const,
-});
+const sendRoute = (summary: string, answer: object, body: object) =>
+  route('submitter', summary, answer, { params: ChainParam, querystring: query(SESSION_QUERY), body, audit: false });
 
 /** Routes whose body is a packet of any media type. */
-export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
-  void parent.register(async (app) => {
+export function packetRoutes(parent: Routes, api: ApiContext, load: LoadRuntime): void {
+  void parent.register(async (app: Routes) => {
     app.removeAllContentTypeParsers();
     app.addContentTypeParser('*', (_request, _payload, done) => done(null));
 
     const single = bytesOf(ANY_BYTES, "the last handler's output, with its media type");
-    app.post<Request>(
+    app.post(
       '/chains/:chain/packets',
       sendRoute('Send one packet', single, bytesOf(ANY_BYTES, 'of any type')),
       async ({ params, query: { session }, raw }, reply) => {
@@ -48,7 +43,7 @@ export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: Loa
     );
 
     const frames = bytesOf(PACKETS_TYPE, 'frames: a 32-bit length, a line of JSON, the body');
-    app.post<Request>(
+    app.post(
       '/chains/:chain/stream',
       sendRoute('Send packets, and get their results in order', frames, frames),
       async ({ params, query: { session }, raw }, reply) => {
@@ -60,7 +55,7 @@ export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: Loa
       },
     );
 
-    app.post<Request>(
+    app.post(
       '/chains/:chain/profile',
       route(
         'operator',

@@ -1,22 +1,18 @@
-import type { FastifyInstance, FastifyReply } from 'fastify';
-import { type TObject, Type } from 'typebox';
-import { toCsv } from '../../../model/csv.ts';
+import { Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { query, route } from '../../../services/api/openapi.ts';
+import { query, route, type Routes } from '../../../services/api/openapi.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import { resolutionFor } from '../../telemetry/core.ts';
 import type { Selection } from '../../telemetry/model.ts';
-import { type TelemetryService, viewRows } from '../../telemetry/service.ts';
-import { MAX_ROWS, pageOf, TelemetryQuery } from '../../telemetry/schemas.ts';
+import { sendCsv, tableOf, type TelemetryService, viewRows } from '../../telemetry/service.ts';
+import { MAX_ROWS, TelemetryQuery } from '../../telemetry/schemas.ts';
 import { sessionKey } from '../core/records.ts';
 import { packetRows, summarize } from '../core/trace.ts';
 import { DEFAULT_SESSION, HandlerName } from '../model.ts';
 import { HandlerProcInfo, PacketInfo, type RecordsQuery, TraceView } from '../model/views.ts';
 import { findChain } from './cluster.ts';
-import { ChainParam, type LoadRuntime, SESSION_QUERY } from './routes-chains.ts';
-
-type Request = { Params: { chain: string }; Querystring: RecordsQuery & { format?: string } };
+import { ChainParam as params, type LoadRuntime, SESSION_QUERY } from './routes-chains.ts';
 
 const END_OF_TIME = 1e14;
 const PROC_INFO_SPAN_MS = 15 * 60_000;
@@ -31,12 +27,7 @@ const ROWS_QUERY = {
   format: TelemetryQuery.properties.format,
 };
 
-export function traceRoutes(
-  app: FastifyInstance,
-  api: ApiContext,
-  load: LoadRuntime,
-  telemetry: TelemetryService,
-): void {
+export function traceRoutes(app: Routes, api: ApiContext, load: LoadRuntime, telemetry: TelemetryService): void {
   const { peer } = api.driver;
 
   async function read(chain: string, handler: string | undefined, selection: Omit<Selection, 'until'>) {
@@ -62,20 +53,10 @@ export function traceRoutes(
     return { records: records.filter(({ record }) => record.at >= since), page };
   }
 
-  const tableRoute = (summary: string, row: TObject, querystring: object) => {
-    const content = { 'application/json': { schema: pageOf(row) }, 'text/csv': { schema: Type.String() } };
-    return route('viewer', summary, { description: 'rows', content }, { params: ChainParam, querystring });
-  };
-  const sendCsv = (reply: FastifyReply, row: TObject, items: Record<string, unknown>[], truncated: boolean) =>
-    reply
-      .type('text/csv; charset=utf-8')
-      .header('x-truncated', String(truncated))
-      .send(toCsv(Object.keys(row.properties), items));
-
-  app.get<Request>(
+  app.get(
     '/chains/:chain/trace',
     route('viewer', 'Waterfalls of recent packets, and the bottleneck', TraceView, {
-      params: ChainParam,
+      params,
       querystring: query(PACKETS_QUERY),
     }),
     async ({ params: { chain }, query: given }): Promise<TraceView> => {
@@ -86,9 +67,12 @@ export function traceRoutes(
     },
   );
 
-  app.get<Request>(
+  app.get(
     '/chains/:chain/packet_info',
-    tableRoute('Events of recent packets', PacketInfo, query({ ...PACKETS_QUERY, ...ROWS_QUERY })),
+    route('viewer', 'Events of recent packets', tableOf(PacketInfo), {
+      params,
+      querystring: query({ ...PACKETS_QUERY, ...ROWS_QUERY }),
+    }),
     async ({ params, query: given }, reply) => {
       const { records, page } = await readPackets(params.chain, given);
       const items = records
@@ -100,9 +84,12 @@ export function traceRoutes(
   );
 
   const procQuery = query({ ...SESSION_QUERY, ...ROWS_QUERY, limit: TelemetryQuery.properties.limit });
-  app.get<Request>(
+  app.get(
     '/chains/:chain/proc_info',
-    tableRoute('Resource usage of handlers over time', HandlerProcInfo, procQuery),
+    route('viewer', 'Resource usage of handlers over time', tableOf(HandlerProcInfo), {
+      params,
+      querystring: procQuery,
+    }),
     async ({ params: { chain }, query: given }, reply) => {
       const now = api.clock.wall();
       const { session = DEFAULT_SESSION, handler, since = now - PROC_INFO_SPAN_MS, limit = MAX_ROWS } = given;

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { dataSetsOf } from '../../../core/state/apply-data.ts';
 import { dataLocation } from '../../../core/state/data-location.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
@@ -9,7 +8,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, commitAndApply, expectOk } from '../../../services/api/context.ts';
-import { route } from '../../../services/api/openapi.ts';
+import { route, type Routes } from '../../../services/api/openapi.ts';
 import type { BackupView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 import { isThere } from '../../../services/api/task-data.ts';
@@ -23,7 +22,7 @@ import type { VolumeTransfers } from '../../mounts/service.ts';
 import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { isActive } from '../core/volume-holds.ts';
-import { type OfStack, StackParams as params } from '../schemas.ts';
+import { StackParams as params } from '../schemas.ts';
 import { commitDesire, findStack } from './lifecycle.ts';
 
 // Backs up and restores all data sets of a stack together.
@@ -32,8 +31,8 @@ type PartsIn = VolumeTransfers['partsIn'];
 
 const NEVER = new AbortController().signal;
 
-export function stackBackupRoutes(app: FastifyInstance, api: ApiContext, partsIn: PartsIn): void {
-  app.get<OfStack>(
+export function stackBackupRoutes(app: Routes, api: ApiContext, partsIn: PartsIn): void {
+  app.get(
     '/stacks/:name/backups',
     route('viewer', 'Backups and branches of every data set of a stack', StackHistory, { params }),
     async ({ params: { name } }): Promise<StackHistory> => {
@@ -45,12 +44,12 @@ export function stackBackupRoutes(app: FastifyInstance, api: ApiContext, partsIn
       };
     },
   );
-  app.post<OfStack>(
+  app.post(
     '/stacks/:name/backup',
     route('operator', 'Take a manual backup of every data set of a stack', StackBackup, { params }),
     ({ params: { name } }) => backUpStack(api, name),
   );
-  app.post<OfStack & { Body: StackRestoreRequest }>(
+  app.post(
     '/stacks/:name/restore',
     route(
       'operator',

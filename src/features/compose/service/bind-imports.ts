@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
@@ -9,13 +8,14 @@ import { CLOSED, Str } from '../../../model/record-schemas.ts';
 import { AbsolutePath } from '../../../model/task-container.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { route } from '../../../services/api/openapi.ts';
+import { route, type Routes } from '../../../services/api/openapi.ts';
 import { parseTask } from '../../../services/api/routes-tasks.ts';
+import { itemsOf } from '../../../services/api/schemas.ts';
 import { findNode } from '../../../services/api/views.ts';
 import { locateData, type MachinePaths, survey } from '../../host-access/service.ts';
 import { importedPaths, MAX_IMPORTS, outdatedBind } from '../core/bind-imports.ts';
 import { STACK_LIMITS, stackTasks } from '../model.ts';
-import { type OfStack, StackParams as params } from '../schemas.ts';
+import { StackParams as params } from '../schemas.ts';
 
 // What `up --import-binds` has to know of the cluster. The files themselves are read by the client.
 
@@ -43,28 +43,23 @@ const ImportSource = Type.Object({
 });
 export type ImportSource = Static<typeof ImportSource>;
 
-export function bindImportRoutes(app: FastifyInstance, api: ApiContext): void {
+export function bindImportRoutes(app: Routes, api: ApiContext): void {
   const { peer } = api.driver;
-  app.get<OfStack>(
+  app.get(
     '/stacks/:name/imported-binds',
-    route(
-      'viewer',
-      'Host paths of a stack that were imported into volumes',
-      Type.Object({ items: Type.Array(Type.String()) }),
-      { params },
-    ),
+    route('viewer', 'Host paths of a stack that were imported into volumes', itemsOf(Type.String()), { params }),
     async ({ params: { name } }) => {
       // An outdated answer is safe: the deployment and each start check the binds again.
       await api.driver.readCurrent();
       return { items: importedPaths(peer.state(), name) };
     },
   );
-  app.post<OfStack & { Body: Static<typeof ImportQuestion> }>(
+  app.post(
     '/stacks/:name/import-sources',
     route(
       'operator',
       'Which machine has the files of host paths, and which services use them; changes nothing',
-      Type.Object({ items: Type.Array(ImportSource) }),
+      itemsOf(ImportSource),
       { params, body: ImportQuestion },
     ),
     async ({ params: { name }, body: { tasks, paths, bindsOn } }) => {

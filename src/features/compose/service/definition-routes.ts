@@ -1,13 +1,12 @@
-import type { FastifyInstance } from 'fastify';
 import { definitionVersion, EDITED_MEANWHILE } from '../../../core/state/definition-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { route } from '../../../services/api/openapi.ts';
+import { route, type Routes } from '../../../services/api/openapi.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { Definition, EditRequest, EditView } from '../../rollout/schemas.ts';
 import { STACK_LIMITS, stacks } from '../model.ts';
-import { type OfStack, StackParams as params } from '../schemas.ts';
+import { StackParams as params } from '../schemas.ts';
 import { deploy } from './deploy.ts';
 import { findStack } from './lifecycle.ts';
 
@@ -68,8 +67,8 @@ async function editStack(
   return { changed: result.changed, steps, warnings };
 }
 
-export function definitionRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
-  app.get<OfStack>(
+export function definitionRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
+  app.get(
     '/stacks/:name/definition',
     route('operator', "A stack's tasks as YAML to edit", Definition, { params }),
     async (request): Promise<Definition> => {
@@ -79,7 +78,7 @@ export function definitionRoutes(app: FastifyInstance, api: ApiContext, volumes:
       return { text: await definitionText(api, specs), version: definitionVersion(tasks) };
     },
   );
-  app.put<OfStack & { Body: EditRequest }>(
+  app.put(
     '/stacks/:name/definition',
     route('operator', 'Apply an edited definition, unless the stack has changed since it was read', EditView, {
       params,

@@ -1,8 +1,7 @@
-import type { FastifyInstance } from 'fastify';
 import { type TSchema, Type } from 'typebox';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { errors, query } from '../../../services/api/openapi.ts';
-import { type OfStack, StackParams as params } from '../schemas.ts';
+import { query, route, type Routes } from '../../../services/api/openapi.ts';
+import { StackParams as params } from '../schemas.ts';
 import {
   Binds,
   KillRequest,
@@ -16,32 +15,29 @@ import { type PartsOf, removeServices } from './remove-services.ts';
 import { bindsToStart, killServices, startServices, stopServices } from './service-orders.ts';
 import type { SendSignal } from './signals.ts';
 
-export function lifecycleRoutes(app: FastifyInstance, api: ApiContext, sendSignal: SendSignal, partsOf: PartsOf): void {
-  const post = <Body>(
-    verb: string,
-    summary: string,
-    body: TSchema,
-    act: (name: string, body: Body) => Promise<ServiceChange>,
-  ): unknown =>
-    app.post<OfStack>(
-      `/stacks/:name/${verb}`,
-      { schema: { summary, params, body, response: { 200: ServiceChange, ...errors } } },
-      (request) => act(request.params.name, request.body as Body),
-    );
-  post<RestartRequest>('start', 'Start services of a stack in dependency order', StartRequest, (name, body) =>
-    startServices(api, name, 'start', body),
+export function lifecycleRoutes(app: Routes, api: ApiContext, sendSignal: SendSignal, partsOf: PartsOf): void {
+  const order = <Body extends TSchema>(summary: string, body: Body) =>
+    route('operator', summary, ServiceChange, { params, body });
+  app.post('/stacks/:name/start', order('Start services of a stack in dependency order', StartRequest), (request) =>
+    startServices(api, request.params.name, 'start', request.body),
   );
-  post<RestartRequest>('restart', 'Restart services of a stack in dependency order', RestartRequest, (name, body) =>
-    startServices(api, name, 'restart', body),
+  app.post(
+    '/stacks/:name/restart',
+    order('Restart services of a stack in dependency order', RestartRequest),
+    (request) => startServices(api, request.params.name, 'restart', request.body),
   );
-  post<StopRequest>('stop', 'Stop services of a stack in dependency order', StopRequest, (name, body) =>
-    stopServices(api, name, body),
+  app.post('/stacks/:name/stop', order('Stop services of a stack in dependency order', StopRequest), (request) =>
+    stopServices(api, request.params.name, request.body),
   );
-  post<KillRequest>('kill', 'Kill running services of a stack, or send them a signal', KillRequest, (name, body) =>
-    killServices(api, name, body, sendSignal),
+  app.post(
+    '/stacks/:name/kill',
+    order('Kill running services of a stack, or send them a signal', KillRequest),
+    (request) => killServices(api, request.params.name, request.body, sendSignal),
   );
-  post<RemoveRequest>('rm', 'Remove stopped services of a stack; their data stays', RemoveRequest, (name, body) =>
-    removeServices(api, name, body, partsOf),
+  app.post(
+    '/stacks/:name/rm',
+    order('Remove stopped services of a stack; their data stays', RemoveRequest),
+    (request) => removeServices(api, request.params.name, request.body, partsOf),
   );
 
   const querystring = query({
@@ -49,12 +45,12 @@ export function lifecycleRoutes(app: FastifyInstance, api: ApiContext, sendSigna
     services: Type.Optional(Type.String({ description: 'separated by commas; all by default' })),
     noDeps: Type.Optional(Type.Boolean()),
   });
-  const response = { 200: Type.Object({ items: Binds }), ...errors };
-  app.get<OfStack & { Querystring: { verb: 'start' | 'restart'; services?: string; noDeps?: boolean } }>(
+  app.get(
     '/stacks/:name/binds',
-    {
-      schema: { summary: 'List the relative binds that a start or restart can update', params, querystring, response },
-    },
+    route('operator', 'List the relative binds that a start or restart can update', Type.Object({ items: Binds }), {
+      params,
+      querystring,
+    }),
     ({ params: { name }, query: { services, ...order } }) => ({
       items: bindsToStart(api, name, services ? services.split(',') : [], order),
     }),

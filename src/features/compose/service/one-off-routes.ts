@@ -1,12 +1,11 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { encode } from '@ipld/dag-cbor';
-import type { FastifyInstance } from 'fastify';
-import { type Static, Type } from 'typebox';
+import { Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { type NodeId, type TaskId, taskId } from '../../../model/ids.ts';
 import { TaskIdSchema } from '../../../model/record-schemas.ts';
 import { type ApiContext, proposeOrThrow } from '../../../services/api/context.ts';
-import { bytesOf, query, route } from '../../../services/api/openapi.ts';
+import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
 import { FRAMES_TYPE, sendFrames } from '../../../services/api/routes-replicas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { decodeFrames, errorOfFrame } from '../../../services/remote/stream-frames.ts';
@@ -14,16 +13,15 @@ import type { VolumeTransfers } from '../../mounts/service.ts';
 import { oneOffStarts } from '../core/one-offs.ts';
 import { StackName } from '../model.ts';
 import { type AttachMessage, RunRequest, RunSignal, RunStatus, RunView, TerminalSize } from '../run-schemas.ts';
-import { type OfStack, StackParams } from '../schemas.ts';
+import { StackParams } from '../schemas.ts';
 
 export const METHOD_ATTACH = 'one-off.attach';
 const POLL_MS = 20;
 
-type Run = { Params: { name: string; id: string } };
 const params = Type.Object({ name: StackName, id: TaskIdSchema });
 
-export function oneOffRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
-  app.post<OfStack & { Body: RunRequest }>(
+export function oneOffRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
+  app.post(
     '/stacks/:name/runs',
     route('operator', "Run a service's container once, with the service's volumes", RunView, {
       params: StackParams,
@@ -31,7 +29,7 @@ export function oneOffRoutes(app: FastifyInstance, api: ApiContext, volumes: Vol
     }),
     async ({ params: { name }, body }) => (await import('./one-offs.ts')).runOneOff(api, volumes, name, body),
   );
-  app.get<Run & { Querystring: { hold?: string } }>(
+  app.get(
     '/stacks/:name/runs/:id',
     route('viewer', 'Show how far a one-off task is', RunStatus, {
       params,
@@ -39,7 +37,7 @@ export function oneOffRoutes(app: FastifyInstance, api: ApiContext, volumes: Vol
     }),
     async (request) => (await import('./one-offs.ts')).runStatus(api, taskId(request.params.id), request.query.hold),
   );
-  app.post<Run & { Body: Static<typeof RunSignal> }>(
+  app.post(
     '/stacks/:name/runs/:id/signal',
     route('operator', 'Send a signal to an attached one-off task', Type.Object({}), { params, body: RunSignal }),
     async ({ params: { name, id }, body }, reply) => {
@@ -54,9 +52,9 @@ export function oneOffRoutes(app: FastifyInstance, api: ApiContext, volumes: Vol
   attachRoute(app, api);
 }
 
-function attachRoute(app: FastifyInstance, api: ApiContext): void {
+function attachRoute(app: Routes, api: ApiContext): void {
   const { columns, rows } = TerminalSize.properties;
-  app.post<Run & { Querystring: Partial<TerminalSize> }>(
+  app.post(
     '/stacks/:name/runs/:id/attach',
     route(
       'operator',

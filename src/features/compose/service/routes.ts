@@ -1,7 +1,6 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { errors, query } from '../../../services/api/openapi.ts';
+import { query, route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
@@ -13,7 +12,6 @@ import {
   ComposeText,
   DeployRequest,
   DeployView,
-  type OfStack,
   StackChange,
   StackDetail,
   StackParams as params,
@@ -27,27 +25,26 @@ import { timeout } from './lifecycle-schemas.ts';
 import { findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
 
-export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
+export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
   stackBackupRoutes(app, api, volumes.partsIn);
   bindImportRoutes(app, api);
   deployRoutes(app, api, volumes);
   definitionRoutes(app, api, volumes);
-  const response = { 200: StackChange, ...errors };
   const querystring = query({
     volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
     timeout,
   });
-  app.delete<OfStack & { Querystring: { volumes?: boolean; timeout?: number } }>(
+  app.delete(
     '/stacks/:name',
-    { schema: { summary: 'Stop and remove a stack; its data stays', params, querystring, response } },
+    route('operator', 'Stop and remove a stack; its data stays', StackChange, { params, querystring }),
     (request) => takeDown(api, request.params.name, request.query.volumes === true, request.query.timeout),
   );
 }
 
-function readRoutes(app: FastifyInstance, api: ApiContext): void {
+function readRoutes(app: Routes, api: ApiContext): void {
   const { peer } = api.driver;
-  app.get('/stacks', { schema: { summary: 'List stacks', response: { 200: listOf(StackView), ...errors } } }, () => {
+  app.get('/stacks', route('viewer', 'List stacks', listOf(StackView)), () => {
     const now = look(peer, new Map());
     const items = [...Map.groupBy(peer.state().tasks.values(), ({ spec }) => spec.stack)]
       .flatMap(([name, tasks]) => (name === undefined ? [] : viewStack(now, name, tasks)))
@@ -55,9 +52,9 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
       .sort((a, b) => a.name.localeCompare(b.name));
     return listing(api, items);
   });
-  app.get<OfStack>(
+  app.get(
     '/stacks/:name',
-    { schema: { summary: 'Show a stack and its tasks', params, response: { 200: StackDetail, ...errors } } },
+    route('viewer', 'Show a stack and its tasks', StackDetail, { params }),
     async ({ params: { name } }) => {
       const isWaiting = findStack(api, name).some(({ slots }) =>
         slots.some(({ state }) => state.kind === 'pending' || state.kind === 'closed'),
@@ -68,27 +65,22 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
   );
 }
 
-function deployRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
-  const response = { 200: DeployView, ...errors };
+function deployRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
   const querystring = query({
     id: Type.Optional(Type.String({ ...DeploymentId, description: 'makes it safe to repeat this request' })),
   });
-  app.put<OfStack & { Body: DeployRequest; Querystring: { id?: string } }>(
+  app.put(
     '/stacks/:name',
-    {
-      schema: {
-        summary: 'Deploy task documents as a stack, all or none',
-        params,
-        querystring,
-        body: DeployRequest,
-        response,
-      },
-    },
+    route('operator', 'Deploy task documents as a stack, all or none', DeployView, {
+      params,
+      querystring,
+      body: DeployRequest,
+    }),
     (request) => deploy(api, request.params.name, { ...request.body, ...request.query }, volumes),
   );
-  app.post<{ Body: ComposeText }>(
+  app.post(
     '/stacks',
-    { schema: { summary: 'Deploy the text of a Compose file that needs no other files', body: ComposeText, response } },
+    route('operator', 'Deploy the text of a Compose file that needs no other files', DeployView, { body: ComposeText }),
     async ({ body }, reply): Promise<DeployView> => {
       const { stackFromText } = await import('../document.ts');
       const state = api.driver.peer.state();

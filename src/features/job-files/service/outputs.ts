@@ -1,8 +1,7 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import type { ChunkId } from '../../../model/backups.ts';
 import type { BeforeEndHook } from '../../../ports/replica-hooks.ts';
-import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
+import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
 import { TAR_TYPE, whileWaited } from '../../../services/api/streaming.ts';
 import type { RpcHandler } from '../../../services/feature-service.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
@@ -18,23 +17,6 @@ import { jobOfTask, type WorkContent, type WorkDirectoryOf } from './work-direct
 
 const BYTES_TYPE = 'application/octet-stream';
 const params = Type.Object({ job: JobName });
-type Request<Query = unknown> = { Params: { job: string }; Querystring: Query };
-
-const SCHEMAS = {
-  list: { summary: 'The outputs of a job or array', params, response: { 200: JobFileList, ...errors } },
-  archive: {
-    summary: 'The outputs of a job or array as a tar stream',
-    params,
-    querystring: query({ partial: Type.Optional(Type.Boolean({ description: 'also if a job has not succeeded' })) }),
-    response: { 200: bytesOf(TAR_TYPE, 'entries named [INDEX/][TASK/]PATH'), ...errors },
-  },
-  content: {
-    summary: 'One output file of a job or array',
-    params,
-    querystring: query({ path: Type.String({ maxLength: 8192, description: 'as in the listing' }) }),
-    response: { 200: bytesOf(BYTES_TYPE, 'its content'), ...errors },
-  },
-};
 
 export function createOutputs(
   ctx: FeatureContext,
@@ -80,23 +62,37 @@ export function createOutputs(
       ? import('./list-outputs.ts').then(({ answerListing }) => answerListing(blobs, payload, signal))
       : undefined;
 
-  function routes(app: FastifyInstance): void {
+  function routes(app: Routes): void {
     const requests = async () => (await import('./output-requests.ts')).createOutputRequests(ctx, blobs);
-    const config = { role: 'operator' } as const;
-    app.get<Request>('/jobs/:job/files', { schema: SCHEMAS.list, config: { role: 'viewer' } }, async (request, reply) =>
-      (await requests()).list(request.params.job, whileWaited(reply)),
+    app.get(
+      '/jobs/:job/files',
+      route('viewer', 'The outputs of a job or array', JobFileList, { params }),
+      async (request, reply) => (await requests()).list(request.params.job, whileWaited(reply)),
     );
-    app.get<Request<{ partial?: boolean }>>(
+    app.get(
       '/jobs/:job/files/archive',
-      { schema: SCHEMAS.archive, config },
+      route(
+        'operator',
+        'The outputs of a job or array as a tar stream',
+        bytesOf(TAR_TYPE, 'entries named [INDEX/][TASK/]PATH'),
+        {
+          params,
+          querystring: query({
+            partial: Type.Optional(Type.Boolean({ description: 'also if a job has not succeeded' })),
+          }),
+        },
+      ),
       async ({ params, query }, reply) => {
         const archive = await (await requests()).archive(params.job, query.partial === true, whileWaited(reply));
         return reply.type(TAR_TYPE).send(archive);
       },
     );
-    app.get<Request<{ path: string }>>(
+    app.get(
       '/jobs/:job/files/content',
-      { schema: SCHEMAS.content, config },
+      route('operator', 'One output file of a job or array', bytesOf(BYTES_TYPE, 'its content'), {
+        params,
+        querystring: query({ path: Type.String({ maxLength: 8192, description: 'as in the listing' }) }),
+      }),
       async ({ params, query }, reply) => {
         const content = await (await requests()).content(params.job, query.path, whileWaited(reply));
         return reply

@@ -1,19 +1,12 @@
-import type { FastifyInstance } from 'fastify';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { expectOk } from '../../../services/api/context.ts';
-import { bytesOf, errors } from '../../../services/api/openapi.ts';
+import { bytesOf, route, type Routes } from '../../../services/api/openapi.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../../services/api/streaming.ts';
 import type { FeatureContext } from '../../context.ts';
 import { recordUpload } from '../core/uploads.ts';
 import { Uploaded } from '../schemas.ts';
 import type { Snapshots } from './snapshots.ts';
-
-const schema = {
-  summary: "Upload a job's inputs; name the result in the `upload` field of the job",
-  body: bytesOf(TAR_TYPE, 'a tar archive of the work directory; the entry .task-org-stdin is standard input'),
-  response: { 200: Uploaded, ...errors },
-};
 
 /** Stores a tar archive of a work directory, and records it. */
 export type Upload = (archive: AsyncIterable<Uint8Array>, signal: AbortSignal) => Promise<Uploaded>;
@@ -30,8 +23,12 @@ export const createUpload =
     return { upload: stored.root, files: stored.files, sizeBytes: stored.sizeBytes };
   };
 
-export function inputRoutes(app: FastifyInstance, upload: Upload): void {
-  app.post('/job-inputs', { schema, config: { role: 'operator' } }, (request, reply) =>
-    withBody(request, TAR_TYPE, (archive) => upload(archive, whileWaited(reply))),
+export function inputRoutes(app: Routes, upload: Upload): void {
+  app.post(
+    '/job-inputs',
+    route('operator', "Upload a job's inputs; name the result in the `upload` field of the job", Uploaded, {
+      body: bytesOf(TAR_TYPE, 'a tar archive of the work directory; the entry .task-org-stdin is standard input'),
+    }),
+    (request, reply) => withBody(request, TAR_TYPE, (archive) => upload(archive, whileWaited(reply))),
   );
 }

@@ -1,12 +1,11 @@
 import { randomUUID } from 'node:crypto';
 import { Readable } from 'node:stream';
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { Whole } from '../../../model/record-schemas.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, documentBody, errors, query } from '../../../services/api/openapi.ts';
+import { bytesOf, documentBody, query, route, type Routes } from '../../../services/api/openapi.ts';
 import { FRAMES_TYPE } from '../../../services/api/routes-replicas.ts';
 import { ChangeView } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
@@ -29,7 +28,6 @@ const PAGE_SIZE = 1000;
 const MAX_WAIT_MS = 50_000;
 
 const params = Type.Object({ job: JobName });
-type Request<Query = unknown> = { Params: { job: string }; Querystring: Query };
 
 const ListQuery = query({
   state: Type.Optional(JobState),
@@ -179,72 +177,61 @@ async function openLogs(
   return Readable.from(encoded(), { objectMode: false });
 }
 
-const SCHEMAS = {
-  submit: {
-    summary: 'Submit a batch job, an array or a schedule',
-    body: documentBody(Type.Union([JobDocument, SwarmDocument])),
-    querystring: query({ id: RequestId('a repeated request with the same id and name is one job') }),
-    response: { 200: JobAccepted, ...errors },
-  },
-  list: { summary: 'Batch jobs, oldest first', querystring: ListQuery, response: { 200: JobPage, ...errors } },
-  inspect: {
-    summary: 'One job or array; with waitMs, once it has finished or that time has passed',
-    params,
-    querystring: query({ waitMs: Type.Optional(Whole(0, MAX_WAIT_MS)) }),
-    response: { 200: JobDetail, ...errors },
-  },
-  logs: {
-    summary: 'Output of a task in one attempt of a job',
-    params,
-    querystring: LogsQuery,
-    response: { 200: bytesOf(FRAMES_TYPE, "Frames, as for a task's logs."), ...errors },
-  },
-  why: {
-    summary: "A job's attempts, the cause of its result, or what it waits for",
-    params,
-    response: { 200: JobWhy, ...errors },
-  },
-  rerun: {
-    summary: 'Queue a finished job, a member of an array or an array again',
-    params,
-    querystring: RerunQuery,
-    response: { 200: JobRerun, ...errors },
-  },
-  cancel: { summary: 'Cancel a job or an array', params, response: { 200: ChangeView, ...errors } },
-  remove: {
-    summary: 'Remove a job, an array or a schedule',
-    params,
-    querystring: query({ force: Type.Optional(Type.Boolean({ description: 'cancel it first' })) }),
-    response: { 200: ChangeView, ...errors },
-  },
-};
-
-export function jobRoutes(app: FastifyInstance, api: ApiContext): void {
-  app.post<Request<{ id?: string }>>('/jobs', { schema: SCHEMAS.submit }, (request) =>
-    submitDocument(api, request.body, request.query.id),
+export function jobRoutes(app: Routes, api: ApiContext): void {
+  app.post(
+    '/jobs',
+    route('operator', 'Submit a batch job, an array or a schedule', JobAccepted, {
+      body: documentBody(Type.Union([JobDocument, SwarmDocument])),
+      querystring: query({ id: RequestId('a repeated request with the same id and name is one job') }),
+    }),
+    (request) => submitDocument(api, request.body, request.query.id),
   );
-  app.get<Request<Static<typeof ListQuery>>>('/jobs', { schema: SCHEMAS.list }, (request) =>
+  app.get('/jobs', route('viewer', 'Batch jobs, oldest first', JobPage, { querystring: ListQuery }), (request) =>
     listJobs(api, request.query),
   );
-  app.get<Request<{ waitMs?: number }>>('/jobs/:job', { schema: SCHEMAS.inspect }, (request, reply) =>
-    inspectJob(api, request.params.job, request.query.waitMs ?? 0, whileWaited(reply)),
-  );
-  app.get<Request<Static<typeof LogsQuery>>>('/jobs/:job/logs', { schema: SCHEMAS.logs }, async (request, reply) => {
-    const frames = await openLogs(api, request.params.job, request.query, whileWaited(reply));
-    return reply.type(FRAMES_TYPE).send(frames);
-  });
-  app.get<Request>('/jobs/:job/why', { schema: SCHEMAS.why }, (request, reply) =>
-    explainJob(api, request.params.job, whileWaited(reply)),
-  );
-  app.post<Request<Static<typeof RerunQuery>>>('/jobs/:job/rerun', { schema: SCHEMAS.rerun }, (request) =>
-    rerun(api, request.params.job, request.query),
-  );
-  app.post<Request>('/jobs/:job/cancel', { schema: SCHEMAS.cancel }, ({ params: { job } }) =>
-    commit(api, `job ${job}`, cancelJob, { name: job }),
-  );
-  app.delete<Request<{ force?: boolean }>>(
+  app.get(
     '/jobs/:job',
-    { schema: SCHEMAS.remove },
+    route('viewer', 'One job or array; with waitMs, once it has finished or that time has passed', JobDetail, {
+      params,
+      querystring: query({ waitMs: Type.Optional(Whole(0, MAX_WAIT_MS)) }),
+    }),
+    (request, reply) => inspectJob(api, request.params.job, request.query.waitMs ?? 0, whileWaited(reply)),
+  );
+  app.get(
+    '/jobs/:job/logs',
+    route('viewer', 'Output of a task in one attempt of a job', bytesOf(FRAMES_TYPE, "Frames, as for a task's logs."), {
+      params,
+      querystring: LogsQuery,
+    }),
+    async (request, reply) => {
+      const frames = await openLogs(api, request.params.job, request.query, whileWaited(reply));
+      return reply.type(FRAMES_TYPE).send(frames);
+    },
+  );
+  app.get(
+    '/jobs/:job/why',
+    route('viewer', "A job's attempts, the cause of its result, or what it waits for", JobWhy, { params }),
+    (request, reply) => explainJob(api, request.params.job, whileWaited(reply)),
+  );
+  app.post(
+    '/jobs/:job/rerun',
+    route('operator', 'Queue a finished job, a member of an array or an array again', JobRerun, {
+      params,
+      querystring: RerunQuery,
+    }),
+    (request) => rerun(api, request.params.job, request.query),
+  );
+  app.post(
+    '/jobs/:job/cancel',
+    route('operator', 'Cancel a job or an array', ChangeView, { params }),
+    ({ params: { job } }) => commit(api, `job ${job}`, cancelJob, { name: job }),
+  );
+  app.delete(
+    '/jobs/:job',
+    route('operator', 'Remove a job, an array or a schedule', ChangeView, {
+      params,
+      querystring: query({ force: Type.Optional(Type.Boolean({ description: 'cancel it first' })) }),
+    }),
     ({ params: { job }, query: { force = false } }) => commit(api, `job ${job}`, removeJob, { name: job, force }),
   );
 }

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { readCpus } from '../../../model/cpuset.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
@@ -10,7 +9,7 @@ import { coerceValue } from '../../../model/schema-coerce.ts';
 import { Size } from '../../../model/document-fields.ts';
 import type { Limits } from '../../../ports/runtime.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, errors, TaskParam } from '../../../services/api/openapi.ts';
+import { documentBody, route, type Routes, TaskParam } from '../../../services/api/openapi.ts';
 import { findTask, nodeName } from '../../../services/api/views.ts';
 import { resizeTask } from '../core/resize.ts';
 import { LimitsView } from '../schemas.ts';
@@ -55,26 +54,27 @@ async function confirm(api: ApiContext, node: NodeId, taskId: TaskId): Promise<s
   }
 }
 
-export function limitRoutes(app: FastifyInstance, api: ApiContext): void {
-  const schema = {
-    summary: 'Change the cores and memory of a task without a restart',
-    params: TaskParam,
-    body: documentBody(LimitsDocument),
-    response: { 200: LimitsView, ...errors },
-  };
-  app.put<{ Params: { task: string } }>('/tasks/:task/limits', { schema }, async (request): Promise<LimitsView> => {
-    const { peer } = api.driver;
-    const limits = readLimits(request.body);
-    const task = findTask(peer, request.params.task);
-    const nodes = [...new Set(task.slots.flatMap(({ state }) => (state.kind === 'assigned' ? state.node : [])))];
-    const capacities = Object.fromEntries(
-      nodes
-        .flatMap((node) => peer.facts().get(node) ?? [])
-        .map(({ nodeId, resources: { cpus, memoryBytes } }) => [nodeId, { cpus, memoryBytes }]),
-    );
-    await commit(api, `task ${task.spec.name}`, resizeTask, { taskId: task.id, capacities, ...limits });
-    const { name, cpus, cpuset = [], memoryBytes } = (peer.state().tasks.get(task.id) ?? task).spec;
-    const warnings = await Promise.all(nodes.map((node) => confirm(api, node, task.id)));
-    return { name, cpus, cpuset: cpuset.join(','), memoryBytes, warnings: warnings.flat() };
-  });
+export function limitRoutes(app: Routes, api: ApiContext): void {
+  app.put(
+    '/tasks/:task/limits',
+    route('operator', 'Change the cores and memory of a task without a restart', LimitsView, {
+      params: TaskParam,
+      body: documentBody(LimitsDocument),
+    }),
+    async (request): Promise<LimitsView> => {
+      const { peer } = api.driver;
+      const limits = readLimits(request.body);
+      const task = findTask(peer, request.params.task);
+      const nodes = [...new Set(task.slots.flatMap(({ state }) => (state.kind === 'assigned' ? state.node : [])))];
+      const capacities = Object.fromEntries(
+        nodes
+          .flatMap((node) => peer.facts().get(node) ?? [])
+          .map(({ nodeId, resources: { cpus, memoryBytes } }) => [nodeId, { cpus, memoryBytes }]),
+      );
+      await commit(api, `task ${task.spec.name}`, resizeTask, { taskId: task.id, capacities, ...limits });
+      const { name, cpus, cpuset = [], memoryBytes } = (peer.state().tasks.get(task.id) ?? task).spec;
+      const warnings = await Promise.all(nodes.map((node) => confirm(api, node, task.id)));
+      return { name, cpus, cpuset: cpuset.join(','), memoryBytes, warnings: warnings.flat() };
+    },
+  );
 }

@@ -1,7 +1,6 @@
-import type { FastifyInstance } from 'fastify';
-import { type Static, Type } from 'typebox';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { errors } from '../../../services/api/openapi.ts';
+import { route, type Routes } from '../../../services/api/openapi.ts';
+import { itemsOf } from '../../../services/api/schemas.ts';
 import { configureScheduler, SettingsPatch } from '../core/commands.ts';
 import { binsOf } from '../core/packing.ts';
 import { indexOf, jobs, schedules, settingsOf } from '../core/records.ts';
@@ -26,39 +25,29 @@ function viewScheduler(api: ApiContext): SchedulerView {
   };
 }
 
-export function schedulerRoutes(app: FastifyInstance, api: ApiContext): void {
-  const response = { 200: SchedulerView, ...errors };
-  app.get('/scheduler', { schema: { summary: 'Settings and load of the job scheduler', response } }, () =>
+export function schedulerRoutes(app: Routes, api: ApiContext): void {
+  app.get('/scheduler', route('viewer', 'Settings and load of the job scheduler', SchedulerView), () =>
     viewScheduler(api),
   );
-  app.put<{ Body: Static<typeof SettingsPatch> }>(
+  app.put(
     '/scheduler',
-    { schema: { summary: 'Change the given settings of the job scheduler', body: SettingsPatch, response } },
+    route('operator', 'Change the given settings of the job scheduler', SchedulerView, { body: SettingsPatch }),
     async ({ body }) => {
       await commit(api, 'scheduler', configureScheduler, body);
       return viewScheduler(api);
     },
   );
-  app.get(
-    '/job-schedules',
-    {
-      schema: {
-        summary: 'Cron schedules',
-        response: { 200: Type.Object({ items: Type.Array(ScheduleView) }), ...errors },
-      },
-    },
-    () => ({
-      items: [...schedules.all(api.driver.peer.state())]
-        .sort(([a], [b]) => (a < b ? -1 : 1))
-        .map(
-          ([name, { timetable, nextAt, lastJob, note }]): ScheduleView => ({
-            name,
-            ...timetable,
-            nextAt,
-            lastJob,
-            note,
-          }),
-        ),
-    }),
-  );
+  app.get('/job-schedules', route('viewer', 'Cron schedules', itemsOf(ScheduleView)), () => ({
+    items: [...schedules.all(api.driver.peer.state())]
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .map(
+        ([name, { timetable, nextAt, lastJob, note }]): ScheduleView => ({
+          name,
+          ...timetable,
+          nextAt,
+          lastJob,
+          note,
+        }),
+      ),
+  }));
 }

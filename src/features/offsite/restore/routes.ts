@@ -1,9 +1,7 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { DataSetIdSchema } from '../../../model/record-schemas.ts';
-import type { DataSetId } from '../../../model/backups.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
+import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../../services/api/streaming.ts';
 import type { FeatureService } from '../../../services/feature-service.ts';
 import { StackRestore } from '../../backup/schemas.ts';
@@ -14,34 +12,26 @@ export const createLiveRestoreService = (deps: RestoreDeps): FeatureService => (
   routes: (app, api) => restoreRoutes(app, { ...api, ...deps }),
 });
 
-function restoreRoutes(app: FastifyInstance, ctx: ApiContext & RestoreDeps): void {
-  const response = { 200: StackRestore, ...errors };
-  app.post<{ Body: SwitchRequest }>(
+function restoreRoutes(app: Routes, ctx: ApiContext & RestoreDeps): void {
+  app.post(
     '/import/switch',
-    {
-      config: { role: 'admin' },
-      schema: {
-        summary: 'Continue data sets from imported snapshots, all or none; the current data is kept as branches',
-        body: SwitchRequest,
-        response,
-      },
-    },
+    route(
+      'admin',
+      'Continue data sets from imported snapshots, all or none; the current data is kept as branches',
+      StackRestore,
+      { body: SwitchRequest },
+    ),
     ({ body }, reply) => switchData(ctx, body, whileWaited(reply)),
   );
-  app.put<{ Querystring: { set: DataSetId; path: string } }>(
+  app.put(
     '/import/files',
-    {
-      config: { role: 'admin' },
-      schema: {
-        summary: 'Replace one file or directory of a data set; the current data is kept as a branch',
-        querystring: query({
-          set: DataSetIdSchema,
-          path: Type.String({ maxLength: 4096, description: 'as changes name it: volume/data/file, work/file' }),
-        }),
-        body: bytesOf(TAR_TYPE, 'a tar archive of that path, under that name, and of the directories above it'),
-        response,
-      },
-    },
+    route('admin', 'Replace one file or directory of a data set; the current data is kept as a branch', StackRestore, {
+      querystring: query({
+        set: DataSetIdSchema,
+        path: Type.String({ maxLength: 4096, description: 'as changes name it: volume/data/file, work/file' }),
+      }),
+      body: bytesOf(TAR_TYPE, 'a tar archive of that path, under that name, and of the directories above it'),
+    }),
     (request, reply) =>
       withBody(request, TAR_TYPE, (archive) => replacePath(ctx, request.query, archive, whileWaited(reply))),
   );

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -6,7 +5,7 @@ import { parseBytes } from '../../../model/human-units.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { locationUrl, type StoreLocation } from '../../../model/store-location.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { documentBody, errors } from '../../../services/api/openapi.ts';
+import { documentBody, route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { findNode, listing, nodeName } from '../../../services/api/views.ts';
 import { additionRefusal, addTarget, removeTarget, requestRun, updateTarget } from '../core/commands.ts';
@@ -39,7 +38,6 @@ interface Context extends ApiContext {
   readonly rpc: OffsiteRpc;
 }
 
-type Named<Body = unknown> = { Params: { name: string }; Body: Body };
 const params = Type.Object({ name: TargetName });
 const about = (name: string): string => `off-site target ${name}`;
 const meta = ({ self, clock }: Context) => ({ by: self, at: clock.wall() });
@@ -135,20 +133,15 @@ async function queue(ctx: Context, { name }: Target, request: RunRequest): Promi
   return { id: index };
 }
 
-function runRoutes(app: FastifyInstance, ctx: Context): void {
-  const response = { 200: Queued, ...errors };
-  const config = { role: 'operator' } as const;
-  app.post<Named>(
+function runRoutes(app: Routes, ctx: Context): void {
+  app.post(
     '/offsite/:name/backup',
-    { config, schema: { summary: 'Queue a backup to a target', params, response } },
+    route('operator', 'Queue a backup to a target', Queued, { params }),
     async (request) => await queue(ctx, await find(ctx, request.params.name), { kind: 'backup' }),
   );
-  app.post<Named>(
+  app.post(
     '/offsite/:name/verify',
-    {
-      config,
-      schema: { summary: "Queue a check of a target's data", params, body: documentBody(VerifyBody), response },
-    },
+    route('operator', "Queue a check of a target's data", Queued, { params, body: documentBody(VerifyBody) }),
     async ({ params: { name }, body }) => {
       const { sample } = readBody(VerifyBody, body);
       const target = await find(ctx, name);
@@ -156,16 +149,9 @@ function runRoutes(app: FastifyInstance, ctx: Context): void {
       return await queue(ctx, target, { kind: 'verify', ...(sample !== 'all' && { sampleBytes }) });
     },
   );
-  app.post<Named<PruneBody>>(
+  app.post(
     '/offsite/:name/prune',
-    {
-      schema: {
-        summary: 'Queue the removal of given snapshots, or of expired ones',
-        params,
-        body: PruneBody,
-        response,
-      },
-    },
+    route('admin', 'Queue the removal of given snapshots, or of expired ones', Queued, { params, body: PruneBody }),
     async ({ params: { name }, body: { snapshots, credentials } }) => {
       const target = await find(ctx, name);
       if (target.settings.appendOnly && credentials === undefined && !target.url.startsWith('/'))
@@ -181,49 +167,30 @@ function runRoutes(app: FastifyInstance, ctx: Context): void {
   );
 }
 
-export function offsiteRoutes(app: FastifyInstance, ctx: Context): void {
+export function offsiteRoutes(app: Routes, ctx: Context): void {
   const { driver } = ctx;
-  const response = { 200: TargetView, ...errors };
-  const config = { role: 'viewer' } as const;
+  app.get('/offsite', route('viewer', 'List the off-site targets', listOf(TargetView)), async () => {
+    const all = [...targets.all(driver.peer.state()).values()].sort((a, b) => (a.name < b.name ? -1 : 1));
+    return listing(ctx, await Promise.all(all.map((target) => view(ctx, target))));
+  });
   app.get(
-    '/offsite',
-    { config, schema: { summary: 'List the off-site targets', response: { 200: listOf(TargetView), ...errors } } },
-    async () => {
-      const all = [...targets.all(driver.peer.state()).values()].sort((a, b) => (a.name < b.name ? -1 : 1));
-      return listing(ctx, await Promise.all(all.map((target) => view(ctx, target))));
-    },
-  );
-  app.get<Named>(
     '/offsite/:name',
-    { config, schema: { summary: 'Show an off-site target', params, response } },
+    route('viewer', 'Show an off-site target', TargetView, { params }),
     async (request) => await view(ctx, await find(ctx, request.params.name)),
   );
   app.post(
     '/offsite',
-    {
-      schema: {
-        summary: 'Test and add an off-site target',
-        body: documentBody(AddBody),
-        response: { 200: Added, ...errors },
-      },
-    },
+    route('admin', 'Test and add an off-site target', Added, { body: documentBody(AddBody) }),
     ({ body }) => add(ctx, readBody(AddBody, body)),
   );
-  app.patch<Named>(
+  app.patch(
     '/offsite/:name',
-    {
-      schema: {
-        summary: "Change a target's settings or credentials",
-        params,
-        body: documentBody(UpdateBody),
-        response,
-      },
-    },
+    route('admin', "Change a target's settings or credentials", TargetView, { params, body: documentBody(UpdateBody) }),
     (request) => update(ctx, request.params.name, readBody(UpdateBody, request.body)),
   );
-  app.delete<Named>(
+  app.delete(
     '/offsite/:name',
-    { schema: { summary: 'Remove a target; its snapshots stay', params, response } },
+    route('admin', 'Remove a target; its snapshots stay', TargetView, { params }),
     async ({ params: { name } }) => {
       const shown = await view(ctx, await find(ctx, name));
       expectOk(await driver.propose(removeTarget.create(meta(ctx), { name })), about(name));
@@ -231,15 +198,9 @@ export function offsiteRoutes(app: FastifyInstance, ctx: Context): void {
     },
   );
   // POST, so that it is audited.
-  app.post<Named>(
+  app.post(
     '/offsite/:name/access',
-    {
-      schema: {
-        summary: "Read a target's credentials and recovery key",
-        params,
-        response: { 200: TargetAccess, ...errors },
-      },
-    },
+    route('admin', "Read a target's credentials and recovery key", TargetAccess, { params }),
     async ({ params: { name } }) => openAccess(ctx.dataKeys, name, (await find(ctx, name)).sealed),
   );
   runRoutes(app, ctx);

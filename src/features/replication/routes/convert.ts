@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { dataSetsOf } from '../../../core/state/apply-data.ts';
 import { groupOwner } from '../../../core/state/groups.ts';
@@ -15,7 +14,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
-import { errors, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { query, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
 import { replicationMachines, replicationWarnings } from '../service/warnings.ts';
 import { findTask } from '../../../services/api/views.ts';
 
@@ -31,19 +30,20 @@ export const ConvertView = Type.Object({
 });
 export type ConvertView = Static<typeof ConvertView>;
 
-export function convertRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function convertRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
-  app.put<{ Params: { task: string }; Querystring: { dryRun?: boolean } }>(
+  app.put(
     '/tasks/:task/replication',
-    {
-      schema: {
-        summary: "Turn replication on or off, or change its settings; takes a task document's `replication` field",
+    route(
+      'admin',
+      "Turn replication on or off, or change its settings; takes a task document's `replication` field",
+      ConvertView,
+      {
         params: TaskParam,
         querystring: query({ dryRun: Type.Optional(Type.Boolean({ description: 'only check the change' })) }),
         body: TaskDocumentBody,
-        response: { 200: ConvertView, ...errors },
       },
-    },
+    ),
     async (request): Promise<ConvertView> => {
       const named = findTask(peer, request.params.task);
       const { id, spec: before } = groupOwner(peer.state(), named.spec) ?? named;

@@ -1,5 +1,4 @@
-import type { FastifyInstance } from 'fastify';
-import { type Static, Type } from 'typebox';
+import { Type } from 'typebox';
 import { groupOwner } from '../../../core/state/groups.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
@@ -9,7 +8,8 @@ import { CLOSED } from '../../../model/record-schemas.ts';
 import { DEFAULT_REPLICATION, ReplicationPolicy } from '../../../model/task-replication.ts';
 import { VolumeStatus } from '../../../model/volume-status.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { errors, TaskParam } from '../../../services/api/openapi.ts';
+import { route, type Routes, TaskParam } from '../../../services/api/openapi.ts';
+import { itemsOf } from '../../../services/api/schemas.ts';
 import { findTask } from '../../../services/api/views.ts';
 import type { RunningReplication } from '../service/running.ts';
 
@@ -27,18 +27,15 @@ function assignedSlots({ driver: { peer } }: ApiContext, name: string): { set: D
   );
 }
 
-export function volumeRoutes(app: FastifyInstance, api: ApiContext, running: () => Promise<RunningReplication>): void {
-  app.post<{ Params: { task: string }; Body: Static<typeof PrepareBody> }>(
+export function volumeRoutes(app: Routes, api: ApiContext, running: () => Promise<RunningReplication>): void {
+  app.post(
     '/tasks/:task/replication/prepare',
-    {
-      schema: {
-        summary:
-          "Copy a running task's data into or out of a replicated volume, so that its conversion takes a short restart",
-        params: TaskParam,
-        body: PrepareBody,
-        response: { 200: Type.Object({}), ...errors },
-      },
-    },
+    route(
+      'admin',
+      "Copy a running task's data into or out of a replicated volume, so that its conversion takes a short restart",
+      Type.Object({}),
+      { params: TaskParam, body: PrepareBody },
+    ),
     async ({ params, body: { to, sizeBytes } }) => {
       expectReplicationSupported(api.driver.peer.state());
       const policy = to === 'none' ? null : { ...DEFAULT_REPLICATION, ...(sizeBytes !== undefined && { sizeBytes }) };
@@ -47,15 +44,14 @@ export function volumeRoutes(app: FastifyInstance, api: ApiContext, running: () 
       return {};
     },
   );
-  app.post<{ Params: { task: string } }>(
+  app.post(
     '/tasks/:task/replication/verify',
-    {
-      schema: {
-        summary: "Compare the copies of a running task's replicated volumes, and repair damage",
-        params: TaskParam,
-        response: { 200: Type.Object({ items: Type.Array(VolumeStatus) }), ...errors },
-      },
-    },
+    route(
+      'admin',
+      "Compare the copies of a running task's replicated volumes, and repair damage",
+      itemsOf(VolumeStatus),
+      { params: TaskParam },
+    ),
     async ({ params }) => {
       const slots = assignedSlots(api, params.task);
       if (slots.length === 0)

@@ -1,8 +1,7 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, errors, query } from '../../../services/api/openapi.ts';
+import { documentBody, query, route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { listing } from '../../../services/api/views.ts';
 import { addData, instancesOf, removeArchitecture, removeData } from '../core/architecture-commands.ts';
@@ -25,59 +24,39 @@ import {
   current,
   findArchitecture,
   findInstance,
-  OPERATOR,
   Removed,
   readConstraints,
   removeStoredValues,
-  VIEWER,
 } from './requests.ts';
 import { viewArchitecture, viewInstance } from './views.ts';
 
-type Named = { Params: { name: string } };
-type DataParams = { Params: { name: string; set: string } };
-
-export function architectureRoutes(app: FastifyInstance, api: ApiContext): void {
+export function architectureRoutes(app: Routes, api: ApiContext): void {
   const state = () => api.driver.peer.state();
   const view = (name: string): ArchitectureView => viewArchitecture(state(), findArchitecture(state(), name));
   const params = Type.Object({ name: Name });
-  const response = { 200: ArchitectureView, ...errors };
-  app.get(
-    '/architectures',
-    { ...VIEWER, schema: { summary: 'List architectures', response: { 200: listOf(ArchitectureView), ...errors } } },
-    () =>
-      listing(
-        api,
-        sorted(architectures.all(state())).map(({ name }) => view(name)),
-      ),
+  app.get('/architectures', route('viewer', 'List architectures', listOf(ArchitectureView)), () =>
+    listing(
+      api,
+      sorted(architectures.all(state())).map(({ name }) => view(name)),
+    ),
   );
-  app.get<Named>(
+  app.get(
     '/architectures/:name',
-    { ...VIEWER, schema: { summary: 'Show an architecture', params, response } },
+    route('viewer', 'Show an architecture', ArchitectureView, { params }),
     ({ params: { name } }) => view(name),
   );
   app.post(
     '/architectures',
-    {
-      ...OPERATOR,
-      schema: { summary: 'Add or replace an architecture', body: documentBody(ArchitectureDocument), response },
-    },
+    route('operator', 'Add or replace an architecture', ArchitectureView, { body: documentBody(ArchitectureDocument) }),
     async ({ body }) => {
       const { name, warnings } = await (await import('./configure.ts')).add(api, body);
       return { ...view(name), warnings };
     },
   );
   const querystring = query({ data: Type.Optional(Type.Boolean({ description: 'also delete its data sets' })) });
-  app.delete<Named & { Querystring: { data?: boolean } }>(
+  app.delete(
     '/architectures/:name',
-    {
-      ...OPERATOR,
-      schema: {
-        summary: 'Remove an architecture and its instances',
-        params,
-        querystring,
-        response: { 200: Removed, ...errors },
-      },
-    },
+    route('operator', 'Remove an architecture and its instances', Removed, { params, querystring }),
     async ({ params: { name }, query: { data = false } }) => {
       findArchitecture(await current(api), name);
       const owned = instancesOf(state(), name).map((instance) => instance.name);
@@ -87,21 +66,18 @@ export function architectureRoutes(app: FastifyInstance, api: ApiContext): void 
     },
   );
   const ofSet = Type.Object({ name: Name, set: Name });
-  app.put<DataParams & { Body: DataRequest }>(
+  app.put(
     '/architectures/:name/data/:set',
-    {
-      ...OPERATOR,
-      schema: { summary: 'Name uploaded files as a data set', params: ofSet, body: DataRequest, response },
-    },
+    route('operator', 'Name uploaded files as a data set', ArchitectureView, { params: ofSet, body: DataRequest }),
     async ({ params: { name, set }, body }) => {
       if (Object.keys(body).length === 0) throw new TaskOrgError('invalid_input', 'expected deploy, serve or both');
       await commit(api, `data set ${set}`, addData, { architecture: name, name: set, ...body });
       return view(name);
     },
   );
-  app.delete<DataParams>(
+  app.delete(
     '/architectures/:name/data/:set',
-    { ...OPERATOR, schema: { summary: 'Delete a data set', params: ofSet, response } },
+    route('operator', 'Delete a data set', ArchitectureView, { params: ofSet }),
     async ({ params: { name, set } }) => {
       if (dataSets.get(await current(api), `${name}.${set}`) === undefined)
         throw new TaskOrgError('not_found', `architecture ${name} has no data set ${set}`, {
@@ -135,67 +111,50 @@ async function start(api: ApiContext, name: string, phase: Phase, request: Phase
   });
 }
 
-export function instanceRoutes(app: FastifyInstance, api: ApiContext): void {
+export function instanceRoutes(app: Routes, api: ApiContext): void {
   const view = (name: string): InstanceView =>
     viewInstance(api.driver.clusterView(), findInstance(api.driver.peer.state(), name).name);
   const params = Type.Object({ name: InstanceName });
-  const response = { 200: InstanceView, ...errors };
-  const route = '/architecture-instances/:name';
-  app.post<Named>(
+  const path = '/architecture-instances/:name';
+  app.post(
     '/architectures/:name/configure',
-    {
-      ...OPERATOR,
-      schema: {
-        summary: 'Create an instance with these parameters',
-        params,
-        body: documentBody(ConfigureRequest),
-        response,
-      },
-    },
+    route('operator', 'Create an instance with these parameters', InstanceView, {
+      params,
+      body: documentBody(ConfigureRequest),
+    }),
     async ({ params: { name }, body }) => view(await (await import('./configure.ts')).configure(api, name, body)),
   );
-  app.get<Named>(
-    route,
-    { ...VIEWER, schema: { summary: "An instance's status and mapping", params, response } },
-    (request) => view(request.params.name),
+  app.get(path, route('viewer', "An instance's status and mapping", InstanceView, { params }), (request) =>
+    view(request.params.name),
   );
-  app.post<Named & { Body: AssociateRequest }>(
-    `${route}/associate`,
-    {
-      ...OPERATOR,
-      schema: { summary: 'Choose the machines that an instance may use', params, body: AssociateRequest, response },
-    },
+  app.post(
+    `${path}/associate`,
+    route('operator', 'Choose the machines that an instance may use', InstanceView, { params, body: AssociateRequest }),
     async ({ params: { name }, body }) => {
       await commit(api, 'architecture', associateInstance, { name, constraints: readConstraints(body.constraints) });
       return view(name);
     },
   );
   for (const phase of ['deploy', 'serve'] as const)
-    app.post<Named & { Body: PhaseRequest }>(
-      `${route}/${phase}`,
-      {
-        ...OPERATOR,
-        schema: { summary: `Start the entities of the ${phase} phase`, params, body: PhaseRequest, response },
-      },
+    app.post(
+      `${path}/${phase}`,
+      route('operator', `Start the entities of the ${phase} phase`, InstanceView, { params, body: PhaseRequest }),
       async ({ params: { name }, body }) => {
         await start(api, name, phase, body);
         return view(name);
       },
     );
-  app.post<Named>(
-    `${route}/undeploy`,
-    { ...OPERATOR, schema: { summary: "Stop and remove an instance's tasks; volumes stay", params, response } },
+  app.post(
+    `${path}/undeploy`,
+    route('operator', "Stop and remove an instance's tasks; volumes stay", InstanceView, { params }),
     async ({ params: { name } }) => {
       await commit(api, 'architecture', endInstance, { name, call: 'undeploy' });
       return view(name);
     },
   );
-  app.delete<Named>(
-    route,
-    {
-      ...OPERATOR,
-      schema: { summary: 'Remove an instance that is not deployed', params, response: { 200: Removed, ...errors } },
-    },
+  app.delete(
+    path,
+    route('operator', 'Remove an instance that is not deployed', Removed, { params }),
     async ({ params: { name } }) => {
       await commit(api, 'architecture', endInstance, { name, call: 'remove' });
       await removeStoredValues(api, [name]);

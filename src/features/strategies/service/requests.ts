@@ -11,8 +11,6 @@ import { architectures, instances, strategies } from '../model/records.ts';
 
 // What the routes share.
 
-export const VIEWER = { config: { role: 'viewer' } } as const;
-export const OPERATOR = { config: { role: 'operator' } } as const;
 export const Removed = Type.Object({ name: Type.String() });
 
 export async function commit<T>(api: ApiContext, what: string, command: CommandDescriptor<T>, body: T): Promise<void> {

@@ -1,28 +1,16 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, errors } from '../../../services/api/openapi.ts';
+import { documentBody, route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { listing } from '../../../services/api/views.ts';
 import { controlStrategy } from '../core/strategy-commands.ts';
 import { Name, StrategyDocument } from '../model/documents.ts';
 import { membersOf, sorted, strategies } from '../model/records.ts';
 import { StartRequest, StrategyDetail, StrategyView } from '../schemas.ts';
-import {
-  commit,
-  current,
-  findStrategy,
-  OPERATOR,
-  Removed,
-  readConstraints,
-  removeStoredValues,
-  VIEWER,
-} from './requests.ts';
+import { commit, current, findStrategy, Removed, readConstraints, removeStoredValues } from './requests.ts';
 import { viewStrategy, viewStrategyDetail } from './views.ts';
 
-type Named = { Params: { name: string } };
-
-export function strategyRoutes(app: FastifyInstance, api: ApiContext): void {
+export function strategyRoutes(app: Routes, api: ApiContext): void {
   const { peer } = api.driver;
   const view = (name: string): StrategyDetail =>
     viewStrategyDetail(api.driver.clusterView(), findStrategy(peer.state(), name));
@@ -32,58 +20,44 @@ export function strategyRoutes(app: FastifyInstance, api: ApiContext): void {
     await commit(api, `strategy ${name}`, controlStrategy, order);
   };
   const params = Type.Object({ name: Name });
-  const response = { 200: StrategyDetail, ...errors };
-  app.get(
-    '/strategies',
-    { ...VIEWER, schema: { summary: 'List strategies', response: { 200: listOf(StrategyView), ...errors } } },
-    () =>
-      listing(
-        api,
-        sorted(strategies.all(peer.state())).map((strategy) => viewStrategy(api.driver.clusterView(), strategy)),
-      ),
+  app.get('/strategies', route('viewer', 'List strategies', listOf(StrategyView)), () =>
+    listing(
+      api,
+      sorted(strategies.all(peer.state())).map((strategy) => viewStrategy(api.driver.clusterView(), strategy)),
+    ),
   );
-  app.get<Named>(
+  app.get(
     '/strategies/:name',
-    { ...VIEWER, schema: { summary: 'Show a strategy, its architectures and its switches', params, response } },
+    route('viewer', 'Show a strategy, its architectures and its switches', StrategyDetail, { params }),
     ({ params: { name } }) => view(name),
   );
   app.post(
     '/strategies',
-    {
-      ...OPERATOR,
-      schema: {
-        summary: 'Define a strategy, or replace a stopped one',
-        body: documentBody(StrategyDocument),
-        response,
-      },
-    },
+    route('operator', 'Define a strategy, or replace a stopped one', StrategyDetail, {
+      body: documentBody(StrategyDocument),
+    }),
     async ({ body }) => view(await (await import('./configure.ts')).define(api, body)),
   );
-  app.post<Named & { Body: StartRequest }>(
+  app.post(
     '/strategies/:name/start',
-    {
-      ...OPERATOR,
-      schema: {
-        summary: 'Deploy the best architecture that can run, and watch it',
-        params,
-        body: StartRequest,
-        response,
-      },
-    },
+    route('operator', 'Deploy the best architecture that can run, and watch it', StrategyDetail, {
+      params,
+      body: StartRequest,
+    }),
     ({ params: { name }, body }) => control(name, 'start', body).then(() => view(name)),
   );
   for (const [call, summary] of [
     ['serve', "Start the serve phase, and open the strategy's name and port"],
     ['stop', "Undeploy all of a strategy's architectures; volumes stay"],
   ] as const)
-    app.post<Named>(
+    app.post(
       `/strategies/:name/${call}`,
-      { ...OPERATOR, schema: { summary, params, response } },
+      route('operator', summary, StrategyDetail, { params }),
       ({ params: { name } }) => control(name, call).then(() => view(name)),
     );
-  app.delete<Named>(
+  app.delete(
     '/strategies/:name',
-    { ...OPERATOR, schema: { summary: 'Remove a stopped strategy', params, response: { 200: Removed, ...errors } } },
+    route('operator', 'Remove a stopped strategy', Removed, { params }),
     async ({ params: { name } }) => {
       const owned = membersOf(findStrategy(await current(api), name)).map(({ instance }) => instance);
       await control(name, 'remove');
