@@ -8,7 +8,7 @@ import type { TaskRecord } from '../../src/model/records.ts';
 import {
   compileSerializer,
   compileValidator,
-  query,
+  fields,
   TaskDocumentBody,
   withoutChoices,
 } from '../../src/services/api/openapi.ts';
@@ -91,7 +91,7 @@ describe('task views', () => {
 });
 
 describe('validation of requests', () => {
-  const flags = query({ all: Type.Optional(Type.Boolean()), tail: Type.Optional(Type.Integer({ minimum: 0 })) });
+  const flags = fields({ all: Type.Optional(Type.Boolean()), tail: Type.Optional(Type.Integer({ minimum: 0 })) });
 
   it('converts query strings, and refuses what does not convert or is unknown', () => {
     const validate = compileValidator({ schema: flags, httpPart: 'querystring' });

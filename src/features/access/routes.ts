@@ -1,7 +1,6 @@
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
-import { CLOSED } from '../../model/record-schemas.ts';
-import { query, route, type Routes } from '../../services/api/openapi.ts';
+import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { itemsOf } from '../../services/api/schemas.ts';
 import type { FeatureContext } from '../context.ts';
 import { auditEntries, oldestFirst } from './core.ts';
@@ -22,11 +21,12 @@ import {
 } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
 
-const NewToken = Type.Object(
-  { name: Name, role: Role, expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 3650 * 86_400_000 })) },
-  CLOSED,
-);
-const SignIn = Type.Object({ code: Type.Optional(Type.String()), token: Type.Optional(Type.String()) }, CLOSED);
+const NewToken = fields({
+  name: Name,
+  role: Role,
+  expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 3650 * 86_400_000 })),
+});
+const SignIn = fields({ code: Type.Optional(Type.String()), token: Type.Optional(Type.String()) });
 
 /** Otherwise sessions could multiply without limit. */
 function expectNoSession(principal: Principal): Principal {
@@ -65,7 +65,7 @@ export function sessionRoutes(app: Routes, credentials: Credentials, listeners: 
   app.post(
     '/sign-in-links',
     route('viewer', 'Create a single-use sign-in link for this peer, with your role or a lower one', SignInLink, {
-      body: Type.Object({ role: Type.Optional(Role) }, CLOSED),
+      body: fields({ role: Type.Optional(Role) }),
       audit: false,
     }),
     (request) => {
@@ -121,7 +121,7 @@ export function infoRoutes(app: Routes, ctx: FeatureContext, listeners: Listener
   app.get(
     '/audit',
     route('operator', 'Who changed what over the network', itemsOf(AuditEntry), {
-      querystring: query({ since: Type.Optional(Type.Number({ description: 'epoch ms' })) }),
+      querystring: fields({ since: Type.Optional(Type.Number({ description: 'epoch ms' })) }),
     }),
     ({ query: { since = 0 } }) => ({
       items: [...auditEntries.all(ctx.driver.peer.state()).values()].filter(({ at }) => at >= since).sort(oldestFirst),

@@ -3,9 +3,8 @@ import { Type } from 'typebox';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
-import { CLOSED } from '../../model/record-schemas.ts';
-import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { route, type Routes } from '../../services/api/openapi.ts';
+import { type ApiContext, expectOk, proposeCommand } from '../../services/api/context.ts';
+import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { includesRole } from '../access/model.ts';
 import { principalOf } from '../access/service.ts';
 import {
@@ -41,21 +40,20 @@ function toEntry(image: string): string {
   return entry;
 }
 
-export function allowedImageRoutes(app: Routes, { driver, self, clock }: ApiContext): void {
-  const view = (): AllowedImages => ({ items: allowedImages(driver.peer.state()).map((image) => ({ image })) });
+export function allowedImageRoutes(app: Routes, api: ApiContext): void {
+  const view = (): AllowedImages => ({ items: allowedImages(api.driver.peer.state()).map((image) => ({ image })) });
   app.get('/code/images', route('viewer', 'The images that submitters may use', AllowedImages), view);
 
   // Normalizing may add `:latest`.
   const entry = Type.String({ maxLength: 500, description: 'NAME:TAG, NAME:* for every tag, or NAME@DIGEST' });
-  const body = Type.Object({ images: Type.Array(entry, { minItems: 1, maxItems: MAX_ALLOWED_IMAGES }) }, CLOSED);
+  const body = fields({ images: Type.Array(entry, { minItems: 1, maxItems: MAX_ALLOWED_IMAGES }) });
   for (const [verb, summary] of [
     ['allow', 'Let submitters use images'],
     ['disallow', 'Take images off the list for submitters'],
   ] as const)
     app.post(`/code/images/${verb}`, route('operator', summary, AllowedImages, { body }), async (request) => {
       const change = { images: request.body.images.map(toEntry), allow: verb === 'allow' };
-      const command = changeAllowedImages.create({ by: self, at: clock.wall() }, change);
-      expectOk(await driver.propose(command), `${verb} images`);
+      await proposeCommand(api, `${verb} images`, changeAllowedImages, change);
       return view();
     });
 }

@@ -2,8 +2,8 @@ import { randomBytes } from 'node:crypto';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
-import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { bytesOf, query, route, type Routes } from '../../services/api/openapi.ts';
+import { type ApiContext, expectOk, metaOf, proposeCommand, untilRecords } from '../../services/api/context.ts';
+import { bytesOf, fields, flag, route, type Routes } from '../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../services/api/streaming.ts';
 import { activeRuns, allRuns, cancelRun, getRun, submitRun } from './core/commands.ts';
 import { CODE_LIMITS, FILE_NAMES, type FileName, MIB, oneOf, type Run, TAR_NAMES } from './model.ts';
@@ -44,20 +44,6 @@ async function findRun({ driver }: ApiContext, id: string): Promise<Run> {
   return run;
 }
 
-async function untilFinished({ driver, notices }: ApiContext, id: string, signal: AbortSignal): Promise<void> {
-  const { promise, resolve } = Promise.withResolvers<void>();
-  const check = (): void => {
-    if (signal.aborted || !activeRuns.get(driver.peer.state(), id)) resolve();
-  };
-  const unsubscribe = notices.subscribe(check);
-  const timer = setTimeout(resolve, WAIT_MS);
-  signal.addEventListener('abort', check);
-  check();
-  await promise;
-  clearTimeout(timer);
-  unsubscribe();
-}
-
 function limitUploads() {
   let inProgressBytes = 0;
   return async (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
@@ -72,7 +58,7 @@ function limitUploads() {
 }
 
 function submitRoute(app: Routes, api: ApiContext, { worker, files, offers }: CodeParts): void {
-  const { driver, self, clock } = api;
+  const { driver } = api;
   // Zips are unpacked one at a time, to bound memory.
   let previous: Promise<unknown> = Promise.resolve();
   app.post(
@@ -96,7 +82,7 @@ function submitRoute(app: Routes, api: ApiContext, { worker, files, offers }: Co
       previous = stored.catch(() => {});
       const input = await files.replicate(await stored, signal);
       const id = randomBytes(8).toString('hex');
-      const answer = await driver.propose(submitRun.create({ by: self, at: clock.wall() }, { id, spec, input }));
+      const answer = await driver.propose(submitRun.create(metaOf(api), { id, spec, input }));
       if (answer.ok && !answer.result.ok && answer.result.code === 'limit') throw queueFull();
       expectOk(answer, `submit run ${id}`);
       const run = await findRun(api, id);
@@ -117,7 +103,7 @@ function downloadRoute(app: Routes, api: ApiContext, { worker, files }: CodePart
     '/code/:id/files/:file',
     route('submitter', 'Download an input or output of a run', bytesOf('application/octet-stream', 'the file'), {
       params: Type.Object({ ...params.properties, file: oneOf(FILE_NAMES) }),
-      querystring: query({ path }),
+      querystring: fields({ path }),
     }),
     async ({ params: { id, file: name }, query: { path } }, reply) => {
       const signal = whileWaited(reply);
@@ -152,7 +138,7 @@ function downloadRoute(app: Routes, api: ApiContext, { worker, files }: CodePart
 }
 
 export function codeRoutes(app: Routes, api: ApiContext, parts: CodeParts): void {
-  const { driver, self, clock } = api;
+  const { driver, clock } = api;
   const view = async (id: string) => viewRun(driver.peer.state(), await findRun(api, id));
   submitRoute(app, api, parts);
   downloadRoute(app, api, parts);
@@ -166,20 +152,21 @@ export function codeRoutes(app: Routes, api: ApiContext, parts: CodeParts): void
     viewExecutors(driver.peer.state(), parts.files.isAlive),
   );
 
-  const wait = Type.Optional(Type.Boolean({ description: 'answer when the run has finished, or after 25 s' }));
+  const wait = flag('answer when the run has finished, or after 25 s');
   app.get(
     '/code/:id',
-    route('viewer', 'Status and result of a run', RunView, { params, querystring: query({ wait }) }),
+    route('viewer', 'Status and result of a run', RunView, { params, querystring: fields({ wait }) }),
     async (request, reply) => {
       const { id } = await findRun(api, request.params.id);
-      if (request.query.wait) await untilFinished(api, id, whileWaited(reply));
+      const isFinished = (): boolean => !activeRuns.get(driver.peer.state(), id);
+      if (request.query.wait) await untilRecords(api, isFinished, whileWaited(reply), WAIT_MS);
       return view(id);
     },
   );
 
   app.post('/code/:id/cancel', route('submitter', 'Cancel a run', RunView, { params }), async (request) => {
     const { id } = await findRun(api, request.params.id);
-    expectOk(await driver.propose(cancelRun.create({ by: self, at: clock.wall() }, { id })), `cancel run ${id}`);
+    await proposeCommand(api, `cancel run ${id}`, cancelRun, { id });
     return view(id);
   });
 }

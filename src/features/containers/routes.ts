@@ -2,13 +2,12 @@ import type { Readable } from 'node:stream';
 import type { FastifyReply } from 'fastify';
 import { Type } from 'typebox';
 import { encodeCbor, readMessage } from '../../model/cbor.ts';
-import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { checker } from '../../model/record-schemas.ts';
 import type { ByteStream } from '../../ports/transport.ts';
-import type { ApiContext } from '../../services/api/context.ts';
+import { type ApiContext, expectVersion } from '../../services/api/context.ts';
 import { findTaskOrContainer } from '../../services/api/find-task.ts';
-import { bytesOf, query, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
+import { bytesOf, fields, flag, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { streamOf, TAR_TYPE, whileWaited } from '../../services/api/streaming.ts';
 import {
   type AccessRequest,
@@ -28,7 +27,7 @@ const checkWritten = checker(WrittenView);
 type PathRequest = { params: { task: string }; query: { slot?: number; path?: string; asUser?: boolean } };
 
 const slot = Type.Optional(Type.Integer({ minimum: 0 }));
-const AtPath = query({ slot, path: ContainerPath });
+const AtPath = fields({ slot, path: ContainerPath });
 
 /** Files and command lines can hold secrets, so reading them has the role of `exec`, and is audited. */
 export function containerRoutes(app: Routes, api: ApiContext): void {
@@ -41,7 +40,7 @@ export function containerRoutes(app: Routes, api: ApiContext): void {
     '/tasks/:task/processes',
     route('operator', 'Processes of a running container', ProcessesView, {
       params: TaskParam,
-      querystring: query({ slot }),
+      querystring: fields({ slot }),
       audit: true,
     }),
     async (request, reply) => await answerOf(await ask('processes', request, reply), checkProcesses),
@@ -72,9 +71,9 @@ export function containerRoutes(app: Routes, api: ApiContext): void {
     '/tasks/:task/files',
     route('operator', 'Unpack an archive into a directory of a running container', WrittenView, {
       params: TaskParam,
-      querystring: query({
+      querystring: fields({
         ...AtPath.properties,
-        asUser: Type.Optional(Type.Boolean({ description: "give the files to the container's user" })),
+        asUser: flag("give the files to the container's user"),
       }),
       body: bytesOf(TAR_TYPE, 'a tar archive'),
     }),
@@ -107,14 +106,7 @@ async function openAccess(
     throw new TaskOrgError('refused', `${task.spec.name} is a process, not a container`, {
       hint: 'task-org exec runs tar or ps beside it',
     });
-  if (!clusterSupports(peer.state(), CONTAINER_ACCESS_SINCE))
-    throw new TaskOrgError(
-      'refused',
-      "reaching a container's files and processes needs this release on every machine",
-      {
-        hint: 'task-org node ls shows their versions',
-      },
-    );
+  expectVersion(api, CONTAINER_ACCESS_SINCE, "reaching a container's files and processes");
   const { slot = 0, path = '/', asUser = false } = request.query;
   const { node, replicaId } = api.remote.expectReplica(task, slot);
   const message: AccessRequest = { action, taskId: task.id, slot, replicaId, path, asUser };

@@ -3,10 +3,9 @@ import { importRecord } from '../../core/state/catalog.ts';
 import { decodeCbor } from '../../model/cbor.ts';
 import { COMMAND_BYTES } from '../../model/command-codec.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { CLOSED } from '../../model/record-schemas.ts';
 import type { Transport } from '../../ports/transport.ts';
-import { expectOk } from '../../services/api/context.ts';
-import { bytesOf, NodeParam, query, route, type Routes } from '../../services/api/openapi.ts';
+import { expectOk, metaOf } from '../../services/api/context.ts';
+import { bytesOf, fields, NodeParam, route, type Routes } from '../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../services/api/streaming.ts';
 import { findNode } from '../../services/api/views.ts';
 import { METHOD_DIRECT, METHOD_GET } from '../../storage/transfer/chunk-exchange.ts';
@@ -44,9 +43,7 @@ export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): voi
     async ({ body: { key, value } }) => {
       const decoded = decodeCbor(Buffer.from(value, 'base64url'), COMMAND_BYTES);
       if (!decoded.ok) throw new TaskOrgError('invalid_input', `value: ${decoded.error}`);
-      const outcome = await ctx.driver.propose(
-        importRecord.create({ by: ctx.self, at: ctx.clock.wall() }, { key, value: decoded.value }),
-      );
+      const outcome = await ctx.driver.propose(importRecord.create(metaOf(ctx), { key, value: decoded.value }));
       if (outcome.ok && !outcome.result.ok && outcome.result.code === 'already_exists') return { imported: false };
       expectOk(outcome, `import of ${key}`);
       return { imported: true };
@@ -56,7 +53,7 @@ export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): voi
   app.get(
     '/export',
     route('admin', 'Read the records and data keys for an export (linearizable)', ExportView, {
-      querystring: query({
+      querystring: fields({
         task: Type.Optional(Type.String({ description: 'this task alone' })),
         stack: Type.Optional(Type.String({ description: 'this stack alone' })),
       }),
@@ -73,13 +70,10 @@ export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): voi
     '/nodes/:node/stream',
     route('admin', "Stream a machine's stored chunks and images", bytesOf(FRAMES_TYPE, 'frames'), {
       params: NodeParam,
-      body: Type.Object(
-        {
-          method: Type.Union([METHOD_GET, METHOD_DESCRIBE, METHOD_BLOCKS].map((m) => Type.Literal(m))),
-          payload: Type.String({ description: 'base64url' }),
-        },
-        { additionalProperties: false },
-      ),
+      body: fields({
+        method: Type.Union([METHOD_GET, METHOD_DESCRIBE, METHOD_BLOCKS].map((m) => Type.Literal(m))),
+        payload: Type.String({ description: 'base64url' }),
+      }),
     }),
     async ({ params, body }, reply) => {
       const payload = new Uint8Array(Buffer.from(body.payload, 'base64url'));
@@ -95,7 +89,7 @@ export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): voi
       'admin',
       "Get the address and a temporary key for fetching a machine's chunks or image blocks directly",
       DirectAddress,
-      { params: NodeParam, body: Type.Object({ method: Type.Enum([METHOD_DIRECT, METHOD_DIRECT_BLOCKS]) }, CLOSED) },
+      { params: NodeParam, body: fields({ method: Type.Enum([METHOD_DIRECT, METHOD_DIRECT_BLOCKS]) }) },
     ),
     async ({ params, body }) => {
       const node = findNode(peer, params.node);

@@ -4,9 +4,9 @@ import { chunkId, type DataSetId, dataSetOf, newestBackup, type TakenBackup } fr
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { CLOSED, DataSetIdSchema, SlotNumber } from '../../model/record-schemas.ts';
+import { DataSetIdSchema, SlotNumber } from '../../model/record-schemas.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { query, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
+import { fields, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { untilGone } from '../../services/api/stop-task.ts';
 import { whileWaited, withBody } from '../../services/api/streaming.ts';
 import { findTask } from '../../services/api/views.ts';
@@ -28,8 +28,8 @@ const ImportSpace = Type.Object({
   freeBytes: Type.Number({ description: 'on the disk, above the reserve' }),
 });
 export type ImportSpace = Static<typeof ImportSpace>;
-const ChunkIds = Type.Object({ chunks: Type.Array(Type.String(), { maxItems: LIMITS.chunkIdsPerCall }) }, CLOSED);
-const Root = Type.Object({ root: Type.String({ description: 'from /import/snapshots' }) }, CLOSED);
+const ChunkIds = fields({ chunks: Type.Array(Type.String(), { maxItems: LIMITS.chunkIdsPerCall }) });
+const Root = fields({ root: Type.String({ description: 'from /import/snapshots' }) });
 
 /** These change no record, so a client can send all data before it changes the cluster. */
 export function stagingRoutes(app: Routes, ctx: Context): void {
@@ -67,7 +67,7 @@ export function commitRoutes(app: Routes, ctx: Context): void {
     '/tasks/:task/snapshot',
     route('admin', 'Replace all data of a stopped task by an imported snapshot', Sizes, {
       params: TaskParam,
-      querystring: query({ slot: SlotNumber }),
+      querystring: fields({ slot: SlotNumber }),
       body: Root,
     }),
     ({ params, query: { slot }, body }, reply) => {
@@ -78,7 +78,7 @@ export function commitRoutes(app: Routes, ctx: Context): void {
   const summary = 'Replace all data of a stopped task by a snapshot out of an export, exact in every attribute';
   app.put(
     '/tasks/:task/snapshot',
-    route('admin', summary, Sizes, { params: TaskParam, querystring: query({ slot: SlotNumber }), body: FramesBody }),
+    route('admin', summary, Sizes, { params: TaskParam, querystring: fields({ slot: SlotNumber }), body: FramesBody }),
     (request, reply) =>
       withBody(request, FRAMES_TYPE, (source) => {
         const signal = whileWaited(reply);

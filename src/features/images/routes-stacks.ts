@@ -1,12 +1,11 @@
 import { type Static, Type } from 'typebox';
-import { clusterSupports } from '../../model/cluster-version.ts';
-import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { toTaskOrgError } from '../../model/errors.ts';
 import { currentPins, isPinnedReference, pinFor, pinnedReference } from '../../model/image-pin.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { taskAt } from '../../model/task-update.ts';
-import type { ApiContext } from '../../services/api/context.ts';
-import { query, route, type Routes } from '../../services/api/openapi.ts';
+import { type ApiContext, expectVersion } from '../../services/api/context.ts';
+import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { whileWaited } from '../../services/api/streaming.ts';
 import { listing, nodeName } from '../../services/api/views.ts';
@@ -40,7 +39,7 @@ export function replicaImageRoute(app: Routes, api: ApiContext, { list }: ImageO
   app.get(
     '/images/replicas',
     route('viewer', 'The version of the image of each replica', listOf(ReplicaImage), {
-      querystring: query({ stack: Type.Optional(Type.String({ maxLength: 63, description: 'only of this stack' })) }),
+      querystring: fields({ stack: Type.Optional(Type.String({ maxLength: 63, description: 'only of this stack' })) }),
     }),
     async ({ query: { stack } }, reply) => {
       const lists = await list(whileWaited(reply));
@@ -83,13 +82,15 @@ export function removalRoute(app: Routes, api: ApiContext, { list }: ImageOperat
       'operator',
       'Remove images from every machine, unless a task, a revision or a container uses them',
       listOf(RemovalView),
-      { body: Type.Object({ images: References }, { additionalProperties: false }) },
+      { body: fields({ images: References }) },
     ),
     async ({ body: { images } }, reply) => {
-      if (!clusterSupports(peer.state(), REMOVAL_SINCE))
-        throw new TaskOrgError('refused', 'removing images needs this release on every machine', {
-          hint: 'task-org node ls shows their versions; docker rmi works on each',
-        });
+      expectVersion(
+        api,
+        REMOVAL_SINCE,
+        'removing images',
+        'task-org node ls shows their versions; docker rmi works on each',
+      );
       const signal = whileWaited(reply);
       const tags = new Set(images.map(normalizeImage));
       // A pinned tag would keep the image on disk, and is its only name on some machines.

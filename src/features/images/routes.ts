@@ -1,12 +1,12 @@
 import { Type } from 'typebox';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { route, type Routes } from '../../services/api/openapi.ts';
+import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { findNode, listing, nodeName } from '../../services/api/views.ts';
 import { ImageView, viewImages } from '../../services/api/views-images.ts';
 import type { ImageOperations } from './service/image-operations.ts';
-import { whileWaited } from '../../services/api/streaming.ts';
+import { openLines, whileWaited } from '../../services/api/streaming.ts';
 import { type PullLine, PullRequest } from './schemas.ts';
 import type { ImagePulls } from './service/image-pulls.ts';
 import type { ImageTags } from './service/image-tags.ts';
@@ -44,29 +44,22 @@ export function imageRoutes(app: Routes, ctx: ImageApiContext): void {
   app.post(
     '/images/bring',
     route('operator', 'Copy an image between machines; streams progress as JSON lines', null, {
-      body: Type.Object(
-        {
-          image: Type.String({ minLength: 1, maxLength: 512 }),
-          nodes: Type.Optional(
-            Type.Array(Type.String({ maxLength: 128 }), {
-              minItems: 1,
-              maxItems: MAX_NODES,
-              description: 'this machine by default',
-            }),
-          ),
-        },
-        { additionalProperties: false },
-      ),
+      body: fields({
+        image: Type.String({ minLength: 1, maxLength: 512 }),
+        nodes: Type.Optional(
+          Type.Array(Type.String({ maxLength: 128 }), {
+            minItems: 1,
+            maxItems: MAX_NODES,
+            description: 'this machine by default',
+          }),
+        ),
+      }),
     }),
     async (request, reply) => {
       const { image, nodes } = request.body;
       const to = [...new Set(nodes === undefined ? [ctx.self] : nodes.map((node) => findNode(peer, node)))];
-      reply.hijack();
-      const { raw } = reply;
-      const gone = new AbortController();
-      raw.on('close', () => gone.abort());
-      raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
-      const line = (one: BringLine): void => void raw.write(`${JSON.stringify(one)}\n`);
+      const gone = whileWaited(reply);
+      const line = openLines<BringLine>(reply);
       await Promise.all(
         to.map(async (id) => {
           const node = nodeName(peer, id);
@@ -80,7 +73,7 @@ export function imageRoutes(app: Routes, ctx: ImageApiContext): void {
                 last = percent;
                 line({ node, state: 'working', words, percent });
               },
-              gone.signal,
+              gone,
             );
             line({ node, state: 'there', words: `${image} is there${remark && ` (${remark})`}`, percent: 100 });
           } catch (cause) {
@@ -89,7 +82,7 @@ export function imageRoutes(app: Routes, ctx: ImageApiContext): void {
           }
         }),
       );
-      raw.end();
+      reply.raw.end();
       return reply;
     },
   );
@@ -98,9 +91,7 @@ export function imageRoutes(app: Routes, ctx: ImageApiContext): void {
 function pullRoute(app: Routes, ctx: ImageApiContext): void {
   const summary = "Pull a tag from its registry and update the machines' tags; streams progress as JSON lines";
   app.post('/images/pull', route('operator', summary, null, { body: PullRequest }), async (request, reply) => {
-    reply.hijack();
-    reply.raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
-    const line = (one: PullLine): void => void reply.raw.write(`${JSON.stringify(one)}\n`);
+    const line = openLines<PullLine>(reply);
     try {
       const report = (words: string): void => line({ state: 'working', words });
       line({ state: 'done', ...(await ctx.images.pull(request.body, report, whileWaited(reply))) });

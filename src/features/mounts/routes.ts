@@ -2,10 +2,9 @@ import { mkdir } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
-import { CLOSED } from '../../model/record-schemas.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { NAME_PATTERN, SEED_PATTERN } from '../../model/task-spec.ts';
-import { bytesOf, route, type Routes } from '../../services/api/openapi.ts';
+import { bytesOf, fields, route, type Routes } from '../../services/api/openapi.ts';
 import { itemsOf } from '../../services/api/schemas.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../services/api/streaming.ts';
 import { unpackFiles, whatIsAt } from '../../services/archive/unpack.ts';
@@ -22,15 +21,12 @@ const MAX_MOUNTS = 2048;
 const Name = Type.String({ pattern: NAME_PATTERN });
 const Seed = Type.String({ pattern: SEED_PATTERN });
 const Project = Type.Object({ project: Name });
-const Wanted = Type.Object(
-  {
-    seeds: Type.Array(Seed, { maxItems: MAX_MOUNTS }),
-    volumes: Type.Array(Type.Object({ task: Name, volume: Name, backedUp: Type.Boolean() }, CLOSED), {
-      maxItems: MAX_MOUNTS,
-    }),
-  },
-  CLOSED,
-);
+const Wanted = fields({
+  seeds: Type.Array(Seed, { maxItems: MAX_MOUNTS }),
+  volumes: Type.Array(fields({ task: Name, volume: Name, backedUp: Type.Boolean() }), {
+    maxItems: MAX_MOUNTS,
+  }),
+});
 const Missing = Type.Object({ seeds: Type.Array(Seed), volumes: Type.Array(Name) });
 export type Missing = Static<typeof Missing>;
 export type ConflictView = Static<typeof Conflicts>;

@@ -1,10 +1,9 @@
 import { Type } from 'typebox';
-import type { CommandDescriptor } from '../../core/state/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { CLOSED, Labels } from '../../model/record-schemas.ts';
+import { Labels } from '../../model/record-schemas.ts';
 import { NetworkName } from '../../model/task-spec.ts';
-import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { route, type Routes } from '../../services/api/openapi.ts';
+import { type ApiContext, proposeCommand } from '../../services/api/context.ts';
+import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { ChangeView, listOf } from '../../services/api/schemas.ts';
 import { listing } from '../../services/api/views.ts';
 import { configure, createNetwork, removeNetwork } from './core/commands.ts';
@@ -13,14 +12,10 @@ import { NetworkConfig } from './model.ts';
 import { NetworkStatus, NetworkView, viewNetworks, viewStatus } from './views.ts';
 
 const params = Type.Object({ name: NetworkName });
-const NewNetwork = Type.Object({ name: NetworkName, labels: Type.Optional(Labels) }, CLOSED);
+const NewNetwork = fields({ name: NetworkName, labels: Type.Optional(Labels) });
 
-export function networkRoutes(app: Routes, { driver, self, clock }: ApiContext, directory: () => Service[]): void {
-  const { peer } = driver;
-  const propose = async <T>(command: CommandDescriptor<T>, body: T): Promise<ChangeView> => ({
-    ...expectOk(await driver.propose(command.create({ by: self, at: clock.wall() }, body)), 'network'),
-    changed: true,
-  });
+export function networkRoutes(app: Routes, api: ApiContext, directory: () => Service[]): void {
+  const { peer } = api.driver;
 
   app.get('/network', route('viewer', 'Settings and machines of the service network', NetworkStatus), () =>
     viewStatus(peer.state(), peer.facts(), directory()),
@@ -31,14 +26,14 @@ export function networkRoutes(app: Routes, { driver, self, clock }: ApiContext, 
     ({ body }) => {
       if (Object.keys(body).length === 0)
         throw new TaskOrgError('invalid_input', 'give a domain, range, transport or port');
-      return propose(configure, { values: body, overwrite: true });
+      return proposeCommand(api, 'network', configure, { values: body, overwrite: true });
     },
   );
   app.get('/networks', route('viewer', 'List networks', listOf(NetworkView)), () =>
-    listing({ driver, clock }, viewNetworks(peer.state(), directory())),
+    listing(api, viewNetworks(peer.state(), directory())),
   );
   app.post('/networks', route('operator', 'Create a network', ChangeView, { body: NewNetwork }), ({ body }) =>
-    propose(createNetwork, { labels: {}, ...body }),
+    proposeCommand(api, 'network', createNetwork, { labels: {}, ...body }),
   );
   app.get(
     '/networks/:name',
@@ -53,6 +48,6 @@ export function networkRoutes(app: Routes, { driver, self, clock }: ApiContext, 
   app.delete(
     '/networks/:name',
     route('operator', 'Remove an unused network', ChangeView, { params }),
-    ({ params: { name } }) => propose(removeNetwork, { name }),
+    ({ params: { name } }) => proposeCommand(api, 'network', removeNetwork, { name }),
   );
 }

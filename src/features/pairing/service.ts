@@ -1,14 +1,12 @@
 import { Type } from 'typebox';
 import type { ApiContext } from '../../services/api/context.ts';
-import { NodeParam, route, type Routes } from '../../services/api/openapi.ts';
+import { fields, flag, NodeParam, route, type Routes } from '../../services/api/openapi.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { readClusterKey } from './keys.ts';
 import { checkLeave, leave, METHOD_LEAVE, removeMember } from './leave.ts';
 import { Pairing } from './pairing.ts';
 import { AdmittedNode, PairingView, PendingNodes } from './schemas.ts';
-
-const CLOSED = { additionalProperties: false };
 
 export function createPairingService(ctx: FeatureContext): FeatureService {
   let pairing: Pairing | undefined;
@@ -36,7 +34,7 @@ function pairingRoutes(app: Routes, ctx: FeatureContext, pairing: () => Pairing)
     '/pending-nodes/:node/admit',
     route('admin', 'Admit a pending machine with its pairing code', AdmittedNode, {
       params: NodeParam,
-      body: Type.Object({ code: Type.String({ maxLength: 64 }) }, CLOSED),
+      body: fields({ code: Type.String({ maxLength: 64 }) }),
     }),
     ({ params, body }) => pairing().admit(params.node, body.code),
   );
@@ -44,15 +42,10 @@ function pairingRoutes(app: Routes, ctx: FeatureContext, pairing: () => Pairing)
   app.post(
     '/leave',
     route('admin', 'Remove this machine from its cluster and stop its peer', AdmittedNode, {
-      body: Type.Object(
-        {
-          force: Type.Optional(
-            Type.Boolean({ description: 'Even if it runs tasks or has the only copy of a backup.' }),
-          ),
-          dryRun: Type.Optional(Type.Boolean({ description: 'Only check that the others keep a majority.' })),
-        },
-        CLOSED,
-      ),
+      body: fields({
+        force: flag('Even if it runs tasks or has the only copy of a backup.'),
+        dryRun: flag('Only check that the others keep a majority.'),
+      }),
     }),
     async ({ body }) => {
       if (body.dryRun) checkLeave(ctx);

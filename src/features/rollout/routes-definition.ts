@@ -2,7 +2,7 @@ import { definitionVersion, EDITED_MEANWHILE } from '../../core/state/definition
 import { TaskOrgError } from '../../model/errors.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { socketWarnings } from '../../model/task-socket-view.ts';
-import { type ApiContext, commitAndApply, expectOk } from '../../services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../services/api/context.ts';
 import { route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { findTask } from '../../services/api/views.ts';
 import { hiddenVolumeWarnings } from '../../services/api/volume-warnings.ts';
@@ -35,7 +35,7 @@ async function editTask(api: ApiContext, name: string, { text, version, dryRun }
     ...api.views.warnings(spec),
     ...socketWarnings(spec),
   ];
-  const meta = { by: api.self, at: api.clock.wall() };
+  const meta = metaOf(api);
   if (!dryRun) await commitAndApply(api, what, { type: 'task.update', ...meta, taskId: task.id, spec, basis: version });
   const restarts = task.desired === 'running' && replacesReplicas(edited);
   return {

@@ -1,9 +1,9 @@
 import { Type } from 'typebox';
 import { backupOf } from '../../model/backups.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { CLOSED, Whole } from '../../model/record-schemas.ts';
-import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { route, type Routes, TaskParam } from '../../services/api/openapi.ts';
+import { Whole } from '../../model/record-schemas.ts';
+import { type ApiContext, expectOk, proposeCommand } from '../../services/api/context.ts';
+import { fields, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { ChangeView, itemsOf } from '../../services/api/schemas.ts';
 import { findTask, nodeName } from '../../services/api/views.ts';
 import { scaleTask } from './core/commands.ts';
@@ -19,9 +19,7 @@ export function rolloutRoutes(app: Routes, ctx: ApiContext, hasSecret: HasSecret
 
   app.get(
     '/tasks/:task/history',
-    route('viewer', 'Revisions of a task, oldest first', itemsOf(RevisionView), {
-      params: TaskParam,
-    }),
+    route('viewer', 'Revisions of a task, oldest first', itemsOf(RevisionView), { params: TaskParam }),
     ({ params }) => {
       const state = peer.state();
       const task = findTask(peer, params.task);
@@ -43,7 +41,7 @@ export function rolloutRoutes(app: Routes, ctx: ApiContext, hasSecret: HasSecret
     '/tasks/:task/rollback',
     route('operator', 'Return a task to an earlier revision, optionally with its data', RollbackView, {
       params: TaskParam,
-      body: Type.Object({ to: Type.Optional(Whole(1)), withData: Type.Optional(Type.Boolean()) }, CLOSED),
+      body: fields({ to: Type.Optional(Whole(1)), withData: Type.Optional(Type.Boolean()) }),
     }),
     async ({ params, body }) => {
       expectOk(await ctx.driver.readCurrent(), 'rollback');
@@ -55,15 +53,12 @@ export function rolloutRoutes(app: Routes, ctx: ApiContext, hasSecret: HasSecret
     '/tasks/:task/scale',
     route('operator', 'Set the number of replicas; the others keep running', ChangeView, {
       params: TaskParam,
-      body: Type.Object({ replicas: Whole(0, LIMITS.replicasPerTask) }, CLOSED),
+      body: fields({ replicas: Whole(0, LIMITS.replicasPerTask) }),
     }),
     async ({ params, body: { replicas } }) => {
       const { id, spec } = findTask(peer, params.task);
-      const command = scaleTask.create({ by: ctx.self, at: ctx.clock.wall() }, { taskId: id, replicas });
-      return {
-        ...expectOk(await ctx.driver.propose(command), `scale ${spec.name}`),
-        changed: replicas !== spec.replicas,
-      };
+      const change = await proposeCommand(ctx, `scale ${spec.name}`, scaleTask, { taskId: id, replicas });
+      return { ...change, changed: replicas !== spec.replicas };
     },
   );
 

@@ -1,9 +1,8 @@
 import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
-import { CLOSED } from '../../model/record-schemas.ts';
 import { SECRET_KINDS, type SecretKind, SecretName } from '../../model/task-secrets.ts';
-import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { route, type Routes } from '../../services/api/openapi.ts';
+import { type ApiContext, expectOk, metaOf, proposeCommand } from '../../services/api/context.ts';
+import { fields, flag, route, type Routes } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { listing } from '../../services/api/views.ts';
 import { encrypt, fingerprint } from './cipher.ts';
@@ -11,18 +10,14 @@ import { createSecret, isSameSecret, removeSecret } from './core.ts';
 import { SECRET_LIMITS, SECRET_METADATA, SECRET_TABLES, type SecretRecord, SecretView, usersOf } from './model.ts';
 import { parseLogin } from './values.ts';
 
-const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
-const CreateBody = Type.Object(
-  {
-    ...SECRET_METADATA,
-    // Checked by hand: a schema error would quote the value.
-    data: Type.Unknown({ description: 'the value, as a base64 string' }),
-    replace: Flag('change an existing value; replicas get it at their next start'),
-    versioned: Flag('append a keyed digest of the value to the name'),
-    dryRun: Flag('only return the name'),
-  },
-  CLOSED,
-);
+const CreateBody = fields({
+  ...SECRET_METADATA,
+  // Checked by hand: a schema error would quote the value.
+  data: Type.Unknown({ description: 'the value, as a base64 string' }),
+  replace: flag('change an existing value; replicas get it at their next start'),
+  versioned: flag('append a keyed digest of the value to the name'),
+  dryRun: flag('only return the name'),
+});
 const Changed = Type.Object({ name: Type.String(), changed: Type.Boolean() });
 
 function decodeValue(data: unknown): Buffer {
@@ -47,7 +42,7 @@ export async function storeSecret(
     ? `${body.name.slice(0, 110)}-${fingerprint(ctx.dataKeys, `version/${body.name}`, value).toString('hex', 0, 8)}`
     : body.name;
   const before = SECRET_TABLES[kind].get(ctx.driver.peer.state(), name);
-  const meta = { by: ctx.self, at: ctx.clock.wall() };
+  const meta = metaOf(ctx);
   const record: SecretRecord = {
     ...before,
     ...metadata,
@@ -92,10 +87,7 @@ export function secretRoutes(app: Routes, ctx: ApiContext): void {
       async ({ params: { name } }) => {
         if (SECRET_TABLES[kind].get(peer.state(), name) === undefined)
           throw new TaskOrgError('not_found', `there is no ${kind} ${name}`, { hint: `task-org ${kind} ls` });
-        expectOk(
-          await ctx.driver.propose(removeSecret.create({ by: ctx.self, at: ctx.clock.wall() }, { kind, name })),
-          `${kind} ${name}`,
-        );
+        await proposeCommand(ctx, `${kind} ${name}`, removeSecret, { kind, name });
         return { name, changed: true };
       },
     );

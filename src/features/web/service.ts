@@ -2,13 +2,12 @@ import { PassThrough } from 'node:stream';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { bytesOf, route } from '../../services/api/openapi.ts';
+import { NDJSON_TYPE } from '../../services/api/streaming.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import { MemberHistory, type OwnersOf } from './member-history.ts';
 import { registerPage } from './page.ts';
 import { terminalRoutes } from './terminals.ts';
 import { ClusterWatch } from './watch.ts';
-
-const NDJSON = 'application/x-ndjson';
 
 /** The page, and the routes that it needs besides the ordinary API. */
 export function createWebService(ownersOf: OwnersOf): FeatureService {
@@ -32,7 +31,7 @@ export function createWebService(ownersOf: OwnersOf): FeatureService {
           ...route(
             'viewer',
             'Follow machines, tasks and the latest failover',
-            bytesOf(NDJSON, 'One update a line: first all tasks, then those that changed.'),
+            bytesOf(NDJSON_TYPE, 'One update a line: first all tasks, then those that changed.'),
           ),
           exposeHeadRoute: false,
         },
@@ -42,7 +41,7 @@ export function createWebService(ownersOf: OwnersOf): FeatureService {
             throw new TaskOrgError('busy', 'too many pages are open on this peer', { hint: 'use another peer' });
           const stream = new PassThrough();
           watch.add(stream);
-          return reply.type(NDJSON).send(stream);
+          return reply.type(NDJSON_TYPE).send(stream);
         },
       );
     },

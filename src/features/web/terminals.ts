@@ -3,9 +3,8 @@ import { PassThrough, Readable } from 'node:stream';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { bytesOf, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
-import { FRAMES_TYPE } from '../../services/api/routes-replicas.ts';
-import { whileWaited } from '../../services/api/streaming.ts';
+import { bytesOf, fields, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
+import { FRAMES_TYPE, whileWaited } from '../../services/api/streaming.ts';
 import { findTask } from '../../services/api/views.ts';
 import { decodeFrames, encodeError, encodeFrame, FRAME } from '../../services/remote/stream-frames.ts';
 
@@ -13,18 +12,14 @@ import { decodeFrames, encodeError, encodeFrame, FRAME } from '../../services/re
 
 const MAX_TERMINALS = 32;
 const MAX_BACKLOG_BYTES = 1024 * 1024;
-const CLOSED = { additionalProperties: false };
 const Cells = Type.Integer({ minimum: 1, maximum: 2000 });
-const Size = Type.Object({ columns: Cells, rows: Cells }, CLOSED);
-const Open = Type.Object(
-  {
-    slot: Type.Integer({ minimum: 0 }),
-    command: Type.Array(Type.String(), { minItems: 1, maxItems: 256 }),
-    size: Size,
-  },
-  CLOSED,
-);
-const Input = Type.Object({ text: Type.Optional(Type.String()), size: Type.Optional(Size) }, CLOSED);
+const Size = fields({ columns: Cells, rows: Cells });
+const Open = fields({
+  slot: Type.Integer({ minimum: 0 }),
+  command: Type.Array(Type.String(), { minItems: 1, maxItems: 256 }),
+  size: Size,
+});
+const Input = fields({ text: Type.Optional(Type.String()), size: Type.Optional(Size) });
 
 export function terminalRoutes(app: Routes, api: ApiContext): void {
   const inputs = new Map<string, PassThrough>();

@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
-import { type ApiContext, expectOk } from '../../services/api/context.ts';
+import { type ApiContext, proposeCommand } from '../../services/api/context.ts';
 import { route, type Routes } from '../../services/api/openapi.ts';
 import { itemsOf } from '../../services/api/schemas.ts';
 import { Name } from '../access/model.ts';
@@ -12,7 +12,6 @@ const params = Type.Object({ name: Name });
 
 export function webhookRoutes(app: Routes, api: ApiContext): void {
   const { driver } = api;
-  const meta = () => ({ by: api.self, at: api.clock.wall() });
   const find = async (name: string): Promise<Webhook> => {
     if (!webhooks.get(driver.peer.state(), name)) await driver.readCurrent();
     const hook = webhooks.get(driver.peer.state(), name);
@@ -40,7 +39,7 @@ export function webhookRoutes(app: Routes, api: ApiContext): void {
       sealed: sealTarget(api, body),
       sinceIndex: driver.peer.state().applied,
     };
-    expectOk(await driver.propose(addWebhook.create(meta(), hook)), `webhook ${name}`);
+    await proposeCommand(api, `webhook ${name}`, addWebhook, hook);
     return hook;
   });
   app.delete(
@@ -48,7 +47,7 @@ export function webhookRoutes(app: Routes, api: ApiContext): void {
     route('admin', 'Remove a webhook', WebhookView, { params }),
     async ({ params: { name } }) => {
       const hook = await find(name);
-      expectOk(await driver.propose(removeWebhook.create(meta(), { name })), `webhook ${name}`);
+      await proposeCommand(api, `webhook ${name}`, removeWebhook, { name });
       return hook;
     },
   );

@@ -1,8 +1,10 @@
 import type { Waiting } from '../../core/master/types.ts';
 import type { ClientResult, PeerNotice } from '../../core/peer/types.ts';
+import type { CommandDescriptor } from '../../core/state/types.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import { pollUntil } from '../../driver/retry.ts';
-import type { Command } from '../../model/commands.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import type { Command, CommandMeta } from '../../model/commands.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId, TaskId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
@@ -102,14 +104,21 @@ export function expectOk(result: ClientResult, what: string): { index: number; c
   return { index: result.index, copies: result.copies };
 }
 
+/** Who gives a command, and when. */
+export const metaOf = ({ self, clock }: ApiContext): CommandMeta => ({ by: self, at: clock.wall() });
+
 export async function proposeOrThrow(
   ctx: ApiContext,
   what: string,
   command: Record<string, unknown> & { type: Command['type'] },
 ): Promise<ChangeView> {
-  const full = { by: ctx.self, at: ctx.clock.wall(), ...command } as unknown as Command;
+  const full = { ...metaOf(ctx), ...command } as unknown as Command;
   return { ...expectOk(await ctx.driver.propose(full), what), changed: true };
 }
+
+/** `proposeOrThrow` for the command of a feature. */
+export const proposeCommand = <T>(ctx: ApiContext, what: string, command: CommandDescriptor<T>, body: T) =>
+  proposeOrThrow(ctx, what, { ...command.create(metaOf(ctx), body) });
 
 const APPLY_WAIT_MS = 5000;
 
@@ -117,4 +126,33 @@ const APPLY_WAIT_MS = 5000;
 export async function commitAndApply({ driver, clock }: ApiContext, what: string, command: Command): Promise<void> {
   const { index } = expectOk(await driver.propose(command), what);
   await pollUntil(() => driver.peer.state().applied >= index, { everyMs: 5, timeoutMs: APPLY_WAIT_MS, clock });
+}
+
+/** Resolves once `holds`, or when `signal` aborts or the time is up. */
+export async function untilRecords(
+  { notices }: ApiContext,
+  holds: () => boolean,
+  signal: AbortSignal,
+  timeoutMs: number,
+): Promise<void> {
+  if (holds() || signal.aborted) return;
+  const { promise, resolve } = Promise.withResolvers<unknown>();
+  const unsubscribe = notices.subscribe(({ type }) => type === 'records-changed' && holds() && resolve(undefined));
+  const timer = setTimeout(resolve, timeoutMs);
+  signal.addEventListener('abort', resolve);
+  await promise;
+  signal.removeEventListener('abort', resolve);
+  clearTimeout(timer);
+  unsubscribe();
+}
+
+/** Throws refused unless the cluster is at records version `since`. */
+export function expectVersion(
+  { driver }: ApiContext,
+  since: number,
+  what: string,
+  hint = 'task-org node ls shows their versions',
+): void {
+  if (!clusterSupports(driver.peer.state(), since))
+    throw new TaskOrgError('refused', `${what} needs this release on every machine`, { hint });
 }

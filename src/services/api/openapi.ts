@@ -35,9 +35,10 @@ export const TaskParam = Type.Object({
 export const NodeParam = Type.Object({
   node: Type.String({ description: 'name, id, or a unique start or end of the id (6 characters or more)' }),
 });
-/** A query string; unknown names are refused. */
-export const query = <P extends Parameters<typeof Type.Object>[0]>(properties: P) =>
+/** A query string or a body; unknown names are refused. */
+export const fields = <P extends Parameters<typeof Type.Object>[0]>(properties: P) =>
   Type.Object(properties, { additionalProperties: false });
+export const flag = (description: string) => Type.Optional(Type.Boolean({ description }));
 
 interface TypesFromSchemas extends FastifyTypeProvider {
   readonly validator: this['schema'] extends TSchema ? Static<this['schema']> : unknown;

@@ -8,10 +8,12 @@ import type { NodeId } from '../../model/ids.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { replicatesByDefault } from './default-replication.ts';
-import { NodeParam, query, route, type Routes } from './openapi.ts';
+import { fields, flag, NodeParam, route, type Routes } from './openapi.ts';
 import { hasMajorityWithout, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
 import { recoveryRoutes } from './routes-recovery.ts';
 import { ChangeView, ClusterView, EventView, itemsOf, listOf, NodeView, SettingView, TokenView } from './schemas.ts';
+import { openLines } from './streaming.ts';
+import { isThere } from './task-data.ts';
 import {
   findNode,
   listing,
@@ -37,11 +39,7 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
       Type.Object({ version: Type.String(), node: Type.String(), clusterId: Type.String() }),
       { errors: {} },
     ),
-    () => ({
-      version: ctx.version,
-      node: ctx.self,
-      clusterId: ctx.clusterId,
-    }),
+    () => ({ version: ctx.version, node: ctx.self, clusterId: ctx.clusterId }),
   );
 
   app.get('/cluster', route('viewer', 'Master, term, quorum, peers and who sees them', ClusterView), async () => {
@@ -49,7 +47,6 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
     const views = await ctx.viewsOfPeers();
     const view = peer.consensus();
     const leader = peer.leader();
-    const isOnline = (id: NodeId): boolean => id === ctx.self || peer.members().get(id)?.status === 'alive';
     const seenBy = (id: NodeId): string[] =>
       [...views].filter(([from, seen]) => from !== id && seen[id] === 'alive').map(([from]) => nodeName(peer, from));
     return {
@@ -85,7 +82,7 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
       version: {
         current: clusterVersion(state),
         supported: RECORDS_VERSION,
-        waitingFor: upgradeBlockers(state, peer.facts(), isOnline).map((id) => nodeName(peer, id)),
+        waitingFor: upgradeBlockers(state, peer.facts(), isThere(peer)).map((id) => nodeName(peer, id)),
       },
       rejected: ctx.rejectedPeers().map((one) => ({ ...one, peer: nodeName(peer, one.peer) })),
       misconduct: viewMisconduct(peer, ctx.misconduct()),
@@ -123,7 +120,7 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
     '/nodes/:node',
     route('admin', 'Remove a machine and rotate the cluster secret', ChangeView, {
       params: NodeParam,
-      querystring: query({ force: Type.Optional(Type.Boolean({ description: 'also one that is alive' })) }),
+      querystring: fields({ force: flag('also one that is alive') }),
     }),
     async (request) => {
       const nodeId = findNode(peer, request.params.node);
@@ -152,13 +149,10 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
     '/tokens',
     {
       ...route('admin', 'Make a join token', TokenView, {
-        body: Type.Object(
-          {
-            expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 30 * 86_400_000 })),
-            uses: Type.Optional(Type.Integer({ minimum: 1, maximum: 10_000 })),
-          },
-          { additionalProperties: false },
-        ),
+        body: fields({
+          expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 30 * 86_400_000 })),
+          uses: Type.Optional(Type.Integer({ minimum: 1, maximum: 10_000 })),
+        }),
       }),
       // No body asks for the defaults.
       preValidation: (request, _reply, done) => {
@@ -177,7 +171,7 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
   app.get(
     '/events',
     route('viewer', 'List events; follow=true streams them as JSON lines', listOf(EventView), {
-      querystring: query({
+      querystring: fields({
         since: Type.Optional(Type.Number({ description: 'epoch ms' })),
         follow: Type.Optional(Type.Boolean()),
       }),
@@ -189,15 +183,14 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
         .events.filter((e) => e.at >= since)
         .map((e) => viewEvent(peer, e));
       if (request.query.follow !== true) return listing(ctx, kept);
-      reply.hijack();
-      const raw = reply.raw;
-      raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
+      const write = openLines<EventView>(reply);
+      const { raw } = reply;
       raw.flushHeaders(); // the reader knows that it listens, though nothing may happen for hours
-      for (const e of kept) raw.write(`${JSON.stringify(e)}\n`);
+      for (const e of kept) write(e);
       const line = (e: EventView): void => {
         // A reader that does not keep up is cut off rather than buffered for without bound.
         if (raw.writableLength > 1024 * 1024) raw.destroy();
-        else raw.write(`${JSON.stringify(e)}\n`);
+        else write(e);
       };
       const stop = ctx.notices.subscribe((notice) => {
         if (notice.type === 'cluster-event') line(viewEvent(peer, notice.event));

@@ -8,13 +8,11 @@ import type { KeptLogOptions, LogEvent } from '../../ports/kept-logs.ts';
 import { encodeFrame, FRAME } from '../remote/stream-frames.ts';
 import type { ApiContext } from './context.ts';
 import { findTaskOrContainer } from './find-task.ts';
-import { bytesOf, query, route, type Routes, TaskParam } from './openapi.ts';
-import { FRAMES_TYPE, sendFrames } from './routes-replicas.ts';
+import { bytesOf, fields, flag, route, type Routes, TaskParam } from './openapi.ts';
+import { FRAMES_TYPE, sendFrames, whileWaited } from './streaming.ts';
 import { isThere } from './task-data.ts';
 
-const flag = (description: string) => Type.Optional(Type.Boolean({ description }));
-
-const LogsQuery = query({
+const LogsQuery = fields({
   slot: Type.Optional(Type.Integer({ minimum: 0 })),
   follow: Type.Optional(Type.Boolean()),
   tail: Type.Optional(Type.Integer({ minimum: 0, maximum: LIMITS.logsTailLines, description: 'only the last lines' })),
@@ -94,14 +92,11 @@ export function logRoutes(app: Routes, ctx: ApiContext): void {
       { params: TaskParam, querystring: LogsQuery },
     ),
     async ({ params: { task }, query: q }, reply) => {
-      const gone = new AbortController();
-      reply.raw.on('close', () => gone.abort());
       const open = q.history || q.previous || q.elsewhere ? fromKept : fromRuntime;
-      const events = (await open(ctx, task, q, gone.signal))[Symbol.asyncIterator]();
+      const events = (await open(ctx, task, q, whileWaited(reply)))[Symbol.asyncIterator]();
       // The first event is awaited before the header, so that a task without a replica is an ordinary error.
       const first = q.follow === true ? undefined : await events.next();
-      return sendFrames(reply, gone, async function* () {
-        reply.raw.flushHeaders();
+      return sendFrames(reply, async function* () {
         for (let next = first ?? (await events.next()); !next.done; next = await events.next()) {
           const event: LogEvent = next.value;
           yield encodeFrame(FRAME[event.stream], event.stream === 'mark' ? event.text : event.data);

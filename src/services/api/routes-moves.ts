@@ -8,7 +8,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { prefetchForMove } from './prefetch-for-move.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
-import { route, type Routes, TaskParam } from './openapi.ts';
+import { fields, flag, route, type Routes, TaskParam } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
 import { findNode, findTask } from './views.ts';
 import { groupOwner, membersOf } from '../../core/state/groups.ts';
@@ -21,24 +21,13 @@ const TELL_MS = 5_000;
 const LEAVES_MS = 1_000;
 const LOOK_MS = 20;
 
-const MoveBody = Type.Object(
-  {
-    to: Type.Optional(
-      Type.String({ maxLength: 128, description: 'name or id of a machine; any other one by default' }),
-    ),
-    slot: Type.Optional(Type.Integer({ minimum: 0, maximum: LIMITS.replicasPerTask - 1, description: '0 by default' })),
-    memory: Type.Optional(
-      Type.Boolean({
-        description: 'move memory too (CRIU); restarts the task where that is not possible',
-      }),
-    ),
-    withoutData: Type.Optional(
-      Type.Boolean({ description: 'also one whose volumes have no backup: they stay behind' }),
-    ),
-    cancel: Type.Optional(Type.Boolean({ description: 'it stays where it is, if it is still there' })),
-  },
-  { additionalProperties: false },
-);
+const MoveBody = fields({
+  to: Type.Optional(Type.String({ maxLength: 128, description: 'name or id of a machine; any other one by default' })),
+  slot: Type.Optional(Type.Integer({ minimum: 0, maximum: LIMITS.replicasPerTask - 1, description: '0 by default' })),
+  memory: flag('move memory too (CRIU); restarts the task where that is not possible'),
+  withoutData: flag('also one whose volumes have no backup: they stay behind'),
+  cancel: flag('it stays where it is, if it is still there'),
+});
 
 /** A planned move: prefetch the data, stop the replica, take a final backup, and start the next replica from it. */
 export function moveRoutes(app: Routes, ctx: ApiContext): void {

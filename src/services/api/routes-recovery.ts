@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
-import { route, type Routes } from './openapi.ts';
+import { fields, flag, route, type Routes } from './openapi.ts';
 import { RecoveryView } from './schemas.ts';
 import { isThere } from './task-data.ts';
 import { findNode, nodeName, viewConflicts } from './views.ts';
@@ -21,18 +21,15 @@ export function recoveryRoutes(app: Routes, ctx: ApiContext): void {
       "Recover from the permanent loss of a majority with this peer's records; restarts the agent",
       RecoveryView,
       {
-        body: Type.Object(
-          {
-            force: Type.Optional(Type.Boolean({ description: 'must be true' })),
-            dead: Type.Optional(
-              Type.Array(Type.String(), {
-                maxItems: 1000,
-                description: 'machines that certainly run nothing any more',
-              }),
-            ),
-          },
-          { additionalProperties: false },
-        ),
+        body: fields({
+          force: flag('must be true'),
+          dead: Type.Optional(
+            Type.Array(Type.String(), {
+              maxItems: 1000,
+              description: 'machines that certainly run nothing any more',
+            }),
+          ),
+        }),
       },
     ),
     async (request) => {
@@ -65,7 +62,7 @@ export function recoveryRoutes(app: Routes, ctx: ApiContext): void {
       "Join another epoch, setting this peer's records aside; restarts the agent",
       Type.Object({ epochId: Type.String() }),
       {
-        body: Type.Object({ epochId: Type.String({ minLength: 1, maxLength: 128 }) }, { additionalProperties: false }),
+        body: fields({ epochId: Type.String({ minLength: 1, maxLength: 128 }) }),
       },
     ),
     async (request) => {

@@ -1,24 +1,17 @@
-import { finished } from 'node:stream/promises';
-import { setTimeout as delay } from 'node:timers/promises';
-import type { FastifyReply } from 'fastify';
 import { Type } from 'typebox';
-import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ExecOptions } from '../../ports/runtime.ts';
-import { decodeFrames, encodeError } from '../remote/stream-frames.ts';
-import type { ApiContext } from './context.ts';
+import { decodeFrames } from '../remote/stream-frames.ts';
+import { type ApiContext, expectVersion } from './context.ts';
 import { findTaskOrContainer } from './find-task.ts';
-import { bytesOf, query, route, type Routes, TaskParam } from './openapi.ts';
+import { bytesOf, fields, route, type Routes, TaskParam } from './openapi.ts';
 import { listOf, StatsView } from './schemas.ts';
+import { FRAMES_TYPE, sendFrames } from './streaming.ts';
 import { listing, nodeName } from './views.ts';
 
-/** How long a response stays open after its last frame, for a client that has not ended its input. */
-const INPUT_WAIT_MS = 5000;
 /** An older peer would ignore the option and stay attached. */
 const DETACH_SINCE = 9;
 
-/** Body of an exec request: frames both ways (services/remote/stream-frames.ts). */
-export const FRAMES_TYPE = 'application/x-task-org-frames';
 /** Exec options, as JSON in base64url. */
 export const EXEC_HEADER = 'x-task-org-exec';
 
@@ -35,25 +28,20 @@ export function replicaRoutes(app: Routes, ctx: ApiContext): void {
       {
         description: `Options in the ${EXEC_HEADER} header: JSON in base64url with command, env, tty, interactive, detach, user, workdir, size.`,
         params: TaskParam,
-        querystring: query({ slot: Type.Optional(Type.Integer({ minimum: 0 })) }),
+        querystring: fields({ slot: Type.Optional(Type.Integer({ minimum: 0 })) }),
         body: bytesOf(FRAMES_TYPE, 'Frames: 0 input, 4 terminal size as JSON, 5 end of input.'),
       },
     ),
     async (request, reply) => {
       const task = findTaskOrContainer(peer, request.params.task);
       const options = execOptions(request.headers[EXEC_HEADER]);
-      if (options.detach && !clusterSupports(peer.state(), DETACH_SINCE))
-        throw new TaskOrgError('refused', 'exec --detach needs this release on every machine', {
-          hint: 'task-org node ls shows their versions',
-        });
+      if (options.detach) expectVersion(ctx, DETACH_SINCE, 'exec --detach');
       if (request.headers['content-type'] !== FRAMES_TYPE)
         throw new TaskOrgError('invalid_input', `exec takes a body of ${FRAMES_TYPE}`);
       ctx.remote.expectReplica(task, request.query.slot ?? 0);
-      const gone = new AbortController();
-      return sendFrames(reply, gone, () => {
-        reply.raw.flushHeaders();
+      return sendFrames(reply, (gone) => {
         const input = decodeFrames(request.body as AsyncIterable<Uint8Array>);
-        return ctx.remote.exec(task, request.query.slot ?? 0, options, input, gone.signal);
+        return ctx.remote.exec(task, request.query.slot ?? 0, options, input, gone);
       });
     },
   );
@@ -99,34 +87,4 @@ function execOptions(header: string | string[] | undefined): ExecOptions {
       `the ${EXEC_HEADER} header must hold the exec options as base64url JSON with a non-empty command`,
     );
   }
-}
-
-/** Aborts `gone` when the client leaves. A failure after the header becomes the last frame. */
-export async function sendFrames(reply: FastifyReply, gone: AbortController, frames: () => AsyncIterable<Uint8Array>) {
-  reply.hijack();
-  reply.raw.on('close', () => gone.abort());
-  reply.raw.writeHead(200, { 'content-type': FRAMES_TYPE });
-  try {
-    for await (const bytes of frames()) if (!reply.raw.write(bytes)) await drained(reply.raw, gone.signal);
-  } catch (error) {
-    if (!gone.signal.aborted) reply.raw.write(encodeError(error));
-  }
-  // Ending the response closes the connection. A client that is still sending would fail with EPIPE before it reads the last frame.
-  const input = reply.request.raw;
-  if (!input.complete)
-    await Promise.race([finished(input), delay(INPUT_WAIT_MS, undefined, { signal: gone.signal })]).catch(() => {});
-  reply.raw.end();
-  return reply;
-}
-
-function drained(raw: NodeJS.WritableStream, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const done = (): void => {
-      raw.off('drain', done);
-      signal.removeEventListener('abort', done);
-      resolve();
-    };
-    raw.on('drain', done);
-    signal.addEventListener('abort', done, { once: true });
-  });
 }

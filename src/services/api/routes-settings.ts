@@ -3,7 +3,7 @@ import { SHRINK_VOTERS_SETTING } from '../../core/consensus/voters.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { expectReplicationSupported, REPLICATION_SETTING } from './default-replication.ts';
-import { route, type Routes } from './openapi.ts';
+import { fields, flag, route, type Routes } from './openapi.ts';
 import { ChangeView, itemsOf } from './schemas.ts';
 
 // Small values that people and programs keep in the cluster's log: on every peer, agreed on, at most LIMITS.settings of them
@@ -11,10 +11,9 @@ import { ChangeView, itemsOf } from './schemas.ts';
 
 const VALUE_CHARACTERS = 4096;
 const Params = Type.Object({ key: Type.String({ pattern: '^user\\.[A-Za-z0-9_./-]{1,123}$' }) });
-const Body = Type.Object(
-  { value: Type.String({ maxLength: VALUE_CHARACTERS, description: 'empty: the setting is removed' }) },
-  { additionalProperties: false },
-);
+const Body = fields({
+  value: Type.String({ maxLength: VALUE_CHARACTERS, description: 'empty: the setting is removed' }),
+});
 
 const OWN = 'user.';
 
@@ -24,7 +23,7 @@ export function settingRoutes(app: Routes, ctx: ApiContext): void {
     route('admin', 'Change settings of the whole cluster', ChangeView, {
       body: Type.Object(
         {
-          shrinkVoters: Type.Optional(Type.Boolean({ description: 'leave one voter while only two machines are up' })),
+          shrinkVoters: flag('leave one voter while only two machines are up'),
           replication: Type.Optional(
             Type.Enum(['sync', 'none'], { description: 'default for new tasks with backups' }),
           ),

@@ -16,7 +16,7 @@ import type { TaskSpec } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { withDefaultReplication } from './default-replication.ts';
 import { withDefaultRetention } from './default-retention.ts';
-import { query, route, type Routes, TaskDocumentBody, TaskParam } from './openapi.ts';
+import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { ChangeView, SubmitView, TaskDetail, TaskList, type TaskView, VerdictView, WhyView } from './schemas.ts';
 import { stopInOrder, untilGone } from './stop-task.ts';
 import { isThere } from './task-data.ts';
@@ -106,8 +106,8 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
   app.get(
     '/tasks',
     route('viewer', 'Tasks', TaskList, {
-      querystring: query({
-        all: Type.Optional(Type.Boolean({ description: 'include stopped and finished tasks' })),
+      querystring: fields({
+        all: flag('include stopped and finished tasks'),
       }),
     }),
     async (request) => {
@@ -183,11 +183,9 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
     '/tasks/:task',
     route('operator', 'Remove a task; its data stays, and the next task of that name finds it', ChangeView, {
       params: TaskParam,
-      querystring: query({
-        force: Type.Optional(Type.Boolean({ description: 'also a running one' })),
-        volumes: Type.Optional(
-          Type.Boolean({ description: 'its data too: backups, branches, and what machines have' }),
-        ),
+      querystring: fields({
+        force: flag('also a running one'),
+        volumes: flag('its data too: backups, branches, and what machines have'),
       }),
     }),
     async (request) => {
@@ -266,7 +264,7 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
     '/tasks',
     route('operator', "Submit a task and wait for the master's verdict", SubmitView, {
       body: TaskDocumentBody,
-      querystring: query({
+      querystring: fields({
         id: Type.Optional(
           Type.String({ pattern: '^[A-Za-z0-9_.-]{1,64}$', description: 'own id; the same id twice is one task' }),
         ),
@@ -300,7 +298,7 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
       SubmitView,
       {
         body: TaskDocumentBody,
-        querystring: query({
+        querystring: fields({
           id: Type.Optional(
             Type.String({ pattern: '^[A-Za-z0-9_.-]{1,64}$', description: 'own id; the same id twice is one task' }),
           ),

@@ -1,10 +1,26 @@
 import { Readable } from 'node:stream';
+import { finished } from 'node:stream/promises';
+import { setTimeout as delay } from 'node:timers/promises';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { TaskOrgError } from '../../model/errors.ts';
+import { encodeError } from '../remote/stream-frames.ts';
 
 // Answers and bodies that are streams.
 
 export const TAR_TYPE = 'application/x-tar';
+export const NDJSON_TYPE = 'application/x-ndjson';
+/** The frames of services/remote/stream-frames.ts. */
+export const FRAMES_TYPE = 'application/x-task-org-frames';
+/** How long a response stays open after its last frame, for a client that has not ended its input. */
+const INPUT_WAIT_MS = 5000;
+
+export const jsonLine = (value: unknown): string => `${JSON.stringify(value)}\n`;
+
+/** Takes the response over from Fastify, and returns what writes a JSON line to it. The caller ends `reply.raw`. */
+export function openLines<Line>(reply: FastifyReply): (line: Line) => void {
+  reply.hijack().raw.writeHead(200, { 'content-type': NDJSON_TYPE });
+  return (line) => void reply.raw.write(jsonLine(line));
+}
 
 /** Aborted when nobody waits for the answer any more. */
 export function whileWaited(reply: FastifyReply): AbortSignal {
@@ -59,4 +75,33 @@ async function readAway(body: Readable): Promise<void> {
   } catch {
     // The sender is gone.
   }
+}
+
+/** Sends the headers at once, so a failure becomes the last frame. `gone` is aborted when the client leaves. */
+export async function sendFrames(reply: FastifyReply, frames: (gone: AbortSignal) => AsyncIterable<Uint8Array>) {
+  const gone = whileWaited(reply);
+  reply.hijack().raw.writeHead(200, { 'content-type': FRAMES_TYPE }).flushHeaders();
+  try {
+    for await (const bytes of frames(gone)) if (!reply.raw.write(bytes)) await drained(reply.raw, gone);
+  } catch (error) {
+    if (!gone.aborted) reply.raw.write(encodeError(error));
+  }
+  // Ending the response closes the connection. A client that is still sending would fail with EPIPE before it reads the last frame.
+  const input = reply.request.raw;
+  if (!input.complete)
+    await Promise.race([finished(input), delay(INPUT_WAIT_MS, undefined, { signal: gone })]).catch(() => {});
+  reply.raw.end();
+  return reply;
+}
+
+function drained(raw: NodeJS.WritableStream, signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const done = (): void => {
+      raw.off('drain', done);
+      signal.removeEventListener('abort', done);
+      resolve();
+    };
+    raw.on('drain', done);
+    signal.addEventListener('abort', done, { once: true });
+  });
 }

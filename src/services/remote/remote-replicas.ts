@@ -13,11 +13,13 @@ import { decodeCbor } from '../../model/cbor.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
+import { checker } from '../../model/record-schemas.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { ReplicaStats, ExecOptions, LogChunk, Runtime } from '../../ports/runtime.ts';
 import type { ByteStream, Transport } from '../../ports/transport.ts';
 import { decodeFrames, encodeError, encodeFrame, errorOfFrame, FRAME, type StreamFrame } from './stream-frames.ts';
 import { taskAt } from '../../model/task-update.ts';
+import { tryAsk } from './ask-peer.ts';
 
 // Logs, exec and stats of a replica, local or on another peer. On the wire the replica id is `copyId`, which released peers
 // expect.
@@ -69,7 +71,7 @@ const ExecRequest = Compile(
   }),
 );
 
-const StatsAnswer = Compile(
+const checkStats = checker(
   Type.Array(
     Type.Object({
       copyId: Type.String({ maxLength: 256 }),
@@ -241,11 +243,8 @@ export function createRemoteReplicas(deps: {
     exec,
     stats: async (signal) => {
       const others = transport.connected().map(async (node) => {
-        const bytes = await transport
-          .request(node, METHOD_STATS, new Uint8Array(0), { timeoutMs: STATS_TIMEOUT_MS, signal })
-          .catch(() => undefined);
-        const rows = bytes && decodeCbor(bytes, LIMITS.rpcFrameBytes);
-        return { node, rows: rows?.ok && StatsAnswer.Check(rows.value) ? (rows.value as ReplicaStatsRow[]) : [] };
+        const rows = await tryAsk(transport, node, METHOD_STATS, checkStats, { timeoutMs: STATS_TIMEOUT_MS, signal });
+        return { node, rows: (rows ?? []) as ReplicaStatsRow[] };
       });
       return Promise.all([localStats(signal).then((rows) => ({ node: peer.self, rows })), ...others]);
     },

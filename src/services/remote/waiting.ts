@@ -8,6 +8,8 @@ import { LIMITS } from '../../model/limits.ts';
 import { nodeId, type TaskId, taskId } from '../../model/ids.ts';
 import type { Transport } from '../../ports/transport.ts';
 import { ReplicaCause } from '../../model/cause.ts';
+import { checker } from '../../model/record-schemas.ts';
+import { tryAsk } from './ask-peer.ts';
 
 // Why tasks wait for a machine is kept by the master alone, in memory; any other peer asks it when somebody wants to know.
 
@@ -17,7 +19,7 @@ const ASK_TIMEOUT_MS = 400;
 const MAX_TASKS = 2000;
 
 const Question = Compile(Type.Object({ task: Type.Union([Type.Null(), Type.String({ maxLength: 128 })]) }));
-const Answer = Compile(
+const checkAnswer = checker(
   Type.Array(
     Type.Object({
       id: Type.String(),
@@ -63,12 +65,8 @@ export function createWaitingTasks(deps: { readonly peer: Peer; readonly transpo
     ask: async (task) => {
       const master = peer.leader();
       if (master === null || master === peer.self) return peer.waiting();
-      const bytes = await transport
-        .request(master, METHOD_WAITING, encode({ task }), { timeoutMs: ASK_TIMEOUT_MS })
-        .catch(() => undefined);
-      const decoded = bytes && decodeCbor(bytes, LIMITS.rpcFrameBytes);
-      const answer: unknown = decoded?.ok ? decoded.value : [];
-      if (!Answer.Check(answer)) return new Map();
+      const options = { payload: encode({ task }), timeoutMs: ASK_TIMEOUT_MS };
+      const answer = (await tryAsk(transport, master, METHOD_WAITING, checkAnswer, options)) ?? [];
       return new Map(
         answer.map((a) => [
           taskId(a.id),

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest';
 import { ApiClient } from '../../../src/client/api-client.ts';
 import { waitForStack } from '../../../src/features/compose/cli/wait.ts';
 import type { StackDetail } from '../../../src/features/compose/schemas.ts';
-import { FRAMES_TYPE } from '../../../src/services/api/routes-replicas.ts';
+import { FRAMES_TYPE } from '../../../src/services/api/streaming.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
 // The commands that work on any runtime, against a stack of processes.

@@ -5,7 +5,7 @@ import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
-import { route, type Routes } from '../../../services/api/openapi.ts';
+import { fields, route, type Routes } from '../../../services/api/openapi.ts';
 import { DrillView } from '../../../services/api/schemas-data.ts';
 import { isThere, whatIfView } from '../../../services/api/task-data.ts';
 import { findNode, named, nodeName } from '../../../services/api/views.ts';
@@ -22,10 +22,7 @@ export function drillRoutes(app: Routes, ctx: BackupApiContext): void {
     '/volumes/:volume/drill',
     route('operator', 'Start a temporary replica from the newest backup on the failover machine', DrillView, {
       params: VolumeParam,
-      body: Type.Object(
-        { on: Type.Optional(Type.String({ description: 'on this machine instead' })) },
-        { additionalProperties: false },
-      ),
+      body: fields({ on: Type.Optional(Type.String({ description: 'on this machine instead' })) }),
     }),
     async (request) => {
       const { id, task, slot, set } = findSlot(peer, request.params.volume);

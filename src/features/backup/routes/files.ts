@@ -7,9 +7,17 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { DataPart, Xattr } from '../../../ports/data-trees.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
 import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
-import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
+import { bytesOf, fields, route, type Routes } from '../../../services/api/openapi.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
-import { continued, streamOf, TAR_TYPE, whileWaited, withBody } from '../../../services/api/streaming.ts';
+import {
+  continued,
+  jsonLine,
+  NDJSON_TYPE,
+  streamOf,
+  TAR_TYPE,
+  whileWaited,
+  withBody,
+} from '../../../services/api/streaming.ts';
 import { VolumeParam } from './volumes.ts';
 import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
@@ -35,8 +43,8 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
     route(
       'operator',
       'Compare a backup or branch with the newest backup, as JSON lines',
-      bytesOf('application/x-ndjson', '{path, change: added | removed | changed, sizeBytes, wasBytes}'),
-      { params: VolumeParam, querystring: query({ backup: Type.String() }) },
+      bytesOf(NDJSON_TYPE, '{path, change: added | removed | changed, sizeBytes, wasBytes}'),
+      { params: VolumeParam, querystring: fields({ backup: Type.String() }) },
     ),
     async (request, reply) => {
       const slot = findSlot(peer, request.params.volume);
@@ -45,9 +53,7 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
       const newest = findBackup(slot, undefined);
       for (const backup of [newest, other]) await data.blobs.get(backup, signal);
       const changes = data.trees.changes(newest.root, other.root, signal);
-      return await reply
-        .type('application/x-ndjson')
-        .send(await streamOf(changes, (batch) => batch.map((change) => `${JSON.stringify(change)}\n`).join('')));
+      return await reply.type(NDJSON_TYPE).send(await streamOf(changes, (batch) => batch.map(jsonLine).join('')));
     },
   );
 
@@ -60,7 +66,7 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
       {
         description: 'Without a path, the archive keeps hard links, holes and extended attributes.',
         params: VolumeParam,
-        querystring: query({ path: Path, backup: Type.Optional(Type.String()) }),
+        querystring: fields({ path: Path, backup: Type.Optional(Type.String()) }),
       },
     ),
     async (request, reply) => {
@@ -90,7 +96,7 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
         description:
           'With a path as `docker cp` does: into it when it is a directory, else under that name. Without: all data is replaced by that of an archive made without a path.',
         params: VolumeParam,
-        querystring: query({ path: Path }),
+        querystring: fields({ path: Path }),
         body: bytesOf(TAR_TYPE, 'a tar archive'),
       },
     ),

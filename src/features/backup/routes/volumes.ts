@@ -7,9 +7,9 @@ import { holdsSharedVolumes } from '../../../model/shared-volumes.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import { backupDocumentOf } from '../../../model/task-document-backup.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { proposeOrThrow } from '../../../services/api/context.ts';
+import { proposeCommand, proposeOrThrow } from '../../../services/api/context.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
-import { query, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
@@ -34,7 +34,7 @@ import { verifySet } from './verify.ts';
 export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
 });
-const OfTask = query({ task: Type.Optional(Type.String({ description: 'of this task, or TASK.SLOT, only' })) });
+const OfTask = fields({ task: Type.Optional(Type.String({ description: 'of this task, or TASK.SLOT, only' })) });
 const BackupId = Type.String({ description: 'id, or a unique start or end of it (6 characters or more)' });
 
 export function dataRoutes(app: Routes, ctx: BackupApiContext): void {
@@ -91,10 +91,10 @@ function policyRoutes(app: Routes, ctx: BackupApiContext): void {
       Type.Object({ items: Type.Array(BackupView), warnings: Type.Optional(Type.Array(Type.String())) }),
       {
         params: TaskParam,
-        querystring: query({
+        querystring: fields({
           slot: Type.Optional(SlotNumber),
-          memory: Type.Optional(Type.Boolean({ description: 'with what runs in it, of the same instant (CRIU)' })),
-          pin: Type.Optional(Type.Boolean({ description: 'keep it until it is removed, as `backup now` does' })),
+          memory: flag('with what runs in it, of the same instant (CRIU)'),
+          pin: flag('keep it until it is removed, as `backup now` does'),
         }),
       },
     ),
@@ -168,13 +168,10 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
     '/volumes/:volume/restore',
     route('operator', 'Restore a backup or branch; the current data is kept as a branch', RestoreView, {
       params: VolumeParam,
-      body: Type.Object(
-        {
-          backup: Type.Optional(BackupId),
-          stop: Type.Optional(Type.Boolean({ description: 'a running task is stopped for it, and started again' })),
-        },
-        { additionalProperties: false },
-      ),
+      body: fields({
+        backup: Type.Optional(BackupId),
+        stop: flag('a running task is stopped for it, and started again'),
+      }),
     }),
     async (request) => {
       const slot = findSlot(peer, request.params.volume);
@@ -201,8 +198,7 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
     route('admin', 'Let held backups expire again', ChangeView, { params: VolumeParam }),
     async (request) => {
       const { id } = findSlot(peer, request.params.volume);
-      const meta = { by: ctx.self, at: ctx.clock.wall() };
-      return await proposeOrThrow(ctx, `release of ${id}`, { ...releaseHolds.create(meta, { set: id }) });
+      return await proposeCommand(ctx, `release of ${id}`, releaseHolds, { set: id });
     },
   );
 

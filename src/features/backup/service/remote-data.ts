@@ -34,6 +34,7 @@ import {
 } from '../../../model/record-schemas.ts';
 import type { Transport } from '../../../ports/transport.ts';
 import type { TaskBackups } from '../../../ports/task-backups.ts';
+import { tryAsk } from '../../../services/remote/ask-peer.ts';
 
 // Peer requests for operations that must run on a particular machine: the one that runs the replica, or a holder.
 
@@ -124,11 +125,7 @@ export function createRemoteData(deps: {
     method: string,
     check: (value: unknown, bytes?: number) => Checked<T[]>,
   ): Promise<T[]> {
-    const options = { timeoutMs: STATUS_TIMEOUT_MS };
-    const bytes = await transport.request(node, method, new Uint8Array(0), options).catch(() => undefined);
-    const decoded = bytes && decodeCbor(bytes, LIMITS.rpcFrameBytes);
-    const checked = decoded?.ok ? check(decoded.value, bytes?.length) : undefined;
-    return checked?.ok ? checked.value : [];
+    return (await tryAsk(transport, node, method, check, { timeoutMs: STATUS_TIMEOUT_MS })) ?? [];
   }
 
   function machinesWithBackups(): Set<NodeId> {

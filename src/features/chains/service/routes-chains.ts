@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { wallMs } from '../../../model/ids.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, query, route, type Routes } from '../../../services/api/openapi.ts';
+import { documentBody, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { itemsOf } from '../../../services/api/schemas.ts';
 import { shippedBy } from '../../mounts/model.ts';
 import {
@@ -28,7 +28,7 @@ export type LoadRuntime = () => Promise<ChainRuntime>;
 export const ChainParam = Type.Object({ chain: Type.String() });
 export const SESSION_QUERY = { session: Type.Optional(Type.String({ ...SessionName, description: 'default: main' })) };
 const SessionParam = Type.Object({ chain: Type.String(), session: SessionName });
-const ForceQuery = query({ force: Type.Optional(Type.Boolean({ description: 'stop what runs' })) });
+const ForceQuery = fields({ force: flag('stop what runs') });
 const Removed = Type.Object({ removed: Type.String() });
 const DocumentBody = documentBody(ChainDocument);
 
@@ -106,7 +106,7 @@ export function chainRoutes(app: Routes, api: ApiContext, load: LoadRuntime): vo
 
   app.get(
     '/chains/:chain/plan',
-    route('viewer', 'The best plan now, and why', PlanView, { ...ofChain, querystring: query(SESSION_QUERY) }),
+    route('viewer', 'The best plan now, and why', PlanView, { ...ofChain, querystring: fields(SESSION_QUERY) }),
     async ({ params: { chain }, query: { session } }) => {
       const record = findChain(peer.state(), chain);
       const { plan, problem } = await (await load()).plan(record, sessionOf(peer.state(), chain, session));

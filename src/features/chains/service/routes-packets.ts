@@ -1,8 +1,8 @@
 import { Type } from 'typebox';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
-import { streamOf, whileWaited } from '../../../services/api/streaming.ts';
+import { bytesOf, fields, route, type Routes } from '../../../services/api/openapi.ts';
+import { jsonLine, NDJSON_TYPE, streamOf, whileWaited } from '../../../services/api/streaming.ts';
 import { PACKETS_TYPE } from '../frames.ts';
 import { CHAIN_LIMITS } from '../model.ts';
 import type { ProfileEvent } from '../model/views.ts';
@@ -24,7 +24,7 @@ async function* withErrorLine(events: AsyncIterable<ProfileEvent>): AsyncGenerat
 
 /** Packets are too frequent for the audit log. */
 const sendRoute = (summary: string, answer: object, body: object) =>
-  route('submitter', summary, answer, { params: ChainParam, querystring: query(SESSION_QUERY), body, audit: false });
+  route('submitter', summary, answer, { params: ChainParam, querystring: fields(SESSION_QUERY), body, audit: false });
 
 /** Routes whose body is a packet of any media type. */
 export function packetRoutes(parent: Routes, api: ApiContext, load: LoadRuntime): void {
@@ -57,16 +57,11 @@ export function packetRoutes(parent: Routes, api: ApiContext, load: LoadRuntime)
 
     app.post(
       '/chains/:chain/profile',
-      route(
-        'operator',
-        'Measure processing and link times',
-        bytesOf('application/x-ndjson', 'progress, then the measurements'),
-        {
-          params: ChainParam,
-          querystring: query({ count: Type.Optional(PROFILE_COUNT) }),
-          body: bytesOf(ANY_BYTES, 'a typical packet'),
-        },
-      ),
+      route('operator', 'Measure processing and link times', bytesOf(NDJSON_TYPE, 'progress, then the measurements'), {
+        params: ChainParam,
+        querystring: fields({ count: Type.Optional(PROFILE_COUNT) }),
+        body: bytesOf(ANY_BYTES, 'a typical packet'),
+      }),
       async ({ params: { chain }, query: { count = 10 }, raw }, reply) => {
         const { packet, size } = await readPacket(raw, CHAIN_LIMITS.packetBytes);
         const { maxPacketBytes } = findChain(api.driver.peer.state(), chain).spec;
@@ -74,8 +69,7 @@ export function packetRoutes(parent: Routes, api: ApiContext, load: LoadRuntime)
           throw new TaskOrgError('too_large', `the sample exceeds maxPacket (${maxPacketBytes} bytes)`);
         const { profile } = await import('./profile.ts');
         const events = profile(await load(), { chain, packet, count, signal: whileWaited(reply) });
-        const lines = await streamOf(withErrorLine(events), (event) => `${JSON.stringify(event)}\n`);
-        return reply.type('application/x-ndjson').send(lines);
+        return reply.type(NDJSON_TYPE).send(await streamOf(withErrorLine(events), jsonLine));
       },
     );
   });

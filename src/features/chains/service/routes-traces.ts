@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { query, route, type Routes } from '../../../services/api/openapi.ts';
+import { fields, route, type Routes } from '../../../services/api/openapi.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import { resolutionFor } from '../../telemetry/core.ts';
 import type { Selection } from '../../telemetry/model.ts';
@@ -57,7 +57,7 @@ export function traceRoutes(app: Routes, api: ApiContext, load: LoadRuntime, tel
     '/chains/:chain/trace',
     route('viewer', 'Waterfalls of recent packets, and the bottleneck', TraceView, {
       params,
-      querystring: query(PACKETS_QUERY),
+      querystring: fields(PACKETS_QUERY),
     }),
     async ({ params: { chain }, query: given }): Promise<TraceView> => {
       const { session = DEFAULT_SESSION } = given;
@@ -71,7 +71,7 @@ export function traceRoutes(app: Routes, api: ApiContext, load: LoadRuntime, tel
     '/chains/:chain/packet_info',
     route('viewer', 'Events of recent packets', tableOf(PacketInfo), {
       params,
-      querystring: query({ ...PACKETS_QUERY, ...ROWS_QUERY }),
+      querystring: fields({ ...PACKETS_QUERY, ...ROWS_QUERY }),
     }),
     async ({ params, query: given }, reply) => {
       const { records, page } = await readPackets(params.chain, given);
@@ -83,7 +83,7 @@ export function traceRoutes(app: Routes, api: ApiContext, load: LoadRuntime, tel
     },
   );
 
-  const procQuery = query({ ...SESSION_QUERY, ...ROWS_QUERY, limit: TelemetryQuery.properties.limit });
+  const procQuery = fields({ ...SESSION_QUERY, ...ROWS_QUERY, limit: TelemetryQuery.properties.limit });
   app.get(
     '/chains/:chain/proc_info',
     route('viewer', 'Resource usage of handlers over time', tableOf(HandlerProcInfo), {

@@ -7,7 +7,7 @@ import { writtenHostPaths } from '../../../model/host-access.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import { type ApiContext, commitAndApply, expectOk } from '../../../services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../../services/api/context.ts';
 import { route, type Routes } from '../../../services/api/openapi.ts';
 import type { BackupView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
@@ -221,8 +221,7 @@ async function restoreStack(
       const former = newestBackup(peer.state().dataSets.get(set))?.root;
       return { set, backup: root, ...(former !== undefined && former !== root && { former }) };
     });
-    const meta = { by: api.self, at: api.clock.wall() };
-    await commitAndApply(api, `restore of stack ${name}`, chooseBackups.create(meta, { choices }));
+    await commitAndApply(api, `restore of stack ${name}`, chooseBackups.create(metaOf(api), { choices }));
     return { items };
   });
 }

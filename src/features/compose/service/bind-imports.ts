@@ -4,11 +4,11 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { HOST_PATHS_VERSION, overlaps, usesPath } from '../../../model/host-paths.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { CLOSED, Str } from '../../../model/record-schemas.ts';
+import { Str } from '../../../model/record-schemas.ts';
 import { AbsolutePath } from '../../../model/task-container.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { route, type Routes } from '../../../services/api/openapi.ts';
+import { fields, route, type Routes } from '../../../services/api/openapi.ts';
 import { parseTask } from '../../../services/api/routes-tasks.ts';
 import { itemsOf } from '../../../services/api/schemas.ts';
 import { findNode } from '../../../services/api/views.ts';
@@ -19,17 +19,14 @@ import { StackParams as params } from '../schemas.ts';
 
 // What `up --import-binds` has to know of the cluster. The files themselves are read by the client.
 
-const ImportQuestion = Type.Object(
-  {
-    tasks: Type.Array(Type.Unknown(), {
-      maxItems: STACK_LIMITS.services,
-      description: 'task documents with their binds',
-    }),
-    paths: Type.Array(AbsolutePath('a path to import'), { maxItems: MAX_IMPORTS }),
-    bindsOn: Type.Optional(Str(128)),
-  },
-  CLOSED,
-);
+const ImportQuestion = fields({
+  tasks: Type.Array(Type.Unknown(), {
+    maxItems: STACK_LIMITS.services,
+    description: 'task documents with their binds',
+  }),
+  paths: Type.Array(AbsolutePath('a path to import'), { maxItems: MAX_IMPORTS }),
+  bindsOn: Type.Optional(Str(128)),
+});
 
 const ImportSource = Type.Object({
   path: Type.String(),

@@ -1,6 +1,6 @@
 import { type TSchema, Type } from 'typebox';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { query, route, type Routes } from '../../../services/api/openapi.ts';
+import { fields, route, type Routes } from '../../../services/api/openapi.ts';
 import { StackParams as params } from '../schemas.ts';
 import {
   Binds,
@@ -40,7 +40,7 @@ export function lifecycleRoutes(app: Routes, api: ApiContext, sendSignal: SendSi
     (request) => removeServices(api, request.params.name, request.body, partsOf),
   );
 
-  const querystring = query({
+  const querystring = fields({
     verb: Type.Enum(['start', 'restart']),
     services: Type.Optional(Type.String({ description: 'separated by commas; all by default' })),
     noDeps: Type.Optional(Type.Boolean()),

@@ -5,9 +5,8 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { type NodeId, type TaskId, taskId } from '../../../model/ids.ts';
 import { TaskIdSchema } from '../../../model/record-schemas.ts';
 import { type ApiContext, proposeOrThrow } from '../../../services/api/context.ts';
-import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
-import { FRAMES_TYPE, sendFrames } from '../../../services/api/routes-replicas.ts';
-import { whileWaited } from '../../../services/api/streaming.ts';
+import { bytesOf, fields, route, type Routes } from '../../../services/api/openapi.ts';
+import { FRAMES_TYPE, sendFrames, whileWaited } from '../../../services/api/streaming.ts';
 import { decodeFrames, errorOfFrame } from '../../../services/remote/stream-frames.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { oneOffStarts } from '../core/one-offs.ts';
@@ -33,7 +32,7 @@ export function oneOffRoutes(app: Routes, api: ApiContext, volumes: VolumeTransf
     '/stacks/:name/runs/:id',
     route('viewer', 'Show how far a one-off task is', RunStatus, {
       params,
-      querystring: query({ hold: Type.Optional(StackName) }),
+      querystring: fields({ hold: Type.Optional(StackName) }),
     }),
     async (request) => (await import('./one-offs.ts')).runStatus(api, taskId(request.params.id), request.query.hold),
   );
@@ -62,7 +61,7 @@ function attachRoute(app: Routes, api: ApiContext): void {
       bytesOf(FRAMES_TYPE, 'Frames: 1 stdout, 2 stderr; last 3 exit as JSON, or 6 error as JSON.'),
       {
         params,
-        querystring: query({ columns: Type.Optional(columns), rows: Type.Optional(rows) }),
+        querystring: fields({ columns: Type.Optional(columns), rows: Type.Optional(rows) }),
         body: bytesOf(FRAMES_TYPE, 'Frames: 0 input, 4 terminal size as JSON, 5 end of input.'),
       },
     ),
@@ -72,20 +71,18 @@ function attachRoute(app: Routes, api: ApiContext): void {
       const id = taskId(request.params.id);
       const { columns, rows } = request.query;
       const message: AttachMessage = { taskId: id, ...(columns && rows && { size: { columns, rows } }) };
-      const gone = new AbortController();
-      return sendFrames(reply, gone, async function* () {
-        reply.raw.flushHeaders();
+      return sendFrames(reply, async function* (gone) {
         try {
-          const node = await machineOf(api, request.params.name, id, gone.signal);
-          const stream = await api.openStream(node, METHOD_ATTACH, encode(message), gone.signal);
-          gone.signal.addEventListener('abort', () => stream.abort(new Error('the client has left')), { once: true });
+          const node = await machineOf(api, request.params.name, id, gone);
+          const stream = await api.openStream(node, METHOD_ATTACH, encode(message), gone);
+          gone.addEventListener('abort', () => stream.abort(new Error('the client has left')), { once: true });
           void (async () => {
             for await (const bytes of request.body as AsyncIterable<Uint8Array>) await stream.write(bytes);
             await stream.end();
           })().catch(() => {});
           yield* stream.source;
         } finally {
-          if (gone.signal.aborted) await cancelUnstarted(api, id);
+          if (gone.aborted) await cancelUnstarted(api, id);
         }
       });
     },

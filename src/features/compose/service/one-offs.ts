@@ -1,7 +1,6 @@
 import { pinnedMachines } from '../../../core/state/host-pins.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import { ownSpec } from '../../../core/state/volume-holds.ts';
-import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { writtenHostPaths } from '../../../model/host-access.ts';
@@ -10,7 +9,7 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { isReproducible } from '../../../model/task-mounts.ts';
 import { ONE_OFFS_SINCE } from '../../../model/task-one-off.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
+import { type ApiContext, commitAndApply, expectVersion } from '../../../services/api/context.ts';
 import { look, viewTask } from '../../../services/api/views.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { checkAllowed } from '../../secrets/service.ts';
@@ -52,10 +51,7 @@ export async function runOneOff(
   const id = taskId(request.id);
   if (!(await api.driver.readCurrent()).ok)
     throw new TaskOrgError('no_master', `stack ${stack}: no master answers`, { retryable: true });
-  if (!clusterSupports(peer.state(), ONE_OFFS_SINCE))
-    throw new TaskOrgError('refused', 'compose run needs this release on every machine', {
-      hint: 'task-org cluster status lists their versions',
-    });
+  expectVersion(api, ONE_OFFS_SINCE, 'compose run', 'task-org cluster status lists their versions');
   if (peer.state().tasks.has(id) || peer.state().verdicts.has(id))
     return { hasImage: true, usesHolder: false, warnings: [], ...holdOf(api, id) };
   const documents = { ...request, tasks: [request.task, ...(request.holder === undefined ? [] : [request.holder])] };

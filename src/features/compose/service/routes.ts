@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { query, route, type Routes } from '../../../services/api/openapi.ts';
+import { fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
@@ -31,8 +31,8 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
   bindImportRoutes(app, api);
   deployRoutes(app, api, volumes);
   definitionRoutes(app, api, volumes);
-  const querystring = query({
-    volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
+  const querystring = fields({
+    volumes: flag('also delete its data and backups'),
     timeout,
   });
   app.delete(
@@ -66,7 +66,7 @@ function readRoutes(app: Routes, api: ApiContext): void {
 }
 
 function deployRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
-  const querystring = query({
+  const querystring = fields({
     id: Type.Optional(Type.String({ ...DeploymentId, description: 'makes it safe to repeat this request' })),
   });
   app.put(

@@ -12,6 +12,7 @@ import { checker } from '../../../model/record-schemas.ts';
 import { slices } from '../../../storage/transfer/chunk-exchange.ts';
 import type { ImageStore, LocalImage } from '../../../ports/images.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
+import { tryAsk } from '../../../services/remote/ask-peer.ts';
 import { Wanted } from './image-exchange.ts';
 import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
 
@@ -126,13 +127,10 @@ export function createImageOperations(deps: {
     list: async (signal) => {
       const limited = AbortSignal.any([signal, AbortSignal.timeout(LIST_TIMEOUT_MS)]);
       const others = transport.connected().map(async (node): Promise<[NodeId, readonly LocalImage[]]> => {
-        const options = { timeoutMs: LIST_TIMEOUT_MS, signal };
-        try {
-          const answer = await transport.request(node, METHOD_LIST, new Uint8Array(0), options);
-          return [node, readMessage(answer, checkList, 'a list of images')];
-        } catch {
-          return [node, []];
-        }
+        return [
+          node,
+          (await tryAsk(transport, node, METHOD_LIST, checkList, { timeoutMs: LIST_TIMEOUT_MS, signal })) ?? [],
+        ];
       });
       return new Map(await Promise.all([localList(limited).then((all) => [peer.self, all] as const), ...others]));
     },

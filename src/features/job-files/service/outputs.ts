@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import type { ChunkId } from '../../../model/backups.ts';
 import type { BeforeEndHook } from '../../../ports/replica-hooks.ts';
-import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
+import { bytesOf, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { TAR_TYPE, whileWaited } from '../../../services/api/streaming.ts';
 import type { RpcHandler } from '../../../services/feature-service.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
@@ -77,8 +77,8 @@ export function createOutputs(
         bytesOf(TAR_TYPE, 'entries named [INDEX/][TASK/]PATH'),
         {
           params,
-          querystring: query({
-            partial: Type.Optional(Type.Boolean({ description: 'also if a job has not succeeded' })),
+          querystring: fields({
+            partial: flag('also if a job has not succeeded'),
           }),
         },
       ),
@@ -91,7 +91,7 @@ export function createOutputs(
       '/jobs/:job/files/content',
       route('operator', 'One output file of a job or array', bytesOf(BYTES_TYPE, 'its content'), {
         params,
-        querystring: query({ path: Type.String({ maxLength: 8192, description: 'as in the listing' }) }),
+        querystring: fields({ path: Type.String({ maxLength: 8192, description: 'as in the listing' }) }),
       }),
       async ({ params, query }, reply) => {
         const content = await (await requests()).content(params.job, query.path, whileWaited(reply));

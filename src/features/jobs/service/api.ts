@@ -1,10 +1,10 @@
 import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { type ApiContext, expectOk, metaOf } from '../../../services/api/context.ts';
 
 /** Commits a command, or throws the error that a person should see. */
 export async function commit<T>(api: ApiContext, what: string, command: CommandDescriptor<T>, body: T) {
-  const answer = await api.driver.propose(command.create({ by: api.self, at: api.clock.wall() }, body));
+  const answer = await api.driver.propose(command.create(metaOf(api), body));
   const refusal = answer.ok && !answer.result.ok ? answer.result : undefined;
   if (refusal?.code === 'limit')
     throw new TaskOrgError('busy', `${what}: ${refusal.reason}`, {

@@ -4,11 +4,10 @@ import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { Whole } from '../../../model/record-schemas.ts';
-import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, documentBody, query, route, type Routes } from '../../../services/api/openapi.ts';
-import { FRAMES_TYPE } from '../../../services/api/routes-replicas.ts';
+import { type ApiContext, untilRecords } from '../../../services/api/context.ts';
+import { bytesOf, documentBody, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { ChangeView } from '../../../services/api/schemas.ts';
-import { whileWaited } from '../../../services/api/streaming.ts';
+import { FRAMES_TYPE, whileWaited } from '../../../services/api/streaming.ts';
 import { knowledge } from '../../../services/api/views.ts';
 import { encodeError, encodeFrame } from '../../../services/remote/stream-frames.ts';
 import { cancelJob, removeJob } from '../core/commands.ts';
@@ -29,7 +28,7 @@ const MAX_WAIT_MS = 50_000;
 
 const params = Type.Object({ job: JobName });
 
-const ListQuery = query({
+const ListQuery = fields({
   state: Type.Optional(JobState),
   prefix: Type.Optional(Type.String({ description: 'start of the name' })),
   limit: Type.Optional(Whole(1, PAGE_SIZE)),
@@ -68,24 +67,6 @@ async function findJobs({ driver }: ApiContext, name: string): Promise<[JobRecor
     : new TaskOrgError('not_found', `no job ${name}`, { hint: 'task-org job ls lists jobs' });
 }
 
-/** Resolves once `holds`, or when `signal` aborts or the time is up. */
-async function untilRecords(
-  api: ApiContext,
-  holds: () => boolean,
-  signal: AbortSignal,
-  timeoutMs: number,
-): Promise<void> {
-  if (holds() || signal.aborted) return;
-  const { promise, resolve } = Promise.withResolvers<unknown>();
-  const unsubscribe = api.notices.subscribe(({ type }) => type === 'records-changed' && holds() && resolve(undefined));
-  const timer = setTimeout(resolve, timeoutMs);
-  signal.addEventListener('abort', resolve);
-  await promise;
-  signal.removeEventListener('abort', resolve);
-  clearTimeout(timer);
-  unsubscribe();
-}
-
 async function inspectJob(api: ApiContext, name: string, waitMs: number, signal: AbortSignal): Promise<JobDetail> {
   const { peer } = api.driver;
   const hasEnded = (): boolean => {
@@ -122,8 +103,8 @@ async function explainJob(api: ApiContext, asked: string, signal: AbortSignal): 
 const RequestId = (description: string) =>
   Type.Optional(Type.String({ pattern: '^[A-Za-z0-9_.-]{1,64}$', description }));
 
-const RerunQuery = query({
-  failed: Type.Optional(Type.Boolean({ description: 'only jobs that have finished without success' })),
+const RerunQuery = fields({
+  failed: flag('only jobs that have finished without success'),
   id: RequestId('a repeated request with the same id is one rerun'),
 });
 
@@ -136,12 +117,12 @@ async function rerun(
   return { name, jobs: jobsNamed(api.driver.peer.state(), name).filter((job) => job.rerunId === id).length };
 }
 
-const LogsQuery = query({
+const LogsQuery = fields({
   task: Type.Optional(Type.String({ description: 'its name within the job; the first by default' })),
   follow: Type.Optional(Type.Boolean()),
   tail: Type.Optional(Whole(0, LIMITS.logsTailLines)),
   attempt: Type.Optional(Type.Integer({ minimum: 1, description: 'the latest by default' })),
-  previous: Type.Optional(Type.Boolean({ description: 'the attempt before the latest' })),
+  previous: flag('the attempt before the latest'),
 });
 
 async function openLogs(
@@ -182,7 +163,7 @@ export function jobRoutes(app: Routes, api: ApiContext): void {
     '/jobs',
     route('operator', 'Submit a batch job, an array or a schedule', JobAccepted, {
       body: documentBody(Type.Union([JobDocument, SwarmDocument])),
-      querystring: query({ id: RequestId('a repeated request with the same id and name is one job') }),
+      querystring: fields({ id: RequestId('a repeated request with the same id and name is one job') }),
     }),
     (request) => submitDocument(api, request.body, request.query.id),
   );
@@ -193,7 +174,7 @@ export function jobRoutes(app: Routes, api: ApiContext): void {
     '/jobs/:job',
     route('viewer', 'One job or array; with waitMs, once it has finished or that time has passed', JobDetail, {
       params,
-      querystring: query({ waitMs: Type.Optional(Whole(0, MAX_WAIT_MS)) }),
+      querystring: fields({ waitMs: Type.Optional(Whole(0, MAX_WAIT_MS)) }),
     }),
     (request, reply) => inspectJob(api, request.params.job, request.query.waitMs ?? 0, whileWaited(reply)),
   );
@@ -230,7 +211,7 @@ export function jobRoutes(app: Routes, api: ApiContext): void {
     '/jobs/:job',
     route('operator', 'Remove a job, an array or a schedule', ChangeView, {
       params,
-      querystring: query({ force: Type.Optional(Type.Boolean({ description: 'cancel it first' })) }),
+      querystring: fields({ force: flag('cancel it first') }),
     }),
     ({ params: { job }, query: { force = false } }) => commit(api, `job ${job}`, removeJob, { name: job, force }),
   );

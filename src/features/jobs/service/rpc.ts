@@ -1,8 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
-import { decodeCbor } from '../../../model/cbor.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { readMessage } from '../../../model/cbor.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { checker, TaskIdSchema, Whole } from '../../../model/record-schemas.ts';
@@ -59,11 +58,9 @@ export async function serve(
   answer: (request: TaskRequest) => AsyncIterable<StreamFrame>,
 ): Promise<void> {
   try {
-    const decoded = decodeCbor(payload, 1024);
-    const request = checkRequest(decoded.ok ? decoded.value : undefined);
-    if (!request.ok) throw new TaskOrgError('invalid_input', `malformed request: ${request.error}`);
-    if (driver.peer.state().applied < request.value.index) expectOk(await driver.readCurrent(), 'reading the records');
-    for await (const { kind, body } of answer(request.value)) await stream.write(encodeFrame(kind, body));
+    const request = readMessage(payload, checkRequest, 'malformed request', 1024);
+    if (driver.peer.state().applied < request.index) expectOk(await driver.readCurrent(), 'reading the records');
+    for await (const { kind, body } of answer(request)) await stream.write(encodeFrame(kind, body));
   } catch (error) {
     await stream.write(encodeError(error));
   }

@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import { DataSetIdSchema } from '../../../model/record-schemas.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, query, route, type Routes } from '../../../services/api/openapi.ts';
+import { bytesOf, fields, route, type Routes } from '../../../services/api/openapi.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../../services/api/streaming.ts';
 import type { FeatureService } from '../../../services/feature-service.ts';
 import { StackRestore } from '../../backup/schemas.ts';
@@ -26,7 +26,7 @@ function restoreRoutes(app: Routes, ctx: ApiContext & RestoreDeps): void {
   app.put(
     '/import/files',
     route('admin', 'Replace one file or directory of a data set; the current data is kept as a branch', StackRestore, {
-      querystring: query({
+      querystring: fields({
         set: DataSetIdSchema,
         path: Type.String({ maxLength: 4096, description: 'as changes name it: volume/data/file, work/file' }),
       }),

@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { parseBytes } from '../../../model/human-units.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { locationUrl, type StoreLocation } from '../../../model/store-location.ts';
-import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { type ApiContext, expectOk, proposeCommand } from '../../../services/api/context.ts';
 import { documentBody, route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { findNode, listing, nodeName } from '../../../services/api/views.ts';
@@ -40,7 +40,6 @@ interface Context extends ApiContext {
 
 const params = Type.Object({ name: TargetName });
 const about = (name: string): string => `off-site target ${name}`;
-const meta = ({ self, clock }: Context) => ({ by: self, at: clock.wall() });
 
 async function find({ driver }: Context, name: string): Promise<Target> {
   if (!targets.get(driver.peer.state(), name)) await driver.readCurrent();
@@ -102,7 +101,7 @@ async function add(ctx: Context, body: AddBody): Promise<Added> {
     { name, sealed, settings, adopt, purpose: dryRun ? 'dry-run' : 'add' },
     firstToTest(ctx, location),
   );
-  if (!dryRun) expectOk(await driver.propose(addTarget.create(meta(ctx), added)), about(name));
+  if (!dryRun) await proposeCommand(ctx, about(name), addTarget, added);
   return { name, url, testedOn, isNew, snapshots };
 }
 
@@ -123,13 +122,12 @@ async function update(ctx: Context, name: string, body: UpdateBody): Promise<Tar
     const first = firstToTest(ctx, openAccess(ctx.dataKeys, name, sealed).location);
     await ctx.rpc.test({ name, sealed, settings, adopt: true, purpose: 'update' }, first);
   }
-  const command = updateTarget.create(meta(ctx), { name, addedAt: target.addedAt, sealed, settings });
-  expectOk(await ctx.driver.propose(command), about(name));
+  await proposeCommand(ctx, about(name), updateTarget, { name, addedAt: target.addedAt, sealed, settings });
   return await view(ctx, await find(ctx, name));
 }
 
 async function queue(ctx: Context, { name }: Target, request: RunRequest): Promise<Queued> {
-  const { index } = expectOk(await ctx.driver.propose(requestRun.create(meta(ctx), { name, request })), about(name));
+  const { index } = await proposeCommand(ctx, about(name), requestRun, { name, request });
   return { id: index };
 }
 
@@ -193,7 +191,7 @@ export function offsiteRoutes(app: Routes, ctx: Context): void {
     route('admin', 'Remove a target; its snapshots stay', TargetView, { params }),
     async ({ params: { name } }) => {
       const shown = await view(ctx, await find(ctx, name));
-      expectOk(await driver.propose(removeTarget.create(meta(ctx), { name })), about(name));
+      await proposeCommand(ctx, about(name), removeTarget, { name });
       return shown;
     },
   );

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { decodeCbor, encodeCbor } from '../../../model/cbor.ts';
+import { encodeCbor, readMessage } from '../../../model/cbor.ts';
 import { type ErrorCode, TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { type Checked, CLOSED, checker, Null, Whole } from '../../../model/record-schemas.ts';
@@ -46,12 +46,8 @@ const checkTestAnswer = checker(
   ]),
 );
 
-function decode<T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>): T {
-  const decoded = decodeCbor(bytes, MAX_MESSAGE_BYTES);
-  const checked = decoded.ok ? check(decoded.value) : decoded;
-  if (!checked.ok) throw new TaskOrgError('invalid_input', `malformed message: ${checked.error}`);
-  return checked.value;
-}
+const decode = <T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>): T =>
+  readMessage(bytes, check, 'malformed message', MAX_MESSAGE_BYTES);
 
 export interface OffsiteRpc extends Required<Pick<RpcHandler, 'onRequest'>> {
   /** Undefined if its machine does not answer. */

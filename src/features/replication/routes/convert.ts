@@ -11,10 +11,10 @@ import { readReplication, replicationDocumentOf } from '../../../model/task-docu
 import { TaskDocument } from '../../../model/task-document-schema.ts';
 import { REPLICATED_BACKUP_EVERY_MS, ReplicationPolicy, replicationIssues } from '../../../model/task-replication.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
 import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
-import { query, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
 import { replicationMachines, replicationWarnings } from '../service/warnings.ts';
 import { findTask } from '../../../services/api/views.ts';
 
@@ -40,7 +40,7 @@ export function convertRoutes(app: Routes, ctx: ApiContext): void {
       ConvertView,
       {
         params: TaskParam,
-        querystring: query({ dryRun: Type.Optional(Type.Boolean({ description: 'only check the change' })) }),
+        querystring: fields({ dryRun: flag('only check the change') }),
         body: TaskDocumentBody,
       },
     ),
@@ -51,10 +51,8 @@ export function convertRoutes(app: Routes, ctx: ApiContext): void {
       const { name, replication } = spec;
       const converts = (before.replication === undefined) !== (replication === undefined);
       const action = converts ? 'convert' : sameValue(before.replication, replication) ? 'unchanged' : 'adjust';
-      if (action !== 'unchanged' && request.query.dryRun !== true) {
-        const meta = { by: ctx.self, at: ctx.clock.wall() };
-        await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...meta, taskId: id, spec });
-      }
+      if (action !== 'unchanged' && request.query.dryRun !== true)
+        await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...metaOf(ctx), taskId: id, spec });
       const warnings = replicationWarnings(peer, spec);
       const leftOut = dataSetsOf(peer.state(), name).reduce((sum, set) => sum + (newestBackup(set)?.leftOut ?? 0), 0);
       if (converts && leftOut > 0)

@@ -4,19 +4,15 @@ import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { CLOSED } from '../../../model/record-schemas.ts';
 import { DEFAULT_REPLICATION, ReplicationPolicy } from '../../../model/task-replication.ts';
 import { VolumeStatus } from '../../../model/volume-status.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { route, type Routes, TaskParam } from '../../../services/api/openapi.ts';
+import { fields, route, type Routes, TaskParam } from '../../../services/api/openapi.ts';
 import { itemsOf } from '../../../services/api/schemas.ts';
 import { findTask } from '../../../services/api/views.ts';
 import type { RunningReplication } from '../service/running.ts';
 
-const PrepareBody = Type.Object(
-  { to: Type.Enum(['sync', 'none']), sizeBytes: ReplicationPolicy.properties.sizeBytes },
-  CLOSED,
-);
+const PrepareBody = fields({ to: Type.Enum(['sync', 'none']), sizeBytes: ReplicationPolicy.properties.sizeBytes });
 
 /** The slots that hold the task's data and have a machine. A group's data is its owner's. */
 function assignedSlots({ driver: { peer } }: ApiContext, name: string): { set: DataSetId; node: NodeId }[] {

@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, query, route, type Routes } from '../../../services/api/openapi.ts';
+import { documentBody, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { listing } from '../../../services/api/views.ts';
 import { addData, instancesOf, removeArchitecture, removeData } from '../core/architecture-commands.ts';
@@ -53,7 +53,7 @@ export function architectureRoutes(app: Routes, api: ApiContext): void {
       return { ...view(name), warnings };
     },
   );
-  const querystring = query({ data: Type.Optional(Type.Boolean({ description: 'also delete its data sets' })) });
+  const querystring = fields({ data: flag('also delete its data sets') });
   app.delete(
     '/architectures/:name',
     route('operator', 'Remove an architecture and its instances', Removed, { params, querystring }),

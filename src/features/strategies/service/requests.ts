@@ -3,7 +3,7 @@ import type { ClusterState, CommandDescriptor } from '../../../core/state/types.
 import { parseConstraint } from '../../../model/constraint.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { didYouMean } from '../../../model/suggest.ts';
-import { type ApiContext, commitAndApply, expectOk } from '../../../services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../../services/api/context.ts';
 import { removeStack } from '../../compose/core.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { SECRET_TABLES } from '../../secrets/model.ts';
@@ -16,7 +16,7 @@ export const Removed = Type.Object({ name: Type.String() });
 export async function commit<T>(api: ApiContext, what: string, command: CommandDescriptor<T>, body: T): Promise<void> {
   const checked = command.check(body);
   if (!checked.ok) throw new TaskOrgError('invalid_input', `${what}: ${checked.error}`);
-  await commitAndApply(api, what, command.create({ by: api.self, at: api.clock.wall() }, body));
+  await commitAndApply(api, what, command.create(metaOf(api), body));
 }
 
 /** The records with everything that was committed before the call. */
