@@ -4,7 +4,10 @@ import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { taskId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 
+/** Fewest characters of an id taken as its start or end (listings show the end). */
 const MIN_PART = 6;
+export const isPartOf = (text: string, id: string): boolean =>
+  text.length >= MIN_PART && (id.startsWith(text) || id.endsWith(text));
 
 /** Finds a task by id, then by name, then by a unique start or end of its id. Throws not_found or invalid_input. */
 export function findTask(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
@@ -12,8 +15,7 @@ export function findTask(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
   const namedId = taskNames.get(text);
   const exact = tasks.get(taskId(text)) ?? (namedId === undefined ? undefined : tasks.get(namedId));
   if (exact) return exact;
-  const hits =
-    text.length < MIN_PART ? [] : [...tasks.values()].filter(({ id }) => id.startsWith(text) || id.endsWith(text));
+  const hits = [...tasks.values()].filter(({ id }) => isPartOf(text, id));
   if (hits.length > 1)
     throw new TaskOrgError('invalid_input', `${text} is the start or end of ${hits.length} task ids`, {
       hint: 'give the name: task-org ps -a',

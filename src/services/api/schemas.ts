@@ -290,10 +290,8 @@ export const SubmitView = Type.Object({
 });
 export type SubmitView = Static<typeof SubmitView>;
 
-export const StatsView = Type.Object({
-  task: Type.String(),
-  slot: Type.Number(),
-  node: Type.String(),
+/** What a replica uses. Peers exchange these fields too. */
+export const USAGE = {
   cpuCores: Type.Number(),
   memoryBytes: Type.Number(),
   memoryLimitBytes: Nullable(Type.Number()),
@@ -302,7 +300,8 @@ export const StatsView = Type.Object({
   diskReadBytes: Type.Number(),
   diskWriteBytes: Type.Number(),
   pids: Type.Number(),
-});
+};
+export const StatsView = Type.Object({ task: Type.String(), slot: Type.Number(), node: Type.String(), ...USAGE });
 export type StatsView = Static<typeof StatsView>;
 
 export const ErrorView = Type.Object({

@@ -18,6 +18,7 @@ import { volumesOf } from '../../model/image-volumes.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import type { FeatureViews } from './feature-views.ts';
+import { isPartOf } from './find-task.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
 import { findTask, named, nodeName } from './views.ts';
@@ -80,8 +81,6 @@ export function findSlot(peer: Peer, text: string): SlotData {
   });
 }
 
-const MIN_PART = 6;
-
 /** A backup or branch by its id, or a unique start or end of it; undefined text: the newest. */
 export function findBackup({ id, set }: SlotData, text: string | undefined): BackupRecord {
   const all = [...(set?.backups ?? []), ...(set?.branches ?? [])];
@@ -91,7 +90,7 @@ export function findBackup({ id, set }: SlotData, text: string | undefined): Bac
     throw new TaskOrgError('not_found', `${id} has no backup yet`, { hint: 'task-org backup now TASK' });
   }
   const exact = all.find((b) => b.root === text);
-  const hits = all.filter((b) => text.length >= MIN_PART && (b.root.startsWith(text) || b.root.endsWith(text)));
+  const hits = all.filter((b) => isPartOf(text, b.root));
   const found = exact ?? (hits.length === 1 ? hits[0] : undefined);
   if (found !== undefined) return found;
   const hint = `task-org backup ls ${id}`;

@@ -22,6 +22,7 @@ import { restoreField } from './restore-view.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
 import { isThere, type LastLooks, viewTaskData } from './task-data.ts';
 import { activeFault, faultsOf, viewFault } from './fault-view.ts';
+import { isPartOf } from './find-task.ts';
 
 // Records and facts, put together as people and programs see them. Read-only.
 
@@ -82,15 +83,12 @@ function nodeRole(peer: Peer, id: NodeId): string {
   return m.voters.includes(id) ? 'voter' : 'learner';
 }
 
-/** Fewest characters of an id taken as its start or end (listings show the end). */
-const MIN_PART = 6;
-
 /** Node by id, name, or unique start or end of its id. */
 export function findNode(peer: Peer, text: string): NodeId {
   const all = [...peer.state().peers.values()];
   const exact = all.find((p) => p.nodeId === text) ?? all.find((p) => p.name === text);
   if (exact) return exact.nodeId;
-  const byPart = all.filter((p) => text.length >= MIN_PART && (p.nodeId.startsWith(text) || p.nodeId.endsWith(text)));
+  const byPart = all.filter((p) => isPartOf(text, p.nodeId));
   if (byPart.length === 1 && byPart[0]) return byPart[0].nodeId;
   if (byPart.length > 1)
     throw new TaskOrgError('invalid_input', `${text} is the start or end of ${byPart.length} ids`, {

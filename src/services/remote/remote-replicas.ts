@@ -19,6 +19,7 @@ import type { ReplicaStats, ExecOptions, LogChunk, Runtime } from '../../ports/r
 import type { ByteStream, Transport } from '../../ports/transport.ts';
 import { decodeFrames, encodeError, encodeFrame, errorOfFrame, FRAME, type StreamFrame } from './stream-frames.ts';
 import { taskAt } from '../../model/task-update.ts';
+import { USAGE } from '../api/schemas.ts';
 import { tryAsk } from './ask-peer.ts';
 
 // Logs, exec and stats of a replica, local or on another peer. On the wire the replica id is `copyId`, which released peers
@@ -71,21 +72,9 @@ const ExecRequest = Compile(
   }),
 );
 
-const checkStats = checker(
-  Type.Array(
-    Type.Object({
-      copyId: Type.String({ maxLength: 256 }),
-      cpuCores: Type.Number(),
-      memoryBytes: Type.Number(),
-      memoryLimitBytes: Type.Union([Type.Null(), Type.Number()]),
-      networkRxBytes: Type.Number(),
-      networkTxBytes: Type.Number(),
-      diskReadBytes: Type.Number(),
-      diskWriteBytes: Type.Number(),
-      pids: Type.Number(),
-    }),
-  ),
-);
+const checkStats = checker(Type.Array(Type.Object({ copyId: Type.String({ maxLength: 256 }), ...USAGE })));
+const encodeRequest = (copyId: ReplicaId, runtime: string, options: LogOptions | ExecOptions): Uint8Array =>
+  encode({ copyId, runtime, options: { ...options } });
 /** Undefined fits no request. */
 const read = (payload: Uint8Array): unknown => {
   const decoded = decodeCbor(payload, LIMITS.rpcFrameBytes);
@@ -178,12 +167,7 @@ export function createRemoteReplicas(deps: {
       yield* runtimeOf(kind).logs(replicaId, options, signal);
       return;
     }
-    const stream = await transport.openStream(
-      node,
-      METHOD_LOGS,
-      encode({ copyId: replicaId, runtime: kind, options: { ...options } }),
-      signal,
-    );
+    const stream = await transport.openStream(node, METHOD_LOGS, encodeRequest(replicaId, kind, options), signal);
     for await (const frame of decodeFrames(stream.source)) {
       if (frame.kind === FRAME.error) throw errorOfFrame(frame.body);
       yield { stream: frame.kind === FRAME.stderr ? 'stderr' : 'stdout', data: frame.body };
@@ -202,12 +186,7 @@ export function createRemoteReplicas(deps: {
       yield* runExec(runtimeOf(kind), replicaId, options, input, signal);
       return;
     }
-    const stream = await transport.openStream(
-      node,
-      METHOD_EXEC,
-      encode({ copyId: replicaId, runtime: kind, options: { ...options } }),
-      signal,
-    );
+    const stream = await transport.openStream(node, METHOD_EXEC, encodeRequest(replicaId, kind, options), signal);
     // Not waited for: a terminal's input goes on after the command has ended.
     void (async () => {
       for await (const frame of input) await stream.write(encodeFrame(frame.kind, frame.body));

@@ -7,6 +7,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { ChunkIdSchema, checker } from '../../../model/record-schemas.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { OutputSet } from '../core/outputs.ts';
@@ -59,7 +60,7 @@ export async function listOutputs(
     if (!entries.ok) throw new TaskOrgError('internal', `malformed answer: ${entries.error}`);
     return entries.value;
   }
-  const alive = set.holders.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
+  const alive = set.holders.filter(isThere(peer));
   const holders = alive.map((id) => peerName(peer.state(), id));
   const entries = await (alive.includes(peer.self) ? ask(peer.self) : Promise.any(alive.map(ask))).catch((cause) => {
     throw unavailable(ctx, set, cause);
