@@ -26,6 +26,7 @@ const NewToken = fields({
   role: Role,
   expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 3650 * 86_400_000 })),
 });
+const Changed = Type.Object({ changed: Type.Boolean() });
 const SignIn = fields({ code: Type.Optional(Type.String()), token: Type.Optional(Type.String()) });
 
 /** Otherwise sessions could multiply without limit. */
@@ -46,7 +47,7 @@ export function tokenRoutes(app: Routes, { clock }: FeatureContext, credentials:
   });
   app.delete(
     '/api-tokens/:name',
-    route('admin', 'Revoke a token by name or id, or a session by id', Type.Object({ changed: Type.Boolean() }), {
+    route('admin', 'Revoke a token by name or id, or a session by id', Changed, {
       params: Type.Object({ name: Name }),
     }),
     async ({ params: { name } }) => {
@@ -97,16 +98,12 @@ export function sessionRoutes(app: Routes, credentials: Credentials, listeners: 
     },
   );
   app.get('/session', route('viewer', 'Your name and role', Identity), principalOf);
-  app.delete(
-    '/session',
-    route('viewer', 'Sign out', Type.Object({ changed: Type.Boolean() }), { audit: false }),
-    async (request) => {
-      const session = credentials.active(principalOf(request).id ?? '');
-      if (session?.kind !== 'session') return { changed: false };
-      await credentials.revoke(session);
-      return { changed: true };
-    },
-  );
+  app.delete('/session', route('viewer', 'Sign out', Changed, { audit: false }), async (request) => {
+    const session = credentials.active(principalOf(request).id ?? '');
+    if (session?.kind !== 'session') return { changed: false };
+    await credentials.revoke(session);
+    return { changed: true };
+  });
 }
 
 export function infoRoutes(app: Routes, ctx: FeatureContext, listeners: Listeners): void {

@@ -92,16 +92,18 @@ export function logRoutes(app: Routes, ctx: ApiContext): void {
       { params: TaskParam, querystring: LogsQuery },
     ),
     async ({ params: { task }, query: q }, reply) => {
+      const gone = whileWaited(reply);
       const open = q.history || q.previous || q.elsewhere ? fromKept : fromRuntime;
-      const events = (await open(ctx, task, q, whileWaited(reply)))[Symbol.asyncIterator]();
+      const events = (await open(ctx, task, q, gone))[Symbol.asyncIterator]();
       // The first event is awaited before the header, so that a task without a replica is an ordinary error.
       const first = q.follow === true ? undefined : await events.next();
-      return sendFrames(reply, async function* () {
+      async function* frames(): AsyncGenerator<Uint8Array> {
         for (let next = first ?? (await events.next()); !next.done; next = await events.next()) {
           const event: LogEvent = next.value;
           yield encodeFrame(FRAME[event.stream], event.stream === 'mark' ? event.text : event.data);
         }
-      });
+      }
+      return sendFrames(reply, frames, gone);
     },
   );
 }

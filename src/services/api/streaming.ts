@@ -77,9 +77,12 @@ async function readAway(body: Readable): Promise<void> {
   }
 }
 
-/** Sends the headers at once, so a failure becomes the last frame. `gone` is aborted when the client leaves. */
-export async function sendFrames(reply: FastifyReply, frames: (gone: AbortSignal) => AsyncIterable<Uint8Array>) {
-  const gone = whileWaited(reply);
+/** Sends the headers at once, so a failure becomes the last frame. A caller that has waited for something passes its own `gone`. */
+export async function sendFrames(
+  reply: FastifyReply,
+  frames: (gone: AbortSignal) => AsyncIterable<Uint8Array>,
+  gone = whileWaited(reply),
+) {
   reply.hijack().raw.writeHead(200, { 'content-type': FRAMES_TYPE }).flushHeaders();
   try {
     for await (const bytes of frames(gone)) if (!reply.raw.write(bytes)) await drained(reply.raw, gone);

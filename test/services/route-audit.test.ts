@@ -1,0 +1,26 @@
+import { expect, it, onTestFinished } from 'vitest';
+import { containerRoutes } from '../../src/features/containers/routes.ts';
+import { exportRoutes } from '../../src/features/export/routes.ts';
+import type { Routes } from '../../src/services/api/openapi.ts';
+import { createApi } from '../../src/services/api/server.ts';
+import { recordsApi } from '../fixtures/records-api.ts';
+
+it('audits the reads that can disclose secrets', async () => {
+  const { ctx } = await recordsApi();
+  const audited: Record<string, unknown> = {};
+  const routes = (app: Routes): void => {
+    app.addHook('onRoute', ({ method, url, config }) => {
+      if (method === 'GET' && config?.audit) audited[url] = config.role;
+    });
+    containerRoutes(app, ctx);
+    exportRoutes(app, ctx as never);
+  };
+  const app = await createApi(ctx, [{ routes }]);
+  onTestFinished(() => app.close());
+  expect(audited).toEqual({
+    '/v1/tasks/:task/processes': 'operator',
+    '/v1/tasks/:task/files/stat': 'operator',
+    '/v1/tasks/:task/files': 'operator',
+    '/v1/export': 'admin',
+  });
+});
