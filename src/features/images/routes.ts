@@ -1,13 +1,12 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { errors } from '../../services/api/openapi.ts';
+import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { findNode, listing, nodeName } from '../../services/api/views.ts';
 import { ImageView, viewImages } from '../../services/api/views-images.ts';
 import type { ImageOperations } from './service/image-operations.ts';
-import { whileWaited } from '../../services/api/streaming.ts';
+import { openLines, whileWaited } from '../../services/api/streaming.ts';
 import { type PullLine, PullRequest } from './schemas.ts';
 import type { ImagePulls } from './service/image-pulls.ts';
 import type { ImageTags } from './service/image-tags.ts';
@@ -28,53 +27,39 @@ export interface BringLine {
   readonly percent: number;
 }
 
-export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
+export function imageRoutes(app: Routes, ctx: ImageApiContext): void {
   const { peer } = ctx.driver;
   pullRoute(app, ctx);
 
-  app.get(
-    '/images',
-    { schema: { summary: 'Images of all machines', response: { 200: listOf(ImageView), ...errors } } },
-    async () => {
-      const lists = await ctx.images.list(new AbortController().signal);
-      const specs = [...peer.state().tasks.values()].map(({ spec }) => spec);
-      const items = viewImages(
-        [...lists].map(([node, images]) => [nodeName(peer, node), images]),
-        specs,
-      );
-      return listing(ctx, items);
-    },
-  );
+  app.get('/images', route('viewer', 'Images of all machines', listOf(ImageView)), async () => {
+    const lists = await ctx.images.list(new AbortController().signal);
+    const specs = [...peer.state().tasks.values()].map(({ spec }) => spec);
+    const items = viewImages(
+      [...lists].map(([node, images]) => [nodeName(peer, node), images]),
+      specs,
+    );
+    return listing(ctx, items);
+  });
 
-  app.post<{ Body: { image: string; nodes?: string[] } }>(
+  app.post(
     '/images/bring',
-    {
-      schema: {
-        summary: 'Copy an image between machines; streams progress as JSON lines',
-        body: Type.Object(
-          {
-            image: Type.String({ minLength: 1, maxLength: 512 }),
-            nodes: Type.Optional(
-              Type.Array(Type.String({ maxLength: 128 }), {
-                minItems: 1,
-                maxItems: MAX_NODES,
-                description: 'this machine by default',
-              }),
-            ),
-          },
-          { additionalProperties: false },
+    route('operator', 'Copy an image between machines; streams progress as JSON lines', null, {
+      body: fields({
+        image: Type.String({ minLength: 1, maxLength: 512 }),
+        nodes: Type.Optional(
+          Type.Array(Type.String({ maxLength: 128 }), {
+            minItems: 1,
+            maxItems: MAX_NODES,
+            description: 'this machine by default',
+          }),
         ),
-      },
-    },
+      }),
+    }),
     async (request, reply) => {
       const { image, nodes } = request.body;
       const to = [...new Set(nodes === undefined ? [ctx.self] : nodes.map((node) => findNode(peer, node)))];
-      reply.hijack();
-      const { raw } = reply;
-      const gone = new AbortController();
-      raw.on('close', () => gone.abort());
-      raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
-      const line = (one: BringLine): void => void raw.write(`${JSON.stringify(one)}\n`);
+      const gone = whileWaited(reply);
+      const line = openLines<BringLine>(reply);
       await Promise.all(
         to.map(async (id) => {
           const node = nodeName(peer, id);
@@ -88,7 +73,7 @@ export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
                 last = percent;
                 line({ node, state: 'working', words, percent });
               },
-              gone.signal,
+              gone,
             );
             line({ node, state: 'there', words: `${image} is there${remark && ` (${remark})`}`, percent: 100 });
           } catch (cause) {
@@ -97,30 +82,24 @@ export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
           }
         }),
       );
-      raw.end();
+      reply.raw.end();
       return reply;
     },
   );
 }
 
-function pullRoute(app: FastifyInstance, ctx: ImageApiContext): void {
+function pullRoute(app: Routes, ctx: ImageApiContext): void {
   const summary = "Pull a tag from its registry and update the machines' tags; streams progress as JSON lines";
-  app.post<{ Body: PullRequest }>(
-    '/images/pull',
-    { config: { role: 'operator' }, schema: { summary, body: PullRequest } },
-    async (request, reply) => {
-      reply.hijack();
-      reply.raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
-      const line = (one: PullLine): void => void reply.raw.write(`${JSON.stringify(one)}\n`);
-      try {
-        const report = (words: string): void => line({ state: 'working', words });
-        line({ state: 'done', ...(await ctx.images.pull(request.body, report, whileWaited(reply))) });
-      } catch (cause) {
-        const { message, hint } = toTaskOrgError(cause);
-        line({ state: 'failed', words: message, ...(hint !== undefined && { hint }) });
-      }
-      reply.raw.end();
-      return reply;
-    },
-  );
+  app.post('/images/pull', route('operator', summary, null, { body: PullRequest }), async (request, reply) => {
+    const line = openLines<PullLine>(reply);
+    try {
+      const report = (words: string): void => line({ state: 'working', words });
+      line({ state: 'done', ...(await ctx.images.pull(request.body, report, whileWaited(reply))) });
+    } catch (cause) {
+      const { message, hint } = toTaskOrgError(cause);
+      line({ state: 'failed', words: message, ...(hint !== undefined && { hint }) });
+    }
+    reply.raw.end();
+    return reply;
+  });
 }

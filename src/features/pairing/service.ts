@@ -1,15 +1,12 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import type { ApiContext } from '../../services/api/context.ts';
-import { errors, NodeParam } from '../../services/api/openapi.ts';
+import { fields, flag, NodeParam, route, type Routes } from '../../services/api/openapi.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { readClusterKey } from './keys.ts';
 import { checkLeave, leave, METHOD_LEAVE, removeMember } from './leave.ts';
 import { Pairing } from './pairing.ts';
 import { AdmittedNode, PairingView, PendingNodes } from './schemas.ts';
-
-const CLOSED = { additionalProperties: false };
 
 export function createPairingService(ctx: FeatureContext): FeatureService {
   let pairing: Pairing | undefined;
@@ -29,46 +26,27 @@ export function createPairingService(ctx: FeatureContext): FeatureService {
   };
 }
 
-function pairingRoutes(app: FastifyInstance, ctx: FeatureContext, pairing: () => Pairing): void {
-  app.get(
-    '/pending-nodes',
-    { schema: { summary: 'Search the LAN for machines to admit', response: { 200: PendingNodes, ...errors } } },
-    () => pairing().list(),
+function pairingRoutes(app: Routes, ctx: FeatureContext, pairing: () => Pairing): void {
+  app.get('/pending-nodes', route('viewer', 'Search the LAN for machines to admit', PendingNodes), () =>
+    pairing().list(),
   );
-  app.post<{ Params: { node: string }; Body: { code: string } }>(
+  app.post(
     '/pending-nodes/:node/admit',
-    {
-      schema: {
-        summary: 'Admit a pending machine with its pairing code',
-        params: NodeParam,
-        body: Type.Object({ code: Type.String({ maxLength: 64 }) }, CLOSED),
-        response: { 200: AdmittedNode, ...errors },
-      },
-    },
+    route('admin', 'Admit a pending machine with its pairing code', AdmittedNode, {
+      params: NodeParam,
+      body: fields({ code: Type.String({ maxLength: 64 }) }),
+    }),
     ({ params, body }) => pairing().admit(params.node, body.code),
   );
-  app.get(
-    '/pairing',
-    { schema: { summary: "This machine's pairing code", response: { 200: PairingView, ...errors } } },
-    () => pairing().view(),
-  );
-  app.post<{ Body: { force?: boolean; dryRun?: boolean } }>(
+  app.get('/pairing', route('admin', "This machine's pairing code", PairingView), () => pairing().view());
+  app.post(
     '/leave',
-    {
-      schema: {
-        summary: 'Remove this machine from its cluster and stop its peer',
-        body: Type.Object(
-          {
-            force: Type.Optional(
-              Type.Boolean({ description: 'Even if it runs tasks or has the only copy of a backup.' }),
-            ),
-            dryRun: Type.Optional(Type.Boolean({ description: 'Only check that the others keep a majority.' })),
-          },
-          CLOSED,
-        ),
-        response: { 200: AdmittedNode, ...errors },
-      },
-    },
+    route('admin', 'Remove this machine from its cluster and stop its peer', AdmittedNode, {
+      body: fields({
+        force: flag('Even if it runs tasks or has the only copy of a backup.'),
+        dryRun: flag('Only check that the others keep a majority.'),
+      }),
+    }),
     async ({ body }) => {
       if (body.dryRun) checkLeave(ctx);
       else await leave(ctx, body.force === true);

@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import type { Peer } from '../../core/peer/peer.ts';
 import { lastHolder } from '../../core/state/apply-slots.ts';
@@ -9,13 +8,11 @@ import type { KeptLogOptions, LogEvent } from '../../ports/kept-logs.ts';
 import { encodeFrame, FRAME } from '../remote/stream-frames.ts';
 import type { ApiContext } from './context.ts';
 import { findTaskOrContainer } from './find-task.ts';
-import { bytesOf, errors, query, TaskParam } from './openapi.ts';
-import { FRAMES_TYPE, sendFrames } from './routes-replicas.ts';
+import { bytesOf, fields, flag, route, type Routes, TaskParam } from './openapi.ts';
+import { FRAMES_TYPE, sendFrames, whileWaited } from './streaming.ts';
 import { isThere } from './task-data.ts';
 
-const flag = (description: string) => Type.Optional(Type.Boolean({ description }));
-
-const LogsQuery = query({
+const LogsQuery = fields({
   slot: Type.Optional(Type.Integer({ minimum: 0 })),
   follow: Type.Optional(Type.Boolean()),
   tail: Type.Optional(Type.Integer({ minimum: 0, maximum: LIMITS.logsTailLines, description: 'only the last lines' })),
@@ -82,37 +79,31 @@ async function fromKept(ctx: ApiContext, name: string, q: LogsQuery, signal: Abo
   return q.elsewhere ? (async function* () {})() : fromRuntime(ctx, name, q, signal);
 }
 
-export function logRoutes(app: FastifyInstance, ctx: ApiContext): void {
-  app.get<{ Params: { task: string }; Querystring: LogsQuery }>(
+export function logRoutes(app: Routes, ctx: ApiContext): void {
+  app.get(
     '/tasks/:task/logs',
-    {
-      schema: {
-        summary: 'Output of a replica, wherever it runs or ran',
-        params: TaskParam,
-        querystring: LogsQuery,
-        response: {
-          200: bytesOf(
-            FRAMES_TYPE,
-            'Frames: one byte of kind (1 stdout, 2 stderr, 6 error as JSON), four of length (big endian), the bytes. With history, previous or elsewhere also 7: a line from task-org, such as a restart.',
-          ),
-          ...errors,
-        },
-      },
-    },
+    route(
+      'viewer',
+      'Output of a replica, wherever it runs or ran',
+      bytesOf(
+        FRAMES_TYPE,
+        'Frames: one byte of kind (1 stdout, 2 stderr, 6 error as JSON), four of length (big endian), the bytes. With history, previous or elsewhere also 7: a line from task-org, such as a restart.',
+      ),
+      { params: TaskParam, querystring: LogsQuery },
+    ),
     async ({ params: { task }, query: q }, reply) => {
-      const gone = new AbortController();
-      reply.raw.on('close', () => gone.abort());
+      const gone = whileWaited(reply);
       const open = q.history || q.previous || q.elsewhere ? fromKept : fromRuntime;
-      const events = (await open(ctx, task, q, gone.signal))[Symbol.asyncIterator]();
+      const events = (await open(ctx, task, q, gone))[Symbol.asyncIterator]();
       // The first event is awaited before the header, so that a task without a replica is an ordinary error.
       const first = q.follow === true ? undefined : await events.next();
-      return sendFrames(reply, gone, async function* () {
-        reply.raw.flushHeaders();
+      async function* frames(): AsyncGenerator<Uint8Array> {
         for (let next = first ?? (await events.next()); !next.done; next = await events.next()) {
           const event: LogEvent = next.value;
           yield encodeFrame(FRAME[event.stream], event.stream === 'mark' ? event.text : event.data);
         }
-      });
+      }
+      return sendFrames(reply, frames, gone);
     },
   );
 }

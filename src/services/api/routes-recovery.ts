@@ -1,8 +1,7 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
-import { errors } from './openapi.ts';
+import { fields, flag, route, type Routes } from './openapi.ts';
 import { RecoveryView } from './schemas.ts';
 import { isThere } from './task-data.ts';
 import { findNode, nodeName, viewConflicts } from './views.ts';
@@ -12,29 +11,27 @@ import { findNode, nodeName, viewConflicts } from './views.ts';
 const RISKS =
   'what only the lost machines know is lost; if their majority is still running somewhere, two clusters run until one of them is given up';
 
-export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function recoveryRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
 
-  app.post<{ Body: { force?: boolean; dead?: string[] } }>(
+  app.post(
     '/cluster/recover',
-    {
-      schema: {
-        summary: "Recover from the permanent loss of a majority with this peer's records; restarts the agent",
-        body: Type.Object(
-          {
-            force: Type.Optional(Type.Boolean({ description: 'must be true' })),
-            dead: Type.Optional(
-              Type.Array(Type.String(), {
-                maxItems: 1000,
-                description: 'machines that certainly run nothing any more',
-              }),
-            ),
-          },
-          { additionalProperties: false },
-        ),
-        response: { 200: RecoveryView, ...errors },
+    route(
+      'admin',
+      "Recover from the permanent loss of a majority with this peer's records; restarts the agent",
+      RecoveryView,
+      {
+        body: fields({
+          force: flag('must be true'),
+          dead: Type.Optional(
+            Type.Array(Type.String(), {
+              maxItems: 1000,
+              description: 'machines that certainly run nothing any more',
+            }),
+          ),
+        }),
       },
-    },
+    ),
     async (request) => {
       const dead = (request.body.dead ?? []).map((name) => findNode(peer, name));
       const alive = dead.find(isThere(peer));
@@ -58,15 +55,16 @@ export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
   );
 
-  app.post<{ Body: { epochId: string } }>(
+  app.post(
     '/cluster/rejoin',
-    {
-      schema: {
-        summary: "Join another epoch, setting this peer's records aside; restarts the agent",
-        body: Type.Object({ epochId: Type.String({ minLength: 1, maxLength: 128 }) }, { additionalProperties: false }),
-        response: { 200: Type.Object({ epochId: Type.String() }), ...errors },
+    route(
+      'admin',
+      "Join another epoch, setting this peer's records aside; restarts the agent",
+      Type.Object({ epochId: Type.String() }),
+      {
+        body: fields({ epochId: Type.String({ minLength: 1, maxLength: 128 }) }),
       },
-    },
+    ),
     async (request) => {
       const { epochId } = request.body;
       if (!viewConflicts(peer).some((c) => c.epochId === epochId))

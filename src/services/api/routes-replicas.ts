@@ -1,75 +1,54 @@
-import { finished } from 'node:stream/promises';
-import { setTimeout as delay } from 'node:timers/promises';
-import type { FastifyInstance, FastifyReply } from 'fastify';
 import { Type } from 'typebox';
-import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ExecOptions } from '../../ports/runtime.ts';
-import { decodeFrames, encodeError } from '../remote/stream-frames.ts';
-import type { ApiContext } from './context.ts';
+import { decodeFrames } from '../remote/stream-frames.ts';
+import { type ApiContext, expectVersion } from './context.ts';
 import { findTaskOrContainer } from './find-task.ts';
-import { bytesOf, errors, query, TaskParam } from './openapi.ts';
+import { bytesOf, fields, route, type Routes, TaskParam } from './openapi.ts';
 import { listOf, StatsView } from './schemas.ts';
+import { FRAMES_TYPE, sendFrames } from './streaming.ts';
 import { listing, nodeName } from './views.ts';
 
-/** How long a response stays open after its last frame, for a client that has not ended its input. */
-const INPUT_WAIT_MS = 5000;
 /** An older peer would ignore the option and stay attached. */
 const DETACH_SINCE = 9;
 
-/** Body of an exec request: frames both ways (services/remote/stream-frames.ts). */
-export const FRAMES_TYPE = 'application/x-task-org-frames';
 /** Exec options, as JSON in base64url. */
 export const EXEC_HEADER = 'x-task-org-exec';
 
-type TaskParams = { Params: { task: string } };
-
-export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function replicaRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
 
-  app.post<TaskParams & { Querystring: { slot?: number } }>(
+  app.post(
     '/tasks/:task/exec',
-    {
-      schema: {
-        summary: 'Run a command inside a replica, wherever it runs',
+    route(
+      'operator',
+      'Run a command inside a replica, wherever it runs',
+      bytesOf(FRAMES_TYPE, 'Frames: 1 stdout, 2 stderr; last 3 exit as JSON, or 6 error as JSON.'),
+      {
         description: `Options in the ${EXEC_HEADER} header: JSON in base64url with command, env, tty, interactive, detach, user, workdir, size.`,
         params: TaskParam,
-        querystring: query({ slot: Type.Optional(Type.Integer({ minimum: 0 })) }),
+        querystring: fields({ slot: Type.Optional(Type.Integer({ minimum: 0 })) }),
         body: bytesOf(FRAMES_TYPE, 'Frames: 0 input, 4 terminal size as JSON, 5 end of input.'),
-        response: {
-          200: bytesOf(FRAMES_TYPE, 'Frames: 1 stdout, 2 stderr; last 3 exit as JSON, or 6 error as JSON.'),
-          ...errors,
-        },
       },
-    },
+    ),
     async (request, reply) => {
       const task = findTaskOrContainer(peer, request.params.task);
       const options = execOptions(request.headers[EXEC_HEADER]);
-      if (options.detach && !clusterSupports(peer.state(), DETACH_SINCE))
-        throw new TaskOrgError('refused', 'exec --detach needs this release on every machine', {
-          hint: 'task-org node ls shows their versions',
-        });
+      if (options.detach) expectVersion(ctx, DETACH_SINCE, 'exec --detach');
       if (request.headers['content-type'] !== FRAMES_TYPE)
         throw new TaskOrgError('invalid_input', `exec takes a body of ${FRAMES_TYPE}`);
       ctx.remote.expectReplica(task, request.query.slot ?? 0);
-      const gone = new AbortController();
-      return sendFrames(reply, gone, () => {
-        reply.raw.flushHeaders();
+      return sendFrames(reply, (gone) => {
         const input = decodeFrames(request.body as AsyncIterable<Uint8Array>);
-        return ctx.remote.exec(task, request.query.slot ?? 0, options, input, gone.signal);
+        return ctx.remote.exec(task, request.query.slot ?? 0, options, input, gone);
       });
     },
   );
 
   app.get(
     '/stats',
-    {
-      schema: {
-        summary: 'Resource usage of replicas on all reachable machines',
-        response: { 200: listOf(StatsView), ...errors },
-      },
-    },
+    route('viewer', 'Resource usage of replicas on all reachable machines', listOf(StatsView)),
     async () => {
       const nodes = await ctx.remote.stats(AbortSignal.timeout(5000));
       const items = nodes.flatMap(({ node, rows }) =>
@@ -108,34 +87,4 @@ function execOptions(header: string | string[] | undefined): ExecOptions {
       `the ${EXEC_HEADER} header must hold the exec options as base64url JSON with a non-empty command`,
     );
   }
-}
-
-/** Aborts `gone` when the client leaves. A failure after the header becomes the last frame. */
-export async function sendFrames(reply: FastifyReply, gone: AbortController, frames: () => AsyncIterable<Uint8Array>) {
-  reply.hijack();
-  reply.raw.on('close', () => gone.abort());
-  reply.raw.writeHead(200, { 'content-type': FRAMES_TYPE });
-  try {
-    for await (const bytes of frames()) if (!reply.raw.write(bytes)) await drained(reply.raw, gone.signal);
-  } catch (error) {
-    if (!gone.signal.aborted) reply.raw.write(encodeError(error));
-  }
-  // Ending the response closes the connection. A client that is still sending would fail with EPIPE before it reads the last frame.
-  const input = reply.request.raw;
-  if (!input.complete)
-    await Promise.race([finished(input), delay(INPUT_WAIT_MS, undefined, { signal: gone.signal })]).catch(() => {});
-  reply.raw.end();
-  return reply;
-}
-
-function drained(raw: NodeJS.WritableStream, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const done = (): void => {
-      raw.off('drain', done);
-      signal.removeEventListener('abort', done);
-      resolve();
-    };
-    raw.on('drain', done);
-    signal.addEventListener('abort', done, { once: true });
-  });
 }

@@ -1,4 +1,4 @@
-import { type Static, Type } from 'typebox';
+import { type Static, type TSchema, Type } from 'typebox';
 import type { EndCause, MoveCause, ReplicaCause } from '../../model/cause.ts';
 import { LastOutput } from '../../model/last-output.ts';
 import { OffsiteCopyView, OffsiteProblems } from '../../model/offsite-views.ts';
@@ -129,7 +129,8 @@ export const Knowledge = Type.Object({
   appliedIndex: Type.Number(),
   hasQuorum: Type.Boolean(),
 });
-export const listOf = <T extends Parameters<typeof Type.Array>[0]>(item: T) =>
+export const itemsOf = <T extends TSchema>(item: T) => Type.Object({ items: Type.Array(item) });
+export const listOf = <T extends TSchema>(item: T) =>
   Type.Object({ items: Type.Array(item), seenBy: Knowledge, oldestFactMs: Type.Number() });
 
 export const TaskList = Type.Object({ ...listOf(TaskView).properties, offsiteProblems: OffsiteProblems });
@@ -289,10 +290,8 @@ export const SubmitView = Type.Object({
 });
 export type SubmitView = Static<typeof SubmitView>;
 
-export const StatsView = Type.Object({
-  task: Type.String(),
-  slot: Type.Number(),
-  node: Type.String(),
+/** What a replica uses. Peers exchange these fields too. */
+export const USAGE = {
   cpuCores: Type.Number(),
   memoryBytes: Type.Number(),
   memoryLimitBytes: Nullable(Type.Number()),
@@ -301,7 +300,8 @@ export const StatsView = Type.Object({
   diskReadBytes: Type.Number(),
   diskWriteBytes: Type.Number(),
   pids: Type.Number(),
-});
+};
+export const StatsView = Type.Object({ task: Type.String(), slot: Type.Number(), node: Type.String(), ...USAGE });
 export type StatsView = Static<typeof StatsView>;
 
 export const ErrorView = Type.Object({

@@ -13,11 +13,14 @@ import { decodeCbor } from '../../model/cbor.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
+import { checker } from '../../model/record-schemas.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { ReplicaStats, ExecOptions, LogChunk, Runtime } from '../../ports/runtime.ts';
 import type { ByteStream, Transport } from '../../ports/transport.ts';
 import { decodeFrames, encodeError, encodeFrame, errorOfFrame, FRAME, type StreamFrame } from './stream-frames.ts';
 import { taskAt } from '../../model/task-update.ts';
+import { USAGE } from '../api/schemas.ts';
+import { tryAsk } from './ask-peer.ts';
 
 // Logs, exec and stats of a replica, local or on another peer. On the wire the replica id is `copyId`, which released peers
 // expect.
@@ -69,21 +72,9 @@ const ExecRequest = Compile(
   }),
 );
 
-const StatsAnswer = Compile(
-  Type.Array(
-    Type.Object({
-      copyId: Type.String({ maxLength: 256 }),
-      cpuCores: Type.Number(),
-      memoryBytes: Type.Number(),
-      memoryLimitBytes: Type.Union([Type.Null(), Type.Number()]),
-      networkRxBytes: Type.Number(),
-      networkTxBytes: Type.Number(),
-      diskReadBytes: Type.Number(),
-      diskWriteBytes: Type.Number(),
-      pids: Type.Number(),
-    }),
-  ),
-);
+const checkStats = checker(Type.Array(Type.Object({ copyId: Type.String({ maxLength: 256 }), ...USAGE })));
+const encodeRequest = (copyId: ReplicaId, runtime: string, options: LogOptions | ExecOptions): Uint8Array =>
+  encode({ copyId, runtime, options: { ...options } });
 /** Undefined fits no request. */
 const read = (payload: Uint8Array): unknown => {
   const decoded = decodeCbor(payload, LIMITS.rpcFrameBytes);
@@ -176,12 +167,7 @@ export function createRemoteReplicas(deps: {
       yield* runtimeOf(kind).logs(replicaId, options, signal);
       return;
     }
-    const stream = await transport.openStream(
-      node,
-      METHOD_LOGS,
-      encode({ copyId: replicaId, runtime: kind, options: { ...options } }),
-      signal,
-    );
+    const stream = await transport.openStream(node, METHOD_LOGS, encodeRequest(replicaId, kind, options), signal);
     for await (const frame of decodeFrames(stream.source)) {
       if (frame.kind === FRAME.error) throw errorOfFrame(frame.body);
       yield { stream: frame.kind === FRAME.stderr ? 'stderr' : 'stdout', data: frame.body };
@@ -200,12 +186,7 @@ export function createRemoteReplicas(deps: {
       yield* runExec(runtimeOf(kind), replicaId, options, input, signal);
       return;
     }
-    const stream = await transport.openStream(
-      node,
-      METHOD_EXEC,
-      encode({ copyId: replicaId, runtime: kind, options: { ...options } }),
-      signal,
-    );
+    const stream = await transport.openStream(node, METHOD_EXEC, encodeRequest(replicaId, kind, options), signal);
     // Not waited for: a terminal's input goes on after the command has ended.
     void (async () => {
       for await (const frame of input) await stream.write(encodeFrame(frame.kind, frame.body));
@@ -241,11 +222,8 @@ export function createRemoteReplicas(deps: {
     exec,
     stats: async (signal) => {
       const others = transport.connected().map(async (node) => {
-        const bytes = await transport
-          .request(node, METHOD_STATS, new Uint8Array(0), { timeoutMs: STATS_TIMEOUT_MS, signal })
-          .catch(() => undefined);
-        const rows = bytes && decodeCbor(bytes, LIMITS.rpcFrameBytes);
-        return { node, rows: rows?.ok && StatsAnswer.Check(rows.value) ? (rows.value as ReplicaStatsRow[]) : [] };
+        const rows = await tryAsk(transport, node, METHOD_STATS, checkStats, { timeoutMs: STATS_TIMEOUT_MS, signal });
+        return { node, rows: (rows ?? []) as ReplicaStatsRow[] };
       });
       return Promise.all([localStats(signal).then((rows) => ({ node: peer.self, rows })), ...others]);
     },

@@ -1,17 +1,14 @@
-import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, query, route } from '../../../services/api/openapi.ts';
-import { streamOf, whileWaited } from '../../../services/api/streaming.ts';
+import { bytesOf, fields, route, type Routes } from '../../../services/api/openapi.ts';
+import { jsonLine, NDJSON_TYPE, streamOf, whileWaited } from '../../../services/api/streaming.ts';
 import { PACKETS_TYPE } from '../frames.ts';
 import { CHAIN_LIMITS } from '../model.ts';
 import type { ProfileEvent } from '../model/views.ts';
 import { findChain } from './cluster.ts';
 import { readPacket, servePacket, serveStream } from './http-entry.ts';
 import { ChainParam, type LoadRuntime, SESSION_QUERY } from './routes-chains.ts';
-
-type Request = { Params: { chain: string }; Querystring: { session?: string; count?: number } };
 
 const ANY_BYTES = 'application/octet-stream';
 const PROFILE_COUNT = Type.Integer({ minimum: 1, maximum: 1000, description: 'packets per measurement; default: 10' });
@@ -26,19 +23,17 @@ async function* withErrorLine(events: AsyncIterable<ProfileEvent>): AsyncGenerat
 }
 
 /** Packets are too frequent for the audit log. */
-const sendRoute = (summary: string, answer: object, body: object) => ({
-  ...route('submitter', summary, answer, { params: ChainParam, querystring: query(SESSION_QUERY), body }),
-  config: { role: 'submitter', audit: false } as const,
-});
+const sendRoute = (summary: string, answer: object, body: object) =>
+  route('submitter', summary, answer, { params: ChainParam, querystring: fields(SESSION_QUERY), body, audit: false });
 
 /** Routes whose body is a packet of any media type. */
-export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
-  void parent.register(async (app) => {
+export function packetRoutes(parent: Routes, api: ApiContext, load: LoadRuntime): void {
+  void parent.register(async (app: Routes) => {
     app.removeAllContentTypeParsers();
     app.addContentTypeParser('*', (_request, _payload, done) => done(null));
 
     const single = bytesOf(ANY_BYTES, "the last handler's output, with its media type");
-    app.post<Request>(
+    app.post(
       '/chains/:chain/packets',
       sendRoute('Send one packet', single, bytesOf(ANY_BYTES, 'of any type')),
       async ({ params, query: { session }, raw }, reply) => {
@@ -48,7 +43,7 @@ export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: Loa
     );
 
     const frames = bytesOf(PACKETS_TYPE, 'frames: a 32-bit length, a line of JSON, the body');
-    app.post<Request>(
+    app.post(
       '/chains/:chain/stream',
       sendRoute('Send packets, and get their results in order', frames, frames),
       async ({ params, query: { session }, raw }, reply) => {
@@ -60,18 +55,13 @@ export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: Loa
       },
     );
 
-    app.post<Request>(
+    app.post(
       '/chains/:chain/profile',
-      route(
-        'operator',
-        'Measure processing and link times',
-        bytesOf('application/x-ndjson', 'progress, then the measurements'),
-        {
-          params: ChainParam,
-          querystring: query({ count: Type.Optional(PROFILE_COUNT) }),
-          body: bytesOf(ANY_BYTES, 'a typical packet'),
-        },
-      ),
+      route('operator', 'Measure processing and link times', bytesOf(NDJSON_TYPE, 'progress, then the measurements'), {
+        params: ChainParam,
+        querystring: fields({ count: Type.Optional(PROFILE_COUNT) }),
+        body: bytesOf(ANY_BYTES, 'a typical packet'),
+      }),
       async ({ params: { chain }, query: { count = 10 }, raw }, reply) => {
         const { packet, size } = await readPacket(raw, CHAIN_LIMITS.packetBytes);
         const { maxPacketBytes } = findChain(api.driver.peer.state(), chain).spec;
@@ -79,8 +69,7 @@ export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: Loa
           throw new TaskOrgError('too_large', `the sample exceeds maxPacket (${maxPacketBytes} bytes)`);
         const { profile } = await import('./profile.ts');
         const events = profile(await load(), { chain, packet, count, signal: whileWaited(reply) });
-        const lines = await streamOf(withErrorLine(events), (event) => `${JSON.stringify(event)}\n`);
-        return reply.type('application/x-ndjson').send(lines);
+        return reply.type(NDJSON_TYPE).send(await streamOf(withErrorLine(events), jsonLine));
       },
     );
   });

@@ -1,15 +1,13 @@
 import { randomUUID } from 'node:crypto';
 import { Readable } from 'node:stream';
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { Whole } from '../../../model/record-schemas.ts';
-import type { ApiContext } from '../../../services/api/context.ts';
-import { bytesOf, documentBody, errors, query } from '../../../services/api/openapi.ts';
-import { FRAMES_TYPE } from '../../../services/api/routes-replicas.ts';
+import { type ApiContext, untilRecords } from '../../../services/api/context.ts';
+import { bytesOf, documentBody, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { ChangeView } from '../../../services/api/schemas.ts';
-import { whileWaited } from '../../../services/api/streaming.ts';
+import { FRAMES_TYPE, whileWaited } from '../../../services/api/streaming.ts';
 import { knowledge } from '../../../services/api/views.ts';
 import { encodeError, encodeFrame } from '../../../services/remote/stream-frames.ts';
 import { cancelJob, removeJob } from '../core/commands.ts';
@@ -29,9 +27,8 @@ const PAGE_SIZE = 1000;
 const MAX_WAIT_MS = 50_000;
 
 const params = Type.Object({ job: JobName });
-type Request<Query = unknown> = { Params: { job: string }; Querystring: Query };
 
-const ListQuery = query({
+const ListQuery = fields({
   state: Type.Optional(JobState),
   prefix: Type.Optional(Type.String({ description: 'start of the name' })),
   limit: Type.Optional(Whole(1, PAGE_SIZE)),
@@ -70,24 +67,6 @@ async function findJobs({ driver }: ApiContext, name: string): Promise<[JobRecor
     : new TaskOrgError('not_found', `no job ${name}`, { hint: 'task-org job ls lists jobs' });
 }
 
-/** Resolves once `holds`, or when `signal` aborts or the time is up. */
-async function untilRecords(
-  api: ApiContext,
-  holds: () => boolean,
-  signal: AbortSignal,
-  timeoutMs: number,
-): Promise<void> {
-  if (holds() || signal.aborted) return;
-  const { promise, resolve } = Promise.withResolvers<unknown>();
-  const unsubscribe = api.notices.subscribe(({ type }) => type === 'records-changed' && holds() && resolve(undefined));
-  const timer = setTimeout(resolve, timeoutMs);
-  signal.addEventListener('abort', resolve);
-  await promise;
-  signal.removeEventListener('abort', resolve);
-  clearTimeout(timer);
-  unsubscribe();
-}
-
 async function inspectJob(api: ApiContext, name: string, waitMs: number, signal: AbortSignal): Promise<JobDetail> {
   const { peer } = api.driver;
   const hasEnded = (): boolean => {
@@ -124,8 +103,8 @@ async function explainJob(api: ApiContext, asked: string, signal: AbortSignal): 
 const RequestId = (description: string) =>
   Type.Optional(Type.String({ pattern: '^[A-Za-z0-9_.-]{1,64}$', description }));
 
-const RerunQuery = query({
-  failed: Type.Optional(Type.Boolean({ description: 'only jobs that have finished without success' })),
+const RerunQuery = fields({
+  failed: flag('only jobs that have finished without success'),
   id: RequestId('a repeated request with the same id is one rerun'),
 });
 
@@ -138,12 +117,12 @@ async function rerun(
   return { name, jobs: jobsNamed(api.driver.peer.state(), name).filter((job) => job.rerunId === id).length };
 }
 
-const LogsQuery = query({
+const LogsQuery = fields({
   task: Type.Optional(Type.String({ description: 'its name within the job; the first by default' })),
   follow: Type.Optional(Type.Boolean()),
   tail: Type.Optional(Whole(0, LIMITS.logsTailLines)),
   attempt: Type.Optional(Type.Integer({ minimum: 1, description: 'the latest by default' })),
-  previous: Type.Optional(Type.Boolean({ description: 'the attempt before the latest' })),
+  previous: flag('the attempt before the latest'),
 });
 
 async function openLogs(
@@ -179,72 +158,61 @@ async function openLogs(
   return Readable.from(encoded(), { objectMode: false });
 }
 
-const SCHEMAS = {
-  submit: {
-    summary: 'Submit a batch job, an array or a schedule',
-    body: documentBody(Type.Union([JobDocument, SwarmDocument])),
-    querystring: query({ id: RequestId('a repeated request with the same id and name is one job') }),
-    response: { 200: JobAccepted, ...errors },
-  },
-  list: { summary: 'Batch jobs, oldest first', querystring: ListQuery, response: { 200: JobPage, ...errors } },
-  inspect: {
-    summary: 'One job or array; with waitMs, once it has finished or that time has passed',
-    params,
-    querystring: query({ waitMs: Type.Optional(Whole(0, MAX_WAIT_MS)) }),
-    response: { 200: JobDetail, ...errors },
-  },
-  logs: {
-    summary: 'Output of a task in one attempt of a job',
-    params,
-    querystring: LogsQuery,
-    response: { 200: bytesOf(FRAMES_TYPE, "Frames, as for a task's logs."), ...errors },
-  },
-  why: {
-    summary: "A job's attempts, the cause of its result, or what it waits for",
-    params,
-    response: { 200: JobWhy, ...errors },
-  },
-  rerun: {
-    summary: 'Queue a finished job, a member of an array or an array again',
-    params,
-    querystring: RerunQuery,
-    response: { 200: JobRerun, ...errors },
-  },
-  cancel: { summary: 'Cancel a job or an array', params, response: { 200: ChangeView, ...errors } },
-  remove: {
-    summary: 'Remove a job, an array or a schedule',
-    params,
-    querystring: query({ force: Type.Optional(Type.Boolean({ description: 'cancel it first' })) }),
-    response: { 200: ChangeView, ...errors },
-  },
-};
-
-export function jobRoutes(app: FastifyInstance, api: ApiContext): void {
-  app.post<Request<{ id?: string }>>('/jobs', { schema: SCHEMAS.submit }, (request) =>
-    submitDocument(api, request.body, request.query.id),
+export function jobRoutes(app: Routes, api: ApiContext): void {
+  app.post(
+    '/jobs',
+    route('operator', 'Submit a batch job, an array or a schedule', JobAccepted, {
+      body: documentBody(Type.Union([JobDocument, SwarmDocument])),
+      querystring: fields({ id: RequestId('a repeated request with the same id and name is one job') }),
+    }),
+    (request) => submitDocument(api, request.body, request.query.id),
   );
-  app.get<Request<Static<typeof ListQuery>>>('/jobs', { schema: SCHEMAS.list }, (request) =>
+  app.get('/jobs', route('viewer', 'Batch jobs, oldest first', JobPage, { querystring: ListQuery }), (request) =>
     listJobs(api, request.query),
   );
-  app.get<Request<{ waitMs?: number }>>('/jobs/:job', { schema: SCHEMAS.inspect }, (request, reply) =>
-    inspectJob(api, request.params.job, request.query.waitMs ?? 0, whileWaited(reply)),
-  );
-  app.get<Request<Static<typeof LogsQuery>>>('/jobs/:job/logs', { schema: SCHEMAS.logs }, async (request, reply) => {
-    const frames = await openLogs(api, request.params.job, request.query, whileWaited(reply));
-    return reply.type(FRAMES_TYPE).send(frames);
-  });
-  app.get<Request>('/jobs/:job/why', { schema: SCHEMAS.why }, (request, reply) =>
-    explainJob(api, request.params.job, whileWaited(reply)),
-  );
-  app.post<Request<Static<typeof RerunQuery>>>('/jobs/:job/rerun', { schema: SCHEMAS.rerun }, (request) =>
-    rerun(api, request.params.job, request.query),
-  );
-  app.post<Request>('/jobs/:job/cancel', { schema: SCHEMAS.cancel }, ({ params: { job } }) =>
-    commit(api, `job ${job}`, cancelJob, { name: job }),
-  );
-  app.delete<Request<{ force?: boolean }>>(
+  app.get(
     '/jobs/:job',
-    { schema: SCHEMAS.remove },
+    route('viewer', 'One job or array; with waitMs, once it has finished or that time has passed', JobDetail, {
+      params,
+      querystring: fields({ waitMs: Type.Optional(Whole(0, MAX_WAIT_MS)) }),
+    }),
+    (request, reply) => inspectJob(api, request.params.job, request.query.waitMs ?? 0, whileWaited(reply)),
+  );
+  app.get(
+    '/jobs/:job/logs',
+    route('viewer', 'Output of a task in one attempt of a job', bytesOf(FRAMES_TYPE, "Frames, as for a task's logs."), {
+      params,
+      querystring: LogsQuery,
+    }),
+    async (request, reply) => {
+      const frames = await openLogs(api, request.params.job, request.query, whileWaited(reply));
+      return reply.type(FRAMES_TYPE).send(frames);
+    },
+  );
+  app.get(
+    '/jobs/:job/why',
+    route('viewer', "A job's attempts, the cause of its result, or what it waits for", JobWhy, { params }),
+    (request, reply) => explainJob(api, request.params.job, whileWaited(reply)),
+  );
+  app.post(
+    '/jobs/:job/rerun',
+    route('operator', 'Queue a finished job, a member of an array or an array again', JobRerun, {
+      params,
+      querystring: RerunQuery,
+    }),
+    (request) => rerun(api, request.params.job, request.query),
+  );
+  app.post(
+    '/jobs/:job/cancel',
+    route('operator', 'Cancel a job or an array', ChangeView, { params }),
+    ({ params: { job } }) => commit(api, `job ${job}`, cancelJob, { name: job }),
+  );
+  app.delete(
+    '/jobs/:job',
+    route('operator', 'Remove a job, an array or a schedule', ChangeView, {
+      params,
+      querystring: fields({ force: flag('cancel it first') }),
+    }),
     ({ params: { job }, query: { force = false } }) => commit(api, `job ${job}`, removeJob, { name: job, force }),
   );
 }

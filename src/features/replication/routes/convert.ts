@@ -1,4 +1,3 @@
-import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { dataSetsOf } from '../../../core/state/apply-data.ts';
 import { groupOwner } from '../../../core/state/groups.ts';
@@ -12,10 +11,10 @@ import { readReplication, replicationDocumentOf } from '../../../model/task-docu
 import { TaskDocument } from '../../../model/task-document-schema.ts';
 import { REPLICATED_BACKUP_EVERY_MS, ReplicationPolicy, replicationIssues } from '../../../model/task-replication.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
+import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
 import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
-import { errors, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
 import { replicationMachines, replicationWarnings } from '../service/warnings.ts';
 import { findTask } from '../../../services/api/views.ts';
 
@@ -31,19 +30,20 @@ export const ConvertView = Type.Object({
 });
 export type ConvertView = Static<typeof ConvertView>;
 
-export function convertRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function convertRoutes(app: Routes, ctx: ApiContext): void {
   const { peer } = ctx.driver;
-  app.put<{ Params: { task: string }; Querystring: { dryRun?: boolean } }>(
+  app.put(
     '/tasks/:task/replication',
-    {
-      schema: {
-        summary: "Turn replication on or off, or change its settings; takes a task document's `replication` field",
+    route(
+      'admin',
+      "Turn replication on or off, or change its settings; takes a task document's `replication` field",
+      ConvertView,
+      {
         params: TaskParam,
-        querystring: query({ dryRun: Type.Optional(Type.Boolean({ description: 'only check the change' })) }),
+        querystring: fields({ dryRun: flag('only check the change') }),
         body: TaskDocumentBody,
-        response: { 200: ConvertView, ...errors },
       },
-    },
+    ),
     async (request): Promise<ConvertView> => {
       const named = findTask(peer, request.params.task);
       const { id, spec: before } = groupOwner(peer.state(), named.spec) ?? named;
@@ -51,10 +51,8 @@ export function convertRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const { name, replication } = spec;
       const converts = (before.replication === undefined) !== (replication === undefined);
       const action = converts ? 'convert' : sameValue(before.replication, replication) ? 'unchanged' : 'adjust';
-      if (action !== 'unchanged' && request.query.dryRun !== true) {
-        const meta = { by: ctx.self, at: ctx.clock.wall() };
-        await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...meta, taskId: id, spec });
-      }
+      if (action !== 'unchanged' && request.query.dryRun !== true)
+        await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...metaOf(ctx), taskId: id, spec });
       const warnings = replicationWarnings(peer, spec);
       const leftOut = dataSetsOf(peer.state(), name).reduce((sum, set) => sum + (newestBackup(set)?.leftOut ?? 0), 0);
       if (converts && leftOut > 0)
