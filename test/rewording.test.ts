@@ -1,6 +1,7 @@
 import { expect, test, vi } from 'vitest';
-import type { Machine } from '../src/chaos/sim/machine.ts';
-import { formCluster, makeWorld } from '../src/chaos/sim/setup.ts';
+import type { Machine } from './simulate/world/machine.ts';
+import { formCluster } from '../src/chaos/sim/setup.ts';
+import { makeWorld } from './simulate/world/world.ts';
 import { makeSpec, runCampaign } from './simulate/campaign.ts';
 
 // Runs the simulator with every text of every task record replaced as it is written, and compares what the masters decide.

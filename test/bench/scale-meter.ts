@@ -1,8 +1,8 @@
 import { RPC } from '@chainsafe/libp2p-gossipsub/message';
 import { topicName } from '../../src/adapters/libp2p/gossip.ts';
 import type { RpcKind } from '../../src/chaos/sim/gossip-mesh.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
-import type { Meter } from '../../src/chaos/sim/meter.ts';
+import type { Machine } from '../simulate/world/machine.ts';
+import type { Meter } from '../simulate/world/meter.ts';
 import type { ClusterId } from '../../src/model/ids.ts';
 import { encodeMessage } from '../../src/model/message-schemas.ts';
 import { RPC_HEADER_BYTES, type Topic } from '../../src/model/wire.ts';

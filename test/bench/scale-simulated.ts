@@ -1,8 +1,8 @@
 import { makeSpec } from '../simulate/campaign.ts';
-import { foundWith, recordOf, DEFAULT_PEER_CONFIG, makeWorld } from '../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
+import { foundWith, recordOf, DEFAULT_PEER_CONFIG } from '../../src/chaos/sim/setup.ts';
+import { makeWorld, type World } from '../simulate/world/world.ts';
+import type { Machine } from '../simulate/world/machine.ts';
 import { checkRecords, unsettled } from '../simulate/settled.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
 import type { NodeFacts } from '../../src/model/facts.ts';
 import type { NodeId } from '../../src/model/ids.ts';
 import { type Cost, CostMeter, PEER_ID_LENGTH } from './scale-meter.ts';

@@ -5,8 +5,9 @@ import { decodeSnapshot, encodeSnapshot } from '../../src/driver/snapshot-stream
 import { logIndex, nodeId, term } from '../../src/model/ids.ts';
 import { checkStatePair } from '../../src/core/state/catalog.ts';
 import { makeSpec } from '../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
+import { formCluster } from '../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../simulate/world/world.ts';
+import type { Machine } from '../simulate/world/machine.ts';
 import { admit, assign, close, end, init, release, remove, story, submit, update } from '../core/state/fixtures.ts';
 
 const header = {

@@ -5,11 +5,11 @@ import { decodeGossip, decodeMessage, encodeGossip, encodeMessage } from '../../
 import { createRng, type Rng } from '../../src/model/random.ts';
 import { WIRE_CHANNELS, WIRE_TOPICS } from '../../src/model/wire.ts';
 import { makeSpec } from '../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../src/chaos/sim/setup.ts';
+import { formCluster } from '../../src/chaos/sim/setup.ts';
+import { makeWorld, type World } from '../simulate/world/world.ts';
 import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
-import { Invariants } from '../../src/chaos/sim/invariants.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
+import { Invariants } from '../simulate/world/invariants.ts';
+import type { Machine } from '../simulate/world/machine.ts';
 import { mutateTree } from './mutate-tree.ts';
 import {
   committed,

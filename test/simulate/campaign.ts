@@ -4,16 +4,16 @@ import { createRng, type Rng } from '../../src/model/random.ts';
 import { parseTaskDocument } from '../../src/model/task-document.ts';
 import { DEFAULT_REPLICATION } from '../../src/model/task-replication.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
-import type { Defect } from '../../src/chaos/sim/defects.ts';
+import type { Defect } from './world/defects.ts';
 import { type FaultName, healAll, injectFault } from './faults.ts';
 import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
 import { loseMajority } from './losses.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
+import type { Machine } from './world/machine.ts';
 import { keepVolumeRecords } from './replicated-tasks.ts';
 import { checkRecords, unsettled } from './settled.ts';
-import type { Tally } from '../../src/chaos/sim/counters.ts';
-import { DEFAULT_PEER_CONFIG, formCluster, makeWorld } from '../../src/chaos/sim/setup.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
+import type { Tally } from './world/counters.ts';
+import { DEFAULT_PEER_CONFIG, formCluster } from '../../src/chaos/sim/setup.ts';
+import { makeWorld, type World } from './world/world.ts';
 
 // Random faults against a whole simulated cluster, with every invariant looked at after every event, and progress demanded
 // whenever the faults stop. The seed alone decides the run.

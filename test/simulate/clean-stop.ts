@@ -1,5 +1,5 @@
 import type { Maintenance } from '../../src/model/records.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
+import type { Machine } from './world/machine.ts';
 
 const POLL_MS = 20;
 /** From the peer's farewell to the end of its process. */

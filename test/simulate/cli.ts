@@ -1,12 +1,12 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { type CampaignResult, runCampaign } from './campaign.ts';
-import { DEFECTS, type Defect } from '../../src/chaos/sim/defects.ts';
+import { DEFECTS, type Defect } from './world/defects.ts';
 import { HUNT_SEEDS, findDefect } from './find-defect.ts';
 import { runWorkerPool } from './worker-pool.ts';
 import { runStalls, type StallResult } from './stalls.ts';
-import { createTrace } from '../../src/chaos/sim/trace.ts';
-import { NO_TALLY, type Tally } from '../../src/chaos/sim/counters.ts';
+import { createTrace } from './world/trace.ts';
+import { NO_TALLY, type Tally } from './world/counters.ts';
 import { createRng } from '../../src/model/random.ts';
 
 // `npm run simulate`: many seeds of the random campaign, on all cores, until the cluster-hours asked for are reached. A broken

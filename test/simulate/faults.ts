@@ -1,8 +1,8 @@
 import type { Rng } from '../../src/model/random.ts';
 import { stopCleanly } from './clean-stop.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
+import type { Machine } from './world/machine.ts';
 import { admit, ADMIT_AGAIN_MS } from '../../src/chaos/sim/setup.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
+import type { World } from './world/world.ts';
 
 // What happens to machines and cables, drawn at random. Each fault ends by itself or when the campaign heals everything.
 
@@ -182,8 +182,8 @@ const wallJump: Fault = (_world, rng, victim) => {
 const engine: Fault = (world, rng, victim) => {
   if (victim.witness || !victim.up) return;
   world.tally.engineCrashes += 1;
-  victim.engineKill();
-  world.after(rng.int(300, 5000), () => victim.engineStart());
+  victim.engine.kill();
+  world.after(rng.int(300, 5000), () => victim.engine.start());
 };
 const drain: Fault = (world, rng, victim) => {
   world.tally.drains += 1;
@@ -272,7 +272,7 @@ export function healAll(world: World): void {
     m.powerOn();
     // Boot may have been about to start it only in ten seconds.
     if (!m.up) m.agent.start();
-    m.engineStart();
+    m.engine.start();
     setAvailability(world, world.rngFor(`heal/${world.now}`), m, 'active');
   }
 }

@@ -1,5 +1,5 @@
 import { type CampaignOptions, runCampaign } from './campaign.ts';
-import type { Defect } from '../../src/chaos/sim/defects.ts';
+import type { Defect } from './world/defects.ts';
 import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
 
 // Looks for a planted defect: the random campaign, seed after seed, until an invariant breaks.

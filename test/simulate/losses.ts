@@ -1,9 +1,9 @@
 import type { Rng } from '../../src/model/random.ts';
 import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
 import { healAll } from './faults.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
+import type { Machine } from './world/machine.ts';
 import { Operator } from './operator.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
+import type { World } from './world/world.ts';
 
 // A majority is lost for good, or so it seems to those who are left: off, out of reach and alive, or in groups of which none is
 // a majority. An operator recovers by force; in the end everybody is back and one epoch is left.

@@ -1,8 +1,8 @@
 import { TaskOrgError } from '../../src/model/errors.ts';
 import type { NodeId } from '../../src/model/ids.ts';
 import type { Rng } from '../../src/model/random.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
+import type { Machine } from './world/machine.ts';
+import type { World } from './world/world.ts';
 
 // Somebody who looks at `task-org cluster status` now and then. What no majority can decide is decided by hand: recovery by
 // force where a side has been without one for long, `--dead` for machines that are known to be off, `rejoin` where epochs meet.

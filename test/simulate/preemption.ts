@@ -9,12 +9,12 @@ import type { NodeId } from '../../src/model/ids.ts';
 import type { Rng } from '../../src/model/random.ts';
 import type { TaskRecord } from '../../src/model/records.ts';
 import { makeSpec } from './campaign.ts';
-import { formCluster, makeWorld } from '../../src/chaos/sim/setup.ts';
+import { formCluster } from '../../src/chaos/sim/setup.ts';
+import { makeWorld, type World } from './world/world.ts';
 import { healAll, injectFault } from './faults.ts';
 import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
 import { SimJobs } from '../../src/chaos/sim/jobs.ts';
 import { checkRecords } from './settled.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
 
 // Services and jobs that want more cores than there are, under the campaign's faults and invariants. It is a workload of its own,
 // because the campaign demands that every task runs.

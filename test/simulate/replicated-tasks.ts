@@ -7,8 +7,8 @@ import {
 } from '../../src/core/state/replicated-volumes.ts';
 import { dataSetOf, newestBackup } from '../../src/model/backups.ts';
 import { wallMs } from '../../src/model/ids.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
+import type { Machine } from './world/machine.ts';
+import type { World } from './world/world.ts';
 
 // The records of replicated volumes without their blocks, which volumes/ simulates. It is enough for tasks to run under short leases
 // and to fail over early.

@@ -1,7 +1,12 @@
 import type { Peer } from '../../src/core/peer/peer.ts';
+import { sameValue } from '../../src/core/state/stable.ts';
+import { dumpState } from '../../src/core/state/snapshot.ts';
+import type { ClusterState, StatePut } from '../../src/core/state/types.ts';
+import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
+import type { LogRules } from '../../src/chaos/sim/log-rules.ts';
 import { sameGeneration } from '../../src/model/generation.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
+import type { Machine } from './world/machine.ts';
+import type { World } from './world/world.ts';
 
 // What must hold some time after the faults stopped: the cluster is whole again, and its records are what the log gives.
 
@@ -67,9 +72,38 @@ function notRunning(world: World, peer: Peer): string | undefined {
 
 /** All peers' records are what the log gives, and no task is lost or back. Throws otherwise. */
 export function checkRecords(world: World): void {
-  for (const m of world.machines) {
-    if (!m.peer) continue;
-    m.log.records(m.id, m.peer.state());
-    m.log.tasks(m.id, m.peer.state().tasks);
+  const dumps = new Map<LogRules, readonly StatePut[]>();
+  for (const { id, peer, log } of world.machines) {
+    if (!peer) continue;
+    const state = peer.state();
+    const expected = dumps.get(log) ?? [...dumpState(log.reference)];
+    dumps.set(log, expected);
+    if (state.applied !== log.reference.applied || !hasRecords(state, expected))
+      throw new InvariantViolation(
+        'equal records',
+        `${id}'s records differ from what the log gives at ${state.applied}: ${firstDifference(state, log.reference)}`,
+      );
+    for (const [task, name] of log.accepted)
+      if (!state.tasks.has(task) && !log.removed.has(task))
+        throw new InvariantViolation('no accepted task lost', `${name} (${task}) is not known to ${id}`);
+    for (const task of log.removed)
+      if (state.tasks.has(task)) throw new InvariantViolation('no removed task back', `${task} is back on ${id}`);
   }
+}
+
+function hasRecords(state: ClusterState, expected: readonly StatePut[]): boolean {
+  let i = 0;
+  for (const { key, value } of dumpState(state)) {
+    const other = expected[i++];
+    if (other?.key !== key || !sameValue(other.value, value)) return false;
+  }
+  return i === expected.length;
+}
+
+function firstDifference(state: ClusterState, reference: ClusterState): string {
+  const there = new Map([...dumpState(state)].map((p) => [p.key, JSON.stringify(p.value)]));
+  const here = new Map([...dumpState(reference)].map((p) => [p.key, JSON.stringify(p.value)]));
+  for (const key of new Set([...here.keys(), ...there.keys()]))
+    if (here.get(key) !== there.get(key)) return `${key} is ${there.get(key)}, should be ${here.get(key)}`;
+  return `applied ${state.applied} of ${reference.applied}`;
 }

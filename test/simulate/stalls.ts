@@ -1,8 +1,8 @@
 import type { NodeId } from '../../src/model/ids.ts';
 import type { Rng } from '../../src/model/random.ts';
-import { formCluster, makeWorld } from '../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
-import type { World } from '../../src/chaos/sim/world.ts';
+import { formCluster } from '../../src/chaos/sim/setup.ts';
+import { makeWorld, type World } from './world/world.ts';
+import type { Machine } from './world/machine.ts';
 
 // False deaths: nothing is broken, but agents stand still for 2 s at random, so that at any moment about three in ten do. Boot
 // answers all the while, so nobody may be called dead (protocols, section 2: at most 1 in 10,000 node-hours).

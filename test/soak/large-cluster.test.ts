@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import { makeSpec } from '../simulate/campaign.ts';
-import { admit, formCluster, makeWorld } from '../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../src/chaos/sim/machine.ts';
+import { admit, formCluster } from '../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../simulate/world/world.ts';
+import type { Machine } from '../simulate/world/machine.ts';
 import { checkRecords, unsettled } from '../simulate/settled.ts';
 import { formAtOnce, runTasks, runUntil } from '../bench/scale-simulated.ts';
 
@@ -80,9 +81,9 @@ it('a learner detects its rollback from partial digests', () => {
 it('under steady commits every learner hears from the master in turn', () => {
   const world = formAtOnce('turns', 40);
   const master = world.leader() as Machine;
-  const told = new Set([master]);
+  const told = new Set([master.id]);
   world.meter = {
-    frame: (from, to, message) => void (from === master && 'prevIndex' in message && told.add(to)),
+    frame: (from, to, message) => void (from === master && 'prevIndex' in message && told.add(to.id)),
     gossip: () => {},
     step: (_machine, run) => run(),
   };

@@ -5,7 +5,6 @@ import type { PeerEffect, PeerEvent } from '../../core/peer/types.ts';
 import { incarnation, wallMs } from '../../model/ids.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import { DiskWriter, type Snapshot } from './disk.ts';
-import { flawedRestore, inOneStep } from './flawed-disk.ts';
 import { readCommand } from './frozen.ts';
 import type { Machine } from './machine.ts';
 import { RenewalWatch } from './renewal-watch.ts';
@@ -15,9 +14,11 @@ import { FEATURE_CORES } from '../../features/cores.ts';
 // The agent of a simulated machine: the real peer core, and around it the driver's rules (persist, then send, then notify) as the
 // real agent keeps them.
 
+/** Range of an fsync's duration. */
+const FSYNC_MS = [0.2, 4] as const;
+
 export class SimAgent {
   readonly #machine: Machine;
-  readonly #seeds: PeerOptions['seeds'];
   /** Undefined while no agent runs. */
   peer: Peer | undefined;
   /** Another one after every start and end: what an earlier life left under way comes to nothing. */
@@ -27,14 +28,13 @@ export class SimAgent {
   #posting = false;
   #wakeAt: number | undefined;
   readonly #sleeps: (now: number) => void;
-  readonly #renewals: RenewalWatch;
+  protected readonly renewals: RenewalWatch;
   #event: PeerEvent | undefined;
 
-  constructor(machine: Machine, seeds: PeerOptions['seeds']) {
+  constructor(machine: Machine) {
     this.#machine = machine;
-    this.#seeds = seeds;
     this.#sleeps = sleepGuard(machine.id);
-    this.#renewals = new RenewalWatch(machine);
+    this.renewals = new RenewalWatch(machine);
   }
 
   // ---- its life ----------------------------------------------------------------------------------------------------------
@@ -43,53 +43,47 @@ export class SimAgent {
     const machine = this.#machine;
     const { world } = machine;
     const life = ++this.life;
-    machine.epochs.prepare();
-    const { consensus, state, pending } = flawedRestore(world, machine, machine.disk.restore());
+    const options = this.options();
     world.disturbed();
-    const { lived: before, seeds, epoch } = machine.epochs.options();
-    const lives = Math.max(Number(machine.disk.local.get('incarnation') ?? '0'), before);
-    const lived = world.has('forgets-life') ? 1 : nextIncarnation(lives);
     world.invariants.restarted(machine.id);
-    const { hardState, entries, snapshot, mayVote } = consensus;
+    const { hardState, entries, snapshot, mayVote } = options.consensus;
     const lastIndex = entries.at(-1)?.index ?? snapshot.index;
     machine.log.restored(machine.id, { hardState, lastIndex }, entries, mayVote);
     this.#writer = this.#newWriter(life);
-    this.#writer.local('incarnation', String(lived));
+    this.#writer.local('incarnation', String(options.incarnation));
     // The real agent says nothing until this is durable.
-    machine.disk.local.set('incarnation', String(lived));
-    this.peer = createPeer(
-      {
-        self: machine.id,
-        config: world.configOf(machine),
-        seed: `${world.seed}/${machine.index}/${life}`,
-        incarnation: incarnation(lived),
-        consensus,
-        state,
-        pending: world.has('forget-submissions') ? [] : pending,
-        seeds: [...this.#seeds, ...seeds],
-        ...(epoch === undefined ? {} : { epoch }),
-        rank: machine.index / 100,
-        adoptedLeases: machine.boot.kept(),
-        read: readCommand,
-        features: FEATURE_CORES,
-      },
-      machine.now(),
-    );
+    machine.disk.local.set('incarnation', String(options.incarnation));
+    this.peer = createPeer(options, machine.now());
     machine.post({ type: 'host-facts', head: world.hostFacts(machine) });
-    if (machine.engine.up) machine.engine.list(world.has('blind-listing'));
+    if (machine.engine.up) machine.engine.list();
     this.#loadLoop(life);
+  }
+
+  /** Reads the disk back. The seeds are the machines that were there before this one. */
+  protected options(): PeerOptions {
+    const { id, index, config, world, disk, boot } = this.#machine;
+    return {
+      ...disk.restore(),
+      self: id,
+      config,
+      seed: `${world.seed}/${index}/${this.life}`,
+      incarnation: incarnation(nextIncarnation(Number(disk.local.get('incarnation') ?? '0'))),
+      seeds: world.machines.slice(0, index).map((m) => ({ id: m.id, addresses: [`/sim/${m.index}`] })),
+      rank: index / 100,
+      adoptedLeases: boot.kept(),
+      read: readCommand,
+      features: FEATURE_CORES,
+    };
   }
 
   /** Returns what was on its way to the disk. */
   stop(): ReturnType<DiskWriter['lose']> {
     this.life += 1;
-    // Known from here on without asking the peer.
-    void this.#machine.epoch;
     const last = this.#writer?.lose();
     this.#writer = undefined;
     this.peer = undefined;
     this.#wakeAt = undefined;
-    this.#renewals.clear();
+    this.renewals.clear();
     return last;
   }
 
@@ -106,33 +100,22 @@ export class SimAgent {
 
   #newWriter(life: number): DiskWriter {
     const machine = this.#machine;
-    const { world } = machine;
     return new DiskWriter(
       machine.disk,
       (sync, done) =>
-        this.#write(sync, () => {
+        this.write(sync, () => {
           if (this.life === life) done();
         }),
       (persistId) => machine.post({ type: 'persisted', persistId }),
       (index) => machine.post({ type: 'state-written', index }),
-      {
-        skipWait: world.has('vote-before-fsync'),
-        skipState: world.has('applied-without-state'),
-        skipApplied: world.has('state-without-applied'),
-        skipTruncate: world.has('skips-truncate'),
-        skipFsync: world.has('durable-too-soon'),
-        skipWritten: world.has('never-written'),
-      },
     );
   }
 
-  #write(sync: boolean, done: () => void): void {
-    const machine = this.#machine;
-    machine.after(sync ? machine.world.fsyncMs(machine) : 0.05, () => machine.whenDiskWrites(done));
-    const happens = sync ? machine.atNextWrite : undefined;
-    if (happens === undefined) return;
-    machine.atNextWrite = undefined;
-    machine.world.after(0.1, happens);
+  protected write(sync: boolean, done: () => void): void {
+    this.#machine.after(sync ? this.fsyncMs() : 0.05, done);
+  }
+  protected fsyncMs(): number {
+    return FSYNC_MS[0] + this.#machine.rng.next() * (FSYNC_MS[1] - FSYNC_MS[0]);
   }
 
   installSnapshot(snapshot: Snapshot): void {
@@ -141,7 +124,6 @@ export class SimAgent {
     machine.log.snapshot(machine.id, snapshot);
     this.#writer?.install(snapshot, () => {
       machine.log.takenBack(machine.id, snapshot.index + 1);
-      machine.world.tally.snapshots += 1;
       machine.post({ type: 'snapshot-installed', ...snapshot });
       if (this.peer) machine.world.jumped(machine, this.peer.state().applied);
     });
@@ -165,27 +147,17 @@ export class SimAgent {
     const machine = this.#machine;
     const { world } = machine;
     if (peer === undefined) return;
-    const { trace } = world;
-    trace.event(world.now, machine.index, event);
-    if (world.has('refusal-kills')) machine.engine.flaws.refused(event);
-    const effects = world.meter?.step(machine, () => this.#stepped(peer, event)) ?? this.#stepped(peer, event);
-    for (const effect of effects) {
+    this.#event = event;
+    for (const effect of this.stepped(peer, event)) {
       if (this.life !== life) return;
-      if (world.crashesNow(machine)) {
-        // What it has applied is committed, and a client may have been told.
-        world.checked(machine);
-        return machine.powerOff();
-      }
-      trace.effect(effect);
-      this.#event = event;
-      this.#run(effect);
+      this.run(effect);
     }
     if (this.life !== life) return;
     world.checked(machine);
     this.#arm();
   }
 
-  #stepped(peer: Peer, event: PeerEvent): PeerEffect[] {
+  protected stepped(peer: Peer, event: PeerEvent): PeerEffect[] {
     const machine = this.#machine;
     try {
       return peer.step(event, machine.now(), wallMs(machine.world.wallNow() + machine.wallOffset));
@@ -209,7 +181,7 @@ export class SimAgent {
       // Put off since: the driver moves its timer then.
       if ((this.peer?.nextWake() ?? Number.POSITIVE_INFINITY) > machine.now()) return this.#arm();
       this.#sleeps(world.now);
-      const stall = world.stallOf(machine);
+      const stall = machine.stallMs;
       if (stall === 0) return machine.post({ type: 'tick', lateMs: world.now - due });
       this.#wakeAt = Number.NEGATIVE_INFINITY;
       machine.after(stall, () => {
@@ -220,27 +192,21 @@ export class SimAgent {
     });
   }
 
-  #run(effect: PeerEffect): void {
+  protected run(effect: PeerEffect): void {
     const writer = this.#writer;
     const machine = this.#machine;
     const { world, engine } = machine;
     if (writer === undefined) return;
     switch (effect.type) {
       case 'persist':
-        if (world.has('one-step-voters')) inOneStep(effect.ops);
         machine.log.appended(machine.id, effect.ops, (index) => this.peer?.termAt(index));
         return writer.persist(effect.persistId, effect.ops);
       case 'write-state':
-        if (world.has('start-without-lease')) engine.flaws.startAtOnce(effect.puts);
-        if (world.has('loses-adopted')) engine.flaws.loseAdopted(effect.puts);
         return writer.writeState(effect.puts, effect.applied);
       case 'keep-submission':
-        return writer.keep(effect.submission, () => {
-          world.invariants.kept(effect.submission.id);
-          if (world.has('early-acceptance'))
-            world.invariants.acknowledged(machine.log, effect.submission.id, effect.submission.spec.name);
-          machine.post({ type: 'submission-kept', id: effect.submission.id });
-        });
+        return writer.keep(effect.submission, () =>
+          machine.post({ type: 'submission-kept', id: effect.submission.id }),
+        );
       case 'drop-submissions':
         return writer.drop(effect.ids);
       case 'send':
@@ -264,11 +230,8 @@ export class SimAgent {
       case 'lease-deadline':
         // The supervisor fences at the deadline that it already has.
         if (effect.deadline === undefined) return;
-        return machine.boot.set(
-          effect.key,
-          this.#renewals.counted(this.#event, effect.deadline),
-          effect.stopAllowanceMs,
-        );
+        this.renewals.check(this.#event, effect.deadline);
+        return machine.boot.set(effect.key, effect.deadline, effect.stopAllowanceMs);
       case 'fetch-entries':
         return world.network.fetchEntries(machine, effect.from, effect.to, effect.peers);
       case 'fetch-snapshot':
@@ -276,9 +239,8 @@ export class SimAgent {
       case 'client-reply':
         return world.replied(effect.requestId, effect.result);
       case 'rejoin':
-        return machine.epochs.rejoin(effect.epochId);
+        throw new Error(`nobody has begun epoch ${effect.epochId}`);
       case 'notify':
-        engine.flaws.noticed(effect.notice);
         return world.noticed(machine, effect.notice);
     }
   }
@@ -286,11 +248,10 @@ export class SimAgent {
   #send(effect: Extract<PeerEffect, { type: 'send' }>, writer: DiskWriter): void {
     const machine = this.#machine;
     const { world } = machine;
-    if (effect.channel === 'lease' && effect.message.type === 'lease-renew') this.#renewals.sent(effect.message.seq);
+    if (effect.channel === 'lease' && effect.message.type === 'lease-renew') this.renewals.sent(effect.message.seq);
     const send = (): void => {
       if (effect.channel === 'raft') {
         machine.log.sent(machine.id, effect.to, effect.message, machine.disk);
-        world.rollbacks.sent(machine, effect.message);
         world.watch.sent(machine, effect.to, effect.message);
       }
       world.network.send(machine, effect.to, effect);

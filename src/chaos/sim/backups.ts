@@ -40,6 +40,8 @@ export class SimBackups {
   /** `MACHINE/SET` */
   readonly #held = new Map<string, Held>();
 
+  protected readonly canReuse: typeof canReuseLocalData = canReuseLocalData;
+
   constructor(world: World) {
     this.#world = world;
     this.#rng = world.rngFor('backups');
@@ -54,7 +56,7 @@ export class SimBackups {
     const key = `${machine.id}/${set}`;
     const old = this.#held.get(key);
     const epochId = epochIdOf(machine.peer?.state().cluster, generation.epoch);
-    const stays = old !== undefined && (canReuseLocalData(replica, epochId, old) || this.#world.has('clings-to-data'));
+    const stays = old !== undefined && this.canReuse(replica, epochId, old);
     const isSame = stays && isSameReplica(replica, epochId, old);
     if (old !== undefined && !stays) this.#commit(machine, old);
     const root = stays ? old.root : (base?.root ?? null);
@@ -124,12 +126,9 @@ export class SimBackups {
       held !== undefined && isDataToHandOver(peer.state(), task, slot, held)
         ? this.#snapshot(machine, held)
         : undefined;
-    const backup = last && !this.#world.has('hand-over-without-backup') && { backup: { ...last, generation } };
+    const backup = last && { backup: { ...last, generation } };
     const release = { type: 'slot.release', taskId: task.id, slot: slot.slot, generation, reason: 'moved', ...backup };
-    this.#world.propose(machine, release, (result) => {
-      if (result.ok && result.result.ok) this.#world.tally.handOvers += 1;
-      then();
-    });
+    this.#world.propose(machine, release, then);
   }
 
   #later(machine: Machine, replica: DesiredReplica, held: Held): void {

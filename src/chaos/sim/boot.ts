@@ -17,13 +17,11 @@ export interface RunningReplica {
   condemned: boolean;
   /** Its name without the spec's version: that of the lease it runs under, if it needs one. */
   readonly leaseName: string;
-  /** Boot knows of it, as it has to before anything starts. */
-  readonly registered: boolean;
 }
 
 export const leaseName = (key: LeaseKey): string => `${key.taskId}.${key.slot}.${formatGeneration(key.generation)}`;
 
-interface Lease {
+export interface Lease {
   readonly key: LeaseKey;
   /** On the machine's own clock. */
   deadline: number;
@@ -37,16 +35,17 @@ interface Lease {
 const FIRST_TICK_MS = 20;
 /** Share of fences that fall back to a kill: no freezer, or paused by the engine. */
 const UNFREEZABLE = 0.15;
-/** Longest pause of a backup. */
-const PAUSE_MS = 2000;
+/** Share of kills that take up to the whole stop allowance. */
+const SLOW_KILLS = 0.2;
 /** Rounding of clocks. */
 const EPSILON_MS = 0.02;
 
 export class SimBoot {
   readonly #machine: Machine;
-  readonly #leases = new Map<string, Lease>();
+  protected readonly leases = new Map<string, Lease>();
 
   unfreezableShare = UNFREEZABLE;
+  slowKillShare = SLOW_KILLS;
 
   constructor(machine: Machine) {
     this.#machine = machine;
@@ -54,86 +53,75 @@ export class SimBoot {
 
   /** What an agent that starts may adopt. */
   kept(): { key: LeaseKey; deadline: MonoMs }[] {
-    const forever = this.#machine.world.has('eternal-adoption');
-    for (const [name, lease] of this.#leases)
-      if (lease.expired && this.#replicas(name).length === 0) this.#leases.delete(name);
-    if (this.#machine.world.has('restart-thaws')) for (const name of this.#leases.keys()) this.#thaw(name);
-    return [...this.#leases.values()].map((l) => ({
-      key: l.key,
-      deadline: monoMs(forever ? this.#machine.now() + 3_600_000 : l.deadline),
-    }));
+    for (const [name, lease] of this.leases)
+      if (lease.expired && this.replicas(name).length === 0) this.leases.delete(name);
+    return [...this.leases.values()].map(({ key, deadline }) => ({ key, deadline: monoMs(deadline) }));
   }
   /** World time until which replicas under `key` may live; undefined: no lease. */
   until(key: LeaseKey): number | undefined {
-    const lease = this.#leases.get(leaseName(key));
+    const lease = this.leases.get(leaseName(key));
     return lease === undefined || lease.expired ? undefined : this.#machine.worldTimeOf(lease.deadline);
   }
   powerOff(): void {
-    this.#leases.clear();
+    this.leases.clear();
   }
 
   set(key: LeaseKey, deadline: number, allowanceMs: number = this.#machine.world.config.lease.stopAllowanceMs): void {
     const name = leaseName(key);
-    const before = this.#leases.get(name);
+    const before = this.leases.get(name);
     if (before?.expired && deadline - allowanceMs <= this.#machine.now()) return;
     // An earlier fence needs a timer of its own.
-    if (before !== undefined && deadline - allowanceMs < before.deadline - before.allowanceMs)
-      this.#leases.delete(name);
-    const lease = this.#leases.get(name) ?? { key, deadline, allowanceMs, armed: false, expired: false };
-    const { world } = this.#machine;
+    if (before !== undefined && deadline - allowanceMs < before.deadline - before.allowanceMs) this.leases.delete(name);
+    const lease = this.leases.get(name) ?? { key, deadline, allowanceMs, armed: false, expired: false };
     lease.expired = false;
     lease.deadline = deadline;
     lease.allowanceMs = allowanceMs;
-    this.#leases.set(name, lease);
+    this.leases.set(name, lease);
     const until = this.#machine.worldTimeOf(deadline);
-    for (const replica of this.#replicas(name)) if (replica.interval) replica.interval.until = until;
+    for (const replica of this.replicas(name)) if (replica.interval) replica.interval.until = until;
     this.#machine.world.invariants.granted(this.#machine.id, key, this.#machine.world.now, until);
-    if (!world.has('never-thaws')) this.#thaw(name);
+    this.thaw(name);
     this.#arm(name, lease);
   }
 
-  #thaw(name: string): void {
+  protected thaw(name: string): void {
     const { world } = this.#machine;
-    for (const { interval, condemned, desired } of this.#replicas(name)) {
+    for (const { interval, condemned, desired } of this.replicas(name)) {
       if (interval?.fenced !== true || condemned) continue;
-      world.tally.thaws += 1;
       world.invariants.fenceLifted(interval);
       for (const o of world.observers) o.onFence?.(this.#machine, desired, false, world.now);
     }
   }
 
-  beforeKill(replica: RunningReplica): void {
-    if (this.#machine.world.has('thaw-before-kill')) this.#thaw(replica.leaseName);
-  }
-
-  #fence(name: string, lease: Lease, deadline: number): void {
+  protected fence(name: string, lease: Lease, deadline: number): void {
     const machine = this.#machine;
     const { world, supervisors, rng } = machine;
-    if (rng.next() < this.unfreezableShare || world.has('boot-kills-neighbours')) {
-      this.#leases.delete(name);
-      return this.#kill(lease.key, deadline);
+    if (rng.next() < this.unfreezableShare) {
+      this.leases.delete(name);
+      return this.kill(lease.key, deadline);
     }
     const expiredAt = lease.deadline;
     const takes = rng.next() * (rng.next() < 0.2 ? lease.allowanceMs : 5);
     machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
-      if (machine.supervisors !== supervisors || lease.deadline !== expiredAt) return;
-      for (const { interval, desired } of this.#replicas(name)) {
-        if (interval === undefined || interval.fenced === true) continue;
-        world.tally.fences += 1;
-        world.invariants.fenced(interval);
-        for (const o of world.observers) o.onFence?.(machine, desired, true, world.now);
-      }
-      if (world.has('unpause-lifts-fence')) machine.after(rng.next() * PAUSE_MS, () => this.#thaw(name));
+      if (machine.supervisors === supervisors && lease.deadline === expiredAt) this.freeze(name);
     });
+  }
+  protected freeze(name: string): void {
+    const { world } = this.#machine;
+    for (const { interval, desired } of this.replicas(name)) {
+      if (interval === undefined || interval.fenced === true) continue;
+      world.invariants.fenced(interval);
+      for (const o of world.observers) o.onFence?.(this.#machine, desired, true, world.now);
+    }
   }
 
   /** The agent orders a kill. */
   drop(key: LeaseKey): void {
     const name = leaseName(key);
-    const lease = this.#leases.get(name);
+    const lease = this.leases.get(name);
     this.#endsInOrder(name, lease);
-    this.#leases.delete(name);
-    this.#kill(key, lease ? this.#machine.worldTimeOf(lease.deadline) : Number.POSITIVE_INFINITY);
+    this.leases.delete(name);
+    this.kill(key, lease ? this.#machine.worldTimeOf(lease.deadline) : Number.POSITIVE_INFINITY);
   }
 
   /**
@@ -143,7 +131,7 @@ export class SimBoot {
   #endsInOrder(name: string, lease: Lease | undefined): void {
     const { world, id } = this.#machine;
     const left = lease === undefined ? 0 : lease.deadline - this.#machine.now() - lease.allowanceMs;
-    if (left > EPSILON_MS && this.#replicas(name).some((replica) => !replica.condemned))
+    if (left > EPSILON_MS && this.replicas(name).some((replica) => !replica.condemned))
       throw new InvariantViolation(
         'no kill inside a lease',
         `${name} is killed on ${id} at ${world.now}, its lease would let it end in order for ${left} ms more`,
@@ -156,59 +144,62 @@ export class SimBoot {
     lease.armed = true;
     const machine = this.#machine;
     const { world, supervisors } = machine;
-    const killAt = (): number =>
-      machine.worldTimeOf(lease.deadline - (world.has('late-kill') ? -500 : lease.allowanceMs));
     const look = (): void => {
-      if (machine.supervisors !== supervisors || this.#leases.get(name) !== lease) return;
-      if (killAt() > world.now) return machine.at(killAt(), tick);
+      if (machine.supervisors !== supervisors || this.leases.get(name) !== lease) return;
+      if (this.fenceAt(lease) > world.now) return machine.at(this.fenceAt(lease), tick);
       lease.armed = false;
       lease.expired = true;
-      if (this.#replicas(name).length === 0 && !world.has('boot-kills-neighbours'))
-        return void this.#leases.delete(name);
-      const deadline = machine.worldTimeOf(lease.deadline);
-      world.tally.leaseExpiries += 1;
-      world.at(Math.max(world.now, deadline) + 0.01, () => {
-        for (const replica of this.#replicas(name))
-          if (
-            replica.interval &&
-            replica.interval.until < world.now &&
-            !world.invariants.excused(replica.interval, world.now)
-          )
-            throw new InvariantViolation(
-              'exclusive run inside its lease',
-              `${name} lives on ${machine.id} at ${world.now}, its lease ended at ${replica.interval.until}`,
-            );
-      });
-      if (!world.has('boot-asleep')) this.#fence(name, lease, deadline);
+      this.expire(name, lease);
     };
     // After a thaw the machine's replicas may run for a moment before boot's own timer does.
     const tick = (): void =>
-      machine.thawedAt === world.now && killAt() < world.now
+      machine.thawedAt === world.now && this.fenceAt(lease) < world.now
         ? machine.after(machine.rng.next() * FIRST_TICK_MS, look)
         : look();
-    machine.at(killAt(), tick);
+    machine.at(this.fenceAt(lease), tick);
   }
 
-  #replicas(name: string): RunningReplica[] {
+  protected expire(name: string, lease: Lease): void {
+    const machine = this.#machine;
+    const { world } = machine;
+    if (this.replicas(name).length === 0) return void this.leases.delete(name);
+    const deadline = machine.worldTimeOf(lease.deadline);
+    world.at(Math.max(world.now, deadline) + 0.01, () => {
+      for (const replica of this.replicas(name))
+        if (
+          replica.interval &&
+          replica.interval.until < world.now &&
+          !world.invariants.excused(replica.interval, world.now)
+        )
+          throw new InvariantViolation(
+            'exclusive run inside its lease',
+            `${name} lives on ${machine.id} at ${world.now}, its lease ended at ${replica.interval.until}`,
+          );
+    });
+    this.fence(name, lease, deadline);
+  }
+
+  /** In world time. */
+  protected fenceAt(lease: Lease): number {
+    return this.#machine.worldTimeOf(lease.deadline - lease.allowanceMs);
+  }
+
+  protected replicas(name: string): RunningReplica[] {
     const out: RunningReplica[] = [];
-    for (const replica of this.#machine.replicas.values())
-      if (replica.leaseName === name && replica.registered) out.push(replica);
+    for (const replica of this.#machine.replicas.values()) if (replica.leaseName === name) out.push(replica);
     return out;
   }
 
-  #kill(key: LeaseKey, deadline: number): void {
+  protected kill(key: LeaseKey, deadline: number, replicas: RunningReplica[] = this.replicas(leaseName(key))): void {
     const machine = this.#machine;
     const { world, supervisors } = machine;
-    const replicas = world.has('boot-kills-neighbours')
-      ? [...machine.replicas.values()].filter((c) => c.interval !== undefined)
-      : this.#replicas(leaseName(key));
     for (const replica of replicas) replica.condemned = true;
-    const slow = machine.rng.next() < 0.2 || world.has('false-proof-of-death');
+    const slow = machine.rng.next() < this.slowKillShare;
     const allowance = world.config.lease.stopAllowanceMs * 0.98;
     const takes = slow ? machine.rng.next() * allowance : 2 + machine.rng.next() * 40;
     machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
       if (machine.supervisors !== supervisors) return;
-      for (const replica of replicas) machine.replicaGone(replica);
+      for (const replica of replicas) machine.engine.replicaGone(replica);
       if (replicas.length > 0) machine.post({ type: 'proven-dead', keys: [key] });
     });
   }

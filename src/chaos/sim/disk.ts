@@ -12,8 +12,6 @@ import { InvariantViolation } from './invariant-violation.ts';
 export interface Batch {
   ops: PersistOp[];
   puts: StatePut[];
-  /** Planted: records written without their index. */
-  bare?: StatePut[];
   applied: LogIndex | null;
   add: Submission[];
   remove: TaskId[];
@@ -23,7 +21,7 @@ export interface Batch {
   after: (() => void)[];
 }
 
-const emptyBatch = (): Batch => ({
+export const emptyBatch = (): Batch => ({
   ops: [],
   puts: [],
   applied: null,
@@ -52,33 +50,25 @@ export class Disk {
   entries: LogEntry[] = [];
   applied: LogIndex = logIndex(0);
   /** Records as they were last read back, and what was written since: most of it is never read. */
-  #state = new Map<string, unknown>();
-  #written: StatePut[] = [];
+  protected records = new Map<string, unknown>();
+  protected written: StatePut[] = [];
   pending = new Map<TaskId, Submission>();
   local = new Map<string, string>();
   mayVote = true;
   /** Written, not yet forced out. */
   #cached: Batch[] = [];
 
-  /** Planted: fsync forces nothing out; what does not fit is dropped. */
-  readonly #flaws: { readonly lies?: boolean; readonly full?: boolean };
-
-  constructor(voters: Membership['voters'], flaws: { readonly lies?: boolean; readonly full?: boolean } = {}) {
-    this.#flaws = flaws;
+  constructor(voters: Membership['voters']) {
     this.snapshot = { index: logIndex(0), term: term(0), membership: { voters, outgoing: null } };
   }
 
   get state(): ReadonlyMap<string, unknown> {
-    for (const { key, value } of this.#written) {
-      if (value === null) this.#state.delete(key);
-      else this.#state.set(key, value);
+    for (const { key, value } of this.written) {
+      if (value === null) this.records.delete(key);
+      else this.records.set(key, value);
     }
-    this.#written = [];
-    return this.#state;
-  }
-  set state(records: Map<string, unknown>) {
-    this.#state = records;
-    this.#written = [];
+    this.written = [];
+    return this.records;
   }
 
   get lastIndex(): number {
@@ -87,32 +77,22 @@ export class Disk {
 
   write(batch: Batch): void {
     this.#cached.push(batch);
-    if (batch.sync && !this.#flaws.lies) this.flush();
-  }
-  /** What the agent sets up before its peer starts: a batch of its own, durable. */
-  setUp(parts: { ops: readonly PersistOp[]; puts?: readonly StatePut[]; applied?: LogIndex }): void {
-    const { ops, puts = [], applied = null } = parts;
-    this.write({ ...emptyBatch(), ops: [...ops], puts: [...puts], applied, sync: true });
-    this.flush();
+    if (batch.sync) this.flush();
   }
   /** The process ended, the machine goes on: what was written will reach the disk. */
   flush(): void {
-    for (const batch of this.#cached.splice(0)) this.#put(batch);
+    for (const batch of this.#cached.splice(0)) this.put(batch);
   }
-  /** Power cut. `last`: the batch on its way to the disk, of which nobody knows whether it got there. */
-  cut(rng: Rng, last: Batch | undefined, flaws: { readonly half?: boolean; readonly tears?: boolean } = {}): void {
+  /** Power cut. `last`: the batch on its way to the disk, of which nobody knows whether it got there. Returns the first batch lost. */
+  cut(rng: Rng, last: Batch | undefined): Batch | undefined {
     const cached = this.#cached.splice(0);
     if (last) cached.push(last);
     const kept = rng.int(0, cached.length);
-    for (const batch of cached.slice(0, kept)) this.#put(batch);
-    const torn = cached[kept];
-    if (flaws.half && torn && torn.puts.length > 1)
-      this.#put({ ...emptyBatch(), puts: torn.puts.slice(0, torn.puts.length >> 1), applied: torn.applied });
-    if (flaws.tears && torn) this.#put({ ...emptyBatch(), ops: torn.ops.map(tornOp) });
+    for (const batch of cached.slice(0, kept)) this.put(batch);
+    return cached[kept];
   }
 
-  #put(batch: Batch): void {
-    if (this.#flaws.full && this.lastIndex >= FULL_AT) return;
+  protected put(batch: Batch): void {
     for (const op of aboveSnapshot(batch.ops, this.snapshot.index)) {
       if (op.type === 'hard-state') {
         this.hardState = op.hardState;
@@ -141,10 +121,9 @@ export class Disk {
     }
     // Records older than those a snapshot brought are of no use; going back would be an error (as in the store).
     if (batch.applied !== null && batch.applied >= this.applied) {
-      for (const put of batch.puts) this.#written.push(put);
+      for (const put of batch.puts) this.written.push(put);
       this.applied = batch.applied;
     }
-    for (const put of batch.bare ?? []) this.#written.push(put);
     for (const s of batch.add) this.pending.set(s.id, s);
     for (const id of batch.remove) this.pending.delete(id);
     for (const [key, value] of batch.local) this.local.set(key, value);
@@ -162,19 +141,8 @@ export class Disk {
     this.entries = joins ? this.entries.filter((e) => e.index > s.index) : [];
     this.snapshot = { index: s.index, term: s.term, membership: s.membership };
     this.applied = s.index;
-    this.#state = new Map();
-    this.#written = [...s.pairs];
-  }
-
-  /** What is durable now, as a snapshot of a virtual machine's disk holds it. */
-  copy(): Disk {
-    const { hardState, snapshot, applied, mayVote } = this;
-    const copy = Object.assign(new Disk([], this.#flaws), { hardState, snapshot, applied, mayVote });
-    copy.entries = [...this.entries];
-    copy.state = new Map(this.state);
-    copy.pending = new Map(this.pending);
-    copy.local = new Map(this.local);
-    return copy;
+    this.records = new Map();
+    this.written = [...s.pairs];
   }
 
   restore(): { consensus: ConsensusRestore; state: StatePut[]; pending: Submission[] } {
@@ -193,26 +161,6 @@ export class Disk {
   }
 }
 
-/** Planted: entries that a full disk holds. */
-const FULL_AT = 60;
-/** Planted: of the last entry, only the first half got there. */
-function tornOp(op: PersistOp): PersistOp {
-  const last = op.type === 'append' ? op.entries.at(-1) : undefined;
-  if (op.type !== 'append' || last?.payload.kind !== 'command') return op;
-  const bytes = last.payload.bytes.slice(0, last.payload.bytes.length >> 1);
-  return { ...op, entries: [...op.entries.slice(0, -1), { ...last, payload: { kind: 'command', bytes } }] };
-}
-
-/** Planted defects of a writer. */
-export interface WriterFlaws {
-  readonly skipWait: boolean;
-  readonly skipState: boolean;
-  readonly skipApplied: boolean;
-  readonly skipTruncate: boolean;
-  readonly skipFsync: boolean;
-  readonly skipWritten: boolean;
-}
-
 /** Group commit onto a Disk, as driver/persistence.ts does onto a store. */
 export class DiskWriter {
   readonly #disk: Disk;
@@ -224,21 +172,17 @@ export class DiskWriter {
   readonly #schedule: (sync: boolean, done: () => void) => void;
   readonly #onPersisted: (id: number) => void;
   readonly #onStateWritten: (index: LogIndex) => void;
-  /** Planted defects. */
-  readonly #flaws: WriterFlaws;
 
   constructor(
     disk: Disk,
     schedule: (sync: boolean, done: () => void) => void,
     onPersisted: (id: number) => void,
     onStateWritten: (index: LogIndex) => void,
-    flaws: WriterFlaws,
   ) {
     this.#disk = disk;
     this.#schedule = schedule;
     this.#onPersisted = onPersisted;
     this.#onStateWritten = onStateWritten;
-    this.#flaws = flaws;
   }
 
   /** The process is gone: nothing that waits is run. Returns the batch on its way to the disk. */
@@ -248,14 +192,13 @@ export class DiskWriter {
   }
 
   persist(persistId: number, ops: readonly PersistOp[]): void {
-    for (const op of ops) if (op.type !== 'truncate' || !this.#flaws.skipTruncate) this.#pending.ops.push(op);
+    for (const op of ops) this.#pending.ops.push(op);
     this.#pending.persistId = persistId;
     this.#pending.sync = true;
-    if (this.#flaws.skipFsync) this.#onPersisted(persistId);
     this.#kick();
   }
   writeState(puts: readonly StatePut[], applied: LogIndex): void {
-    if (!this.#flaws.skipState) for (const put of puts) this.#pending.puts.push(put);
+    for (const put of puts) this.#pending.puts.push(put);
     this.#pending.applied = applied;
     this.#kick();
   }
@@ -275,8 +218,7 @@ export class DiskWriter {
     this.#kick();
   }
   after(send: () => void): void {
-    if (this.#flaws.skipWait) send();
-    else if (this.#pending.persistId !== null) this.#pending.after.push(send);
+    if (this.#pending.persistId !== null) this.#pending.after.push(send);
     else if (this.#writing !== undefined && this.#writing.persistId !== null) this.#writing.after.push(send);
     else send();
   }
@@ -306,11 +248,11 @@ export class DiskWriter {
     this.#writing = batch;
     this.#schedule(batch.sync, () => {
       if (this.#lost) return;
-      this.#disk.write(this.#flaws.skipApplied ? { ...batch, applied: null, puts: [], bare: batch.puts } : batch);
+      this.#disk.write(batch);
       this.#writing = undefined;
       for (const then of batch.after) then();
       if (batch.persistId !== null) this.#onPersisted(batch.persistId);
-      if (batch.applied !== null && !this.#flaws.skipWritten) this.#onStateWritten(batch.applied);
+      if (batch.applied !== null) this.#onStateWritten(batch.applied);
       this.#kick();
     });
   }

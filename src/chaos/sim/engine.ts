@@ -1,10 +1,8 @@
-import type { LeaseKey } from '../../core/lease/types.ts';
 import type { PeerEffect } from '../../core/peer/types.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { wallMs } from '../../model/ids.ts';
 import type { RunningReplica } from './boot.ts';
-import { EngineFlaws } from './flawed-engine.ts';
 import type { RunInterval } from './invariants.ts';
 import type { Machine } from './machine.ts';
 
@@ -13,6 +11,10 @@ import type { Machine } from './machine.ts';
 /** Share of kills that are slow, and how slow they may be. */
 const SLOW_KILLS = 0.1;
 const SLOW_KILL_MS = 2000;
+/** Range of a start's duration. */
+const START_MS = [50, 300] as const;
+
+export type Started = Pick<RunningReplica, 'desired' | 'startedAt'>;
 
 export class SimEngine {
   readonly #machine: Machine;
@@ -21,14 +23,12 @@ export class SimEngine {
   stopMs: number | undefined;
   /** Survive the agent, not the machine. */
   readonly replicas = new Map<ReplicaId, RunningReplica>();
-  readonly flaws: EngineFlaws;
 
   constructor(machine: Machine) {
     this.#machine = machine;
-    this.flaws = new EngineFlaws(machine, this);
   }
 
-  #observed(c: Pick<RunningReplica, 'desired' | 'startedAt'>): ObservedReplica {
+  protected observed(c: Started): ObservedReplica {
     const { taskId, slot, generation, specVersion } = c.desired;
     return {
       replicaId: formatReplicaId(c.desired),
@@ -45,8 +45,8 @@ export class SimEngine {
     };
   }
   /** Tells the agent what is there. */
-  list(blind = false): void {
-    const replicas = blind ? [] : [...this.replicas.values()].map((c) => this.#observed(c));
+  list(): void {
+    const replicas = [...this.replicas.values()].map((c) => this.observed(c));
     this.#machine.post({ type: 'runtime', event: { type: 'listing', runtime: 'process', replicas } });
   }
 
@@ -55,14 +55,15 @@ export class SimEngine {
     const { world } = this.#machine;
     const soon = (delay: number, run: () => void): void =>
       this.#machine.after(delay, () => {
-        if (this.#machine.life === life || (world.has('start-in-flight') && effect.type === 'start')) run();
+        if (this.#machine.life === life) run();
       });
     if (effect.type === 'start') {
       if (effect.replica.generation.provisional !== undefined) world.watch.provisional(this.#machine, effect.replica);
-      const happens = this.#machine.atNextStart;
-      this.#machine.atNextStart = undefined;
-      if (happens !== undefined) world.after(10, happens);
-      soon(world.startMs(this.#machine), () => this.#started(effect.replicaId, effect.replica, life));
+      this.begin(
+        effect.replicaId,
+        effect.replica,
+        START_MS[0] + this.#machine.rng.next() * (START_MS[1] - START_MS[0]),
+      );
     } else if (effect.type === 'stop') {
       soon(
         effect.graceful
@@ -70,9 +71,7 @@ export class SimEngine {
           : this.#killMs(),
         () => {
           const replica = this.replicas.get(effect.replicaId);
-          if (replica) this.#machine.boot.beforeKill(replica);
-          const stays = replica !== undefined && this.flaws.ignoresStop(replica.desired);
-          if (replica && !stays) this.replicaGone(replica);
+          if (replica) this.stop(replica);
           world.backups.handOver(this.#machine, effect.replicaId, () =>
             this.#machine.post({ type: 'runtime', event: { type: 'stopped', replicaId: effect.replicaId } }),
           );
@@ -103,41 +102,39 @@ export class SimEngine {
     return rng.next() < SLOW_KILLS ? rng.next() * SLOW_KILL_MS : 5 + rng.next() * 50;
   }
 
-  #started(replicaId: ReplicaId, desired: DesiredReplica, life: number): void {
-    const old = this.replicas.get(replicaId);
-    if (old?.condemned) {
-      // Boot is killing its namesake: registering waits for that.
-      this.#machine.after(50, () => {
-        if (this.#machine.life === life) this.#started(replicaId, desired, life);
-      });
-      return;
-    }
+  /** A start comes to nothing if the agent ends within `takesMs`. */
+  protected begin(replicaId: ReplicaId, desired: DesiredReplica, takesMs: number): void {
+    const machine = this.#machine;
+    const { life } = machine;
     const fail = (error: string): void =>
-      this.#machine.post({ type: 'runtime', event: { type: 'start-failed', replicaId, error, retryable: true } });
-    if (!this.up) return fail('the engine does not answer');
-    const key: LeaseKey = { taskId: desired.taskId, slot: desired.slot, generation: desired.generation };
-    const unregistered = this.#machine.life !== life;
-    if (!this.#machine.powered) return;
-    if (!old && !unregistered && desired.exclusive && this.#machine.boot.until(key) === undefined)
-      return fail('its lease ran out');
-    if (this.#machine.world.has('starts-twice')) this.launch(replicaId, desired, key);
-    if (!old && this.flaws.phantom())
-      return this.#machine.post({
-        type: 'runtime',
-        event: { type: 'started', replica: this.#observed({ desired, startedAt: this.#machine.world.wallNow() }) },
-      });
-    const replica = old ?? this.launch(replicaId, desired, key, !unregistered);
-    this.#machine.post({ type: 'runtime', event: { type: 'started', replica: this.#observed(replica) } });
+      machine.post({ type: 'runtime', event: { type: 'start-failed', replicaId, error, retryable: true } });
+    const finish = (): void => {
+      if (machine.life !== life) return;
+      const old = this.replicas.get(replicaId);
+      // Boot is killing its namesake: registering waits for that.
+      if (old?.condemned) return machine.after(50, finish);
+      if (!this.up) return fail('the engine does not answer');
+      if (!old && desired.exclusive && machine.boot.until(desired) === undefined) return fail('its lease ran out');
+      const replica = this.observed(this.launchOnce(replicaId, desired));
+      machine.post({ type: 'runtime', event: { type: 'started', replica } });
+    };
+    machine.after(takesMs, finish);
+  }
+  protected launchOnce(replicaId: ReplicaId, desired: DesiredReplica): Started {
+    return this.replicas.get(replicaId) ?? this.launch(replicaId, desired);
+  }
+  protected stop(replica: RunningReplica): void {
+    this.replicaGone(replica);
   }
 
-  launch(replicaId: ReplicaId, desired: DesiredReplica, key: LeaseKey, registered = true): RunningReplica {
+  launch(replicaId: ReplicaId, desired: DesiredReplica): RunningReplica {
     const { world } = this.#machine;
-    const until = this.#machine.boot.until(key);
+    const until = this.#machine.boot.until(desired);
     const interval: RunInterval | undefined = desired.exclusive
       ? {
-          slot: `${key.taskId}/${key.slot}`,
+          slot: `${desired.taskId}/${desired.slot}`,
           node: this.#machine.id,
-          generation: key.generation,
+          generation: desired.generation,
           from: world.now,
           until: until ?? 0,
           to: undefined,
@@ -151,7 +148,6 @@ export class SimEngine {
       startedAt: world.wallNow(),
       condemned: false,
       leaseName: replicaId.slice(0, replicaId.lastIndexOf('.')),
-      registered,
     };
     this.replicas.set(replicaId, replica);
     if (interval) world.invariants.replicaStarted(interval);

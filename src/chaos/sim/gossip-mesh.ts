@@ -42,7 +42,7 @@ interface TopicState {
 }
 
 /** One agent's gossipsub, for one life of that agent. */
-interface Router {
+export interface Router {
   readonly machine: Machine;
   readonly life: number;
   /** Connected routers; true where this one dialled. */
@@ -105,13 +105,10 @@ export class GossipMesh {
     return router;
   }
 
-  /** `size`: bytes of a message, or the number of ids in a control message. Without `arrive` the RPC is only counted. */
-  #send(from: Router, to: Router, kind: RpcKind, topic: Topic, size: number, arrive?: () => void): void {
-    const world = this.#world;
-    world.tally.messages += 1;
-    world.meter?.gossip(from.machine, to.machine, kind, topic, size);
+  /** `_size`: bytes of a message, or the number of ids in a control message. Topic, size and RPCs without `arrive` are for a subclass that counts traffic. */
+  protected send(from: Router, to: Router, kind: RpcKind, _topic: Topic, _size: number, arrive?: () => void): void {
     if (arrive === undefined || !this.#wires.carries(from.machine, to.machine)) return;
-    const afterMs = this.#wires.delayMs() + world.stallOf(to.machine) + (kind === 'message' ? VERIFY_MS : 0);
+    const afterMs = this.#wires.delayMs() + to.machine.stallMs + (kind === 'message' ? VERIFY_MS : 0);
     to.machine.after(afterMs, () => {
       if (to.peers.has(from)) arrive();
     });
@@ -124,7 +121,7 @@ export class GossipMesh {
 
   #sendMessage(from: Router, to: Router, message: Published): void {
     const arrive = message.seenAt.has(to) ? undefined : () => this.#receive(to, from, message);
-    this.#send(from, to, 'message', message.topic, message.sizeBytes, arrive);
+    this.send(from, to, 'message', message.topic, message.sizeBytes, arrive);
   }
 
   #receive(router: Router, source: Router, message: Published): void {
@@ -133,7 +130,7 @@ export class GossipMesh {
     const isLarge = message.sizeBytes >= GOSSIPSUB.idontwantMinDataSize;
     for (const peer of router.topics[message.topic].mesh) {
       if (peer === source) continue;
-      if (isLarge) this.#send(router, peer, 'idontwant', message.topic, 1);
+      if (isLarge) this.send(router, peer, 'idontwant', message.topic, 1);
       // The peer sent its own IDONTWANT when it got the message, which may have arrived by now.
       const seenAt = isLarge ? message.seenAt.get(peer) : undefined;
       if (seenAt === undefined || seenAt + this.#wires.delayMs() > this.#world.now)
@@ -162,7 +159,7 @@ export class GossipMesh {
       );
       for (const peer of this.#rng.shuffle(candidates).slice(0, count)) {
         mesh.add(peer);
-        this.#send(router, peer, 'graft', topic, 0, () => this.#onGraft(peer, router, topic));
+        this.send(router, peer, 'graft', topic, 0, () => this.#onGraft(peer, router, topic));
       }
     };
     if (mesh.size < Dlo) graft(D - mesh.size, () => true);
@@ -188,7 +185,7 @@ export class GossipMesh {
       at.topics[topic].backoffUntil.set(other, this.#world.now + GOSSIPSUB.pruneBackoff);
     };
     drop(router, peer);
-    this.#send(router, peer, 'prune', topic, 0, () => drop(peer, router));
+    this.send(router, peer, 'prune', topic, 0, () => drop(peer, router));
   }
 
   /** IHAVE to some peers outside the mesh. They ask for what they lack. */
@@ -200,10 +197,10 @@ export class GossipMesh {
     if (recent.length === 0) return;
     const others = this.#rng.shuffle([...router.peers.keys()].filter((peer) => !mesh.has(peer)));
     for (const peer of others.slice(0, Math.max(GOSSIPSUB.Dlazy, GOSSIPSUB.gossipFactor * others.length)))
-      this.#send(router, peer, 'ihave', topic, recent.length, () => {
+      this.send(router, peer, 'ihave', topic, recent.length, () => {
         const wanted = recent.filter((message) => !message.seenAt.has(peer));
         if (wanted.length === 0) return;
-        this.#send(peer, router, 'iwant', topic, wanted.length, () => {
+        this.send(peer, router, 'iwant', topic, wanted.length, () => {
           for (const message of wanted) this.#sendMessage(router, peer, message);
         });
       });

@@ -1,4 +1,3 @@
-import type { LogEntry } from '../../core/consensus/types.ts';
 import type { LeaseKey } from '../../core/lease/types.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import type { ClusterState } from '../../core/state/types.ts';
@@ -42,25 +41,14 @@ const THAW_MS = 25;
 export class Invariants implements Bystander {
   readonly data = new DataHistory();
   /** By the epoch's id; '' is that of a cluster that was never recovered. */
-  readonly #logs = new Map<string, LogRules>([['', new LogRules(this)]]);
+  protected readonly logs = new Map<string, LogRules>([['', new LogRules(this)]]);
   readonly #commit = new Map<NodeId, number>();
-  readonly #kept = new Set<TaskId>();
   readonly #told: [LogRules, TaskId, string][] = [];
   readonly #live = new Map<string, Set<RunInterval>>();
   /** Replicas that were frozen when another of their slot started. */
   readonly #overtaken = new WeakSet<RunInterval>();
   /** Told of every command that took effect. */
   onCommitted: (command: Command, state: ClusterState) => void = () => {};
-  exclusiveRuns = 0;
-  /** Exclusive replicas that ran on for a moment when their frozen machine thawed, and for how long in all. */
-  thawed = 0;
-  thawedMs = 0;
-  /** Provisional replicas that a master adopted, and that it told to stop. */
-  adoptions = 0;
-  drops = 0;
-  /** Entries and accepted tasks of all epochs; what a recovery took over counts once. */
-  committed = 0;
-  accepted = 0;
 
   readonly #world: Clock;
   constructor(world: Clock = { now: 0, after: () => {} }) {
@@ -70,19 +58,12 @@ export class Invariants implements Bystander {
   // ---- logs --------------------------------------------------------------------------------------------------------------
 
   log(epoch: string): LogRules {
-    const log = this.#logs.get(epoch);
+    const log = this.logs.get(epoch);
     if (log === undefined) throw new Error(`nobody has begun epoch ${epoch}`);
     return log;
   }
-  recovered(from: string, to: string, survivor: NodeId, entries: readonly LogEntry[], snapshotIndex: number): void {
-    this.#logs.set(to, this.log(from).recovered(survivor, entries, snapshotIndex));
-  }
   applied(command: Parameters<Bystander['applied']>[0], ok: boolean, state: ClusterState): void {
-    if (!ok) return;
-    this.onCommitted(command as Command, state);
-    if (command.type === 'task.submit') this.accepted += 1;
-    else if (command.type === 'slot.drop') this.drops += 1;
-    else if (command.type === 'slot.assign' && command.adopts !== undefined) this.adoptions += 1;
+    if (ok) this.onCommitted(command as Command, state);
   }
   /** Nothing is granted while an older replica may run, in whatever epoch. */
   assigned(slot: string, generation: Generation): void {
@@ -119,19 +100,6 @@ export class Invariants implements Bystander {
           `${name} (${id}) was said to be accepted, and no entry says so`,
         );
     this.#told.length = 0;
-  }
-  /** A submission is durable somewhere: it has to be settled in the end. */
-  kept(id: TaskId): void {
-    this.#kept.add(id);
-  }
-  /** Kept submissions without a verdict. */
-  unsettled(): TaskId[] {
-    for (const id of this.#kept) for (const log of this.#logs.values()) if (log.isSettled(id)) this.#kept.delete(id);
-    return [...this.#kept];
-  }
-  /** Its peer set its store aside: what it alone had heard of went with it. */
-  setAside(ids: Iterable<TaskId>): void {
-    for (const id of ids) this.#kept.delete(id);
   }
 
   // ---- leases and replicas -------------------------------------------------------------------------------------------------
@@ -195,17 +163,16 @@ export class Invariants implements Bystander {
     if (!late) for (const other of live) this.#overtaken.add(other);
     live.add(run);
     this.#live.set(run.slot, live);
-    this.exclusiveRuns += 1;
   }
   replicaEnded(run: RunInterval, at: number): void {
     run.to = at;
     const live = this.#live.get(run.slot);
     live?.delete(run);
     if (live?.size === 0) this.#live.delete(run.slot);
-    if (run.fenced !== true) this.#stoppedRunning(run, at);
+    if (run.fenced !== true) this.stoppedRunning(run, at);
   }
   fenced(run: RunInterval): void {
-    this.#stoppedRunning(run, this.#world.now);
+    this.stoppedRunning(run, this.#world.now);
     run.fenced = true;
   }
   /** A replica is thawed only under a lease, and never after a successor has run, even one that has ended since. */
@@ -218,12 +185,7 @@ export class Invariants implements Bystander {
       throw new InvariantViolation('exclusive runs once', `${what}, after its successor started`);
     run.fenced = false;
   }
-  #stoppedRunning(run: RunInterval, at: number): void {
-    const thawedAt = run.thawedAt;
-    if (thawedAt !== undefined && run.until <= thawedAt) {
-      this.thawed += 1;
-      this.thawedMs += at - thawedAt;
-    }
+  protected stoppedRunning(run: RunInterval, at: number): void {
     if (at > run.until + EPSILON && !this.excused(run, at))
       throw new InvariantViolation(
         'exclusive run inside its lease',

@@ -1,8 +1,7 @@
 import type { LogEntry, Membership, PersistOp, RaftMessage } from '../../core/consensus/types.ts';
-import { createState, dumpState } from '../../core/state/snapshot.ts';
-import { sameValue } from '../../core/state/stable.ts';
+import { createState } from '../../core/state/snapshot.ts';
 import { applyEntry } from '../../core/state/state.ts';
-import type { ClusterState, StatePut } from '../../core/state/types.ts';
+import type { ClusterState } from '../../core/state/types.ts';
 import { compareGeneration, formatGeneration, type Generation } from '../../model/generation.ts';
 import type { LogIndex, NodeId, TaskId, Term } from '../../model/ids.ts';
 import { isExclusive } from '../../model/task-spec.ts';
@@ -56,15 +55,16 @@ export class LogRules {
   /** Entry i is committed[i - 1]. */
   readonly #committed: LogEntry[] = [];
   /** Every committed entry applied once: what all peers' records have to be. */
-  readonly #reference: ClusterState = createState(createCatalog(FEATURE_CORES));
+  readonly reference: ClusterState = createState(createCatalog(FEATURE_CORES));
   readonly #appended = new Map<string, { readonly entry: LogEntry; readonly prevTerm: Term | undefined }>();
   /** The newest term, the vote in it, and the last entry that others were told of. */
   readonly #promised = new Map<NodeId, { term: Term; votedFor: NodeId | null; index: number }>();
   /** Every vote, `voter/term`. */
   readonly #given = new Map<string, NodeId>();
   readonly #generations = new Map<string, Generation>();
-  readonly #accepted = new Map<TaskId, string>();
-  readonly #removed = new Set<TaskId>();
+  /** Names of the tasks that were accepted. */
+  readonly accepted = new Map<TaskId, string>();
+  readonly removed = new Set<TaskId>();
   readonly #settled = new Set<TaskId>();
   /** Entries that change the voters, as committed. */
   readonly #voters: { readonly index: number; readonly membership: Membership }[] = [];
@@ -156,7 +156,7 @@ export class LogRules {
   }
 
   #refer(entry: LogEntry): void {
-    const state = this.#reference;
+    const state = this.reference;
     if (entry.payload.kind === 'membership') this.#reconfigured(entry.index, entry.payload.membership);
     if (entry.payload.kind !== 'command') {
       state.applied = entry.index;
@@ -168,8 +168,8 @@ export class LogRules {
     if (command.type === 'task.refuse') this.#settled.add(command.id);
     if (!this.#replays) this.#bystander.applied(command, result.ok, state);
     if (!result.ok) return;
-    if (command.type === 'task.submit') this.#accepted.set(command.submission.id, command.submission.spec.name);
-    else if (command.type === 'task.remove') this.#removed.add(command.taskId);
+    if (command.type === 'task.submit') this.accepted.set(command.submission.id, command.submission.spec.name);
+    else if (command.type === 'task.remove') this.removed.add(command.taskId);
     else if (command.type === 'slot.assign') {
       this.#data.assigned(state, command.taskId, command.slot);
       this.#assigned(command.taskId, command.slot, command.generation);
@@ -212,7 +212,7 @@ export class LogRules {
         `${slot}: ${formatGeneration(before)} then ${formatGeneration(generation)}`,
       );
     this.#generations.set(slot, generation);
-    const spec = this.#reference.tasks.get(task)?.spec;
+    const spec = this.reference.tasks.get(task)?.spec;
     if (!this.#replays && spec !== undefined && isExclusive(spec)) this.#bystander.assigned(slot, generation);
   }
 
@@ -301,46 +301,6 @@ export class LogRules {
   isSettled(id: TaskId): boolean {
     return this.#settled.has(id);
   }
-  /** No accepted task lost, no removed one back. `tasks`: those of a peer that has applied everything. */
-  tasks(node: NodeId, tasks: { has(id: TaskId): boolean }): void {
-    for (const [id, name] of this.#accepted) {
-      if (!tasks.has(id) && !this.#removed.has(id))
-        throw new InvariantViolation('no accepted task lost', `${name} (${id}) is not known to ${node}`);
-    }
-    for (const id of this.#removed)
-      if (tasks.has(id)) throw new InvariantViolation('no removed task back', `${id} is back on ${node}`);
-  }
-  /** A peer's records are what the log gives. `state` has applied everything committed. */
-  records(node: NodeId, state: ClusterState): void {
-    if (!this.#sameRecords(state))
-      throw new InvariantViolation(
-        'equal records',
-        `${node}'s records differ from what the log gives at ${state.applied}: ${this.#firstDifference(state)}`,
-      );
-  }
-  /** The reference as pairs, made once for all peers. Records are never changed in place. */
-  #pairs: { readonly at: number; readonly pairs: readonly StatePut[] } = { at: -1, pairs: [] };
-  #sameRecords(state: ClusterState): boolean {
-    const { applied } = this.#reference;
-    if (state.applied !== applied) return false;
-    if (this.#pairs.at !== applied) this.#pairs = { at: applied, pairs: [...dumpState(this.#reference)] };
-    const { pairs } = this.#pairs;
-    let i = 0;
-    for (const { key, value } of dumpState(state)) {
-      const other = pairs[i++];
-      if (other?.key !== key || !sameValue(other.value, value)) return false;
-    }
-    return i === pairs.length;
-  }
-
-  #firstDifference(state: ClusterState): string {
-    const there = new Map([...dumpState(state)].map((p) => [p.key, JSON.stringify(p.value)]));
-    const here = new Map([...dumpState(this.#reference)].map((p) => [p.key, JSON.stringify(p.value)]));
-    for (const key of new Set([...here.keys(), ...there.keys()]))
-      if (here.get(key) !== there.get(key)) return `${key} is ${there.get(key)}, should be ${here.get(key)}`;
-    return `applied ${state.applied} of ${this.#reference.applied}`;
-  }
-
   get committedCount(): number {
     return this.#committed.length;
   }

@@ -2,33 +2,31 @@ import type { PeerEffect, PeerEvent } from '../../core/peer/types.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { GossipMessage } from '../../model/message-schemas.ts';
 import type { Rng } from '../../model/random.ts';
-import { flawedArrival, flawedMessage, forgedAnswers } from './flawed-wire.ts';
-import { GossipMesh } from './gossip-mesh.ts';
+import { GossipMesh, type Wires } from './gossip-mesh.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 
-// Cables between machines: delays, losses, duplicates, messages that overtake each other, directions that are cut, and
-// connections that notice some of it.
+// Cables between machines: delays, losses, directions that are cut, and connections that notice some of it.
 
 export interface NetworkOptions {
   /** One-way delay range, ms. */
   readonly delayMs: readonly [number, number];
-  /** Probabilities, of each message while faults are on: lost; delivered twice; held up to 300 ms, so that others overtake it. */
+  /** Probability of each message, while faults are on. */
   readonly loss: number;
-  readonly duplicate: number;
-  readonly overtaken: number;
 }
 
-const HELD_MS = 300;
+export type Send = Extract<PeerEffect, { type: 'send' }>;
+export type Entries = Extract<PeerEvent, { type: 'range-reply' }>['entries'];
+
 /** Until an end that hears nothing gives its connection up. */
 const SILENT_MS = 400;
 
-export class Network {
+export class Network implements Wires {
   readonly #world: World;
   readonly #options: NetworkOptions;
-  readonly #rng: Rng;
+  protected readonly rng: Rng;
   /** Blocked directions, `from>to`. */
-  readonly #blocked = new Set<string>();
+  protected readonly blocked = new Set<string>();
   /** Open connections, `low|high`. */
   readonly #links = new Set<string>();
   readonly #wanted = new Map<NodeId, readonly NodeId[]>();
@@ -36,15 +34,14 @@ export class Network {
   readonly #redialling = new Set<string>();
   /** Names of directions and links, made once. */
   readonly #names = new Map<NodeId, Map<NodeId, { readonly way: string; readonly link: string }>>();
-  readonly #mesh: GossipMesh | undefined;
+  protected mesh: GossipMesh | undefined;
 
   /** `hasMesh`: gossip follows the model of gossipsub; otherwise it takes one hop. */
   constructor(world: World, options: NetworkOptions, hasMesh: boolean) {
     this.#world = world;
     this.#options = options;
-    this.#rng = world.rngFor('network');
-    const carries = (from: Machine, to: Machine): boolean => this.reaches(from.id, to.id) && !this.#lost();
-    this.#mesh = hasMesh ? new GossipMesh(world, { carries, delayMs: () => this.#delay() }) : undefined;
+    this.rng = world.rngFor('network');
+    this.mesh = hasMesh ? new GossipMesh(world, this) : undefined;
   }
 
   #name(from: NodeId, to: NodeId): { readonly way: string; readonly link: string } {
@@ -55,20 +52,16 @@ export class Network {
     return name;
   }
   reaches(from: NodeId, to: NodeId): boolean {
-    return this.#blocked.size === 0 || !this.#blocked.has(this.#name(from, to).way);
+    return this.blocked.size === 0 || !this.blocked.has(this.#name(from, to).way);
   }
   block(from: Machine, to: Machine): void {
     this.#world.disturbed();
-    this.#blocked.add(this.#name(from.id, to.id).way);
-  }
-  cut(a: Machine, b: Machine): void {
-    this.block(a, b);
-    this.block(b, a);
+    this.blocked.add(this.#name(from.id, to.id).way);
   }
   /** Machines of different groups do not reach each other; those in no group reach nobody. */
   partition(groups: readonly (readonly Machine[])[]): void {
     this.heal();
-    const { machines, tally } = this.#world;
+    const { machines } = this.#world;
     const group = new Map<NodeId, number>();
     groups.forEach((g, i) => {
       for (const m of g) group.set(m.id, i);
@@ -76,73 +69,53 @@ export class Network {
     for (const a of machines)
       for (const b of machines)
         if (a !== b && (group.get(a.id) ?? -1 - a.index) !== (group.get(b.id) ?? -1 - b.index)) this.block(a, b);
-    tally.cuts += 1;
   }
   heal(): void {
     this.#world.disturbed();
-    if (this.#blocked.size > 0) this.#world.tally.heals += 1;
-    this.#blocked.clear();
+    this.blocked.clear();
   }
-  #delay(): number {
+  delayMs(): number {
     const [lo, hi] = this.#options.delayMs;
-    const delay = lo + this.#rng.next() * (hi - lo);
-    const { overtaken } = this.#options;
-    return overtaken > 0 && this.#world.faultsOn && this.#rng.next() < overtaken
-      ? delay + this.#rng.next() * HELD_MS
-      : delay;
+    return lo + this.rng.next() * (hi - lo);
   }
-  #lost(): boolean {
-    return this.#world.faultsOn && this.#rng.next() < this.#options.loss;
+  carries(from: Machine, to: Machine): boolean {
+    return this.reaches(from.id, to.id) && !(this.#world.faultsOn && this.rng.next() < this.#options.loss);
   }
 
   // ---- messages ----------------------------------------------------------------------------------------------------------
 
-  send(from: Machine, to: NodeId, effect: Extract<PeerEffect, { type: 'send' }>): void {
-    const world = this.#world;
-    const arrives = this.#links.has(this.#name(from.id, to).link) && this.reaches(from.id, to) && !this.#lost();
-    for (const forged of forgedAnswers(world, from, to, effect, arrives))
-      world.after(1, () =>
-        world.machine(forged.at).post({ type: 'message', from: forged.by, channel: 'raft', message: forged.message }),
-      );
-    world.tally.messages += 1;
-    if (!arrives) return;
-    world.meter?.frame(from, world.machine(to), effect.message);
-    const event = { ...flawedMessage(world, from, effect), from: from.id, type: 'message' } as PeerEvent;
-    this.#deliver(from, to, event);
-    const { duplicate } = this.#options;
-    if (duplicate > 0 && world.faultsOn && this.#rng.next() < duplicate) this.#deliver(from, to, event);
+  send(from: Machine, to: NodeId, effect: Send): void {
+    if (this.arrives(from, to)) this.deliver(from, this.#world.machine(to), effect);
   }
-  #deliver(from: Machine, to: NodeId, event: PeerEvent): void {
-    const world = this.#world;
-    const target = world.machine(to);
-    const { link } = this.#name(from.id, to);
-    world.after(this.#delay() + world.stallOf(target), () => {
-      if (target.up && this.#links.has(link)) target.post(flawedArrival(world, target, event));
+  protected arrives(from: Machine, to: NodeId): boolean {
+    return this.#links.has(this.#name(from.id, to).link) && this.carries(from, this.#world.machine(to));
+  }
+  protected deliver(from: Machine, target: Machine, effect: Send): void {
+    const event = { ...effect, from: from.id, type: 'message' } as PeerEvent;
+    const { link } = this.#name(from.id, target.id);
+    this.#world.after(this.delayMs() + target.stallMs, () => {
+      if (this.#links.has(link)) target.post(event);
     });
   }
 
   publish(from: Machine, gossip: GossipMessage): void {
-    if (this.#mesh !== undefined) return this.#mesh.publish(from, gossip);
-    const world = this.#world;
+    if (this.mesh !== undefined) return this.mesh.publish(from, gossip);
     const event = { ...gossip, type: 'gossip', from: from.id } as PeerEvent;
-    for (const target of world.machines) {
-      if (target === from) continue;
-      // Everybody is connected, so flood publishing reaches everybody in one hop. Forwarded copies are left out.
-      if (!this.reaches(from.id, target.id) || this.#lost()) continue;
-      world.tally.messages += 1;
-      world.after(this.#delay() * 2 + world.stallOf(target), () => {
-        if (target.up) target.post(event);
-      });
-    }
+    // Everybody is connected, so flood publishing reaches everybody in one hop. Forwarded copies are left out.
+    for (const target of this.#world.machines)
+      if (target !== from && this.carries(from, target)) this.hop(target, event);
+  }
+  protected hop(target: Machine, event: PeerEvent): void {
+    this.#world.after(this.delayMs() * 2 + target.stallMs, () => target.post(event));
   }
 
   probeBoot(from: Machine, peer: NodeId, attempt: number): void {
     const world = this.#world;
     const target = world.machine(peer);
     if (!this.reaches(from.id, peer)) return;
-    world.after(this.#delay(), () => {
+    world.after(this.delayMs(), () => {
       if (!target.powered || target.frozen || !this.reaches(peer, from.id)) return;
-      world.after(this.#delay(), () => from.post({ type: 'boot-ack', peer, attempt }));
+      world.after(this.delayMs(), () => from.post({ type: 'boot-ack', peer, attempt }));
     });
   }
 
@@ -161,12 +134,12 @@ export class Network {
     if (!from.up || this.#links.has(link)) return;
     const target = world.find(to);
     if (!target) return;
-    world.after(2 * this.#delay(), () => {
+    world.after(2 * this.delayMs(), () => {
       if (!from.up || this.#links.has(link)) return;
       const both = this.reaches(from.id, to) && this.reaches(to, from.id) && !target.frozen && !from.frozen;
       if (both && target.up) {
         this.#links.add(link);
-        this.#mesh?.connected(from, target);
+        this.mesh?.connected(from, target);
         target.post({ type: 'connected', peer: from.id });
         from.post({ type: 'connected', peer: to });
       } else {
@@ -179,7 +152,7 @@ export class Network {
     const { way } = this.#name(from.id, to);
     if (this.#redialling.has(way)) return;
     this.#redialling.add(way);
-    this.#world.after(200 + this.#rng.next() * 300, () => {
+    this.#world.after(200 + this.rng.next() * 300, () => {
       this.#redialling.delete(way);
       if (from.up && (this.#wanted.get(from.id) ?? []).includes(to)) this.dial(from, to);
     });
@@ -188,12 +161,12 @@ export class Network {
   /** One end gives a silent connection up; the other hears of it, or finds out by its own probes. */
   hangUp(from: Machine, to: NodeId): void {
     const other = this.#world.find(to);
-    if (other) this.#close(from, other, 0, this.reaches(from.id, to) ? this.#delay() : SILENT_MS);
+    if (other) this.#close(from, other, 0, this.reaches(from.id, to) ? this.delayMs() : SILENT_MS);
   }
   #close(near: Machine, far: Machine, nearMs: number, farMs: number): void {
     const { link } = this.#name(near.id, far.id);
     if (!this.#links.delete(link)) return;
-    this.#mesh?.disconnected(near, far);
+    this.mesh?.disconnected(near, far);
     const lost = (end: Machine, other: Machine): void => {
       if (!end.up || this.#links.has(link)) return;
       end.post({ type: 'disconnected', peer: other.id });
@@ -206,7 +179,7 @@ export class Network {
   /** All connections of a machine end: silently by a power cut (no FIN), or as a dying process closes them. */
   closeAll(machine: Machine, silent: boolean): void {
     for (const other of this.#world.machines)
-      if (other !== machine) this.#close(machine, other, 0, silent ? SILENT_MS : this.#delay() + 2);
+      if (other !== machine) this.#close(machine, other, 0, silent ? SILENT_MS : this.delayMs() + 2);
   }
 
   // ---- catching up -------------------------------------------------------------------------------------------------------
@@ -217,22 +190,23 @@ export class Network {
       .map((p) => world.machine(p))
       .find((m) => m.up && !m.frozen && this.reaches(from.id, m.id) && this.reaches(m.id, from.id));
     if (!neighbour) return;
-    world.after(2 * this.#delay(), () => {
+    world.after(2 * this.delayMs(), () => {
       const entries = neighbour.entries(lo, hi);
-      if (!entries || entries.entries.length === 0) return;
-      world.meter?.frame(neighbour, from, entries);
-      from.post({ type: 'range-reply', entries });
+      if (entries && entries.entries.length > 0) this.deliverEntries(neighbour, from, entries);
     });
+  }
+  protected deliverEntries(_from: Machine, target: Machine, entries: Entries): void {
+    target.post({ type: 'range-reply', entries });
   }
   fetchSnapshot(from: Machine, effect: Extract<PeerEffect, { type: 'fetch-snapshot' }>): void {
     const world = this.#world;
     const source = world.machine(effect.from);
     const supervisors = from.supervisors;
     // Dumped at once, streamed for a while: what arrives may be older than what has come by other ways.
-    world.after(this.#delay(), () => {
+    world.after(this.delayMs(), () => {
       const snapshot = source.frozen ? undefined : source.snapshot();
       if (!snapshot || snapshot.index < effect.index) return;
-      world.after(10 + this.#rng.next() * 200, () => {
+      world.after(10 + this.rng.next() * 200, () => {
         if (from.up && !from.frozen && from.supervisors === supervisors && this.reaches(source.id, from.id))
           from.agent.installSnapshot(snapshot);
       });

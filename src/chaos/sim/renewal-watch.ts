@@ -25,21 +25,15 @@ export class RenewalWatch {
   }
 
   /** The deadline that boot is told, after the event that gave it. */
-  counted(event: PeerEvent | undefined, deadline: number): number {
-    if (event?.type !== 'message' || event.channel !== 'lease' || event.message.type !== 'lease-ack') return deadline;
-    const { world, id } = this.#machine;
-    const { leaseMs, clockRateError } = world.configOf(this.#machine).lease;
+  check(event: PeerEvent | undefined, deadline: number): void {
+    if (event?.type !== 'message' || event.channel !== 'lease' || event.message.type !== 'lease-ack') return;
+    const { config, id } = this.#machine;
+    const { leaseMs, clockRateError } = config.lease;
     const sentAt = this.#sentAt.get(event.message.seq);
-    const counted = world.has('lease-from-receipt') ? this.#machine.now() + leaseMs * (1 - clockRateError) : deadline;
-    if (
-      sentAt !== undefined &&
-      counted > sentAt + leaseMs * (1 - Math.abs(clockRateError)) + 1e-6 &&
-      !world.has('wrong-lease-arithmetic')
-    )
+    if (sentAt !== undefined && deadline > sentAt + leaseMs * (1 - Math.abs(clockRateError)) + 1e-6)
       throw new InvariantViolation(
         'lease counts from sending',
-        `${id} counts ${counted} for a renewal sent at ${sentAt}`,
+        `${id} counts ${deadline} for a renewal sent at ${sentAt}`,
       );
-    return counted;
   }
 }

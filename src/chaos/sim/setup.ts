@@ -7,9 +7,9 @@ import { RECORDS_VERSION } from '../../model/wire.ts';
 import { recordedTerms } from '../../core/lease/terms.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import type { Machine } from './machine.ts';
-import { World, type WorldOptions } from './world.ts';
+import type { World, WorldOptions } from './world.ts';
 
-// Creates a simulated world and forms a cluster in it.
+// The defaults of a simulated world, and how a cluster forms in it.
 
 export const DEFAULT_PEER_CONFIG: PeerConfig = {
   membership: DEFAULT_MEMBERSHIP_CONFIG,
@@ -18,27 +18,11 @@ export const DEFAULT_PEER_CONFIG: PeerConfig = {
   ...DEFAULT_PEER_TIMES,
 };
 
-export function makeWorld(
-  seed: string,
-  machines: number,
-  options: Partial<Omit<WorldOptions, 'seed' | 'machines'>> = {},
-): World {
-  return new World({
-    seed,
-    machines,
-    config: DEFAULT_PEER_CONFIG,
-    network: { delayMs: [0.2, 2], loss: 0, duplicate: 0, overtaken: 0 },
-    fsyncMs: [0.2, 4],
-    startMs: [50, 300],
-    crashBetweenEffects: 0,
-    clockRateError: 0,
-    witness: false,
-    leasesDiffer: false,
-    defects: [],
-    traced: true,
-    ...options,
-  });
-}
+export const DEFAULT_WORLD: Omit<WorldOptions, 'seed' | 'machines'> = {
+  config: DEFAULT_PEER_CONFIG,
+  network: { delayMs: [0.2, 2], loss: 0 },
+  witness: false,
+};
 
 /** Powers everybody on, founds the cluster and admits them all. Throws when that takes over 30 s of virtual time. */
 export function formCluster(world: World): void {
@@ -64,7 +48,7 @@ export const recordOf = (m: Machine) => ({
   addresses: [`/sim/${m.index}`],
   labels: {},
   priority: 0,
-  witness: m.witness && !m.world.has('witness-works'),
+  witness: m.world.hostFacts(m).witness,
   availability: 'active' as const,
 });
 

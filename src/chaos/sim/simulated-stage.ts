@@ -13,9 +13,9 @@ import type {
   TaskStatus,
   Topology,
 } from '../scenario/types.ts';
-import { admit, formCluster, makeWorld } from './setup.ts';
+import { admit, DEFAULT_WORLD, formCluster } from './setup.ts';
 import type { Machine } from './machine.ts';
-import type { World } from './world.ts';
+import { World } from './world.ts';
 import { SimJobs } from './jobs.ts';
 
 // Scenarios on virtual time: the same files, the same verdicts, in milliseconds of the simulator.
@@ -62,10 +62,13 @@ class SimulatedStage implements ScenarioStage {
   async start(topology: Topology): Promise<void> {
     const { delayMs = 0, jitterMs = 0, loss = 0 } = topology.network ?? {};
     const range = [Math.max(MIN_DELAY_MS, delayMs - jitterMs), Math.max(MIN_DELAY_MS, delayMs + jitterMs)] as const;
-    const world = makeWorld(topology.seed, topology.peers, {
+    const world = new World({
+      ...DEFAULT_WORLD,
+      seed: topology.seed,
+      machines: topology.peers,
       witness: topology.witnesses > 0,
-      ...(topology.network && { network: { delayMs: range, loss, duplicate: 0, overtaken: 0 } }),
-    });
+      ...(topology.network && { network: { delayMs: range, loss } }),
+    }).populate();
     this.jobs = new SimJobs(world);
     this.#world = world;
     world.faultsOn = false;
@@ -222,8 +225,8 @@ class SimulatedStage implements ScenarioStage {
       if (fault.do === 'kill') m.powerOff();
       else if (fault.do === 'kill-agent') m.killAgent(AGENT_RESTART_MS);
       else if (fault.do === 'start') m.powerOn();
-      else if (fault.do === 'engine-kill') m.engineKill();
-      else if (fault.do === 'engine-start') m.engineStart();
+      else if (fault.do === 'engine-kill') m.engine.kill();
+      else if (fault.do === 'engine-start') m.engine.start();
     }
     if (fault.do === 'cut') {
       const alone = new Set(machines);

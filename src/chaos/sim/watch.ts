@@ -77,14 +77,6 @@ export class Watch {
         `${machine.id} applies entry ${entry.index} of term ${entry.term}, which too few have`,
       );
   }
-  /** ReadIndex (thesis 6.4). */
-  read(machine: Machine, index: number, floor: number): void {
-    if (index < floor)
-      throw new InvariantViolation(
-        'reads are current',
-        `${machine.id} answers with ${index}; ${floor} was committed when it was asked`,
-      );
-  }
 
   /** CheckQuorum (thesis 6.2): whoever is cut off from a majority leads no longer. */
   #look(): void {

@@ -9,16 +9,11 @@ import { createRng, type Rng } from '../../model/random.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import { SimBackups } from './backups.ts';
-import type { Defect } from './defects.ts';
 import { createEventHeap } from './event-heap.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import { Invariants } from './invariants.ts';
 import { Machine } from './machine.ts';
-import type { Meter } from './meter.ts';
 import { Network, type NetworkOptions } from './network.ts';
-import { NO_TALLY, type Tally } from './counters.ts';
-import { createTrace, NO_TRACE, type Trace } from './trace.ts';
-import { Rollbacks } from './rollbacks.ts';
 import { Watch } from './watch.ts';
 
 // A whole cluster of real peer cores on virtual time: one seed decides everything, so any run can be had again.
@@ -28,52 +23,35 @@ export interface WorldOptions {
   readonly machines: number;
   readonly config: PeerConfig;
   readonly network: NetworkOptions;
-  /** fsync duration range, ms. */
-  readonly fsyncMs: readonly [number, number];
-  /** Start of a replica, range, ms. */
-  readonly startMs: readonly [number, number];
-  /** Probability that a machine loses power between two effects of a step. */
-  readonly crashBetweenEffects: number;
-  /** Each machine's clock runs at a rate within 1 +- this. */
-  readonly clockRateError: number;
   /** The last machine votes and runs nothing. */
   readonly witness: boolean;
-  /** Machines' settings say different things of leases. */
-  readonly leasesDiffer: boolean;
-  readonly defects: readonly Defect[];
-  /** All that happens is hashed, so that two runs can be compared. */
-  readonly traced: boolean;
-  /** Machine ids are padded to this length, where bytes are counted. */
-  readonly idLength?: number;
 }
 
 /** What a bystander notes, for timelines and recovery times. */
-export interface WorldObserver {
-  onReplicaRuns?(machine: Machine, replica: DesiredReplica, at: number): void;
-  onFence?(machine: Machine, replica: DesiredReplica, frozen: boolean, at: number): void;
-  onReplicaGone?(machine: Machine, replica: DesiredReplica, at: number): void;
-  onNotice?(machine: Machine, notice: PeerNotice, at: number): void;
+export interface WorldObserver<M extends Machine = Machine> {
+  onReplicaRuns?(machine: M, replica: DesiredReplica, at: number): void;
+  onFence?(machine: M, replica: DesiredReplica, frozen: boolean, at: number): void;
+  onReplicaGone?(machine: M, replica: DesiredReplica, at: number): void;
+  onNotice?(machine: M, notice: PeerNotice, at: number): void;
 }
 
 /** A peer may wait for this many answers of its own log at once: what one batch of the master and a few clients make. */
 const MAX_ORIGINS = LIMITS.proposalsInFlight * 2;
 const SUBMISSION_LIFE_MS = 86_400_000;
 
+/** It has no machines until `populate`, so that a subclass can replace its parts first. */
 export class World {
   readonly seed: string;
   readonly config: PeerConfig;
-  readonly invariants = new Invariants(this);
-  readonly rollbacks = new Rollbacks(this);
+  readonly invariants: Invariants = new Invariants(this);
   readonly watch = new Watch(this);
   readonly backups: SimBackups;
-  readonly trace: Trace;
   readonly network: Network;
   readonly machines: Machine[] = [];
-  readonly defects: ReadonlySet<Defect>;
-  readonly tally: Tally = { ...NO_TALLY };
   readonly observers = new Set<WorldObserver>();
-  meter: Meter | undefined;
   now = 0;
+  /** Events run so far. */
+  protected events = 0;
   /** Off while faults stop and the cluster is to settle. */
   faultsOn = true;
   disturbedAt = 0;
@@ -81,7 +59,6 @@ export class World {
   readonly #heap = createEventHeap();
   readonly #byId = new Map<NodeId, Machine>();
   readonly #replies = new Map<number, (result: ClientResult) => void>();
-  readonly #stalls = new Map<NodeId, number>();
   readonly #appliedUpTo = new Map<NodeId, number>();
   readonly #heads = new Map<NodeId, HostFacts>();
   #requestIds = 1;
@@ -90,15 +67,14 @@ export class World {
     this.#options = options;
     this.seed = options.seed;
     this.config = options.config;
-    this.trace = options.traced ? createTrace() : NO_TRACE;
-    this.defects = new Set(options.defects);
     this.backups = new SimBackups(this);
     this.network = new Network(this, options.network, options.machines > options.config.membership.fullMeshPeers);
-    for (let i = 0; i < options.machines; i++) this.addMachine(options.witness && i === options.machines - 1);
   }
 
-  has(defect: Defect): boolean {
-    return this.defects.size > 0 && this.defects.has(defect);
+  populate(): this {
+    const { machines, witness } = this.#options;
+    for (let i = 0; i < machines; i++) this.addMachine(witness && i === machines - 1);
+    return this;
   }
 
   // ---- time --------------------------------------------------------------------------------------------------------------
@@ -126,7 +102,7 @@ export class World {
       }
       const next = this.#heap.pop() as { readonly at: number; readonly run: () => void };
       this.now = at;
-      this.tally.events += 1;
+      this.events += 1;
       next.run();
     }
   }
@@ -135,15 +111,13 @@ export class World {
 
   /** Machine 0 founds the cluster; the rest know it and are admitted through any that is up. */
   addMachine(witness = false): Machine {
-    const index = this.machines.length;
-    const id = nodeId(`12D3Sim${String(index).padStart(3, '0')}`.padEnd(this.#options.idLength ?? 0, 'x'));
-    const error = this.has('wild-clocks') ? 0.3 : this.#options.clockRateError;
-    const rate = 1 + (this.rngFor(`clock/${index}`).next() * 2 - 1) * error;
-    const seeds = this.machines.map((m) => ({ id: m.id, addresses: [`/sim/${m.index}`] }));
-    const machine = new Machine(this, index, id, { voters: index === 0 ? [id] : [], seeds, rate, witness });
+    const machine = this.createMachine(nodeId(`12D3Sim${String(this.machines.length).padStart(3, '0')}`), witness);
     this.machines.push(machine);
-    this.#byId.set(id, machine);
+    this.#byId.set(machine.id, machine);
     return machine;
+  }
+  protected createMachine(id: NodeId, witness: boolean): Machine {
+    return new Machine(this, id, witness);
   }
   find(id: NodeId): Machine | undefined {
     return this.#byId.get(id);
@@ -172,12 +146,12 @@ export class World {
         wireVersion: RECORDS_VERSION,
         os: 'linux',
         arch: 'x64',
-        runtimes: machine.witness && !this.has('witness-works') ? [] : ['process'],
+        runtimes: machine.witness ? [] : ['process'],
         problems: [],
         canFence: true,
         labels: {},
         priority: 0,
-        witness: machine.witness && !this.has('witness-works'),
+        witness: machine.witness,
         images: [],
         resources: {
           cpus: 64,
@@ -202,56 +176,15 @@ export class World {
     }
     return withFaults(head, machine.fault === undefined ? [] : [machine.fault], machine.peer?.state().cluster);
   }
-  configOf(machine: Machine): PeerConfig {
-    const { lease } = this.config;
-    const times = (factor: number) => (lease.leaseMs * factor) as typeof lease.leaseMs;
-    if (this.has('overstays') && machine.index % 2 === 1)
-      return { ...this.config, lease: { ...lease, unsafeHolderMs: times(2) } };
-    // Settings may differ: what the founder's say holds for all.
-    const factor = this.#options.leasesDiffer ? ([1, 0.5, 1.25][machine.index % 3] as number) : 1;
-    return factor === 1 ? this.config : { ...this.config, lease: { ...lease, leaseMs: times(factor) } };
-  }
   /** Something was broken or mended: what the cluster is like from here on takes a while to show. */
   disturbed(): void {
     this.disturbedAt = this.now;
-  }
-  fsyncMs(machine: Machine): number {
-    return between(machine.rng, this.#options.fsyncMs) * machine.diskSlowdown;
-  }
-  startMs(machine: Machine): number {
-    return between(machine.rng, this.#options.startMs);
-  }
-  stallOf(machine: Machine): number {
-    return this.#stalls.size === 0 ? 0 : Math.max(0, (this.#stalls.get(machine.id) ?? 0) - this.now);
-  }
-  /** The agent process stands still (GC, overload); boot goes on. */
-  stall(machine: Machine, ms: number): void {
-    this.tally.stalls += 1;
-    this.disturbed();
-    this.after(ms, () => this.disturbed());
-    this.#stalls.set(machine.id, this.now + ms);
-  }
-  /** The whole machine stands still, boot and its replicas too. */
-  freeze(machine: Machine, ms: number): void {
-    if (machine.frozen || !machine.powered) return;
-    this.tally.freezes += 1;
-    this.disturbed();
-    machine.freeze();
-    this.after(ms, () => machine.thaw());
-  }
-  crashesNow(machine: Machine): boolean {
-    const p = this.#options.crashBetweenEffects;
-    if (p === 0 || !this.faultsOn || machine.rng.next() >= p) return false;
-    this.tally.crashes += 1;
-    this.after(machine.rng.int(500, 8000), () => machine.powerOn());
-    return true;
   }
 
   // ---- clients and bystanders --------------------------------------------------------------------------------------------
 
   submit(machine: Machine, spec: TaskSpec, id: TaskId = taskId(`t-${spec.name}`)): void {
-    const requestId = this.#requestIds++;
-    this.#replies.set(requestId, (result) => {
+    const requestId = this.request((result) => {
       if (result.ok && result.result.ok) this.invariants.acknowledged(machine.log, id, spec.name);
     });
     machine.post({
@@ -261,28 +194,16 @@ export class World {
     });
   }
   propose(machine: Machine, command: Record<string, unknown>, then: (result: ClientResult) => void = () => {}): void {
-    const requestId = this.#requestIds++;
-    this.#replies.set(requestId, then);
     machine.post({
       type: 'client-propose',
-      requestId,
+      requestId: this.request(then),
       command: { by: machine.id, at: wallMs(this.wallNow()), ...command } as unknown as Command,
     });
   }
-  /** A read that has to be current: of everything that was committed when it was asked for. */
-  read(machine: Machine): void {
-    if (!machine.up || machine.frozen) return;
-    const floor = machine.log.committedCount;
-    const requestId = this.#requestIds++;
-    const answered = (index: number): void => {
-      this.tally.reads += 1;
-      this.watch.read(machine, index, floor);
-    };
-    if (this.has('reads-own-records')) return answered(machine.peer?.state().applied ?? 0);
-    this.#replies.set(requestId, (result) => {
-      if (result.ok) answered(result.index);
-    });
-    machine.post({ type: 'client-read', requestId });
+  /** The id of a new request, whose answer goes to `then`. */
+  protected request(then: (result: ClientResult) => void): number {
+    this.#replies.set(this.#requestIds, then);
+    return this.#requestIds++;
   }
   replied(requestId: number, result: ClientResult): void {
     this.#replies.get(requestId)?.(result);
@@ -291,13 +212,7 @@ export class World {
   replicaRuns(machine: Machine, replica: DesiredReplica): void {
     if (machine.witness) throw new InvariantViolation('a witness runs nothing', `${machine.id} runs ${replica.taskId}`);
     this.backups.starts(machine, replica);
-    // With data, generations begin at the index of the submission.
-    const { acceptedIndex = 0 } = machine.peer?.state().tasks.get(replica.taskId) ?? {};
-    if (replica.generation.g > 1 && replica.generation.g !== acceptedIndex + 1) this.tally.revivals += 1;
-    if (replica.generation.provisional !== undefined) {
-      this.tally.provisionalStarts += 1;
-      this.invariants.provisionalStarted(machine.id, replica);
-    }
+    if (replica.generation.provisional !== undefined) this.invariants.provisionalStarted(machine.id, replica);
     for (const o of this.observers) o.onReplicaRuns?.(machine, replica, this.now);
   }
   replicaGone(machine: Machine, replica: DesiredReplica): void {
@@ -306,24 +221,17 @@ export class World {
   }
   noticed(machine: Machine, notice: PeerNotice): void {
     if (notice.type === 'role' && notice.role === 'leader') {
-      this.tally.elections += 1;
       const peer = machine.peer;
       if (peer) machine.log.leader(machine.id, notice.term, (index) => peer.termAt(index));
       this.watch.elected(machine, notice.term);
-      machine.epochs.leads();
     }
     if (notice.type === 'role' && notice.role === 'candidate') this.watch.campaigns(machine, notice.term);
-    if (notice.type === 'rolled-back') this.rollbacks.detected(machine);
-    if (notice.type === 'caretaker' && notice.caretaker === machine.id) this.tally.caretakers += 1;
-    if (
-      notice.type === 'member' &&
-      notice.change.to === 'dead' &&
-      this.machine(notice.change.id).powered &&
-      !this.machine(notice.change.id).frozen &&
-      this.network.reaches(machine.id, notice.change.id)
-    )
-      this.tally.falseDeaths += 1;
+    if (notice.type === 'rolled-back') this.rolledBack(machine);
     for (const o of this.observers) o.onNotice?.(machine, notice, this.now);
+  }
+  /** A false alarm costs a vote, and so could cost the majority. */
+  protected rolledBack({ id }: Machine): void {
+    throw new InvariantViolation('only a rollback is reported as one', `${id} reports one, and its disk is intact`);
   }
 
   // ---- checks ------------------------------------------------------------------------------------------------------------
@@ -338,16 +246,13 @@ export class World {
     const to = peer.state().applied;
     if (to === from) return this.invariants.told();
     if (to > from)
-      for (const entry of peer.logEntries((from + 1) as never, (to + 1) as never)) this.#applied(machine, entry);
+      for (const entry of peer.logEntries((from + 1) as never, (to + 1) as never)) this.applied(machine, entry);
     this.invariants.told();
     this.#appliedUpTo.set(machine.id, to);
     this.#bounds(machine, peer.sizes());
   }
-  #applied(machine: Machine, entry: LogEntry): void {
-    if (entry.index > machine.log.committedCount) {
-      this.invariants.committed += 1;
-      this.watch.committed(machine, entry);
-    }
+  protected applied(machine: Machine, entry: LogEntry): void {
+    if (entry.index > machine.log.committedCount) this.watch.committed(machine, entry);
     machine.log.applied(machine.id, entry);
   }
   #bounds(machine: Machine, sizes: ReturnType<NonNullable<Machine['peer']>['sizes']>): void {
@@ -368,5 +273,3 @@ export class World {
     this.#appliedUpTo.set(machine.id, index);
   }
 }
-
-const between = (rng: Rng, [lo, hi]: readonly [number, number]): number => lo + rng.next() * (hi - lo);

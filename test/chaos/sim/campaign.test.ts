@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { type CampaignOptions, runCampaign } from '../../simulate/campaign.ts';
-import { DEFECTS, type Defect } from '../../../src/chaos/sim/defects.ts';
+import { DEFECTS, type Defect } from '../../simulate/world/defects.ts';
 import { HUNT_SEEDS, findDefect } from '../../simulate/find-defect.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 

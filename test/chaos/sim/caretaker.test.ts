@@ -2,10 +2,10 @@ import { describe, expect, test } from 'vitest';
 import { compareGeneration, formatGeneration } from '../../../src/model/generation.ts';
 import type { TaskId } from '../../../src/model/ids.ts';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld, type World } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { unsettled } from '../../simulate/settled.ts';
-import type { World } from '../../../src/chaos/sim/world.ts';
 
 // Sides without a majority, on whole clusters of real cores in virtual time (protocols: 'No majority in reach for 2 s ...').
 

@@ -1,9 +1,10 @@
 import { gossipsub } from '@chainsafe/libp2p-gossipsub';
 import { expect, it } from 'vitest';
 import { quietLogger } from '../../../src/adapters/libp2p/node.ts';
-import { makeWorld } from '../../../src/chaos/sim/setup.ts';
-import { GOSSIPSUB, GossipMesh, type RpcKind } from '../../../src/chaos/sim/gossip-mesh.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
+import { GOSSIPSUB, type RpcKind } from '../../../src/chaos/sim/gossip-mesh.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
+import { MeteredMesh } from '../../simulate/world/network.ts';
 
 it('has the parameters of the installed gossipsub', () => {
   expect(gossipsub()({ logger: quietLogger } as never)).toMatchObject({ opts: GOSSIPSUB });
@@ -12,7 +13,7 @@ it('has the parameters of the installed gossipsub', () => {
 /** Routers without agents. The last machine publishes once, after the meshes have formed. */
 function publishOver(count: number, isLinked: (a: number, b: number) => boolean) {
   const world = makeWorld('mesh', count);
-  const mesh = new GossipMesh(world, { carries: () => true, delayMs: () => 1 });
+  const mesh = new MeteredMesh(world, { carries: () => true, delayMs: () => 1 });
   const arrivals: number[] = [];
   for (const a of world.machines) {
     a.post = () => void arrivals.push(world.now - 5000);

@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
 import { healAll, injectFault } from '../../simulate/faults.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { checkRecords, unsettled } from '../../simulate/settled.ts';
 import { taskId } from '../../../src/model/ids.ts';
 import { createRng } from '../../../src/model/random.ts';

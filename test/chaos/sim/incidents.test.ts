@@ -2,8 +2,9 @@ import { expect, test } from 'vitest';
 import { INCIDENTS_PER_TASK } from '../../../src/model/incidents.ts';
 import { taskId } from '../../../src/model/ids.ts';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { checkRecords } from '../../simulate/settled.ts';
 
 function cluster(exclusive: boolean) {

@@ -3,10 +3,11 @@ import { RESTART_WAIT_MS } from '../../../src/core/master/fleet.ts';
 import { durationMs, taskId } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
 import { stopCleanly } from '../../simulate/clean-stop.ts';
 import { admit } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 
 const DB = taskId('t-db');
 const STOP_MS = 12_000;

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { NodeId } from '../../../src/model/ids.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // What an idle peer says must not grow with the cluster.

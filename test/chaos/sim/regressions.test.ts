@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
 import { makeSpec, runCampaign } from '../../simulate/campaign.ts';
-import { DEFAULT_PEER_CONFIG, formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { DEFAULT_PEER_CONFIG, formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld, type World } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { checkRecords, unsettled } from '../../simulate/settled.ts';
-import type { World } from '../../../src/chaos/sim/world.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Seeds that once found something. Each names what it was.

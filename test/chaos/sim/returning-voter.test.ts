@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 
 test.each(['a', 'b', 'c'])('a sole voter that was named dead starts nothing when it returns (seed %s)', (seed) => {
   const world = makeWorld(`returning-${seed}`, 2);

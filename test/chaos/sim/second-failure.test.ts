@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
 import { stopCleanly } from '../../simulate/clean-stop.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { unsettled } from '../../simulate/settled.ts';
 import { SHRINK_VOTERS_SETTING } from '../../../src/core/consensus/voters.ts';
 import { hasMajorityWithout, isNeededForMajority, quorumOf } from '../../../src/services/api/quorum.ts';

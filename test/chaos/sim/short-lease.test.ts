@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
 import { makeSpec, replicated, runCampaign } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { keepVolumeRecords } from '../../simulate/replicated-tasks.ts';
 
 /** Three machines with one replicated task each. */

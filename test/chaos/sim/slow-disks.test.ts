@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
 import { makeSpec, replicated, runCampaign } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { keepVolumeRecords } from '../../simulate/replicated-tasks.ts';
 
 /** Three machines with one replicated task each, so that every lease is a short one. */
@@ -48,7 +49,7 @@ test("a task starts while the master's disk is stalled", () => {
 test('where every write takes half a second, one term is enough to replace a master', () => {
   const { world, master, follower, other } = cluster('election');
   const term = master.peer?.consensus().term ?? 0;
-  world.fsyncMs = () => 500;
+  for (const { agent } of world.machines) agent.fsyncMs = () => 500;
   master.powerOff();
   world.run(world.now + 3000);
   expect([follower, other]).toContain(world.leader());

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { DEFAULT_PEER_CONFIG, formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { DEFAULT_PEER_CONFIG, formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import type { CommandDescriptor } from '../../../src/core/state/types.ts';

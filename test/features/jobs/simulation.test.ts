@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
 import { SimJobs } from '../../../src/chaos/sim/jobs.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { cancelJob } from '../../../src/features/jobs/core/commands.ts';
 import { jobs } from '../../../src/features/jobs/core/records.ts';
 import { rerunJob } from '../../../src/features/jobs/core/rerun.ts';

@@ -1,7 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { serviceDirectory } from '../../../src/features/network/core/directory.ts';

@@ -1,6 +1,7 @@
 import { expect } from 'vitest';
-import { DEFAULT_PEER_CONFIG, formCluster, makeWorld } from '../../../src/chaos/sim/setup.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { DEFAULT_PEER_CONFIG, formCluster } from '../../../src/chaos/sim/setup.ts';
+import { makeWorld } from '../../simulate/world/world.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import type { CommandDescriptor } from '../../../src/core/state/types.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { makeSpec } from '../../simulate/campaign.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { applyChainCommand } from '../../../src/features/chains/core/commands.ts';
 import { parseChainDocument } from '../../../src/features/chains/document.ts';
 import { instances } from '../../../src/features/strategies/model/records.ts';

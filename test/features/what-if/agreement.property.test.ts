@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import type { Machine } from '../../simulate/world/machine.ts';
 import { applyChainCommand } from '../../../src/features/chains/core/commands.ts';
 import { sessionOf } from '../../../src/features/chains/core/records.ts';
 import { parseChainDocument } from '../../../src/features/chains/document.ts';

@@ -1,7 +1,7 @@
-import type { RaftMessage } from '../../core/consensus/types.ts';
-import type { NodeId } from '../../model/ids.ts';
+import type { RaftMessage } from '../../../src/core/consensus/types.ts';
+import type { NodeId } from '../../../src/model/ids.ts';
 import type { Disk } from './disk.ts';
-import { InvariantViolation } from './invariant-violation.ts';
+import { InvariantViolation } from '../../../src/chaos/sim/invariant-violation.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 
@@ -31,11 +31,10 @@ export class Rollbacks {
     world.tally.rollbacks += 1;
   }
 
-  /** A false alarm costs a vote, and so could cost the majority. */
-  detected({ id }: Machine): void {
-    if (!this.#acknowledged.has(id))
-      throw new InvariantViolation('only a rollback is reported as one', `${id} reports one, and its disk is intact`);
-    this.#detected.add(id);
+  /** False if its disk is intact. */
+  detected({ id }: Machine): boolean {
+    if (this.#acknowledged.has(id)) this.#detected.add(id);
+    return this.#acknowledged.has(id);
   }
   wasDetected({ id }: Machine): boolean {
     return this.#detected.has(id);

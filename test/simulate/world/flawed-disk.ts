@@ -1,13 +1,14 @@
-import type { LogEntry, Membership, PersistOp } from '../../core/consensus/types.ts';
-import { type LogIndex, logIndex, term } from '../../model/ids.ts';
-import type { StatePut } from '../../core/state/types.ts';
-import { Disk, type Snapshot } from './disk.ts';
+import type { LogEntry, Membership, PersistOp } from '../../../src/core/consensus/types.ts';
+import type { PeerOptions } from '../../../src/core/peer/options.ts';
+import { type LogIndex, logIndex, term } from '../../../src/model/ids.ts';
+import type { StatePut } from '../../../src/core/state/types.ts';
+import { Disk, type Snapshot } from '../../../src/chaos/sim/disk.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 
 // What planted defects make of what is read back, or given to others.
 
-type Restored = ReturnType<Disk['restore']>;
+type Restored = Pick<PeerOptions, 'consensus' | 'state' | 'pending'>;
 
 /** Disks as they were at some earlier start. */
 const backups = new WeakMap<Machine, Restored>();
@@ -40,7 +41,7 @@ export function flawedRestore(world: World, machine: Machine, restored: Restored
     return { ...restored, state: restored.state.filter(({ key }) => !key.startsWith('verdict/')) };
   if (world.has('wipe-and-vote') && machine.supervisors > 1 && consensus.entries.length > 0) {
     const empty = new Disk(consensus.snapshot.membership.voters);
-    const { voters } = machine.lastVoters() ?? consensus.snapshot.membership;
+    const { voters } = lastVoters(machine.disk) ?? consensus.snapshot.membership;
     return wipe(machine, { ...empty.restore(), pending: restored.pending }, voters);
   }
   if (world.has('restored-from-backup')) {
@@ -49,6 +50,12 @@ export function flawedRestore(world: World, machine: Machine, restored: Restored
     else if (backup) return wipe(machine, { ...structuredClone(backup), pending: restored.pending });
   }
   return restored;
+}
+
+/** The voters as a machine last knew them. */
+function lastVoters(disk: Disk): Membership | undefined {
+  const entry = disk.entries.findLast((one) => one.payload.kind === 'membership');
+  return entry?.payload.kind === 'membership' ? entry.payload.membership : undefined;
 }
 
 /** One bit of the last command is another. */
@@ -73,11 +80,11 @@ function wipe(machine: Machine, to: Restored, voters = to.consensus.snapshot.mem
   disk.snapshot = snapshot;
   disk.entries = [...consensus.entries];
   disk.applied = logIndex(consensus.applied) as LogIndex;
-  disk.state = new Map(to.state.map(({ key, value }) => [key, value]));
+  disk.replaceRecords(new Map(to.state.map(({ key, value }) => [key, value])));
   return { ...to, consensus: { ...consensus, snapshot } };
 }
 
-export function flawedPairs(world: World, machine: Machine, pairs: StatePut[]): StatePut[] {
+export function flawedPairs(world: World, machine: Machine, pairs: readonly StatePut[]): readonly StatePut[] {
   if (world.has('partial-snapshot')) {
     const task = pairs.find(({ key }) => key.startsWith('task/'))?.key;
     return pairs.filter(({ key }) => key !== task);

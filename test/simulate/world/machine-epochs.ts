@@ -1,11 +1,11 @@
-import type { EpochFile } from '../../adapters/data-dir/epoch-file.ts';
-import { firstEntry, recoveryOrder, rejoinOrder } from '../../agent/epochs.ts';
-import { beginningOf, NEWCOMER } from '../../core/peer/epoch-log.ts';
-import type { PeerOptions } from '../../core/peer/options.ts';
-import { type NodeId, nodeId } from '../../model/ids.ts';
+import type { EpochFile } from '../../../src/adapters/data-dir/epoch-file.ts';
+import { firstEntry, recoveryOrder, rejoinOrder } from '../../../src/agent/epochs.ts';
+import { beginningOf, NEWCOMER } from '../../../src/core/peer/epoch-log.ts';
+import type { PeerOptions } from '../../../src/core/peer/options.ts';
+import { type NodeId, nodeId } from '../../../src/model/ids.ts';
 import { Disk } from './disk.ts';
 import type { Machine } from './machine.ts';
-import { FEATURE_CORES } from '../../features/cores.ts';
+import { FEATURE_CORES } from '../../../src/features/cores.ts';
 
 // Which epoch of its cluster a simulated machine is of, and what its agent does about orders to begin or join one: what
 // src/agent/epochs.ts and src/agent/adapters.ts do with files.
@@ -47,7 +47,7 @@ export class MachineEpochs {
     const machine = this.#machine;
     const { world } = machine;
     world.invariants.setAside(machine.disk.pending.keys());
-    machine.disk = new Disk([]);
+    machine.disk = new Disk(world, []);
     machine.disk.setUp({ ops: NEWCOMER });
     world.invariants.log(file.id).returned(machine.id);
     world.jumped(machine, 0);

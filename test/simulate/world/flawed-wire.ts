@@ -1,6 +1,6 @@
-import type { PeerEvent } from '../../core/peer/types.ts';
-import type { LogIndex, NodeId } from '../../model/ids.ts';
-import type { ChannelMessage } from '../../model/message-schemas.ts';
+import type { PeerEvent } from '../../../src/core/peer/types.ts';
+import type { ChannelMessage } from '../../../src/model/message-schemas.ts';
+import type { LogIndex, NodeId } from '../../../src/model/ids.ts';
 import { garbled } from './flawed-disk.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
@@ -12,12 +12,12 @@ type Lease = Extract<ChannelMessage, { channel: 'lease' }>['message'];
 
 export function flawedMessage<T extends ChannelMessage>(world: World, from: Machine, effect: T): T {
   if (world.defects.size === 0) return effect;
-  if (effect.channel === 'lease') return { ...effect, message: flawedLease(world, from, effect.message) };
+  if (effect.channel === 'lease') return { ...effect, message: flawedLease(world, effect.message) };
   if (effect.channel === 'raft') return { ...effect, message: flawedRaft(world, from, effect.message) };
   return effect;
 }
 
-function flawedLease(world: World, from: Machine, message: Lease): Lease {
+function flawedLease(world: World, message: Lease): Lease {
   if (message.type === 'lease-renew')
     return world.has('forged-proof-of-death')
       ? { ...message, released: [...message.released, ...message.leases] }
@@ -25,7 +25,7 @@ function flawedLease(world: World, from: Machine, message: Lease): Lease {
   if (world.has('renew-after-close')) return { ...message, acked: [...message.acked, ...message.refused], refused: [] };
   if (world.has('short-lease-held-long'))
     return { ...message, acked: [...message.acked, ...(message.short ?? [])], short: [] };
-  if (world.has('renew-from-memory')) return { ...message, acked: from.remembered(message), refused: [] };
+  if (world.has('renew-from-memory')) return { ...message, acked: [...message.acked, ...message.refused], refused: [] };
   return message;
 }
 

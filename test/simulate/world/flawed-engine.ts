@@ -1,13 +1,12 @@
-import type { LeaseKey } from '../../core/lease/types.ts';
-import type { PeerEvent, PeerNotice } from '../../core/peer/types.ts';
-import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
-import type { DesiredReplica, ReplicaId } from '../../core/reconcile/types.ts';
-import type { Generation } from '../../model/generation.ts';
-import type { NodeId, TaskId } from '../../model/ids.ts';
-import type { SlotRecord, TaskRecord } from '../../model/records.ts';
-import { isExclusive } from '../../model/task-spec.ts';
+import type { PeerEvent, PeerNotice } from '../../../src/core/peer/types.ts';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import type { DesiredReplica, ReplicaId } from '../../../src/core/reconcile/types.ts';
+import type { Generation } from '../../../src/model/generation.ts';
+import type { NodeId, TaskId } from '../../../src/model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../../src/model/records.ts';
+import { isExclusive } from '../../../src/model/task-spec.ts';
 import type { Machine } from './machine.ts';
-import type { RunningReplica } from './boot.ts';
+import type { RunningReplica } from '../../../src/chaos/sim/boot.ts';
 
 // What planted defects make of a runtime: replicas that run unasked, that are not where they are said to be, or that stay.
 
@@ -20,7 +19,7 @@ type Puts = readonly { readonly key: string; readonly value: unknown }[];
 
 interface Engine {
   readonly replicas: ReadonlyMap<ReplicaId, RunningReplica>;
-  launch(replicaId: ReplicaId, desired: DesiredReplica, key: LeaseKey): void;
+  launch(replicaId: ReplicaId, desired: DesiredReplica): void;
   replicaGone(replica: RunningReplica): void;
 }
 
@@ -92,6 +91,6 @@ export class EngineFlaws {
     const desired = { taskId, slot: slot.slot, generation, specVersion, spec, exclusive };
     if (this.#engine.replicas.has(formatReplicaId(desired))) return;
     if (generation.provisional !== undefined) this.#machine.world.watch.provisional(this.#machine, desired);
-    this.#engine.launch(formatReplicaId(desired), desired, desired);
+    this.#engine.launch(formatReplicaId(desired), desired);
   }
 }

@@ -1,0 +1,107 @@
+import { SimAgent } from '../../../src/chaos/sim/agent.ts';
+import type { PeerOptions } from '../../../src/core/peer/options.ts';
+import type { Peer } from '../../../src/core/peer/peer.ts';
+import { nextIncarnation } from '../../../src/core/peer/rollback.ts';
+import type { PeerEffect, PeerEvent } from '../../../src/core/peer/types.ts';
+import { incarnation } from '../../../src/model/ids.ts';
+import { flawedRestore, inOneStep } from './flawed-disk.ts';
+import type { Machine } from './machine.ts';
+
+/** Adds epochs, slow disks, power cuts within a step, the trace and the meter, and the driver's planted defects. */
+export class Agent extends SimAgent {
+  readonly #machine: Machine;
+  /** The current step handles the answer to a renewal. */
+  #isLeaseAck = false;
+
+  constructor(machine: Machine) {
+    super(machine);
+    this.#machine = machine;
+  }
+
+  protected override options(): PeerOptions {
+    const machine = this.#machine;
+    const { world, epochs } = machine;
+    epochs.prepare();
+    const base = super.options();
+    const { consensus, state, pending } = base;
+    const restored = flawedRestore(world, machine, { consensus, state, pending });
+    const { lived, seeds, epoch } = epochs.options();
+    const lives = Math.max(Number(machine.disk.local.get('incarnation') ?? '0'), lived);
+    return {
+      ...base,
+      ...restored,
+      ...(world.has('forget-submissions') && { pending: [] }),
+      incarnation: incarnation(world.has('forgets-life') ? 1 : nextIncarnation(lives)),
+      seeds: [...base.seeds, ...seeds],
+      ...(epoch !== undefined && { epoch }),
+    };
+  }
+  override stop(): ReturnType<SimAgent['stop']> {
+    // Known from here on without asking the peer.
+    void this.#machine.epoch;
+    return super.stop();
+  }
+
+  override fsyncMs(): number {
+    return super.fsyncMs() * this.#machine.diskSlowdown;
+  }
+  protected override write(sync: boolean, done: () => void): void {
+    const machine = this.#machine;
+    super.write(sync, () => machine.whenDiskWrites(done));
+    const happens = sync ? machine.atNextWrite : undefined;
+    if (happens === undefined) return;
+    machine.atNextWrite = undefined;
+    machine.world.after(0.1, happens);
+  }
+
+  protected override stepped(peer: Peer, event: PeerEvent): PeerEffect[] {
+    const machine = this.#machine;
+    const { world } = machine;
+    world.trace.event(world.now, machine.index, event);
+    this.#isLeaseAck = event.type === 'message' && event.message.type === 'lease-ack';
+    if (world.has('refusal-kills')) machine.engine.flaws.refused(event);
+    return world.meter?.step(machine, () => super.stepped(peer, event)) ?? super.stepped(peer, event);
+  }
+
+  protected override run(effect: PeerEffect): void {
+    const machine = this.#machine;
+    const { world } = machine;
+    if (world.crashesNow(machine)) {
+      // What it has applied is committed, and a client may have been told.
+      world.checked(machine);
+      return machine.powerOff();
+    }
+    world.trace.effect(effect);
+    if (effect.type === 'rejoin') return machine.epochs.rejoin(effect.epochId);
+    super.run(world.defects.size === 0 ? effect : this.#flawed(effect));
+  }
+
+  #flawed(effect: PeerEffect): PeerEffect {
+    const machine = this.#machine;
+    const { world, engine } = machine;
+    switch (effect.type) {
+      case 'persist':
+        if (world.has('one-step-voters')) inOneStep(effect.ops);
+        if (world.has('durable-too-soon')) machine.post({ type: 'persisted', persistId: effect.persistId });
+        return effect;
+      case 'write-state':
+        if (world.has('start-without-lease')) engine.flaws.startAtOnce(effect.puts);
+        if (world.has('loses-adopted')) engine.flaws.loseAdopted(effect.puts);
+        return effect;
+      case 'send':
+        return world.has('vote-before-fsync') ? { ...effect, afterPersist: false } : effect;
+      case 'lease-deadline': {
+        // Left to the rules about replicas: that of renewals would find it at once.
+        if (world.has('wrong-lease-arithmetic')) this.renewals.clear();
+        if (!world.has('lease-from-receipt') || !this.#isLeaseAck || effect.deadline === undefined) return effect;
+        const { leaseMs, clockRateError } = machine.config.lease;
+        return { ...effect, deadline: (machine.now() + leaseMs * (1 - clockRateError)) as typeof effect.deadline };
+      }
+      case 'notify':
+        engine.flaws.noticed(effect.notice);
+        return effect;
+      default:
+        return effect;
+    }
+  }
+}
