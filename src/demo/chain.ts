@@ -1,7 +1,7 @@
 import { until } from '../chaos/scenario/until.ts';
 import type { Packet, PlanView } from '../features/chains/client.ts';
 import { type LocalCluster, type Print, seconds } from './local-cluster.ts';
-import { type Frame, HANDLERS, makeFrame, measureAccuracy, peerFlags, STRONG_NODE } from './vision.ts';
+import { type Frame, HANDLERS, makeFrame, measureAccuracy, peerSettings, STRONG_NODE } from './vision.ts';
 
 const NAME = 'counter';
 const FRAMES = 200;
@@ -16,7 +16,7 @@ function printPlan(plan: PlanView | null | undefined, print: Print): void {
 
 /** Frames pass through a chain with a fan-out and a join while the machine of its accurate handler is killed. */
 export async function showChain(cluster: LocalCluster, exit: boolean, print: Print): Promise<void> {
-  await cluster.form(3, peerFlags, print);
+  await cluster.form(3, peerSettings, print);
   const { chains } = cluster.client(1);
   const frames = Array.from({ length: DISTINCT_FRAMES }, (_, seed) => makeFrame(seed));
   const frameAt = (i: number): Frame => frames[i % DISTINCT_FRAMES] as Frame;

@@ -1,17 +1,20 @@
 import { request } from 'node:http';
 import { createInterface } from 'node:readline';
+import { text as readAll } from 'node:stream/consumers';
 import Docker from 'dockerode';
 import { nodeName } from '../chaos/scenario/fleet.ts';
+import { freePort } from '../chaos/scenario/local-peers.ts';
+import { pollUntil } from '../driver/retry.ts';
 import type { EventView, TaskView } from '../services/api/schemas.ts';
 import type { BackupView } from '../services/api/schemas-data.ts';
 import { LEDGER_PROGRAM } from './ledger.ts';
-import { freePort, type LocalCluster, type Print } from './local-cluster.ts';
+import type { LocalCluster, Print } from './local-cluster.ts';
 import { DEMO_IMAGE, ensureDemoImage } from './node-image.ts';
 
 const PEERS = 5;
 const TASK = 'ledger';
 const RECOVERY_TIMEOUT_MS = 30_000;
-const LOOK_MS = 5;
+const POLL = { everyMs: 5, timeoutMs: RECOVERY_TIMEOUT_MS };
 const COMMANDS = [
   'node ls',
   'ps',
@@ -55,7 +58,7 @@ export class FailoverDemo {
     );
     if (this.#docker && (await ensureDemoImage(this.#docker)))
       print(`Made the image ${DEMO_IMAGE} from this machine's Node (no registry).`);
-    await this.#cluster.form(PEERS, () => ['--runtime', this.#docker ? 'both' : 'process'], print);
+    await this.#cluster.form(PEERS, () => ({ runtime: this.#docker ? 'both' : 'process' }), print);
 
     const port = await freePort();
     const before = await this.#startTask(port);
@@ -135,19 +138,16 @@ export class FailoverDemo {
   }
 
   async #until(node: number, what: string, holds: (task: TaskView) => boolean): Promise<TaskView> {
-    const until = Date.now() + RECOVERY_TIMEOUT_MS;
-    for (;;) {
-      const task = await this.#cluster
-        .client(node)
-        .get<TaskView>(`/v1/tasks/${TASK}`)
-        .catch(() => undefined);
-      if (task && holds(task)) return task;
-      if (Date.now() > until)
-        throw new Error(
-          `not within ${RECOVERY_TIMEOUT_MS / 1000} s: "${TASK}" ${what} (it is ${task?.state ?? 'unknown'}${task?.error ? `: ${task.error}` : ''})`,
-        );
-      await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
-    }
+    const client = this.#cluster.client(node);
+    let task: TaskView | undefined;
+    const found = await pollUntil<TaskView>(async () => {
+      task = await client.get<TaskView>(`/v1/tasks/${TASK}`).catch(() => undefined);
+      return task && holds(task) && task;
+    }, POLL);
+    if (found) return found;
+    throw new Error(
+      `not within ${RECOVERY_TIMEOUT_MS / 1000} s: "${TASK}" ${what} (it is ${task?.state ?? 'unknown'}${task?.error ? `: ${task.error}` : ''})`,
+    );
   }
 
   /** Kills a peer with all it runs, and gathers what the survivors say of it, in milliseconds since the kill. */
@@ -237,15 +237,7 @@ function ask(port: number, method: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const req = request(
       { host: '127.0.0.1', port, method, path: method === 'POST' ? '/append' : '/', agent: false, timeout: 1000 },
-      (response) => {
-        let text = '';
-        response
-          .setEncoding('utf8')
-          .on('data', (chunk: string) => {
-            text += chunk;
-          })
-          .on('end', () => resolve(text));
-      },
+      (response) => resolve(readAll(response)),
     );
     req.on('error', reject).on('timeout', () => req.destroy(new Error('no answer')));
     req.end();
@@ -253,11 +245,7 @@ function ask(port: number, method: string): Promise<string> {
 }
 
 async function untilAnswers(port: number): Promise<string> {
-  const until = Date.now() + RECOVERY_TIMEOUT_MS;
-  for (;;) {
-    const answer = await ask(port, 'GET').catch(() => undefined);
-    if (answer !== undefined) return answer;
-    if (Date.now() > until) throw new Error(`the task does not answer on port ${port}`);
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
-  }
+  const answer = await pollUntil<string>(() => ask(port, 'GET').catch(() => undefined), POLL);
+  if (answer === undefined) throw new Error(`the task does not answer on port ${port}`);
+  return answer;
 }

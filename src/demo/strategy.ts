@@ -1,8 +1,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { until } from '../chaos/scenario/until.ts';
+import { freePort } from '../chaos/scenario/local-peers.ts';
 import { describeEntry } from '../features/strategies/model.ts';
-import { freePort, type LocalCluster, type Print } from './local-cluster.ts';
-import { HANDLERS, makeFrame, peerFlags, STRONG_NODE, type Variant } from './vision.ts';
+import type { LocalCluster, Print } from './local-cluster.ts';
+import { HANDLERS, makeFrame, peerSettings, STRONG_NODE, type Variant } from './vision.ts';
 
 const NAME = 'counter';
 const TIMEOUT_MS = 60_000;
@@ -40,7 +41,7 @@ function createCamera(url: string) {
 
 /** The accurate architecture loses its machine, the fast one answers at the same URL, and the accurate one returns. */
 export async function showStrategy(cluster: LocalCluster, exit: boolean, print: Print): Promise<void> {
-  await cluster.form(3, peerFlags, print);
+  await cluster.form(3, peerSettings, print);
   const { architectures, strategies } = cluster.client(1);
   const port = await freePort();
   for (const variant of ['accurate', 'fast'] as const)

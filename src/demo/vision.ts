@@ -100,7 +100,6 @@ export const HANDLERS = {
 
 /** The machine that the accurate variant needs, and that loses power. */
 export const STRONG_NODE = 3;
-export const peerFlags = (node: number): string[] => [
-  ...['--runtime', 'process'],
-  ...['--label', `type=${node === STRONG_NODE ? 'strong' : 'small'}`],
-];
+export const peerSettings = (node: number): { labels: Record<string, string> } => ({
+  labels: { type: node === STRONG_NODE ? 'strong' : 'small' },
+});

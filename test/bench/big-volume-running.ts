@@ -1,7 +1,8 @@
 import { basename } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { commandLine, memoryOf } from '../../src/chaos/scenario/hosts/processes.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import { commandLine } from '../../src/chaos/scenario/hosts/processes.ts';
+import { memoryOf } from '../fixtures/peer-processes.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import type { OurCluster } from './ours.ts';
 import { type BenchReport, limit } from './report.ts';

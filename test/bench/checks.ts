@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
+import { fleetOnHosts } from '../fixtures/fleet.ts';
 import { ApiClient } from '../../src/client/api-client.ts';
 import type { TaskView } from '../../src/services/api/schemas.ts';
 import { until } from '../../src/chaos/scenario/until.ts';

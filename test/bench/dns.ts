@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { memoryOf } from '../../src/chaos/scenario/hosts/processes.ts';
+import { memoryOf } from '../fixtures/peer-processes.ts';
 import { buildZone } from '../../src/features/dns/core.ts';
 import { SidecarLink } from '../../src/features/sidecar/link.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { memoryOf } from '../../src/chaos/scenario/hosts/processes.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import { memoryOf } from '../fixtures/peer-processes.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { OurCluster } from './ours.ts';
 import { SerfCluster } from './reference/serf.ts';

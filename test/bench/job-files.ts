@@ -1,7 +1,7 @@
 import { dirname, join } from 'node:path';
 import { readFileSync } from 'node:fs';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
 import { OurCluster } from './ours.ts';
 import { type BenchReport, compare, limitTotal, type Series } from './report.ts';

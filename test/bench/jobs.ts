@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
+import type { Fleet } from '../fixtures/fleet.ts';
 import { commandLine } from '../../src/chaos/scenario/hosts/processes.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { isAgentCommand } from '../../src/chaos/scenario/peer-command.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { DEFAULT_SETTINGS, isFinished } from '../../src/features/jobs/model.ts';

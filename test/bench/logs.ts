@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { readProcStat, TICKS_PER_SECOND } from '../../src/adapters/process/proc-fs.ts';
-import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
+import { fleetOnHosts } from '../fixtures/fleet.ts';
 import { BUSYBOX_IMAGE } from '../../src/chaos/scenario/hosts/image.ts';
 import { commandLine } from '../../src/chaos/scenario/hosts/processes.ts';
 import { isAgentCommand } from '../../src/chaos/scenario/peer-command.ts';

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { commandLine } from '../../src/chaos/scenario/hosts/processes.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { peerCommand } from '../../src/chaos/scenario/peer-command.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { buildRules } from '../../src/features/network/core/rules.ts';

@@ -1,11 +1,11 @@
-import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
+import { type Fleet, fleetOnHosts } from '../fixtures/fleet.ts';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
-import { fleetOnHosts, launchPeer } from '../../src/chaos/scenario/host-peer.ts';
-import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
+import { launchPeer } from '../../src/chaos/scenario/host-peer.ts';
+import { EngineApi } from '../fixtures/plain-engine-api.ts';
 import { commandLine, signalPid } from '../../src/chaos/scenario/hosts/processes.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
-import type { PeerEvent } from '../../src/chaos/scenario/peer-client.ts';
-import { isPeerCommand } from '../../src/chaos/scenario/peer-command.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
+import type { PeerEvent } from '../fixtures/peer-client.ts';
+import { isPeerCommand } from '../fixtures/peer-processes.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { replicaOfContainer, witnessDocument } from '../../src/chaos/scenario/witness.ts';

@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { type ReplicaLife, endOf, overlapsOf, startOf, totalMs } from '../campaign/overlap.ts';
 import { TickFiles, tickCommand, uptimeMs } from '../campaign/witness.ts';
 import { BUSYBOX_IMAGE } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { OurCluster } from './ours.ts';

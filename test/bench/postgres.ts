@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { loadPostgresImage, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
 import { OurCluster } from './ours.ts';

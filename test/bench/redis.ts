@@ -1,5 +1,5 @@
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { OurCluster } from './ours.ts';

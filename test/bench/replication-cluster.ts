@@ -1,6 +1,6 @@
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
 import { BUSYBOX_IMAGE } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import type { OurCluster } from './ours.ts';

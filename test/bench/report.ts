@@ -1,5 +1,6 @@
 import Table from 'cli-table3';
-import { percentile, summarize } from '../../src/chaos/scenario/statistics.ts';
+import { percentile } from '../../src/chaos/scenario/statistics.ts';
+import { summarize } from './summary.ts';
 
 /** Samples of one quantity, in one unit. */
 export interface Series {

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { OurCluster } from './ours.ts';
 import { copyByTcp } from './reference/tcp.ts';

@@ -1,8 +1,7 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab, type HostLab, type HostLabOptions } from '../fixtures/host-lab.ts';
 import { busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab, HostLabOptions } from '../../src/chaos/scenario/hosts/types.ts';
 
 export type Side = 'ours' | 'reference';
 

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { apiSocket } from '../../src/chaos/scenario/peer-command.ts';
-import { UnixHttp } from '../../src/chaos/scenario/unix-http.ts';
+import { UnixHttp } from '../fixtures/unix-http.ts';
 import { makeSpec } from '../simulate/campaign.ts';
 import type { Machine } from '../simulate/world/machine.ts';
 import type { Traffic } from './scale-meter.ts';

@@ -1,5 +1,5 @@
 import { BUSYBOX_IMAGE } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { clientOf, startCalls, stopStrategy, untilOnlyMain } from '../fixtures/strategy-lab.ts';
 import { OurCluster } from './ours.ts';
 import { notThe } from './recovery.ts';

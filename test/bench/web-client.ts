@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 
 /** Serves a random id, which tells one replica from the next. */

@@ -1,5 +1,5 @@
-import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
-import { PeerClientError } from '../../src/chaos/scenario/peer-client.ts';
+import type { Fleet } from '../fixtures/fleet.ts';
+import { PeerClientError } from '../fixtures/peer-client.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 

@@ -1,10 +1,8 @@
 import { cpSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
-import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { type Fleet, fleetOnHosts } from '../fixtures/fleet.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { Accepted } from './accepted.ts';

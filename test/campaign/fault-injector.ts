@@ -1,8 +1,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
+import type { Fleet } from '../fixtures/fleet.ts';
 import { commandLine, signalPid } from '../../src/chaos/scenario/hosts/processes.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
-import { isAgentCommand, isPeerCommand } from '../../src/chaos/scenario/peer-command.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
+import { isAgentCommand } from '../../src/chaos/scenario/peer-command.ts';
+import { isPeerCommand } from '../fixtures/peer-processes.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import type { Freeze, Strike } from './overlap.ts';
 import type { Kill, Round } from './schedule.ts';

@@ -1,11 +1,9 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
-import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { type Fleet, fleetOnHosts } from '../fixtures/fleet.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { type ReplicaLife, endOf, overlapsOf, startOf } from './overlap.ts';
 import { signalPeer } from './fault-injector.ts';

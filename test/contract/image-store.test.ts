@@ -16,7 +16,7 @@ import type { ChunkId } from '../../src/model/backups.ts';
 import { chunkIdOf } from '../../src/model/chunk-id.ts';
 import { LIMITS } from '../../src/model/limits.ts';
 import { blocksOf, type ImageStore, type PackedImage } from '../../src/ports/images.ts';
-import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
+import { EngineApi } from '../fixtures/plain-engine-api.ts';
 import { buildLayeredImage, buildTar, type TarEntry } from '../../src/chaos/scenario/hosts/image.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { Blocks } from '../fixtures/blocks.ts';

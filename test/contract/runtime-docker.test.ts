@@ -8,7 +8,7 @@ import { clusterId, nodeId } from '../../src/model/ids.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
 import type { Runtime } from '../../src/ports/runtime.ts';
-import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
+import { EngineApi } from '../fixtures/plain-engine-api.ts';
 import { socketProxy, testEngine } from '../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../fixtures/images.ts';
 import { BASE_SPEC, replicaFrom, LOOP, nextEvent, run, runtimeContract, text } from './runtime-contract.ts';

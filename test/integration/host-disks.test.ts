@@ -2,8 +2,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
-import type { DiskOptions } from '../../src/chaos/scenario/hosts/types.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
+import type { DiskOptions } from '../fixtures/lab-disks.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { untilLine } from '../fixtures/until-line.ts';
 

@@ -3,9 +3,9 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
-import type { HostLab, HostProcess } from '../../src/chaos/scenario/hosts/types.ts';
+import type { HostProcess } from '../../src/chaos/scenario/hosts/types.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { untilLine } from '../fixtures/until-line.ts';
 

@@ -1,7 +1,8 @@
 import { appendFileSync, chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { LabDisks, removeDisks } from '../../src/chaos/scenario/hosts/disks.ts';
+import { removeDisks } from '../../src/chaos/scenario/hosts/disks.ts';
+import { LabDisks } from '../fixtures/lab-disks.ts';
 import type { ChunkId } from '../../src/model/backups.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { describeTree, never, treesForTest } from '../fixtures/trees.ts';

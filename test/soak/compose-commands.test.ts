@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
 import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';

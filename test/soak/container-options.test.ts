@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
+import { EngineApi } from '../fixtures/plain-engine-api.ts';
 import { TestCluster } from '../fixtures/cluster.ts';
 import { testEngine } from '../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../fixtures/images.ts';

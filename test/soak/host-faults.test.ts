@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { injectHostFault } from '../../src/chaos/scenario/hosts/host-faults.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
 import type { HostFaultAction } from '../../src/chaos/scenario/types.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 

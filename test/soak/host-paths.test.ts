@@ -1,11 +1,9 @@
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
-import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { type Fleet, fleetOnHosts } from '../fixtures/fleet.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { lacks } from '../fixtures/prerequisites.ts';

@@ -1,8 +1,9 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { fleetOnHosts, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
+import { fleetOnHosts } from '../fixtures/fleet.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { cli } from '../fixtures/cluster.ts';

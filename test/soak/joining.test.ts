@@ -12,10 +12,9 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { LAB_PATH } from '../../src/chaos/scenario/hosts/requirements.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { ApiClient } from '../../src/client/api-client.ts';
 import type { ClusterView, TaskView } from '../../src/services/api/schemas.ts';
 import { lacks } from '../fixtures/prerequisites.ts';

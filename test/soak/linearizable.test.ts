@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createRng } from '../../src/model/random.ts';
 import { checkLinearizable, REGISTER, withoutUnseen } from '../fixtures/linearizability.ts';
-import { PeerClient } from '../../src/chaos/scenario/peer-client.ts';
+import { PeerClient } from '../fixtures/peer-client.ts';
 import { recordHistory, type SettingsUser } from '../fixtures/register-history.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';

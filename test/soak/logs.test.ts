@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { commandLine, signalPid } from '../../src/chaos/scenario/hosts/processes.ts';
 import { isAgentCommand } from '../../src/chaos/scenario/peer-command.ts';

@@ -1,9 +1,8 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { cli } from '../fixtures/cluster.ts';
 import { NetworkLab, onHost, webServer } from '../fixtures/network-lab.ts';
 import { lacks } from '../fixtures/prerequisites.ts';

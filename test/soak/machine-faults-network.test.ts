@@ -3,10 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { NetworkLab, NOT_ON_FIRST, onHost, webServer } from '../fixtures/network-lab.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 

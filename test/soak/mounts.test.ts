@@ -1,11 +1,10 @@
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { Fleet } from '../../src/chaos/scenario/fleet.ts';
+import { Fleet } from '../fixtures/fleet.ts';
 import { launchPeer, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { apiSocket, peerCommand } from '../../src/chaos/scenario/peer-command.ts';
 import { ApiClient } from '../../src/client/api-client.ts';
 import { mountsStory } from '../fixtures/mounts-story.ts';

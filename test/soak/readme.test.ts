@@ -2,10 +2,9 @@ import { readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { LAB_PATH } from '../../src/chaos/scenario/hosts/requirements.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { readmeCommands } from '../fixtures/readme.ts';
 

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { createImageCatalog } from '../../src/adapters/docker/images/image-catalog.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { createRegistryDigests } from '../../src/features/images/service/registry-digests.ts';

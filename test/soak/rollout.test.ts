@@ -2,11 +2,11 @@ import { readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, buildImage, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { waitForUpdate } from '../../src/features/rollout/client.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
-import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
+import { fleetOnHosts } from '../fixtures/fleet.ts';
 import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
 import { ApiClient } from '../../src/client/api-client.ts';
 

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { scenarioMain } from '../../src/chaos/scenario/main.ts';
+import { hostStage } from '../../src/chaos/scenario/host-stage.ts';
+import { runScenarios } from '../../src/chaos/scenario/main.ts';
 import { UNHURRIED, withEnvironment } from '../fixtures/environment.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
@@ -13,10 +14,15 @@ describe.skipIf(lacks('lab'))('scenarios on real hosts', () => {
     it(`${name} holds`, { timeout: 240_000 }, async () => {
       const said: string[] = [];
       const code = await withEnvironment(name === 'agent-crash' ? UNHURRIED : {}, () =>
-        scenarioMain(['run', name, '--stage', 'hosts', '--times', 'shown'], {
-          out: (t) => said.push(t),
-          err: (t) => said.push(t),
-        }),
+        runScenarios(
+          [name],
+          hostStage,
+          { times: 'shown' },
+          {
+            out: (t) => said.push(t),
+            err: (t) => said.push(t),
+          },
+        ),
       );
       expect(code, said.join('\n')).toBe(0);
     });

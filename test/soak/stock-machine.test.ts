@@ -2,8 +2,8 @@ import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from '
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { fleetOnHosts } from '../fixtures/fleet.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
 import { busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
 import { until } from '../../src/chaos/scenario/until.ts';

@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
 import { commandLine, signalPid } from '../../src/chaos/scenario/hosts/processes.ts';
 import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
 import { until } from '../../src/chaos/scenario/until.ts';

@@ -1,6 +1,7 @@
+import { ApiClient } from '../../client/api-client.ts';
 import { voterTarget } from '../../core/consensus/voters.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { PeerClient, PeerClientError } from './peer-client.ts';
+import type { NodeView, TaskView } from '../../services/api/schemas.ts';
 import type { NodeStatus, TaskDocument, TaskStatus, Topology } from './types.ts';
 import { until } from './until.ts';
 
@@ -13,6 +14,7 @@ const STARTS_AMONG_MANY = 2;
 const MANY = 20;
 const SUBMIT_TIMEOUT_MS = 60_000;
 const ASK_TIMEOUT_MS = 3_000;
+const CALL_TIMEOUT_MS = 10_000;
 const RETRYABLE: ReadonlySet<string> = new Set([
   'unreachable',
   'no_master',
@@ -21,6 +23,16 @@ const RETRYABLE: ReadonlySet<string> = new Set([
   'timeout',
   'busy',
 ]);
+
+const isRefusal = (error: unknown): error is TaskOrgError =>
+  error instanceof TaskOrgError && !RETRYABLE.has(error.code);
+
+export interface PeerCall {
+  readonly method: string;
+  readonly path: string;
+  readonly body?: unknown;
+  readonly timeoutMs: number;
+}
 
 export interface FleetPlace {
   /** Where the API socket of a peer appears, as seen from here. */
@@ -38,7 +50,8 @@ const nodeNumber = (name: string | null): number | null =>
 /** The peers of one cluster, wherever they run, spoken to by their client API. */
 export class Fleet {
   readonly #place: FleetPlace;
-  readonly #clients = new Map<number, PeerClient>();
+  /** Peers that were ever called. */
+  protected readonly known = new Set<number>();
   /** Peers worth asking: up, and not cut off. */
   readonly #reachable = new Set<number>();
   #token = '';
@@ -56,9 +69,10 @@ export class Fleet {
     const others = Array.from({ length: topology.peers - 1 }, (_, index) => index + 2);
     const uses = others.length + topology.joining;
     if (uses > 0)
-      this.#token = await until('the first peer gives a join token', READY_TIMEOUT_MS, () =>
-        this.client(1).createToken(uses),
-      );
+      this.#token = await until('the first peer gives a join token', READY_TIMEOUT_MS, async () => {
+        const call = { method: 'POST', path: '/v1/tokens', body: { uses }, timeoutMs: CALL_TIMEOUT_MS };
+        return (await this.call<{ token: string }>(1, call)).token;
+      });
     while (others.length > 0) {
       const some = others.splice(0, this.#reachable.size < MANY ? STARTS_AT_ONCE : STARTS_AMONG_MANY);
       await Promise.all(some.map((node) => this.#place.launch(node, { token: this.#token, witness: witness(node) })));
@@ -81,7 +95,7 @@ export class Fleet {
   async ready(node: number): Promise<void> {
     const patience = READY_TIMEOUT_MS + READY_TIMEOUT_PER_PEER_MS * this.#reachable.size;
     await until(`${nodeName(node)} answers at ${this.#place.socketPath(node)}`, patience, async () => {
-      await this.client(node).nodes(ASK_TIMEOUT_MS);
+      await this.#list(node, '/v1/nodes');
       return true;
     }).catch((cause: Error) => {
       throw new Error(`${cause.message}\n${this.#place.output?.(node) ?? ''}`.trimEnd(), { cause });
@@ -97,7 +111,7 @@ export class Fleet {
         `${nodeName(node)} sees ${count} peers alive, a master and ${voters} voters`,
         READY_TIMEOUT_MS,
         async () => {
-          const nodes = (await this.client(node).nodes(ASK_TIMEOUT_MS)).items;
+          const nodes = await this.#list<NodeView>(node, '/v1/nodes');
           return (
             nodes.filter((one) => one.status === 'alive').length >= count &&
             nodes.filter((one) => one.role !== 'learner').length >= voters &&
@@ -110,7 +124,7 @@ export class Fleet {
 
   setReachable(nodes: readonly number[], reachable: boolean): void {
     for (const node of nodes) {
-      if (reachable && this.#clients.has(node)) this.#reachable.add(node);
+      if (reachable && this.known.has(node)) this.#reachable.add(node);
       else this.#reachable.delete(node);
     }
   }
@@ -119,56 +133,33 @@ export class Fleet {
     return this.#place.socketPath(node);
   }
 
-  client(node: number): PeerClient {
-    const known = this.#clients.get(node);
-    if (known) return known;
-    const client = new PeerClient(this.#place.socketPath(node));
-    this.#clients.set(node, client);
-    return client;
-  }
-
   /** Tries peers in turn with one id until one accepts; throws when one refuses. */
   async submit(document: TaskDocument): Promise<void> {
-    const deadline = Date.now() + SUBMIT_TIMEOUT_MS;
-    const id = document.name; // so that witnesses know a replica's task by its name
-    await until(
-      `the task ${document.name} is accepted`,
-      SUBMIT_TIMEOUT_MS,
-      async () => {
-        try {
-          await this.#next().submit(document, {
-            id,
-            timeoutMs: Math.max(1_000, Math.min(10_000, deadline - Date.now())),
-          });
-          return true;
-        } catch (error) {
-          if (error instanceof PeerClientError && !RETRYABLE.has(error.code)) {
-            if (error.code === 'already_exists') return true; // an earlier try of ours was accepted after all
-            throw new SubmissionRefused(error.message);
-          }
-          throw error;
-        }
-      },
-      20,
-      (error) => error instanceof SubmissionRefused,
-    );
+    // The name is the id, so that witnesses know a replica's task by it.
+    const path = `/v1/tasks?id=${encodeURIComponent(document.name)}`;
+    const call = { method: 'POST', path, body: document, timeoutMs: CALL_TIMEOUT_MS };
+    try {
+      await until(
+        `the task ${document.name} is accepted`,
+        SUBMIT_TIMEOUT_MS,
+        () => this.call(this.#next(), call),
+        20,
+        isRefusal,
+      );
+    } catch (error) {
+      // `already_exists`: an earlier try of ours was accepted after all.
+      if (!isRefusal(error) || error.code !== 'already_exists') throw error;
+    }
   }
 
   /** Tries peers in turn, so the request must be idempotent. */
   async request<T>(method: string, path: string, body?: unknown): Promise<T> {
-    const isFinal = (error: unknown): boolean => error instanceof PeerClientError && !RETRYABLE.has(error.code);
-    return await until(
-      `${method} ${path} is answered`,
-      SUBMIT_TIMEOUT_MS,
-      () => this.#next().request<T>(method, path, body, 10_000),
-      100,
-      isFinal,
-    );
+    const ask = () => this.call<T>(this.#next(), { method, path, body, timeoutMs: CALL_TIMEOUT_MS });
+    return await until(`${method} ${path} is answered`, SUBMIT_TIMEOUT_MS, ask, 100, isRefusal);
   }
 
   async tasks(): Promise<readonly TaskStatus[]> {
-    const answer = await this.#anyone((client) => client.tasks(ASK_TIMEOUT_MS));
-    return answer.items.map((task) => ({
+    return (await this.#anyone<TaskView>('/v1/tasks')).map((task) => ({
       name: task.name,
       state: task.state,
       slots: task.slots.map((slot) => ({
@@ -182,8 +173,7 @@ export class Fleet {
   }
 
   async nodes(): Promise<readonly NodeStatus[]> {
-    const answer = await this.#anyone((client) => client.nodes(ASK_TIMEOUT_MS));
-    return answer.items.map((node) => ({
+    return (await this.#anyone<NodeView>('/v1/nodes')).map((node) => ({
       node: nodeNumber(node.name) ?? 0,
       status: node.status,
       role: node.role,
@@ -196,24 +186,38 @@ export class Fleet {
   }
 
   close(): void {
-    for (const client of this.#clients.values()) client.close();
-    this.#clients.clear();
+    this.known.clear();
     this.#reachable.clear();
   }
 
-  #next(): PeerClient {
+  /** The message of a refusal names every wrong field. */
+  protected async call<T>(node: number, { method, path, body, timeoutMs }: PeerCall): Promise<T> {
+    this.known.add(node);
+    const client = new ApiClient({ host: `unix:${this.socketPath(node)}` });
+    return await client.json<T>(method, path, body, AbortSignal.timeout(timeoutMs)).catch((cause: unknown) => {
+      if (!(cause instanceof TaskOrgError)) throw cause;
+      const fields = cause.details.map((one) => `; ${one.path}: ${one.message}`).join('');
+      throw new TaskOrgError(cause.code, cause.message + fields, { cause });
+    });
+  }
+
+  async #list<T>(node: number, path: string): Promise<readonly T[]> {
+    return (await this.call<{ items: T[] }>(node, { method: 'GET', path, timeoutMs: ASK_TIMEOUT_MS })).items;
+  }
+
+  #next(): number {
     const list = [...this.#reachable];
     const node = list[this.#asked++ % list.length];
     if (node === undefined) throw new TaskOrgError('unreachable', 'no peer is up');
-    return this.client(node);
+    return node;
   }
 
   /** The first reachable peer that answers. */
-  async #anyone<T>(ask: (client: PeerClient) => Promise<T>): Promise<T> {
+  async #anyone<T>(path: string): Promise<readonly T[]> {
     let last: unknown = new TaskOrgError('unreachable', 'no peer is up');
     for (let tries = Math.max(1, this.#reachable.size); tries > 0; tries -= 1) {
       try {
-        return await ask(this.#next());
+        return await this.#list<T>(this.#next(), path);
       } catch (error) {
         last = error;
       }
@@ -221,5 +225,3 @@ export class Fleet {
     throw last;
   }
 }
-
-class SubmissionRefused extends Error {}

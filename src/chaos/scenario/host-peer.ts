@@ -1,8 +1,9 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { Fleet, nodeName } from './fleet.ts';
-import type { HostLab, HostProcess } from './hosts/types.ts';
-import { apiSocket, peerCommand } from './peer-command.ts';
+import { nodeName } from './fleet.ts';
+import type { HostLab } from './hosts/host-lab.ts';
+import type { HostProcess } from './hosts/types.ts';
+import { peerCommand } from './peer-command.ts';
 
 /** Directory of a peer's data below $HOME of its host. */
 const DATA = 'task-org';
@@ -20,11 +21,4 @@ export async function launchPeer(
   mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
   const start = { dataDir: join(lab.homeInside, DATA), name: nodeName(node), ...options };
   return await lab.spawn(node, 'task-org-peer', [...peerCommand(start), ...flags]);
-}
-
-export function fleetOnHosts(lab: HostLab, flagsOf: (node: number) => readonly string[] = () => []): Fleet {
-  return new Fleet({
-    socketPath: (node) => apiSocket(peerDataDir(lab, node)),
-    launch: async (node, options) => void (await launchPeer(lab, node, options, flagsOf(node))),
-  });
 }

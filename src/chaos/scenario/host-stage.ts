@@ -4,26 +4,20 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { nodeName } from './fleet.ts';
 import { launchPeer, peerDataDir } from './host-peer.ts';
 import { injectHostFault } from './hosts/host-faults.ts';
-import { createHostLab } from './hosts/host-lab.ts';
+import { HostLab } from './hosts/host-lab.ts';
 import { busyboxImage } from './hosts/image.ts';
 import { commandLine, signalPid } from './hosts/processes.ts';
-import type { HostLab } from './hosts/types.ts';
 import { type Disturbance, type LiveBackend, LiveStage } from './live-stage.ts';
 import { apiSocket, isAgentCommand } from './peer-command.ts';
-import { LabCgroups } from './hosts/cgroups.ts';
 import type { RunBook } from './run-book.ts';
 import { type FaultAction, HOST_FAULTS, type ScenarioStage, type StageOptions, type Topology } from './types.ts';
 import { EngineWitness, watchFreezers } from './witness.ts';
 
-export interface HostStageOptions extends StageOptions {
-  /** Default `tohost`; several runs side by side need different ones. */
-  readonly prefix?: string;
-  /** Default 10.61.0.0/24. */
-  readonly subnet?: string;
-}
+const PREFIX = 'tohost';
+const SUBNET = '10.61.0.0/24';
 
 /** Peers on real hosts of their own (namespaces of this machine), each with its own Docker Engine if tasks are containers. Needs root. */
-export function hostStage(options: HostStageOptions): ScenarioStage {
+export function hostStage(options: StageOptions): ScenarioStage {
   return new LiveStage(new HostBackend(options), options.log);
 }
 
@@ -34,25 +28,24 @@ class HostBackend implements LiveBackend {
     ...(['engine-kill', 'engine-start', 'freeze', 'thaw', 'join', 'disk-repair'] as const),
     ...HOST_FAULTS,
   ]);
-  readonly #options: HostStageOptions;
+  readonly #options: StageOptions;
   readonly #witnesses = new Map<number, EngineWitness>();
   readonly #stopWatching: (() => void)[] = [];
   #lab: HostLab | undefined;
 
-  constructor(options: HostStageOptions) {
+  constructor(options: StageOptions) {
     this.#options = options;
   }
 
   async prepare(topology: Topology, witness: { readonly book: RunBook; readonly onChange: () => void }): Promise<void> {
-    const prefix = this.#options.prefix ?? 'tohost';
     const docker = topology.runtime === 'docker';
     mkdirSync(this.#options.dir, { recursive: true });
-    const lab = createHostLab(
+    const lab = new HostLab(
       {
         hosts: topology.peers + topology.joining,
-        dir: join(this.#options.dir, prefix),
-        prefix,
-        subnet: this.#options.subnet ?? '10.61.0.0/24',
+        dir: join(this.#options.dir, PREFIX),
+        prefix: PREFIX,
+        subnet: SUBNET,
         docker,
         network: topology.network,
       },
@@ -67,7 +60,7 @@ class HostBackend implements LiveBackend {
     for (const host of hosts) {
       const listener = new EngineWitness(witness.book, host, lab.socketPath(host), witness.onChange);
       this.#witnesses.set(host, listener);
-      this.#stopWatching.push(watchFreezers(witness.book, host, new LabCgroups(prefix).containerParent(host)));
+      this.#stopWatching.push(watchFreezers(witness.book, host, lab.containerCgroup(host)));
       await listener.listen();
     }
   }

@@ -2,78 +2,75 @@ import { existsSync, readdirSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { parseArgs } from 'node:util';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { formatResult } from './print.ts';
 import { runScenario } from './runner.ts';
 import { parseScenario, type ScenarioDocument } from './schema.ts';
-import { STAGES } from './stages.ts';
 import type { ScenarioStage, StageFactory } from './types.ts';
 import { readTextFile } from '../../adapters/host/text-file.ts';
 import { escapeText } from '../../model/terminal-text.ts';
 
-export interface ScenarioIo {
-  readonly stages?: ReadonlyMap<string, StageFactory>;
-  readonly out?: (text: string) => void;
-  readonly err?: (text: string) => void;
+/** The flags of `task-org scenario run`. */
+export interface ScenarioFlags {
+  readonly runtime?: string | undefined;
+  readonly seed?: string;
+  readonly dir?: string;
+  readonly times?: 'judged' | 'shown';
+  readonly keep?: boolean;
+  readonly format?: 'text' | 'json';
 }
 
-/** Runs `task-org scenario`. Never throws; returns 0 if all expectations held, 1 if one did not, 2 if it could not run. */
-export async function scenarioMain(argv: readonly string[], io: ScenarioIo = {}): Promise<number> {
-  const out = io.out ?? ((text) => process.stdout.write(`${escapeText(text)}\n`));
-  const err = io.err ?? ((text) => process.stderr.write(`${escapeText(text)}\n`));
+export interface ScenarioIo {
+  readonly out: (text: string) => void;
+  readonly err: (text: string) => void;
+}
+
+const TERMINAL: ScenarioIo = {
+  out: (text) => process.stdout.write(`${escapeText(text)}\n`),
+  err: (text) => process.stderr.write(`${escapeText(text)}\n`),
+};
+
+/** Never throws; returns 0 if all expectations held, 1 if one did not, 2 if it could not run. */
+export async function runScenarios(
+  names: readonly string[],
+  createStage: StageFactory,
+  flags: ScenarioFlags,
+  io: ScenarioIo = TERMINAL,
+): Promise<number> {
+  const { runtime, seed, dir = join(tmpdir(), 'task-org-scenario'), times = 'judged', keep = false } = flags;
   try {
-    const { values, positionals } = parseArgs({
-      args: [...argv],
-      allowPositionals: true,
-      options: {
-        stage: { type: 'string', default: 'processes' },
-        runtime: { type: 'string' },
-        seed: { type: 'string' },
-        dir: { type: 'string' },
-        times: { type: 'string', default: 'judged' },
-        keep: { type: 'boolean', default: false },
-        json: { type: 'boolean', default: false },
-      },
-    });
-    const [verb, ...names] = positionals;
-    if (verb === 'list') {
-      for (const one of listScenarios()) out(`${one.name.padEnd(20)} ${one.description.trim().split('\n')[0]}`);
-      return 0;
-    }
-    if (verb !== 'run' || names.length === 0) throw new TaskOrgError('invalid_input', 'expected run NAME... or list');
-    const stages = io.stages ?? STAGES;
-    const factory = stages.get(values.stage);
-    if (!factory)
-      throw new TaskOrgError('invalid_input', `no stage '${values.stage}': ${[...stages.keys()].join(', ')}`);
-    if (values.runtime !== undefined && values.runtime !== 'docker' && values.runtime !== 'process')
-      throw new TaskOrgError('invalid_input', `--runtime is docker or process, not '${values.runtime}'`);
-    if (values.times !== 'judged' && values.times !== 'shown')
-      throw new TaskOrgError('invalid_input', `--times is judged or shown, not '${values.times}'`);
+    if (runtime !== undefined && runtime !== 'docker' && runtime !== 'process')
+      throw new TaskOrgError('invalid_input', `--runtime is docker or process, not '${runtime}'`);
     let held = true;
     for (const scenario of names.map(loadScenario)) {
-      const runtime = values.runtime ?? scenario.topology.runtime;
-      const stage = factory({
-        dir: values.dir ?? join(tmpdir(), 'task-org-scenario'),
-        keep: values.keep,
-        log: (message) => err(`  ${message}`),
-      });
-      const seed = values.seed === undefined ? {} : { seed: values.seed };
-      const times = values.times;
+      const topology = { ...scenario.topology, runtime: runtime ?? scenario.topology.runtime };
+      const stage = createStage({ dir, keep, log: (message) => io.err(`  ${message}`) });
       const unhook = stopWhenInterrupted(stage);
-      const result = await runScenario({ ...scenario, topology: { ...scenario.topology, runtime } }, stage, {
-        ...seed,
-        times,
-      }).finally(unhook);
-      out(values.json ? JSON.stringify(result) : formatResult(result));
+      const options = { times, ...(seed === undefined ? {} : { seed }) };
+      const result = await runScenario({ ...scenario, topology }, stage, options).finally(unhook);
+      io.out(flags.format === 'json' ? JSON.stringify(result) : formatResult(result));
       held &&= result.verdict.held;
     }
     return held ? 0 : 1;
   } catch (cause) {
-    const error = toTaskOrgError(cause);
-    err(`scenario: ${error.message}${error.hint === undefined ? '' : `\n  next: ${error.hint}`}`);
-    return 2;
+    return fail(cause, io);
   }
+}
+
+/** Returns the exit code. */
+export function printScenarios(): number {
+  try {
+    for (const one of listScenarios()) TERMINAL.out(`${one.name.padEnd(20)} ${one.description.trim().split('\n')[0]}`);
+    return 0;
+  } catch (cause) {
+    return fail(cause, TERMINAL);
+  }
+}
+
+function fail(cause: unknown, io: ScenarioIo): number {
+  const error = toTaskOrgError(cause);
+  io.err(`scenario: ${error.message}${error.hint === undefined ? '' : `\n  next: ${error.hint}`}`);
+  return 2;
 }
 
 /** Ctrl-C must not leave hosts and peers behind. Returns what takes the hook away. */

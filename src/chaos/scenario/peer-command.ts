@@ -9,8 +9,10 @@ export interface PeerStart {
   /** Undefined: the first peer, or one that has joined before. */
   readonly token?: string;
   readonly witness?: boolean;
-  /** Several peers on one machine: this port of the loopback interface, and no engine, since none could lose its own. */
+  /** Several peers on one machine: this port of the loopback interface. */
   readonly localPort?: number;
+  /** With `localPort`. Default: no engine, since no peer could lose its own. */
+  readonly runtime?: 'process' | 'both';
   readonly labels?: Readonly<Record<string, string>>;
 }
 
@@ -34,7 +36,7 @@ export function peerCommand(start: PeerStart): string[] {
     ...(start.token === undefined ? [] : ['--join', start.token]),
     ...(start.localPort === undefined
       ? []
-      : ['--listen', `/ip4/127.0.0.1/tcp/${start.localPort}`, '--runtime', 'process', '--no-mdns']),
+      : ['--listen', `/ip4/127.0.0.1/tcp/${start.localPort}`, '--runtime', start.runtime ?? 'process', '--no-mdns']),
     ...(start.witness ? ['--witness'] : []),
     ...labels,
   ];
@@ -44,9 +46,4 @@ export const apiSocket = (dataDir: string): string => join(dataDir, 'api.sock');
 
 export function isAgentCommand(commandLine: readonly string[]): boolean {
   return commandLine.some((word) => /(^|\/)agent(-main)?\.(js|ts)$/.test(word));
-}
-
-/** True for any process of a peer: boot or its agent. */
-export function isPeerCommand(commandLine: readonly string[]): boolean {
-  return isAgentCommand(commandLine) || commandLine.some((word) => /(^|\/)task-org-peer\.(js|ts)$/.test(word));
 }

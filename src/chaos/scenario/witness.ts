@@ -1,11 +1,12 @@
 import { type FSWatcher, readdirSync, statSync, watch } from 'node:fs';
 import { basename, join, sep } from 'node:path';
+import { createInterface } from 'node:readline';
+import { EngineApi, EngineError } from '../../adapters/docker/engine-api.ts';
 import { cgroupMounts } from '../../adapters/process/cgroup-fs.ts';
 import { freezerOf, isFrozen } from '../../adapters/process/fence-target.ts';
 import { type ReplicaName, parseReplicaId } from '../../core/reconcile/replica-id.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { followFile } from './follow-file.ts';
-import { EngineApi, type EngineEvent, EngineRefusal } from './hosts/engine-api.ts';
 import { BUSYBOX_IMAGE } from './hosts/image.ts';
 import type { RunBook, RunIdentity } from './run-book.ts';
 import type { TaskDocument } from './types.ts';
@@ -128,6 +129,13 @@ export function watchFreezers(book: RunBook, node: number, parent: string): () =
   return () => clearInterval(timer);
 }
 
+/** What is used of a message of the engine's event stream. */
+interface EngineEvent {
+  readonly Action: string;
+  readonly Actor: { readonly ID: string; readonly Attributes: Readonly<Record<string, string>> };
+  readonly timeNano: number;
+}
+
 /** Listens to one host's engine from outside the host's network. */
 export class EngineWitness {
   readonly #book: RunBook;
@@ -146,21 +154,15 @@ export class EngineWitness {
   /** Resolves once the engine's events flow and what ran or ended meanwhile is in the book. */
   async listen(): Promise<void> {
     this.#abort.abort();
-    const abort = new AbortController();
-    this.#abort = abort;
+    this.#abort = new AbortController();
     const api = new EngineApi(this.#socketPath);
-    abort.signal.addEventListener('abort', () => api.close());
-    await new Promise<void>((resolve, reject) => {
-      api
-        .containerEvents((event) => this.#note(event), abort.signal, resolve)
-        .then(
-          () => api.close(),
-          (error: unknown) => {
-            api.close();
-            reject(error); // after `resolve` this says only that the engine went away
-          },
-        );
-    });
+    const query = { filters: JSON.stringify({ type: ['container'], event: ['start', 'die'] }) };
+    const events = await api.stream({ method: 'GET', path: '/events', query, signal: this.#abort.signal });
+    // An error says only that the engine went away, or that `stop` was called.
+    events.on('error', () => {});
+    createInterface({ input: events })
+      .on('error', () => {})
+      .on('line', (line) => this.#note(JSON.parse(line) as EngineEvent));
     await this.#compare(api);
   }
 
@@ -184,7 +186,10 @@ export class EngineWitness {
       if (state && !state.Running) this.#book.ended(this.#node, replica, Date.parse(state.FinishedAt));
       else if (!state) this.#book.ended(this.#node, replica, Date.now());
     }
-    const list = (await api.call('GET', '/containers/json')) as { Id: string; Labels: Record<string, string> }[];
+    const list = await api.call<{ Id: string; Labels: Record<string, string> }[]>({
+      method: 'GET',
+      path: '/containers/json',
+    });
     for (const container of list) {
       const id = this.#identity(container.Id, container.Labels);
       const state = id ? await containerState(api, id.replica) : undefined;
@@ -215,9 +220,9 @@ interface ContainerState {
 /** Undefined when the engine has no such container any more. */
 async function containerState(api: EngineApi, id: string): Promise<ContainerState | undefined> {
   try {
-    return ((await api.call('GET', `/containers/${id}/json`)) as { State: ContainerState }).State;
+    return (await api.call<{ State: ContainerState }>({ method: 'GET', path: `/containers/${id}/json` })).State;
   } catch (error) {
-    if (error instanceof EngineRefusal && error.status === 404) return undefined;
+    if (error instanceof EngineError && error.status === 404) return undefined;
     throw error;
   }
 }

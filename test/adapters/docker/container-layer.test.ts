@@ -12,7 +12,7 @@ import { clusterId, nodeId } from '../../../src/model/ids.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { LocalData } from '../../../src/ports/local-data.ts';
 import type { Runtime } from '../../../src/ports/runtime.ts';
-import { EngineApi } from '../../../src/chaos/scenario/hosts/engine-api.ts';
+import { EngineApi } from '../../fixtures/plain-engine-api.ts';
 import { BASE_SPEC, replicaFrom, run, text } from '../../contract/runtime-contract.ts';
 import { privateEngine, type TestEngine, testEngine } from '../../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../../fixtures/images.ts';

@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { findTool } from '../../../src/chaos/scenario/hosts/requirements.ts';
-import type { HostLab } from '../../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../../fixtures/host-lab.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 
 // How an image gets to other machines without task-org.

@@ -1,5 +1,5 @@
 import { BUSYBOX_IMAGE } from '../../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../../fixtures/host-lab.ts';
 
 // The service network's counterparts, set up by hand on two hosts without a peer.
 

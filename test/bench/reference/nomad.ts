@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import type { HostLab } from '../../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../../fixtures/host-lab.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 
 const TIMEOUT_MS = 300_000;

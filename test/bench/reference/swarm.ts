@@ -1,6 +1,6 @@
-import { EngineApi } from '../../../src/chaos/scenario/hosts/engine-api.ts';
+import { EngineApi } from '../../fixtures/plain-engine-api.ts';
 import { BUSYBOX_IMAGE } from '../../../src/chaos/scenario/hosts/image.ts';
-import type { HostLab } from '../../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../../fixtures/host-lab.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { type StartWatch, watchStarts } from '../start-watch.ts';
 

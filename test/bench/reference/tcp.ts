@@ -1,4 +1,4 @@
-import type { HostLab } from '../../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../../fixtures/host-lab.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 
 const PORT = 6100;

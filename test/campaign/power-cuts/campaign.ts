@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
 import { busyboxImage } from '../../../src/chaos/scenario/hosts/image.ts';
-import type { DiskOptions } from '../../../src/chaos/scenario/hosts/types.ts';
+import type { DiskOptions } from '../../fixtures/lab-disks.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { createRng } from '../../../src/model/random.ts';
 import { POSTGRES, SQLITE, sqliteImage } from './databases.ts';

@@ -1,11 +1,9 @@
 import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Fleet } from '../../../src/chaos/scenario/fleet.ts';
-import { fleetOnHosts } from '../../../src/chaos/scenario/host-peer.ts';
-import { EngineApi } from '../../../src/chaos/scenario/hosts/engine-api.ts';
-import { createHostLab } from '../../../src/chaos/scenario/hosts/host-lab.ts';
-import type { HostLab, HostLabOptions } from '../../../src/chaos/scenario/hosts/types.ts';
-import type { PeerClient } from '../../../src/chaos/scenario/peer-client.ts';
+import { type Fleet, fleetOnHosts } from '../../fixtures/fleet.ts';
+import { EngineApi } from '../../fixtures/plain-engine-api.ts';
+import { createHostLab, type HostLab, type HostLabOptions } from '../../fixtures/host-lab.ts';
+import type { PeerClient } from '../../fixtures/peer-client.ts';
 import type { BackupView } from '../../../src/services/api/schemas-data.ts';
 import { loadPostgresImage } from '../../fixtures/postgres-image.ts';
 import type { Backup, Cut } from './oracle.ts';

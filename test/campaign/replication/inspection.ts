@@ -2,7 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { peerDataDir } from '../../../src/chaos/scenario/host-peer.ts';
 import { type LoopDevice, loopDevices } from '../../../src/chaos/scenario/hosts/disks.ts';
-import type { HostLab } from '../../../src/chaos/scenario/hosts/types.ts';
+import type { HostLab } from '../../fixtures/host-lab.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { HOSTS, hostOf } from '../power-cuts/site.ts';
 import type { Cluster } from './cluster.ts';

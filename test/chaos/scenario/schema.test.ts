@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import { listScenarios, scenarioMain } from '../../../src/chaos/scenario/main.ts';
+import { listScenarios, runScenarios } from '../../../src/chaos/scenario/main.ts';
+import { processStage } from '../../../src/chaos/scenario/process-stage.ts';
 import { parseScenario } from '../../../src/chaos/scenario/schema.ts';
 
 const good = `name: good
@@ -59,11 +60,11 @@ describe('scenario files', () => {
   test('the command says what to do next', async () => {
     const said: string[] = [];
     const io = { out: (text: string) => void said.push(text), err: (text: string) => void said.push(text) };
-    expect(await scenarioMain(['run', 'no-such'], io)).toBe(2);
+    expect(await runScenarios(['no-such'], processStage, {}, io)).toBe(2);
     expect(said.join()).toMatch(/no scenario no-such[\s\S]*kill-one/);
-    expect(await scenarioMain(['run', 'kill-one', '--stage', 'moon'], io)).toBe(2);
-    expect(said.at(-1)).toMatch(/no stage 'moon': processes, hosts/);
-    expect(await scenarioMain(['run', 'cut-and-heal', '--runtime', 'process'], io)).toBe(2);
+    expect(await runScenarios(['kill-one'], processStage, { runtime: 'moon' }, io)).toBe(2);
+    expect(said.at(-1)).toMatch(/--runtime is docker or process, not 'moon'/);
+    expect(await runScenarios(['cut-and-heal'], processStage, { runtime: 'process' }, io)).toBe(2);
     expect(said.at(-1)).toMatch(/needs cut, heal, partition/);
   });
 });

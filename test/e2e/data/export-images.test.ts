@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import { EngineApi } from '../../../src/chaos/scenario/hosts/engine-api.ts';
+import { EngineApi } from '../../fixtures/plain-engine-api.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
 import { testEngine } from '../../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../../fixtures/images.ts';

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { connect } from 'node:net';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { PeerClientError } from '../../../src/chaos/scenario/peer-client.ts';
+import { PeerClientError } from '../../fixtures/peer-client.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 

@@ -5,6 +5,7 @@ import { subdirectories } from '../../../adapters/host/sysfs.ts';
 import { cgroupPids } from '../../../adapters/process/cgroup-fs.ts';
 import { HostLabError } from './types.ts';
 
+const MOUNT = '/sys/fs/cgroup';
 /** v1 hierarchies worth a subtree. `systemd`'s own is left alone; `unified` is the v2 tree of a hybrid machine. */
 const V1_NAMES = ['cpu', 'cpuacct', 'memory', 'freezer', 'pids', 'blkio', 'devices', 'cpuset', 'unified'];
 const V2_CONTROLLERS = ['cpu', 'cpuset', 'io', 'memory', 'pids'];
@@ -30,22 +31,20 @@ export class LabCgroups {
   /** Also hierarchies where we made nothing: runc makes the containers' groups in every one, `systemd`'s too. */
   readonly #removalRoots: readonly string[];
   readonly #v2: boolean;
-  readonly #mount: string;
 
-  constructor(prefix: string, mount = '/sys/fs/cgroup') {
+  constructor(prefix: string) {
     this.#prefix = prefix;
-    this.#mount = mount;
-    this.#v2 = existsSync(join(mount, 'cgroup.controllers'));
-    const candidates = this.#v2 ? [mount] : V1_NAMES.map((name) => join(mount, name));
+    this.#v2 = existsSync(join(MOUNT, 'cgroup.controllers'));
+    const candidates = this.#v2 ? [MOUNT] : V1_NAMES.map((name) => join(MOUNT, name));
     this.#roots = [
       ...new Set(candidates.filter((root) => existsSync(join(root, 'cgroup.procs'))).map((root) => realpathSync(root))),
     ];
-    const every = this.#v2 ? [mount] : subdirectories(mount).map((name) => join(mount, name));
+    const every = this.#v2 ? [MOUNT] : subdirectories(MOUNT).map((name) => join(MOUNT, name));
     this.#removalRoots = [...new Set(every.map((root) => realpathSync(root)))];
     if (this.#roots.length === 0)
       throw new HostLabError(
         'failed',
-        `no cgroups at ${mount}: mount them (on Debian: apt-get install cgroupfs-mount, or boot with systemd)`,
+        `no cgroups at ${MOUNT}: mount them (on Debian: apt-get install cgroupfs-mount, or boot with systemd)`,
       );
   }
 
@@ -70,7 +69,7 @@ export class LabCgroups {
   /** All hosts together would weigh as much as one process of this machine: they get the weight of so many machines. */
   weigh(hosts: number): void {
     const { file, one, most } = this.#v2 ? SHARES.v2 : SHARES.v1;
-    const path = join(this.#v2 ? this.#mount : join(this.#mount, 'cpu'), this.#prefix, file);
+    const path = join(this.#v2 ? MOUNT : join(MOUNT, 'cpu'), this.#prefix, file);
     if (existsSync(path)) writeFileSync(path, String(Math.min(most, WEIGHT_OF_HOST * hosts * one)));
   }
 
@@ -108,8 +107,8 @@ export class LabCgroups {
 
   #freezer(host: number) {
     const dir = `${this.#prefix}/${host}`;
-    const v1 = join(this.#mount, 'freezer', dir, 'freezer.state');
-    const v2 = join(this.#v2 ? this.#mount : join(this.#mount, 'unified'), dir);
+    const v1 = join(MOUNT, 'freezer', dir, 'freezer.state');
+    const v2 = join(this.#v2 ? MOUNT : join(MOUNT, 'unified'), dir);
     const old = existsSync(v1);
     if (!old && !existsSync(join(v2, 'cgroup.freeze'))) {
       throw new HostLabError('failed', `cannot freeze host ${host}: no cgroup freezer on this machine`);
@@ -150,7 +149,7 @@ export class LabCgroups {
       for (const name of subdirectories(dir)) thaw(join(dir, name));
     };
     try {
-      thaw(join(this.#mount, 'freezer', this.#prefix, String(host)));
+      thaw(join(MOUNT, 'freezer', this.#prefix, String(host)));
     } catch {
       // a cgroup was removed meanwhile
     }
@@ -161,22 +160,13 @@ export class LabCgroups {
     const quota = cpus === null ? null : Math.round(cpus * CPU_PERIOD_US);
     const bytes = memoryMiB === null ? null : Math.round(memoryMiB * 1024 * 1024);
     if (this.#v2) {
-      writeFileSync(join(this.#mount, dir, 'cpu.max'), `${quota ?? 'max'} ${CPU_PERIOD_US}`);
-      writeFileSync(join(this.#mount, dir, 'memory.max'), String(bytes ?? 'max'));
+      writeFileSync(join(MOUNT, dir, 'cpu.max'), `${quota ?? 'max'} ${CPU_PERIOD_US}`);
+      writeFileSync(join(MOUNT, dir, 'memory.max'), String(bytes ?? 'max'));
       return;
     }
-    writeFileSync(join(this.#mount, 'cpu', dir, 'cpu.cfs_period_us'), String(CPU_PERIOD_US));
-    writeFileSync(join(this.#mount, 'cpu', dir, 'cpu.cfs_quota_us'), String(quota ?? -1));
-    writeFileSync(join(this.#mount, 'memory', dir, 'memory.limit_in_bytes'), String(bytes ?? -1));
-  }
-
-  cpuSeconds(host: number, group: 'sys' | 'ct'): number {
-    const dir = join(this.#prefix, String(host), group);
-    if (this.#v2)
-      return (
-        Number(/^usage_usec (\d+)/m.exec(readFileSync(join(this.#mount, dir, 'cpu.stat'), 'utf8'))?.[1] ?? 0) / 1e6
-      );
-    return Number(readFileSync(join(this.#mount, 'cpuacct', dir, 'cpuacct.usage'), 'utf8')) / 1e9;
+    writeFileSync(join(MOUNT, 'cpu', dir, 'cpu.cfs_period_us'), String(CPU_PERIOD_US));
+    writeFileSync(join(MOUNT, 'cpu', dir, 'cpu.cfs_quota_us'), String(quota ?? -1));
+    writeFileSync(join(MOUNT, 'memory', dir, 'memory.limit_in_bytes'), String(bytes ?? -1));
   }
 
   async remove(host: number): Promise<void> {

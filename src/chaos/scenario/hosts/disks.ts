@@ -7,7 +7,6 @@ import {
   readFileSync,
   rmdirSync,
   rmSync,
-  statSync,
   symlinkSync,
   truncateSync,
   writeFileSync,
@@ -18,7 +17,7 @@ import { readText } from '../../../adapters/host/sysfs.ts';
 import { pollUntil } from '../../../driver/retry.ts';
 import { mustRun } from './command.ts';
 import { LAB_PATH } from './requirements.ts';
-import { type DiskOptions, type FileSystem, HostLabError } from './types.ts';
+import { HostLabError } from './types.ts';
 
 /** Images are sparse files. */
 const DISK_BYTES = 32 * 1024 ** 3;
@@ -26,14 +25,21 @@ const RELEASE_TIMEOUT_MS = 20_000;
 /** The shutdown request of ext4, XFS and btrfs, and its flag for writing neither data nor journal. */
 const FS_IOC_SHUTDOWN = 0x8004_587d;
 const NO_LOG_FLUSH = 2;
-/** btrfs takes the lowest free anonymous device number; at most this many are occupied to make it take another. */
-const MAX_PLACEHOLDERS = 8;
 
-const FORMATS: Readonly<Record<FileSystem, { readonly mkfs: readonly string[]; readonly options: string }>> = {
-  ext4: { mkfs: ['mkfs.ext4', '-qF', '-E', 'lazy_itable_init=1,lazy_journal_init=1'], options: 'noinit_itable' },
-  xfs: { mkfs: ['mkfs.xfs', '-qf'], options: 'defaults' },
-  btrfs: { mkfs: ['mkfs.btrfs', '-qf'], options: 'defaults' },
+export interface DiskFormat {
+  readonly fileSystem: string;
+  readonly mkfs: readonly string[];
+  /** For `mount -o`. */
+  readonly options: string;
+}
+export const EXT4: DiskFormat = {
+  fileSystem: 'ext4',
+  mkfs: ['mkfs.ext4', '-qF', '-E', 'lazy_itable_init=1,lazy_journal_init=1'],
+  options: 'noinit_itable',
 };
+/** Whether Docker's directory and the peer's are on one file system or on two. */
+export type DiskLayout = 'one' | 'two';
+
 const FILLER = 'filler';
 /** Extends the file $0 in ever smaller steps, until not one block fits. */
 const FILL_SCRIPT = `command -v fallocate; touch "$0"; step=${DISK_BYTES}
@@ -41,14 +47,14 @@ while [ $step -ge 4096 ]; do fallocate -o $(stat -c %s "$0") -l $step "$0" || st
 const PEER_DIRS = ['home', 'cow'];
 const ENGINE_DIRS = ['docker', 'containerd'];
 
-interface Disk {
+export interface Disk {
   readonly image: string;
   readonly mountPoint: string;
   /** The host's directories on this disk. Each has a symbolic link beside the mount point. */
   readonly dirs: readonly string[];
 }
 
-const run = (...argv: string[]): Promise<string> => mustRun(argv, { env: { ...process.env, PATH: LAB_PATH } });
+export const run = (...argv: string[]): Promise<string> => mustRun(argv, { env: { ...process.env, PATH: LAB_PATH } });
 
 /**
  * The hosts' disks: file systems in image files on loop devices. They are mounted in this process's mount namespace,
@@ -56,14 +62,13 @@ const run = (...argv: string[]): Promise<string> => mustRun(argv, { env: { ...pr
  */
 export class LabDisks {
   readonly #prefix: string;
-  readonly #options: Required<DiskOptions>;
+  readonly #layout: DiskLayout;
+  protected readonly format: DiskFormat = EXT4;
   readonly #hostDir: (host: number) => string;
-  /** By mount point: its device number at the last power cut. XFS refuses `stat` afterwards. */
-  readonly #lastDevice = new Map<string, number>();
 
-  constructor(prefix: string, options: Required<DiskOptions>, hostDir: (host: number) => string) {
+  constructor(prefix: string, layout: DiskLayout, hostDir: (host: number) => string) {
     this.#prefix = prefix;
-    this.#options = options;
+    this.#layout = layout;
     this.#hostDir = hostDir;
   }
 
@@ -71,12 +76,12 @@ export class LabDisks {
   async create(host: number): Promise<void> {
     const dir = this.#hostDir(host);
     mkdirSync(dir, { recursive: true });
-    for (const disk of this.#disks(host)) {
+    for (const disk of this.disks(host)) {
       if (existsSync(disk.image)) continue;
       writeFileSync(disk.image, '');
       truncateSync(disk.image, DISK_BYTES);
-      await run(...FORMATS[this.#options.fileSystem].mkfs, disk.image);
-      await this.#mount(disk, await attach(disk.image));
+      await run(...this.format.mkfs, disk.image);
+      await this.mount(disk, await attach(disk.image));
       for (const name of disk.dirs) {
         mkdirSync(join(disk.mountPoint, name));
         symlinkSync(join(disk.mountPoint, name), join(dir, name));
@@ -86,25 +91,24 @@ export class LabDisks {
   }
 
   async flush(host: number): Promise<void> {
-    await run('sync', '--file-system', ...this.#disks(host).map((disk) => disk.mountPoint));
+    await run('sync', '--file-system', ...this.disks(host).map((disk) => disk.mountPoint));
   }
 
   /** The space is allocated and not written, so the images stay sparse. */
   async fill(host: number): Promise<void> {
     await this.flush(host);
-    for (const { mountPoint } of this.#disks(host)) await run('sh', '-ec', FILL_SCRIPT, join(mountPoint, FILLER));
+    for (const { mountPoint } of this.disks(host)) await run('sh', '-ec', FILL_SCRIPT, join(mountPoint, FILLER));
   }
 
   async free(host: number): Promise<void> {
-    for (const { mountPoint } of this.#disks(host)) rmSync(join(mountPoint, FILLER), { force: true });
+    for (const { mountPoint } of this.disks(host)) rmSync(join(mountPoint, FILLER), { force: true });
     // Freed blocks become available when the journal is committed.
     await this.flush(host);
   }
 
   /** A plain read-only remount is refused while files are open for writing. */
   async makeReadOnly(host: number): Promise<void> {
-    if (this.#options.fileSystem !== 'ext4') throw new HostLabError('bad_option', 'a read-only disk needs ext4');
-    for (const { mountPoint } of this.#disks(host)) {
+    for (const { mountPoint } of this.disks(host)) {
       const device = mounts().find(({ target }) => target === mountPoint)?.source;
       if (!device?.startsWith('/dev/loop')) throw new HostLabError('failed', `${mountPoint} is not mounted`);
       await run('mount', '-o', 'remount,errors=remount-ro', mountPoint);
@@ -116,61 +120,42 @@ export class LabDisks {
   powerOff(host: number): void {
     const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
     const ioctl = koffi.load(null).func('int ioctl(int, unsigned long, void *)');
-    for (const { mountPoint } of this.#disks(host)) {
-      this.#lastDevice.set(mountPoint, statSync(mountPoint).dev);
+    for (const { mountPoint } of this.disks(host)) {
       const fd = openSync(mountPoint, 'r');
       const errno = ioctl(fd, FS_IOC_SHUTDOWN, Uint32Array.of(NO_LOG_FLUSH)) < 0 ? koffi.errno() : 0;
       closeSync(fd);
       if (errno !== 0)
         throw new HostLabError(
           'failed',
-          `this kernel cannot shut down ${this.#options.fileSystem} at ${mountPoint} (errno ${errno}): choose another file system`,
+          `this kernel cannot shut down ${this.format.fileSystem} at ${mountPoint} (errno ${errno}): choose another file system`,
         );
     }
   }
 
   /** After `powerOff`, once the host's processes are gone: replays the journals, under other device numbers. */
   async recover(host: number): Promise<void> {
-    await Promise.all(this.#disks(host).map((disk) => this.#recover(disk)));
+    await Promise.all(this.disks(host).map((disk) => this.remount(disk)));
   }
 
-  async #recover(disk: Disk): Promise<void> {
-    const before = this.#lastDevice.get(disk.mountPoint);
+  protected async remount(disk: Disk): Promise<void> {
     const old = loopDevices().filter((loop) => loop.name === basename(disk.image));
     // Attached while the old device still exists, so that it gets another number.
     const device = await attach(disk.image);
     for (const loop of old) await release(loop);
-    const placeholders: string[] = [];
-    try {
-      await this.#mount(disk, device);
-      while (statSync(disk.mountPoint).dev === before) {
-        if (placeholders.length === MAX_PLACEHOLDERS)
-          throw new HostLabError('failed', `${disk.mountPoint} keeps its device number ${before}`);
-        for (const loop of loopDevices()) if (loop.name === basename(disk.image)) await release(loop);
-        const placeholder = `${disk.image}.${placeholders.length}`;
-        mkdirSync(placeholder);
-        await run('mount', '-t', 'tmpfs', basename(disk.image), placeholder);
-        placeholders.push(placeholder);
-        await this.#mount(disk, await attach(disk.image));
-      }
-    } finally {
-      for (const placeholder of placeholders) await unmount(placeholder);
-    }
+    await this.mount(disk, device);
   }
 
-  async #mount(disk: Disk, device: string): Promise<void> {
-    const { fileSystem } = this.#options;
+  protected async mount(disk: Disk, device: string): Promise<void> {
+    const { fileSystem, options } = this.format;
     mkdirSync(disk.mountPoint, { recursive: true });
-    await run('mount', '-t', fileSystem, '-o', FORMATS[fileSystem].options, device, disk.mountPoint);
+    await run('mount', '-t', fileSystem, '-o', options, device, disk.mountPoint);
     // A device in use is only marked: the kernel detaches it when the file system is unmounted.
     await run('losetup', '--detach', device);
   }
 
-  #disks(host: number): Disk[] {
+  protected disks(host: number): Disk[] {
     const groups =
-      this.#options.layout === 'one'
-        ? { disk: [...PEER_DIRS, ...ENGINE_DIRS] }
-        : { disk: PEER_DIRS, disk2: ENGINE_DIRS };
+      this.#layout === 'one' ? { disk: [...PEER_DIRS, ...ENGINE_DIRS] } : { disk: PEER_DIRS, disk2: ENGINE_DIRS };
     return Object.entries(groups).map(([name, dirs]) => ({
       image: join(this.#hostDir(host), `taskorg-${this.#prefix}-${host}-${name}.img`),
       mountPoint: join(this.#hostDir(host), name),
@@ -197,7 +182,7 @@ export interface LoopDevice {
   readonly sequence: string;
 }
 
-async function attach(image: string): Promise<string> {
+export async function attach(image: string): Promise<string> {
   return (await run('losetup', '--find', '--show', image)).trim();
 }
 
@@ -208,7 +193,7 @@ async function detach(loop: LoopDevice): Promise<void> {
 }
 
 /** Resolves when the old file system is gone from the kernel: two at once on one image would damage it. */
-async function release(loop: LoopDevice): Promise<void> {
+export async function release(loop: LoopDevice): Promise<void> {
   await detach(loop);
   const isFree = () =>
     !loopDevices().some(({ device, sequence }) => device === loop.device && sequence === loop.sequence);
@@ -220,7 +205,7 @@ async function release(loop: LoopDevice): Promise<void> {
 }
 
 /** Mount namespaces created since the mount have a copy of it. Removing the directory unmounts those too. */
-async function unmount(mountPoint: string): Promise<void> {
+export async function unmount(mountPoint: string): Promise<void> {
   await run('umount', '--lazy', mountPoint);
   rmdirSync(mountPoint);
 }

@@ -1,48 +1,39 @@
 import { readFileSync, rmSync, watch, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { EngineApi } from './engine-api.ts';
+import { EngineApi } from '../../../adapters/docker/engine-api.ts';
+import type { HostLab } from './host-lab.ts';
 import { commandName, signalPid, untilGone } from './processes.ts';
-import type { HostLab, HostLabOptions } from './types.ts';
 import { HostLabError } from './types.ts';
 
 const START_TIMEOUT_MS = 60_000;
+const PING_TIMEOUT_MS = 2_000;
 
-export interface LabEngineOptions {
-  /** First two octets of the container bridges. */
-  readonly containerNet: string;
+export interface EngineSettings {
   readonly args: readonly string[];
-  readonly imageStore: NonNullable<HostLabOptions['imageStore']>;
-  readonly cgroupParent: (host: number) => string;
+  /** The contents of dockerd's configuration file. */
+  readonly config: object;
 }
 
 const CONFIG = 'dockerd.json';
-const IN_CONTAINERD = { 'storage-driver': 'overlayfs', features: { 'containerd-snapshotter': true } };
 
 /** A host's Docker Engine: started as a plain daemon, on the default socket path. */
 export class LabEngine {
   readonly #lab: HostLab;
-  readonly #options: LabEngineOptions;
 
-  constructor(lab: HostLab, options: LabEngineOptions) {
+  constructor(lab: HostLab) {
     this.#lab = lab;
-    this.#options = options;
   }
 
   /** Resolves when the engine answers a ping. Returns epoch ms of that. */
-  async start(host: number): Promise<number> {
+  async start(host: number, { args, config }: EngineSettings): Promise<number> {
     const { run, log, home } = this.#lab.paths(host);
-    const { imageStore } = this.#options;
-    const store = typeof imageStore === 'function' ? imageStore(host) : imageStore;
-    const config = store === 'containerd' ? IN_CONTAINERD : { 'storage-driver': 'overlay2' };
     writeFileSync(join(home, CONFIG), JSON.stringify(config));
     for (const left of ['docker.pid', 'docker.sock', 'docker/containerd/containerd.pid'])
       rmSync(join(run, left), { force: true });
     const daemon = await this.#lab.spawn(host, 'dockerd', [
       'dockerd',
-      ...this.#options.args,
-      ...['--bip', `${this.#options.containerNet}.${host}.1/24`],
-      ...['--cgroup-parent', this.#options.cgroupParent(host)],
+      ...args,
       ...['--exec-opt', 'native.cgroupdriver=cgroupfs'], // there is no systemd in a host
       ...['--config-file', join(this.#lab.homeInside, CONFIG)],
     ]);
@@ -51,20 +42,17 @@ export class LabEngine {
       ended = true;
     });
     const api = new EngineApi(this.#lab.socketPath(host));
-    try {
-      const deadline = Date.now() + START_TIMEOUT_MS;
-      while (!(await api.ping())) {
-        if (ended || Date.now() > deadline) {
-          const words = readFileSync(join(log, 'dockerd'), 'utf8').trim().split('\n').slice(-3).join('\n');
-          throw new HostLabError(
-            'failed',
-            `${this.#lab.hostname(host)}: dockerd ${ended ? 'ended' : `did not answer within ${START_TIMEOUT_MS} ms`}: ${words}`,
-          );
-        }
-        await untilSocketMoves(run);
+    const ping = { method: 'GET', path: '/_ping', timeoutMs: PING_TIMEOUT_MS } as const;
+    const deadline = Date.now() + START_TIMEOUT_MS;
+    while (!(await api.call(ping).catch(() => false))) {
+      if (ended || Date.now() > deadline) {
+        const words = readFileSync(join(log, 'dockerd'), 'utf8').trim().split('\n').slice(-3).join('\n');
+        throw new HostLabError(
+          'failed',
+          `${this.#lab.hostname(host)}: dockerd ${ended ? 'ended' : `did not answer within ${START_TIMEOUT_MS} ms`}: ${words}`,
+        );
       }
-    } finally {
-      api.close();
+      await untilSocketMoves(run);
     }
     return Date.now();
   }

@@ -4,7 +4,8 @@ import { join } from 'node:path';
 import { assertNever } from '../../../model/ids.ts';
 import { HOST_SETTING, type HostFaultAction } from '../types.ts';
 import { requireTool } from './requirements.ts';
-import { type HostLab, HostLabError } from './types.ts';
+import type { HostLab } from './host-lab.ts';
+import { HostLabError } from './types.ts';
 
 // Faults of a host that stays up. What is needed to undo one is kept in the host's /run, which a power cut clears.
 

@@ -1,7 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { readText } from '../../../adapters/host/sysfs.ts';
 import { pollUntil } from '../../../driver/retry.ts';
-import type { InterfaceCounters } from './types.ts';
 import { HostLabError } from './types.ts';
 
 /** Every process of this machine, by pid. */
@@ -42,19 +41,4 @@ export function signalPid(pid: number, signal: NodeJS.Signals): boolean {
 export async function untilGone(pid: number, timeoutMs = 20_000): Promise<void> {
   if (!(await pollUntil(() => !existsSync(`/proc/${pid}`), { everyMs: 2, timeoutMs })))
     throw new HostLabError('failed', `process ${pid} (${commandName(pid)}) does not die within ${timeoutMs} ms`);
-}
-
-/** Proportional and resident set of a process, bytes; zeros when it is gone. */
-export function memoryOf(pid: number): { readonly pssBytes: number; readonly rssBytes: number } {
-  const text = readText(`/proc/${pid}/smaps_rollup`) ?? '';
-  const kib = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(text)?.[1] ?? 0);
-  return { pssBytes: kib('Pss') * 1024, rssBytes: kib('Rss') * 1024 };
-}
-
-export function trafficOf(pid: number): InterfaceCounters {
-  const line = readFileSync(`/proc/${pid}/net/dev`, 'utf8')
-    .split('\n')
-    .find((one) => one.trim().startsWith('eth0:'));
-  const numbers = (line ?? '').split(':')[1]?.trim().split(/\s+/).map(Number) ?? [];
-  return { txBytes: numbers[8] ?? 0, txPackets: numbers[9] ?? 0 };
 }

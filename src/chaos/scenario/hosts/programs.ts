@@ -6,7 +6,8 @@ import { firstData, tail } from './host-boot.ts';
 import { ENTER_SCRIPT, HOME_INSIDE } from './init-script.ts';
 import { onlyChild, signalPid } from './processes.ts';
 import { LAB_PATH } from './requirements.ts';
-import type { ExecOptions, ExecResult, HostLab, HostProcess, SpawnOptions } from './types.ts';
+import type { HostLab } from './host-lab.ts';
+import type { ExecOptions, ExecResult, HostProcess, SpawnOptions } from './types.ts';
 import { HostLabError } from './types.ts';
 
 /** Runs programs inside hosts: to their end, or in the background. */
@@ -22,7 +23,7 @@ export class LabPrograms {
 
   async exec(host: number, command: readonly string[], options: ExecOptions = {}): Promise<ExecResult> {
     const { cwd, env, ...rest } = options;
-    return await runCommand(this.enter(host, command, cwd), { ...rest, env: { ...this.environment(host), ...env } });
+    return await runCommand(this.#enter(host, command, cwd), { ...rest, env: { ...this.#environment(host), ...env } });
   }
 
   async run(host: number, command: readonly string[], options: ExecOptions = {}): Promise<string> {
@@ -41,9 +42,9 @@ export class LabPrograms {
     options: SpawnOptions = {},
   ): Promise<HostProcess> {
     const logFile = join(this.#lab.paths(host).log, name);
-    const [program = 'sh', ...args] = this.enter(host, command, options.cwd);
+    const [program = 'sh', ...args] = this.#enter(host, command, options.cwd);
     const log = openSync(logFile, 'a');
-    const env = { ...this.environment(host), ...options.env, TASKORG_SPAWNED: '1' };
+    const env = { ...this.#environment(host), ...options.env, TASKORG_SPAWNED: '1' };
     const child = spawn(program, args, { detached: true, stdio: ['ignore', log, log, 'pipe'], env });
     closeSync(log);
     const exited = new Promise<{ code: number | null; signal: NodeJS.Signals | null }>((resolve, reject) => {
@@ -65,12 +66,12 @@ export class LabPrograms {
   }
 
   /** The command by which this machine runs `command` inside the host. */
-  enter(host: number, command: readonly string[], cwd: string | undefined): string[] {
+  #enter(host: number, command: readonly string[], cwd: string | undefined): string[] {
     const pid = this.#lab.initPid(host);
     return ['sh', '-c', ENTER_SCRIPT, String(pid), ...this.#procsFiles(host), '--', cwd ?? process.cwd(), ...command];
   }
 
-  environment(host: number): NodeJS.ProcessEnv {
+  #environment(host: number): NodeJS.ProcessEnv {
     const { DOCKER_HOST: _outside, ...env } = process.env;
     return {
       // Lab hosts have no route to a public registry.

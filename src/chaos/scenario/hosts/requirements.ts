@@ -1,6 +1,6 @@
 import { accessSync, constants, existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import type { FileSystem, HostLabOptions } from './types.ts';
+import type { HostLabOptions } from './types.ts';
 import { HostLabError } from './types.ts';
 
 /** Programs the lab runs, with the Debian package that has them. */
@@ -10,12 +10,8 @@ const TOOLS = [
   { tool: 'unshare', package: 'util-linux' },
   { tool: 'mount', package: 'mount' },
   { tool: 'losetup', package: 'mount' },
+  { tool: 'mkfs.ext4', package: 'e2fsprogs' },
 ] as const;
-const MKFS_PACKAGES: Readonly<Record<FileSystem, string>> = {
-  ext4: 'e2fsprogs',
-  xfs: 'xfsprogs',
-  btrfs: 'btrfs-progs',
-};
 const ENGINE_TOOLS = [
   { tool: 'dockerd', package: 'docker.io' },
   { tool: 'containerd', package: 'containerd' },
@@ -57,7 +53,7 @@ export function requireTool(tool: string, debianPackage: string): string {
 }
 
 /** Why this machine cannot run a host lab; undefined when it can. */
-export function whyNoHostLab(docker: boolean, fileSystem: FileSystem = 'ext4'): HostLabError | undefined {
+export function whyNoHostLab(docker: boolean): HostLabError | undefined {
   if (process.platform !== 'linux') {
     return new HostLabError('not_linux', `hosts are made of Linux namespaces; this machine runs ${process.platform}`);
   }
@@ -69,8 +65,7 @@ export function whyNoHostLab(docker: boolean, fileSystem: FileSystem = 'ext4'): 
   }
   if (!existsSync('/dev/loop-control'))
     return new HostLabError('missing_tool', "the hosts' disks need loop devices: modprobe loop");
-  const mkfs = { tool: `mkfs.${fileSystem}`, package: MKFS_PACKAGES[fileSystem] };
-  const missing = [...TOOLS, mkfs, ...(docker ? ENGINE_TOOLS : [])].filter(({ tool }) => findTool(tool) === undefined);
+  const missing = [...TOOLS, ...(docker ? ENGINE_TOOLS : [])].filter(({ tool }) => findTool(tool) === undefined);
   if (missing.length === 0) return undefined;
   const names = missing.map(({ tool }) => tool).join(', ');
   const packages = [...new Set(missing.map((entry) => entry.package))].join(' ');
@@ -100,10 +95,7 @@ export function checkOptions(options: HostLabOptions): { readonly net: string; r
   const subnet = /^(\d+)\.(\d+)\.(\d+)\.0\/24$/.exec(options.subnet);
   if (!subnet) return bad(`subnet: a /24 such as 10.44.0.0/24, not '${options.subnet}'`);
   const [, a, b, c] = subnet;
-  const wide = options.containerSubnet ?? `${a}.${(Number(b) + 1) % 256}.0.0/16`;
-  const container = /^(\d+\.\d+)\.0\.0\/16$/.exec(wide);
-  if (!container?.[1]) return bad(`containerSubnet: a /16 such as 10.45.0.0/16, not '${wide}'`);
-  return { net: `${a}.${b}.${c}`, containerNet: container[1] };
+  return { net: `${a}.${b}.${c}`, containerNet: `${a}.${(Number(b) + 1) % 256}` };
 }
 
 export const DEFAULT_PRIVATE_DIRS = ['/etc', '/var/lib'] as const;

@@ -1,24 +1,18 @@
 import { type Command, Option } from 'commander';
-import { scenarioMain } from '../../../chaos/scenario/main.ts';
-import { STAGES } from '../../../chaos/scenario/stages.ts';
+import { hostStage } from '../../../chaos/scenario/host-stage.ts';
+import { printScenarios, runScenarios, type ScenarioFlags } from '../../../chaos/scenario/main.ts';
+import { processStage } from '../../../chaos/scenario/process-stage.ts';
 import { simulatedStage } from '../../../chaos/sim/simulated-stage.ts';
 import { examples } from '../../../terminal/command.ts';
 
-interface RunOptions {
+interface RunOptions extends ScenarioFlags {
   simulated?: boolean;
   processes?: boolean;
   hosts?: boolean;
-  runtime?: string;
-  seed?: string;
-  dir?: string;
-  times?: string;
-  keep?: boolean;
-  format?: string;
 }
 
 export function scenarioCommands(program: Command): void {
   const scenario = program.command('scenario').description('run fault scenarios on a temporary cluster');
-  const stages = new Map([...STAGES, ['simulated', simulatedStage] as const]);
   const command = scenario
     .command('run <scenario...>')
     .description('run scenarios by name or file')
@@ -42,24 +36,14 @@ export function scenarioCommands(program: Command): void {
     ),
   );
   command.action(async (names: string[], o: RunOptions) => {
-    const stage = o.simulated ? 'simulated' : o.hosts ? 'hosts' : 'processes';
-    const argv = ['run', ...names, '--stage', stage];
+    const stage = o.simulated ? simulatedStage : o.hosts ? hostStage : processStage;
     // Peers of one machine share its engine, so only processes can die with their peer.
-    const runtime = o.runtime ?? (stage === 'hosts' ? undefined : 'process');
-    for (const [flag, value] of [
-      ['--runtime', runtime],
-      ['--seed', o.seed],
-      ['--dir', o.dir],
-      ['--times', o.times],
-    ] as const)
-      if (value !== undefined) argv.push(flag, value);
-    if (o.keep) argv.push('--keep');
-    if (o.format === 'json') argv.push('--json');
-    process.exitCode = await scenarioMain(argv, { stages });
+    const runtime = o.runtime ?? (stage === hostStage ? undefined : 'process');
+    process.exitCode = await runScenarios(names, stage, { ...o, runtime });
   });
   const ls = scenario.command('ls').description('list the built-in scenarios');
   ls.addHelpText('after', examples('task-org scenario ls'));
-  ls.action(async () => {
-    process.exitCode = await scenarioMain(['list'], { stages });
+  ls.action(() => {
+    process.exitCode = printScenarios();
   });
 }
