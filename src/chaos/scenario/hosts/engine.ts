@@ -2,9 +2,8 @@ import { readFileSync, rmSync, watch, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { EngineApi } from '../../../adapters/docker/engine-api.ts';
-import type { HostLab } from './host-lab.ts';
 import { commandName, signalPid, untilGone } from './processes.ts';
-import { HostLabError } from './types.ts';
+import { HostLabError, type LabHosts } from './types.ts';
 
 const START_TIMEOUT_MS = 60_000;
 const PING_TIMEOUT_MS = 2_000;
@@ -19,9 +18,9 @@ const CONFIG = 'dockerd.json';
 
 /** A host's Docker Engine: started as a plain daemon, on the default socket path. */
 export class LabEngine {
-  readonly #lab: HostLab;
+  readonly #lab: LabHosts;
 
-  constructor(lab: HostLab) {
+  constructor(lab: LabHosts) {
     this.#lab = lab;
   }
 

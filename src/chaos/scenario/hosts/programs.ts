@@ -6,17 +6,16 @@ import { firstData, tail } from './host-boot.ts';
 import { ENTER_SCRIPT, HOME_INSIDE } from './init-script.ts';
 import { onlyChild, signalPid } from './processes.ts';
 import { LAB_PATH } from './requirements.ts';
-import type { HostLab } from './host-lab.ts';
 import type { ExecOptions, ExecResult, HostProcess, SpawnOptions } from './types.ts';
-import { HostLabError } from './types.ts';
+import { HostLabError, type LabHosts } from './types.ts';
 
 /** Runs programs inside hosts: to their end, or in the background. */
 export class LabPrograms {
-  readonly #lab: HostLab;
+  readonly #lab: LabHosts;
   readonly #procsFiles: (host: number) => readonly string[];
 
   /** `procsFiles`: where a program's pid is written, so that it counts as the host's. */
-  constructor(lab: HostLab, procsFiles: (host: number) => readonly string[]) {
+  constructor(lab: LabHosts, procsFiles: (host: number) => readonly string[]) {
     this.#lab = lab;
     this.#procsFiles = procsFiles;
   }

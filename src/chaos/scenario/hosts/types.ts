@@ -53,6 +53,18 @@ export interface HostProcess {
   kill(signal?: NodeJS.Signals): void;
 }
 
+/** What the lab's parts ask of `HostLab`, which documents it. */
+export interface LabHosts {
+  readonly homeInside: string;
+  spawn(host: number, name: string, command: readonly string[]): Promise<HostProcess>;
+  socketPath(host: number): string;
+  address(host: number): string;
+  hostname(host: number): string;
+  paths(host: number): { readonly home: string; readonly run: string; readonly log: string };
+  pids(host: number): readonly number[];
+  initPid(host: number): number;
+}
+
 export type HostLabErrorCode =
   | 'not_root'
   | 'not_linux'
