@@ -190,7 +190,8 @@ describe('after the death of the agent', () => {
 
 describe('logs', () => {
   it('gives both streams, the last lines, and times', async () => {
-    const replica = await m.start(sh('for i in 1 2 3; do echo out$i; done; echo err >&2'));
+    // A tail counts the lines of both streams by their times, so the error comes first.
+    const replica = await m.start(sh('echo err >&2; for i in 1 2 3; do echo out$i; done'));
     await m.exit(replica.replicaId);
     expect(await m.output(replica.replicaId)).toEqual({ stdout: 'out1\nout2\nout3\n', stderr: 'err\n' });
     expect((await m.output(replica.replicaId, 2)).stdout).toBe('out2\nout3\n');

@@ -10,6 +10,7 @@ import { followFile } from './follow-file.ts';
 import { BUSYBOX_IMAGE } from './hosts/image.ts';
 import type { RunBook, RunIdentity } from './run-book.ts';
 import type { TaskDocument } from './types.ts';
+import { parseJson } from '../../model/json.ts';
 
 // Witnesses stand outside the system under test: they never ask a peer whether a replica runs.
 
@@ -162,7 +163,11 @@ export class EngineWitness {
     events.on('error', () => {});
     createInterface({ input: events })
       .on('error', () => {})
-      .on('line', (line) => this.#note(JSON.parse(line) as EngineEvent));
+      .on('line', (line) => {
+        // The last line may be cut short when the engine is killed.
+        const event = parseJson(line) as EngineEvent | undefined;
+        if (event) this.#note(event);
+      });
     await this.#compare(api);
   }
 
