@@ -6,7 +6,8 @@ load:
   - { at: 0s, run: { name: ledger, onPartition: stop }, count: 5 }
 faults:
   - { at: 2s, do: cut, target: 'holder:ledger-1', whenSettled: true, undoAfter: 15s }
-  - { at: 20s, do: partition, groups: [[1, 2], [3, 4, 5]], whenSettled: true, undoAfter: 15s }
+  # During the cut the voters shrink to three, two of which may be machines 1 and 2. All five vote again a few seconds after the heal.
+  - { at: 35s, do: partition, groups: [[1, 2], [3, 4, 5]], whenSettled: true, undoAfter: 15s }
 watch: 5s
 expectations:
   tasksLost: 0
