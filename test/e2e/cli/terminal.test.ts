@@ -75,8 +75,12 @@ it('status names the data at risk, and version works without a peer', async () =
 });
 
 it('logs takes --since and --until, also with --tail and --follow', async () => {
-  await until('the first line', WAIT_MS, async () => (await ok('logs', 'database')) === 'early\n');
-  const between = new Date().toISOString();
+  // A process's line gets its time from a sample of the file, up to a second after it can be read.
+  let between = '';
+  await until('the first line has its time', WAIT_MS, async () => {
+    between = new Date().toISOString();
+    return (await ok('logs', '--until', between, 'database')) === 'early\n';
+  });
   writeFileSync(join(cluster.dir, 'go'), '');
   await until(
     'the second line',
