@@ -33,8 +33,12 @@ export interface Transport {
   /** Peers this one should keep a connection to (all, or its monitors, voters ...): redialled with back-off. */
   setWanted(peers: readonly NodeId[]): void;
   connected(): readonly NodeId[];
-  /** The IP address over which a peer is connected, where it has one. */
+  /** The IP address over which a peer is connected directly. Undefined if it is relayed. */
   hostOf(peer: NodeId): string | undefined;
+  /** How a peer is connected; undefined while it is not. */
+  pathOf(peer: NodeId): PeerPath | undefined;
+  /** Pings a connected peer. Resolves with the round-trip time in milliseconds, or undefined without an answer. */
+  roundTripMs(peer: NodeId): Promise<number | undefined>;
   /** A member's message was refused by whoever was to read it. Too many of them and it is held off. */
   blame(peer: NodeId): void;
   /** Members that send more than they may, of late. */
@@ -43,6 +47,19 @@ export interface Transport {
   counters(): Readonly<Record<string, number>>;
   stop(): Promise<void>;
 }
+
+export type PeerPath =
+  | {
+      readonly kind: 'direct';
+      /** The IP addresses of the connection's ends, as this machine sees them. Behind NAT, the remote one is the router's. */
+      readonly remoteHost: string;
+      readonly localHost: string;
+      /** This machine dialled. Otherwise it may be unable to dial the peer. */
+      readonly isOutbound: boolean;
+      /** This machine's address as the peer sees it. Earlier releases do not report it. */
+      readonly observedHost?: string;
+    }
+  | { readonly kind: 'relayed'; readonly relay: NodeId };
 
 /** What is dropped of a member, or why it is kept away. */
 export interface Misconduct {

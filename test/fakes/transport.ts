@@ -237,6 +237,14 @@ class MemoryTransport implements Transport {
     return undefined;
   }
 
+  pathOf(): undefined {
+    return undefined;
+  }
+
+  async roundTripMs(peer: NodeId): Promise<number | undefined> {
+    return this.#links.has(peer) ? 0 : undefined;
+  }
+
   /** There are no budgets here: only one's own cores speak. */
   blame(): void {}
 

@@ -5,7 +5,14 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { Channel, Topic } from '../../model/wire.ts';
-import type { ByteStream, Misconduct, RejectedPeer, Transport, TransportHandlers } from '../../ports/transport.ts';
+import type {
+  ByteStream,
+  Misconduct,
+  PeerPath,
+  RejectedPeer,
+  Transport,
+  TransportHandlers,
+} from '../../ports/transport.ts';
 import { AddressBook, ipOf } from './address-book.ts';
 import { type AdmissionKey, secretKey } from './admission.ts';
 import { PreAuthLimits } from './pre-auth-limits.ts';
@@ -26,9 +33,11 @@ import {
   type TransportLimits,
 } from './transport-options.ts';
 import { MemberChecks } from './member-checks.ts';
+import { requireInternals } from './internals.ts';
 
 /** How long a connected peer has to answer when another process connects with its identity. */
 const DUPLICATE_PROBE_MS = 2_000;
+const PING_MS = 2_000;
 
 export interface Libp2pTransport extends Transport {
   /** Peers that do not support this records version are disconnected and refused. */
@@ -287,6 +296,22 @@ class Libp2pTransportImpl implements Libp2pTransport {
 
   hostOf(peer: NodeId): string | undefined {
     return ipOf(this.#links.connection(peer)?.remoteAddr.toString() ?? '') ?? undefined;
+  }
+
+  pathOf(peer: NodeId): PeerPath | undefined {
+    const connection = this.#links.connection(peer);
+    const remoteHost = this.hostOf(peer);
+    if (!connection || remoteHost === undefined) return undefined;
+    const { socket } = requireInternals<{ maConn: { socket: { localAddress?: string } } }>('libp2p', connection, {
+      'maConn.socket.write': 'function',
+    }).maConn;
+    const localHost = socket.localAddress ?? '';
+    return { kind: 'direct', remoteHost, localHost, isOutbound: connection.direction === 'outbound' };
+  }
+
+  async roundTripMs(peer: NodeId): Promise<number | undefined> {
+    const start = performance.now();
+    return (await this.#links.get(peer)?.ping(PING_MS)) ? performance.now() - start : undefined;
   }
 
   counters(): Readonly<Record<string, number>> {
