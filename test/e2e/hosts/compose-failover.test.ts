@@ -1,8 +1,7 @@
-import { hash } from 'node:crypto';
 import { afterAll, describe, expect, it } from 'vitest';
 import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
 import { EXAMPLE_NEEDS } from '../../fixtures/example-app.ts';
-import { HOSTS, report, useExampleCluster } from '../../fixtures/example-cluster.ts';
+import { expectUploads, HOSTS, report, useExampleCluster } from '../../fixtures/example-cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { Uploader } from '../../fixtures/uploader.ts';
 
@@ -11,10 +10,6 @@ import { Uploader } from '../../fixtures/uploader.ts';
 
 const WAIT = { timeout: 90_000, interval: 500 };
 const SERVICES = ['app', 'db', 'nginx', 'redis', 'worker'];
-/** Reads every table and index, which verifies their page checksums too. Prints nothing unless one is corrupt. */
-const FIND_CORRUPTION = `create extension if not exists amcheck;
-  select msg from pg_class, verify_heapam(oid) where relkind = 'r' union all
-  select relname from pg_class where relkind = 'i' and bt_index_parent_check(oid, true)::text <> ''`;
 const VICTIMS = lacks('soak') ? ['db'] : ['db', 'app'];
 
 describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads through power cuts', { timeout: 240_000 }, () => {
@@ -23,31 +18,9 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads through power cuts', 
   afterAll(() => client?.stop());
 
   const taskOrg = (...args: string[]): Promise<string> => app.taskOrg(client.host, ...args);
-  const sql = async (query: string): Promise<string> =>
-    (await taskOrg('compose', 'exec', 'db', 'psql', '-XAtq', '-h', '127.0.0.1', '-c', query)).trim();
-
-  async function runningServices(): Promise<string[]> {
-    const hosts = HOSTS.filter((host) => lab.isUp(host));
-    const names = await Promise.all(hosts.map((host) => lab.run(host, ['docker', 'ps', '--format', '{{.Names}}'])));
-    return (names.join('').match(/(?<=^taskorg-uploads-)[a-z]+/gm) ?? []).sort();
-  }
-
-  /** Each acknowledged upload has its file and its row, and its job was not lost: the worker adds the checksum. */
-  async function expectEveryUpload(): Promise<void> {
-    const names = client.acknowledged.map(({ name }) => name);
-    const found = (await sql('select name from uploads')).split('\n');
-    expect(names.filter((name) => !found.includes(name))).toEqual([]);
-    expect(found.filter((name) => !client.sent.has(name))).toEqual([]);
-    expect(await taskOrg('compose', 'exec', 'worker', 'cat', ...names.map((name) => `/uploads/${name}`))).toBe(
-      names.map((name) => `content of ${name}`).join(''),
-    );
-    const withoutChecksum = async (): Promise<string[]> => {
-      const rows = (await sql('select name, sha256 from uploads')).split('\n');
-      return names.filter((name) => !rows.includes(`${name}|${hash('sha256', `content of ${name}`)}`));
-    };
-    await expect.poll(withoutChecksum, WAIT).toEqual([]);
-    expect(await sql(FIND_CORRUPTION)).toBe('');
-  }
+  const sql = (query: string): Promise<string> => app.sql(client.host, query);
+  const runningServices = (): Promise<string[]> => app.runningServices(HOSTS);
+  const expectEveryUpload = (): Promise<void> => expectUploads(app, client);
 
   it('takes writes', async () => {
     await cluster.form();
@@ -69,8 +42,7 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads through power cuts', 
     cluster.fleet.setReachable([victim], false);
     const cutAt = await lab.kill(victim);
     await client.more(5);
-    const backAt = client.acknowledged.find(({ sentAt }) => sentAt > cutAt)?.acknowledgedAt ?? Number.NaN;
-    report(`back after ${backAt - cutAt} ms, with ${client.acknowledged.length} uploads`);
+    report(`back after ${client.outageMs(cutAt)} ms, with ${client.acknowledged.length} uploads`);
     await expect.poll(runningServices, WAIT).toEqual(SERVICES);
     await expectEveryUpload();
     expect(await taskOrg('compose', 'ps')).toContain('in-sync copy, nothing missing');

@@ -38,7 +38,7 @@ export class HostLab {
   readonly #net: string;
   /** First two octets of the container bridges. */
   readonly #containerNet: string;
-  readonly #switch: LabSwitch;
+  protected switch: LabSwitch;
   readonly #programs: LabPrograms;
   readonly #engine: LabEngine = new LabEngine(this);
   /** Undefined: plain directories, which lose nothing at a power cut. */
@@ -54,7 +54,7 @@ export class HostLab {
     this.#log = deps.log ?? (() => {});
     this.#net = net;
     this.#containerNet = containerNet;
-    this.#switch = new LabSwitch(options.prefix, net, options.network);
+    this.switch = new LabSwitch(options.prefix, net, options.network);
     this.disks = new LabDisks(options.prefix, options.docker ? 'two' : 'one', (host) => this.dir(host));
     this.#programs = new LabPrograms(this, (host) => this.#cgroups.procsFiles(host));
   }
@@ -73,7 +73,7 @@ export class HostLab {
     mkdirSync(this.#options.dir, { recursive: true });
     writeFileSync(join(this.#options.dir, MARKER), `${this.#options.prefix}\n`);
     raiseInotifyLimit();
-    await this.#switch.create();
+    await this.switch.create();
     const started = Date.now();
     const results = await Promise.allSettled(this.#all().map((host) => this.#boot(host)));
     const failed = results.find((result) => result.status === 'rejected');
@@ -94,7 +94,7 @@ export class HostLab {
     // What lived outside the pid namespaces in our cgroups: the programs that were entering a host.
     for (const pid of this.#cgroups.allPids()) if (pid !== process.pid) signalPid(pid, 'SIGKILL');
     this.#inits.clear();
-    await this.#switch.removeAll();
+    await this.switch.removeAll();
     await this.#cgroups.removeAll();
     const { dir, prefix } = this.#options;
     await removeDisks(prefix);
@@ -137,7 +137,7 @@ export class HostLab {
     await Promise.all(
       hosts.map(async (host) => {
         this.#inits.delete(host);
-        await this.#switch.removeHost(host);
+        await this.switch.removeHost(host);
         await this.#cgroups.remove(host);
         await this.disks?.recover(host);
       }),
@@ -158,7 +158,7 @@ export class HostLab {
   }
 
   async #unplug(hosts: readonly number[]): Promise<number> {
-    await this.#switch.unplug(...hosts);
+    await this.switch.unplug(...hosts);
     return Date.now();
   }
 
@@ -196,7 +196,7 @@ export class HostLab {
     this.check(host);
     if (this.isUp(host) || this.#booting.has(host))
       throw new HostLabError('host_up', `${this.hostname(host)} is up already`);
-    await this.#switch.removeHost(host);
+    await this.switch.removeHost(host);
     await this.#boot(host);
   }
 
@@ -208,7 +208,7 @@ export class HostLab {
 
   /** One host, or everybody, back on the one switch. Returns epoch ms. */
   async heal(host?: number): Promise<number> {
-    await this.#switch.plug(host === undefined ? this.#all().filter((one) => this.isUp(one)) : [host]);
+    await this.switch.plug(host === undefined ? this.#all().filter((one) => this.isUp(one)) : [host]);
     return Date.now();
   }
 
@@ -219,7 +219,7 @@ export class HostLab {
       throw new HostLabError('bad_option', 'partition: a host is in two groups');
     for (const host of named) this.check(host);
     const up = (host: number): boolean => this.isUp(host);
-    await this.#switch.partition(
+    await this.switch.partition(
       groups.map((group) => group.filter(up)),
       this.#all().filter((host) => up(host) && !named.includes(host)),
     );
@@ -312,8 +312,8 @@ export class HostLab {
       layDisk(this.#birth(host));
       this.#cgroups.create(host);
       this.#cgroups.weigh(this.size);
-      await this.#switch.addHost(host);
-      await this.#switch.plug([host]);
+      await this.switch.addHost(host);
+      await this.switch.plug([host]);
       this.#inits.set(host, await startInit(this.#birth(host)));
       if (this.#options.docker) await this.#engine.start(host, this.engineSettings(host));
     } finally {
@@ -325,7 +325,7 @@ export class HostLab {
     return {
       tag: initTag(this.#options.prefix, host),
       dir: this.dir(host),
-      namespace: this.#switch.namespace(host),
+      namespace: this.switch.namespace(host),
       hostname: this.hostname(host),
       address: this.address(host),
       known: this.#all().map((one) => ({ address: this.address(one), hostname: this.hostname(one) })),

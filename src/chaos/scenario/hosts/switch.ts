@@ -93,7 +93,7 @@ export class LabSwitch {
     await this.#onSwitch([...moves, ...alone.map((host) => `link set p${host} nomaster`)]);
   }
 
-  /** Every namespace of this prefix, from this run or an earlier one. */
+  /** Every namespace of this prefix, from this run or an earlier one; `rN` is the router of host N. */
   async removeAll(): Promise<void> {
     for (const remove of this.#delayLines.values()) remove();
     this.#delayLines.clear();
@@ -103,7 +103,7 @@ export class LabSwitch {
 
   present(): readonly string[] {
     if (!existsSync(NETNS_DIR)) return [];
-    const mine = new RegExp(`^${this.#prefix}-(sw|\\d+)$`);
+    const mine = new RegExp(`^${this.#prefix}-(sw|r?\\d+)$`);
     return readdirSync(NETNS_DIR).filter((name) => mine.test(name));
   }
 
@@ -118,7 +118,8 @@ export class LabSwitch {
   }
 }
 
-async function batch(namespace: string | null, lines: readonly string[]): Promise<void> {
+/** Runs commands of `ip` in a network namespace, or in this one. */
+export async function batch(namespace: string | null, lines: readonly string[]): Promise<void> {
   await mustRun(['ip', ...(namespace === null ? [] : ['-n', namespace]), '-batch', '-'], {
     input: `${lines.join('\n')}\n`,
     env: env(),
