@@ -25,7 +25,7 @@ import { createJobFilesService } from './job-files/service.ts';
 import { createJobService } from './jobs/service.ts';
 import { createLogService } from './logs/service.ts';
 import { createMachineService } from './machine/service.ts';
-import { createNetworkService } from './network/service.ts';
+import { createNetworkService, createReachabilityService } from './network/service.ts';
 import { createLiveRestoreService, createOffsiteService } from './offsite/service.ts';
 import { createWebService } from './web/service.ts';
 import { createPairingService } from './pairing/service.ts';
@@ -103,6 +103,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createComposeService(ctx, mounts.transfers),
     mounts,
     network,
+    createReachabilityService(ctx),
     createPairingService(ctx),
     new SidecarService(ctx, (chain) => chains.localEntry(chain), network.closedPorts),
     createSocketViewService(ctx),

@@ -25,17 +25,27 @@ import {
   ok,
   warning,
 } from '../../features/install/model.ts';
+import type { Reachability } from '../../features/network/schemas.ts';
 import { missingForReplication } from '../../features/replication/client.ts';
 import type { NodeResources } from '../../model/facts.ts';
 import type { ClusterView, FaultView, NodeView } from '../../services/api/schemas.ts';
 import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
 import { print } from '../../terminal/output.ts';
 import { describeFault } from '../../model/machine-faults.ts';
+import { judgeReachability } from './doctor-reachability.ts';
 
 const judgeFault = (fault: FaultView): Finding =>
   fault.recovering
     ? { check: 'fault', status: 'note', detail: describeFault(fault) }
     : (fault.affects.length > 0 ? error : warning)('fault', fault.cause, fault.remedy);
+
+/** A peer of an earlier release lacks the route. */
+const checkReachability = (client: ApiClient): Promise<Finding[]> =>
+  client
+    .get<Reachability>('/v1/network/reachability')
+    .then(judgeReachability, (cause: Error) => [
+      { check: 'reach', status: 'note', detail: `not tested: ${cause.message}` },
+    ]);
 
 async function checkPeer(dataDir: string): Promise<Finding[]> {
   const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
@@ -49,8 +59,9 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
         : (quorum.ok ? warning : error)(
             'ports',
             `cannot reach ${away.join(', ')}`,
-            'start those peers, and open the peer port (7420/tcp) and the three after it between machines',
+            "start those peers, and open 7420/tcp and the service network's UDP port; 7421/tcp is optional, but members of earlier releases need 7421-7424/tcp",
           ),
+      ...(await checkReachability(client)),
       ...faults.map(judgeFault),
       ...problems.map((problem) => warning('peer', problem, `see task-org node inspect ${name}, and the peer's log`)),
       ...offsiteProblems.map(({ cause, remedy }) => warning('off-site', cause, remedy)),

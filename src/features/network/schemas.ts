@@ -1,6 +1,8 @@
 import { type Static, Type } from 'typebox';
 import { Null } from '../../model/record-schemas.ts';
 
+export type { MemberPaths, Reachability } from './reachability/schemas.ts';
+
 /** An ingress port that a machine cannot open. */
 export const ClosedPort = Type.Object({
   task: Type.String(),

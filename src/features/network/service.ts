@@ -13,6 +13,8 @@ import type { ClosedPort } from './schemas.ts';
 import { coalesce } from './service/coalesce.ts';
 import { NETWORK_PROBLEM_PREFIX } from '../../model/released/error-texts.ts';
 
+export { createReachabilityService } from './reachability/service.ts';
+
 const MAX_PROBLEMS = 16;
 
 export interface NetworkService extends FeatureService {

@@ -3,6 +3,7 @@ import type { NodeLoad } from '../../model/facts.ts';
 import { WhatIf } from '../components/exposure.tsx';
 import { Action, Field, textOf } from '../components/forms.tsx';
 import { Badge, Card, Facts, Heading, Link, Loaded, NotFound, Notice } from '../components/layout.tsx';
+import { Paths } from '../components/paths.tsx';
 import { Table } from '../components/table.tsx';
 import { bytes, percent } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
@@ -48,12 +49,13 @@ function Pending() {
 }
 
 export function Machines() {
+  const { nodes } = useCluster();
   return (
     <>
       <Heading title="Machines" />
       <Card title="Members">
         <Table
-          rows={useCluster().nodes}
+          rows={nodes}
           columns={{
             Name: (node) => <Link to="machines" name={node.name} />,
             Status: (node) => (
@@ -72,6 +74,7 @@ export function Machines() {
           }}
         />
       </Card>
+      {nodes.length > 1 && <Paths />}
       <Pending />
     </>
   );

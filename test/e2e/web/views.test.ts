@@ -128,6 +128,10 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
       .getByRole('row', { name: /node2.*alive/ })
       .waitFor();
     expect((await api<{ items: unknown[] }>('GET', '/nodes')).items).toHaveLength(2);
+    await card('Connections')
+      .getByRole('row', { name: /node1.*node2.*direct.*127\.0\.0\.1.* ms/ })
+      .waitFor();
+    await checkView('machines');
   });
 
   it('stores, replaces and removes secrets, and never shows a value', async () => {

@@ -1,4 +1,5 @@
 import { encode } from '@ipld/dag-cbor';
+import { judgeReachability } from '../../../src/cli/commands/doctor-reachability.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { createState } from '../../../src/core/state/snapshot.ts';
 import {
@@ -6,6 +7,8 @@ import {
   METHOD_COVERAGE,
   METHOD_COVERED,
 } from '../../../src/features/backup/service/backup-coverage.ts';
+import { testReachability } from '../../../src/features/network/reachability/dial-back.ts';
+import { gatherPaths } from '../../../src/features/network/reachability/paths.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import type { TaskId } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
@@ -138,4 +141,32 @@ const backupCoverage: FuzzTarget = {
   },
 };
 
-export const serviceTargets = (): FuzzTarget[] => [answers, questions, backupCoverage];
+const hosts = { remoteHost: '192.0.2.1', localHost: '192.0.2.2', isOutbound: true };
+
+const reachability: FuzzTarget = {
+  name: 'reachability',
+  grammar: 'cbor',
+  seeds: [
+    encode({ paths: [{ peer: NODES[0], kind: 'direct', ...hosts, roundTripMs: 1.5 }], omitted: 0 }),
+    encode({ paths: [{ peer: NODES[0], kind: 'relayed', relay: NODES[2], roundTripMs: 30 }], omitted: 2 }),
+    encode({ addresses: [{ address: '/ip4/192.0.2.1/tcp/7420', result: 'reached' }], fastPort: null }),
+  ],
+  weight: 2,
+  maxBytes: LIMITS.rpcFrameBytes,
+  limitMs: LIMIT_MS,
+  decode: async (bytes): Promise<Verdict> => {
+    const state = () => ({ ...createState(), peers: new Map(NODES.slice(0, 2).map((id) => [id, { name: id }])) });
+    const ctx = {
+      driver: { peer: { ...peer, state } },
+      transport: { ...answering(bytes), pathOf: () => ({ kind: 'direct', ...hosts }) },
+      settings: { membership: { fullMeshPeers: 20 }, announce: ['/ip4/192.0.2.1/tcp/7420'] },
+    } as never;
+    const paths = await gatherPaths(ctx, async () => ({ paths: [], omitted: 0 }));
+    if (paths.pairs.length !== 1) throw new FuzzFailure('an answer changed the number of pairs');
+    const found = await testReachability(ctx);
+    if (judgeReachability(found).length === 0) throw new FuzzFailure('doctor says nothing');
+    return paths.silent.length === 0 || found.tests.length > 0 ? 'accepted' : 'refused';
+  },
+};
+
+export const serviceTargets = (): FuzzTarget[] => [answers, questions, backupCoverage, reachability];

@@ -3,15 +3,16 @@ import { clientAction, examples, formatOption, wideOption } from '../../../termi
 import { print, printTable } from '../../../terminal/output.ts';
 import { printNetworkSummary } from '../client.ts';
 import type { NetworkStatus } from '../views.ts';
+import { fetchPaths, printPaths } from './paths.ts';
 
 export function statusCommand(network: Command): void {
   const command = wideOption(network.command('status'))
-    .description("show the service network's settings, subnets and problems")
+    .description("show the service network's settings, subnets and problems, and how members are connected")
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org network status'));
   clientAction(command, async (client, { format }: { format?: string }) => {
-    const status = await client.get<NetworkStatus>('/v1/network');
-    if (format === 'json') return print(JSON.stringify(status));
+    const [status, paths] = await Promise.all([client.get<NetworkStatus>('/v1/network'), fetchPaths(client)]);
+    if (format === 'json') return print(JSON.stringify({ ...status, paths }));
     printNetworkSummary(status);
     print(`domain    ${status.domain}\n`);
     printTable<NetworkStatus['machines'][number]>(
@@ -22,5 +23,6 @@ export function statusCommand(network: Command): void {
       ],
       status.machines,
     );
+    printPaths(paths);
   });
 }

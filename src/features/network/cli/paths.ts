@@ -1,0 +1,34 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { print, printTable } from '../../../terminal/output.ts';
+import type { MemberPair, MemberPaths } from '../reachability/schemas.ts';
+import { describePath, describeRoundTrip, summarizePaths } from '../text.ts';
+
+/** All pairs of eight members. */
+const MAX_ROWS = 28;
+
+/** Null if the peer runs an earlier release. */
+export const fetchPaths = (client: ApiClient): Promise<MemberPaths | null> =>
+  client.get<MemberPaths>('/v1/network/paths').catch((error: unknown) => {
+    if (error instanceof TaskOrgError && error.code === 'not_found') return null;
+    throw error;
+  });
+
+export function printPaths(paths: MemberPaths | null): void {
+  const lines = paths ? summarizePaths(paths) : ['unknown: this peer runs an earlier release'];
+  print(`\n${lines.map((line) => `pairs     ${line}`).join('\n')}`);
+  if (!paths?.pairs.length) return;
+  print('');
+  printTable<MemberPair>(
+    [
+      { title: 'MEMBER', value: ({ members }) => members[0] ?? '' },
+      { title: 'PEER', value: ({ members }) => members[1] ?? '', priority: 'key' },
+      { title: 'PATH', value: describePath, priority: 'high' },
+      { title: 'DIALLED BY', value: (pair) => pair.dialledBy ?? '', priority: 'low' },
+      { title: 'ADDRESS', value: (pair) => pair.address ?? '' },
+      { title: 'ROUND TRIP', value: describeRoundTrip, priority: 'high' },
+    ],
+    paths.pairs.slice(0, MAX_ROWS),
+  );
+  if (paths.pairs.length > MAX_ROWS) print(`and ${paths.pairs.length - MAX_ROWS} more; --format json lists all`);
+}

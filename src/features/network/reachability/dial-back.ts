@@ -1,0 +1,109 @@
+import { once } from 'node:events';
+import { connect, isIPv6 } from 'node:net';
+import { isLoopback as isLoopbackAddress, withoutPeerId } from '../../../adapters/libp2p/address-book.ts';
+import { probePeer } from '../../../adapters/libp2p/probe.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
+import { isLoopback } from '../../../model/endpoint.ts';
+import { hasErrno, TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { checker } from '../../../model/record-schemas.ts';
+import { tryAsk } from '../../../services/remote/ask-peer.ts';
+import type { FeatureContext } from '../../context.ts';
+import { DialBack, MAX_DIALLED_ADDRESSES, type Reachability } from './schemas.ts';
+
+// A member asks another to dial it. The request has no payload: the one that dials chooses the addresses, from those at which
+// its transport would dial that member anyway, and the address that the request came from.
+
+export const METHOD_DIAL_BACK = 'network.dial-back';
+
+/** A member that asks again within this time gets the same answer. */
+const REUSE_MS = 5_000;
+/** Members served in that time. */
+const MAX_ASKERS = 8;
+const FAST_PORT_TIMEOUT_MS = 1_500;
+const ASK_TIMEOUT_MS = 6_000;
+const TESTERS = 2;
+const checkDialBack = checker(DialBack);
+
+/** The valid TCP addresses, without peer ids. A relayed address is the relay's. */
+const plain = (addresses: readonly string[]): string[] =>
+  addresses.filter((one) => !one.includes('/p2p-circuit')).flatMap((one) => withoutPeerId(one) ?? []);
+
+/** The observed host with the first listed port, then the listed addresses. Loopback only for a member on this machine. */
+export function addressesToDial(listed: readonly string[], observedHost: string | undefined): string[] {
+  const addresses = plain(listed);
+  const port = addresses[0]?.split('/')[4];
+  const observed = observedHost && port ? [`/ip${isIPv6(observedHost) ? 6 : 4}/${observedHost}/tcp/${port}`] : [];
+  const others = addresses.filter((one) => isLoopback(observedHost ?? '') || !isLoopbackAddress(one));
+  return [...new Set([...observed, ...others])].slice(0, MAX_DIALLED_ADDRESSES);
+}
+
+async function testFastPort(peerAddress: string): Promise<DialBack['fastPort']> {
+  const [, , host = '', , peerPort] = peerAddress.split('/');
+  const port = Number(peerPort) + 1;
+  if (port > 65_535) return null;
+  const socket = connect({ host, port });
+  try {
+    await once(socket, 'connect', { signal: AbortSignal.timeout(FAST_PORT_TIMEOUT_MS) });
+    return { port, result: 'open' };
+  } catch (error) {
+    return { port, result: hasErrno(error, 'ECONNREFUSED') ? 'refused' : 'no-answer' };
+  } finally {
+    socket.destroy();
+  }
+}
+
+/** Serves `network.dial-back`. The function rejects with `busy` over the rate limit. */
+export function createDialBack({ driver, transport, clock }: FeatureContext): (from: NodeId) => Promise<DialBack> {
+  const recent = new Map<NodeId, { readonly at: number; readonly answer: Promise<DialBack> }>();
+
+  async function dial(member: NodeId): Promise<DialBack> {
+    const listed = (driver.peer.facts().get(member) ?? driver.peer.state().peers.get(member))?.addresses ?? [];
+    const targets = addressesToDial(listed, transport.hostOf(member));
+    const results = await probePeer(member, targets);
+    const addresses = targets.map((address, i) => ({ address, result: results[i] ?? 'no-answer' }));
+    const reached = addresses.find(({ result }) => result === 'reached');
+    return { addresses, fastPort: reached ? await testFastPort(reached.address) : null };
+  }
+
+  return async (from) => {
+    const now = clock.mono();
+    for (const [member, { at }] of recent) if (now - at >= REUSE_MS) recent.delete(member);
+    if (!recent.has(from) && recent.size >= MAX_ASKERS) throw new TaskOrgError('busy', 'too many dial-backs');
+    const entry = recent.get(from) ?? { at: now, answer: dial(from) };
+    recent.set(from, entry);
+    return await entry.answer;
+  };
+}
+
+/** Asks two connected members to dial this machine, and two more if neither answers. */
+export async function testReachability({ driver, transport, settings }: FeatureContext): Promise<Reachability> {
+  const state = driver.peer.state();
+  const connected = transport.connected();
+  const outbound: NodeId[] = [];
+  const inbound: NodeId[] = [];
+  const relayed: Reachability['relayed'] = [];
+  for (const node of connected) {
+    const path = transport.pathOf(node);
+    if (path?.kind === 'direct') (path.isOutbound ? outbound : inbound).push(node);
+    else if (path) relayed.push({ member: peerName(state, node), relay: peerName(state, path.relay) });
+  }
+  const ask = async (node: NodeId): Promise<Reachability['tests']> => {
+    const answer = await tryAsk(transport, node, METHOD_DIAL_BACK, checkDialBack, { timeoutMs: ASK_TIMEOUT_MS });
+    return answer?.addresses.length ? [{ ...answer, by: peerName(state, node) }] : [];
+  };
+  // First those that have not shown yet that they can dial this machine.
+  const testers = [...outbound, ...inbound];
+  let tests: Reachability['tests'] = [];
+  for (const start of [0, TESTERS])
+    if (tests.length === 0) tests = (await Promise.all(testers.slice(start, start + TESTERS).map(ask))).flat();
+  return {
+    members: Math.max(0, state.peers.size - 1),
+    connected: connected.length,
+    outbound: outbound.length,
+    dialledBy: inbound.map((node) => peerName(state, node)).sort(),
+    relayed,
+    announced: plain(settings.announce),
+    tests,
+  };
+}
