@@ -1,11 +1,13 @@
+import type { KnownPeer } from '../core/peer/topology.ts';
 import type { PeerDriver } from '../driver/peer-driver.ts';
-import { wallMs } from '../model/ids.ts';
+import { type NodeId, wallMs } from '../model/ids.ts';
 import { encodeToken } from '../model/token.ts';
 import type { SupervisorLink } from '../ports/boot.ts';
 import type { Clock, RandomSource } from '../ports/clock.ts';
 import type { JoinGrant, JoinRequest, Transport } from '../ports/transport.ts';
 import { expectOk } from '../services/api/context.ts';
 import type { CredentialStore } from './credentials.ts';
+import { tokenAddresses } from './member-addresses.ts';
 
 // How a machine comes into the cluster through this peer: a token for people, and the admission that it is good for.
 
@@ -28,6 +30,7 @@ async function confirmDeadlines(boot: SupervisorLink): Promise<void> {
 }
 
 export function createAdmission(deps: {
+  readonly announce: readonly string[];
   readonly driver: PeerDriver;
   readonly transport: Transport;
   readonly boot: SupervisorLink;
@@ -38,14 +41,11 @@ export function createAdmission(deps: {
   const { driver, transport, keeper, clock, random } = deps;
   const { self } = transport;
 
-  /** Own addresses first, then those of some others, so that a token is good while this machine is down. */
-  function tokenAddresses(): string[] {
-    const own = transport.addresses().map((a) => `${a}/p2p/${self}`);
-    const others = driver.peer.topology
-      .peers()
-      .slice(0, 4)
-      .flatMap((p) => p.addresses.slice(0, 2).map((a) => `${a}/p2p/${p.id}`));
-    return [...own, ...others].slice(0, 16);
+  const own = (): KnownPeer => ({ id: self, addresses: [...deps.announce, ...transport.addresses()] });
+
+  function connection(peer: NodeId): 'dialled' | 'other' | undefined {
+    const path = transport.pathOf(peer);
+    return path && (path.kind === 'direct' && path.isOutbound ? 'dialled' : 'other');
   }
 
   return {
@@ -62,7 +62,7 @@ export function createAdmission(deps: {
         invitationId: invitation.id,
         key: new Uint8Array(Buffer.from(invitation.key, 'base64url')),
         expiresAt: invitation.expiresAt,
-        addresses: tokenAddresses(),
+        addresses: tokenAddresses(own(), driver.peer.topology.peers(), connection),
       });
     },
     admit: async (request) => {
@@ -83,7 +83,7 @@ export function createAdmission(deps: {
         clusterId: now.clusterId,
         secret: now.secrets[0] as Uint8Array,
         dataKeys: now.dataKeys,
-        peers: [{ id: self, addresses: transport.addresses() }, ...known],
+        peers: [own(), ...known],
       };
     },
   };

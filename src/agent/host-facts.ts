@@ -7,6 +7,7 @@ import type { NoticeBus } from '../services/api/context.ts';
 import type { FeatureService } from '../services/feature-service.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { type HostWatch, probeAddresses, watchHost } from './host-watch.ts';
+import { publishedAddresses } from './member-addresses.ts';
 import { createImageFacts } from './image-facts.ts';
 import type { AgentPeer } from './peer.ts';
 import { peerConfigOf } from './restore.ts';
@@ -87,7 +88,7 @@ export async function publishHostFacts(deps: {
       mayPull: settings.images.registry === 'fallback',
     }),
     available: runtimeDriver.available,
-    addresses: () => (settings.announce.length > 0 ? settings.announce : transport.addresses()),
+    addresses: () => publishedAddresses(settings.announce, transport.addresses()),
     bootProbe: () => probeAddresses(boot?.facts.probePort ?? 0, loopbackOnly),
     problems: () => [
       ...engineProblems(),

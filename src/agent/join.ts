@@ -31,7 +31,6 @@ const HINTS: Partial<Record<ErrorCode, string>> = {
   token_other_cluster:
     'is the token of the cluster you mean? Make a new one on one of its machines with: task-org token',
   name_in_use: 'give this machine another name with --name',
-  unreachable: 'does a peer of the cluster run, and does this machine reach one of the addresses in the token?',
 };
 
 function withHint(error: unknown): unknown {
@@ -119,7 +118,7 @@ async function askForAdmission(options: EntryOptions, token: JoinToken): Promise
   const grant = await joinCluster(
     {
       privateKey: options.privateKey,
-      token,
+      token: { ...token, addresses: [...settings.joinAddress, ...token.addresses] },
       listen: settings.listen,
       mdns: settings.mdns,
       request: {

@@ -25,6 +25,7 @@ export interface PeerServices {
 }
 
 interface PeerServicesDeps {
+  readonly announce: readonly string[];
   readonly adapters: AgentAdapters;
   readonly peer: AgentPeer;
   readonly features: readonly RpcHandler[];
@@ -44,6 +45,7 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
   const waiting = createWaitingTasks({ peer, transport });
   const serving = createRpcRouter({ driver, features: deps.features, remote, views, waiting });
   const { admit, makeToken } = createAdmission({
+    announce: deps.announce,
     boot: deps.adapters.supervisors.link,
     driver,
     transport,
@@ -62,6 +64,11 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
       onConnected: (id) => driver.post({ type: 'connected', peer: id }),
       onDisconnected: (id) => driver.post({ type: 'disconnected', peer: id }),
       onDialFailed: (id, refused) => driver.post({ type: 'dial-failed', peer: id, refused }),
+      memberList: () => {
+        const { cluster, applied, peers } = peer.state();
+        const position = { epoch: cluster?.epochId ?? '', index: applied };
+        return peers.has(peer.self) ? { position, has: (id) => peers.has(id) } : undefined;
+      },
       onStruck: exits.struck,
       onRejected: (error) => void exits.rejected(error),
       onHeldOff: ({ peer: id, what, heldOffMs }) =>

@@ -10,6 +10,7 @@ import type { NoticeBus } from '../services/api/context.ts';
 import type { AgentAdapters, PersistedState } from './adapters.ts';
 import type { ExitHandlers } from './exit-handlers.ts';
 import { createFirstRecords } from './first-records.ts';
+import { publishedAddresses } from './member-addresses.ts';
 import { logNotice } from './notice-log.ts';
 import { restoredPeer } from './restore.ts';
 import type { LoadedSettings } from './settings.ts';
@@ -136,7 +137,7 @@ function whenLeading(deps: AgentPeerDeps, driver: () => PeerDriver): () => void 
     about: () => ({
       nodeId: transport.self,
       name,
-      addresses: [...transport.addresses()],
+      addresses: [...publishedAddresses(settings.announce, transport.addresses())],
       labels,
       priority,
       witness,

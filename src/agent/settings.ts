@@ -46,12 +46,14 @@ Runs this machine's peer: the agent and its supervisor. Creates a cluster unless
 Options:
   --join TOKEN           join token of a cluster (task-org token, on any of its machines); -: read from standard input
   --join-file FILE       read the join token from a file
+  --join-address HOST[:PORT]  where to reach a member, tried before the token's addresses; may be repeated
   --cluster-key-file FILE  form one cluster with all machines on the LAN that have the same key
   --data-dir DIR         identity, log and state (default ~/.task-org; TASKORG_DATA_DIR)
   --name NAME            name of this machine in tables (default: its host name)
   --config FILE          settings as YAML or JSON
   --runtime KIND         auto | docker | process | none (default auto)
   --listen MULTIADDR     address to listen on, may be repeated (default /ip4/0.0.0.0/tcp/7420)
+  --announce HOST[:PORT] name or address at which others reach this machine, if it is behind NAT; may be repeated
   --label k=v            label for placement, may be repeated; zone=... spreads voters
   --priority N           rank: the highest healthy voter becomes master
   --witness              votes, runs nothing
@@ -74,12 +76,14 @@ Examples:
 /** The other flags of `task-org-peer` never reach the agent. */
 export const AGENT_FLAGS = {
   join: { type: 'string' },
+  'join-address': { type: 'string', multiple: true },
   'cluster-key-file': { type: 'string' },
   'data-dir': { type: 'string' },
   name: { type: 'string' },
   config: { type: 'string' },
   runtime: { type: 'string' },
   listen: { type: 'string', multiple: true },
+  announce: { type: 'string', multiple: true },
   label: { type: 'string', multiple: true },
   priority: { type: 'string' },
   witness: { type: 'boolean' },
@@ -96,11 +100,13 @@ export function loadSettings(
   const { values } = parse(argv);
   const flags: Record<string, unknown> = {
     join: values.join,
+    joinAddress: values['join-address'],
     clusterKeyFile: values['cluster-key-file'],
     dataDir: values['data-dir'],
     name: values.name,
     runtime: values.runtime,
     listen: values.listen,
+    announce: values.announce,
     labels: values.label,
     priority: values.priority,
     witness: values.witness,

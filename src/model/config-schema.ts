@@ -2,6 +2,7 @@ import { type Static, type TObject, type TSchema, type TUnsafe, Type } from 'typ
 import { DURATION_PATTERN, SIZE_PATTERN } from './human-units.ts';
 import type { Brand, DurationMs } from './ids.ts';
 import { GRANT_PATTERN, HOST_ACCESS_LIMITS } from './host-access.ts';
+import { ADDRESS_FORMS } from './peer-address.ts';
 
 // The peer's config as people write it: one schema for the types, the checks, the defaults and `config show`. Durations and
 // sizes carry units. What a duration `x` is written as is read as `xMs`, a size `x` as `xBytes`.
@@ -59,6 +60,13 @@ const list = (pattern: string, expected: string, description: string) =>
   Type.Array(Type.String({ pattern, maxLength: 320, expected }), { default: [], maxItems: 16, description });
 const endpoints = (description: string) =>
   list('^[0-9a-fA-F.:\\[\\]]+$', 'an address such as 192.168.1.10 or 127.0.0.1:7453', description);
+const peerAddresses = (description: string) =>
+  Type.Array(Type.String({ maxLength: 512, expected: ADDRESS_FORMS }), {
+    default: [],
+    maxItems: 32,
+    description,
+    expected: 'a list of addresses',
+  });
 const flag = (value: boolean, description: string) => Type.Boolean({ default: value, description });
 const oneOf = <const T extends readonly string[]>(values: T, value: T[number], description: string) =>
   Type.Unsafe<T[number]>({
@@ -95,22 +103,15 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       expected: 'a list of addresses such as /ip4/0.0.0.0/tcp/7420',
     },
   ),
-  announce: Type.Array(
-    Type.String({
-      pattern: '^/[a-z0-9]+/\\S+$',
-      maxLength: 512,
-      expected: 'an address such as /ip4/203.0.113.7/tcp/7420',
-    }),
-    {
-      default: [],
-      maxItems: 32,
-      description: 'Addresses others are told, where they differ from those listened on (a forwarded port).',
-      expected: 'a list of addresses',
-    },
+  announce: peerAddresses(
+    'Where others reach this peer, if not at an address that it listens on (NAT, a forwarded port): HOST[:PORT] or a multiaddr. The port defaults to that of listen.',
   ),
   join: text('', 'Join token. Used if this peer is new, or alone and empty. Empty: found a cluster.', {
     maxLength: 16_384,
   }),
+  joinAddress: peerAddresses(
+    "Where to reach a member when joining, tried before the token's addresses: HOST[:PORT] or a multiaddr. The port defaults to 7420.",
+  ),
   clusterKeyFile: text('', 'File with a shared key. Machines on one LAN with the same key form one cluster.'),
   runtime: oneOf(
     ['auto', 'docker', 'process', 'both', 'none'],

@@ -2,6 +2,7 @@ import type { TSchema } from 'typebox';
 import { PeerConfigSchema, type PeerSettings } from './config-schema.ts';
 import type { FieldIssue } from './errors.ts';
 import { formatBytes, formatDuration, parseBytes, parseDurationMs } from './human-units.ts';
+import { ADDRESS_FORMS, PEER_PORT, toMultiaddr } from './peer-address.ts';
 import { checkValue, describeValue, isRecord, joinPath } from './schema-check.ts';
 import { didYouMean } from './suggest.ts';
 import { formatOf, readSource, type SourceDocument } from './yaml-source.ts';
@@ -75,6 +76,7 @@ export function resolveConfig(sources: ConfigSources): ConfigResult {
   readFile(sources.file, values, issues);
   readEnv(sources, values, issues);
   readFlags(sources.flags ?? {}, values, issues);
+  readPeerAddresses(values, issues);
   const config = build(values);
   if (issues.length === 0) relations(config, values, issues);
   if (issues.length > 0) return { ok: false, issues };
@@ -180,6 +182,21 @@ function labelsOf(given: string | readonly unknown[]): unknown {
   return Object.fromEntries(
     parts.map((p) => (p.includes('=') ? [p.slice(0, p.indexOf('=')), p.slice(p.indexOf('=') + 1)] : [p, 'true'])),
   );
+}
+
+/** Turns them into multiaddrs, which is all that the rest of the peer knows. */
+function readPeerAddresses(values: Values, issues: ConfigIssue[]): void {
+  const listenPort = Number(/\/tcp\/(\d+)/.exec(String(values.get('listen')?.value))?.[1]) || PEER_PORT;
+  for (const [key, port] of Object.entries({ announce: listenPort, joinAddress: PEER_PORT })) {
+    const { value, origin } = values.get(key) as { value: readonly string[]; origin: ConfigOrigin };
+    const multiaddrs = value.map((text, i) => {
+      const multiaddr = toMultiaddr(text, port);
+      const message = `expected ${ADDRESS_FORMS}, found ${describeValue(text)} (${origin})`;
+      if (multiaddr === undefined) issues.push({ path: `${key}[${i}]`, origin, message });
+      return multiaddr;
+    });
+    values.set(key, { value: multiaddrs, origin });
+  }
 }
 
 function build(values: Values): PeerSettings {

@@ -77,11 +77,24 @@ export interface RejectedPeer {
   readonly reason: string;
 }
 
+/** How far a peer has applied the log. Only indexes of one epoch can be compared. */
+export interface RecordsPosition {
+  readonly epoch: string;
+  readonly index: number;
+}
+
+export interface MemberList {
+  readonly position: RecordsPosition;
+  has(peer: NodeId): boolean;
+}
+
 export interface TransportHandlers {
+  /** The committed members. Undefined until they include this peer. */
+  memberList?(): MemberList | undefined;
   onConnected(peer: NodeId): void;
   onDisconnected(peer: NodeId): void;
   onDialFailed(peer: NodeId, refused: boolean): void;
-  /** A member, proven by a secret of the cluster, says that this peer is not in its allow-list: it was removed meanwhile. */
+  /** A member says that this peer is not in its allow-list: it was removed meanwhile. */
   onStruck?(by: NodeId): void;
   /** A member refuses this peer as too old (wrong_version) or as a duplicate of a running one (already_exists). */
   onRejected?(error: TaskOrgError): void;

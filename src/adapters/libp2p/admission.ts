@@ -3,6 +3,7 @@ import { decode, encode } from '@ipld/dag-cbor';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
 import { ADMISSION_LABEL, errorCode } from '../../model/wire.ts';
+import type { MemberList } from '../../ports/transport.ts';
 import type { FrameChannel } from './frame-channel.ts';
 import { FrameError } from './frame-reader.ts';
 import { decodePeerInfo, encodePeerInfo, type PeerInfo } from './peer-info.ts';
@@ -19,6 +20,7 @@ import { NOT_LISTED, receivedKind } from '../../model/released/error-texts.ts';
 // its length. Nothing can be reflected: role and both PeerIds, which noise binds to the connection, are under the MAC.
 // Key ids are short one-way marks of a key; they tell nothing of it and let secrets be rotated without a flag day.
 // A plain challenge-response in the manner of ISO/IEC 9798-4, mutual, three passes.
+// Members without a common secret use IDENTITY_KEY; README.md says why that is safe.
 
 const NONCE_BYTES = 32;
 const MAC_BYTES = 32;
@@ -26,6 +28,7 @@ const MAC_BYTES = 32;
 const MAX_KEYS = 4;
 
 export type AdmissionMode = 'member' | 'join';
+export type Standing = 'listed' | 'removed' | 'unknown';
 
 /** A key either end may prove. `current` is false for secrets kept for a grace after a rotation. */
 export interface AdmissionKey {
@@ -38,6 +41,10 @@ export function secretKey(secret: Uint8Array, cluster: ClusterId, current: boole
   const key = deriveKey(secret, cluster);
   return { id: createHmac('sha256', key).update('task-org admission key id').digest('hex').slice(0, 16), key, current };
 }
+
+/** Public, so it proves nothing beyond the PeerIds. A dialler of this records version accepts it without having offered it. */
+export const IDENTITY_KEY: AdmissionKey = { id: 'identity', key: new Uint8Array(32), current: false };
+const IDENTITY_KEY_VERSION = 10;
 
 export function invitationKey(id: string, key: Uint8Array, cluster: ClusterId): AdmissionKey {
   return { id, key: deriveKey(key, cluster), current: true };
@@ -99,7 +106,7 @@ export async function proveAsDialler(
   );
   const challenge = readMessage(await channel.read());
   throwIfRefused(challenge);
-  const key = offered.find((candidate) => candidate.id === challenge.k);
+  const key = (mode === 'member' ? [...offered, IDENTITY_KEY] : offered).find((candidate) => candidate.id === challenge.k);
   const listenerNonce = bytesField(challenge, 'n', NONCE_BYTES);
   const theirs = bytesField(challenge, 'p', MAC_BYTES);
   if (challenge.t !== 'challenge' || key === undefined) throw new FrameError('malformed', 'not an answer to a hello');
@@ -118,7 +125,7 @@ export async function proveAsDialler(
  */
 export async function proveAsListener(
   channel: FrameChannel,
-  choose: (mode: AdmissionMode, keyIds: readonly string[]) => AdmissionKey | TaskOrgError,
+  choose: (mode: AdmissionMode, keyIds: readonly string[], remote: PeerInfo) => AdmissionKey | TaskOrgError,
   parties: Parties,
   local?: PeerInfo,
 ): Promise<{ readonly mode: AdmissionMode; readonly key: AdmissionKey; readonly remote: PeerInfo }> {
@@ -130,7 +137,8 @@ export async function proveAsListener(
   if (!Array.isArray(ids) || ids.length > MAX_KEYS || !ids.every((id) => typeof id === 'string' && id.length <= 128)) {
     throw new FrameError('malformed', 'key ids of a hello');
   }
-  const key = choose(mode, ids);
+  const remote = decodePeerInfo(hello);
+  const key = choose(mode, ids, remote);
   if (key instanceof TaskOrgError) {
     refuse(channel, key.code, key.message);
     throw key;
@@ -152,10 +160,30 @@ export async function proveAsListener(
     refuse(channel, 'not_admitted', 'proof does not match');
     throw new TaskOrgError('not_admitted', 'the peer does not hold the key it claims');
   }
-  return { mode, key, remote: decodePeerInfo(hello) };
+  return { mode, key, remote };
 }
 
-/** The refusal that tells a proven member that it was removed. */
+/**
+ * The key for a dialler that says it is a member, or the refusal. `standing` is `removed` only on evidence: a peer that is merely
+ * `unknown` may have joined while this one was off, and must not be told that it was removed.
+ */
+export function chooseMemberKey(
+  keys: readonly AdmissionKey[],
+  ids: readonly string[],
+  standing: Standing,
+  remote: PeerInfo,
+): AdmissionKey | TaskOrgError {
+  const [shared] = ids.flatMap((id) => keys.filter((key) => key.id === id));
+  if (shared) return shared;
+  if (standing === 'listed' && remote.version >= IDENTITY_KEY_VERSION) return IDENTITY_KEY;
+  return standing === 'removed' ? notListed() : new TaskOrgError('not_admitted', 'none of the secrets is known here');
+}
+
+/** Its records name it, and later records of the same log do not. */
+export const wasRemoved = (peer: NodeId, { position }: PeerInfo, list: MemberList | undefined): boolean =>
+  list !== undefined && position?.epoch === list.position.epoch && position.index < list.position.index && !list.has(peer);
+
+/** The refusal that tells a member that it was removed. */
 export const notListed = (): TaskOrgError => new TaskOrgError('not_admitted', NOT_LISTED, { kind: 'not_listed' });
 
 /**

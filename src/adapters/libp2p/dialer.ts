@@ -12,6 +12,7 @@ export interface DialFailure {
   readonly address: string;
   readonly refused: boolean;
   readonly message: string;
+  readonly cause: unknown;
 }
 export type DialOutcome =
   | { readonly ok: true; readonly connection: Connection; readonly address: string }
@@ -61,6 +62,7 @@ export async function race(
         address,
         refused: (cause as NodeJS.ErrnoException | undefined)?.code === 'ECONNREFUSED',
         message: cause instanceof Error ? cause.message : String(cause),
+        cause,
       });
     } finally {
       clearTimeout(overdue);

@@ -1,20 +1,23 @@
-import { encode } from '@ipld/dag-cbor';
 import type { Connection, Stream } from '@libp2p/interface';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { JoinGrant, JoinRequest } from '../../ports/transport.ts';
+import type { JoinGrant, JoinRequest, MemberList } from '../../ports/transport.ts';
 import { abortConnection } from './abort-connection.ts';
 import {
   type AdmissionKey,
   type AdmissionMode,
   agree,
+  chooseMemberKey,
+  IDENTITY_KEY,
   invitationKey,
   notListed,
   type Parties,
   proveAsDialler,
   proveAsListener,
   RemoteRefusal,
+  type Standing,
+  wasRemoved,
 } from './admission.ts';
 import type { PreAuthLimits } from './pre-auth-limits.ts';
 import type { RateLimiter } from './rate-limiter.ts';
@@ -23,7 +26,7 @@ import type { Counters, TransportLog } from './counters.ts';
 import { deadline } from './deadline.ts';
 import { FrameChannel } from './frame-channel.ts';
 import { FrameError } from './frame-reader.ts';
-import { decodeJoinRequest, encodeGrant } from './join-messages.ts';
+import { decodeJoinRequest, encodeGrant, writeRefusal } from './join-messages.ts';
 import type { MemberChecks } from './member-checks.ts';
 import type { PeerInfo } from './peer-info.ts';
 import { requireInternals } from './internals.ts';
@@ -63,7 +66,8 @@ export interface GateHooks {
   keys(): readonly AdmissionKey[];
   isKnown(peer: NodeId): boolean;
   onAdmitted(connection: Connection, peer: NodeId): void;
-  /** A peer that has proven a secret of the cluster says that this one is not in its allow-list. */
+  memberList(): MemberList | undefined;
+  /** A peer in the allow-list says that this one was removed. */
   onStruck(by: NodeId): void;
   onGone(connection: Connection, peer: NodeId, wasAdmitted: boolean): void;
   onJoinRequest(request: JoinRequest, signal: AbortSignal): Promise<JoinGrant>;
@@ -208,9 +212,9 @@ export class AdmissionGate {
     try {
       const proven = await proveAsListener(
         channel,
-        (mode, ids) => this.#choose(visitor, mode, ids),
+        (mode, ids, remote) => this.#choose(visitor, mode, ids, remote),
         this.#parties(visitor),
-        this.#hooks.checks.local,
+        this.#local(),
       );
       if (proven.mode === 'join') await this.#join(visitor, channel, proven.key.id, proven.remote);
       else await this.#settle(visitor, channel, proven.key, proven.remote);
@@ -229,18 +233,16 @@ export class AdmissionGate {
   async #dial(visitor: Visitor): Promise<void> {
     visitor.state = 'proving';
     let channel: FrameChannel | null = null;
-    let proven = false;
     try {
       const stream = await visitor.connection.newStream(admissionProtocol(this.#cluster), {
         signal: AbortSignal.timeout(this.#limits.admissionMs),
       });
       channel = new FrameChannel(stream, HELLO_FRAME_BYTES);
-      const { keys, checks } = this.#hooks;
-      const { key, remote } = await proveAsDialler(channel, 'member', keys(), this.#parties(visitor), checks.local);
-      proven = true;
+      const keys = this.#hooks.keys();
+      const { key, remote } = await proveAsDialler(channel, 'member', keys, this.#parties(visitor), this.#local());
       await this.#settle(visitor, channel, key, remote);
     } catch (cause) {
-      if (proven && cause instanceof TaskOrgError && cause.kind === 'not_listed' && this.#hooks.isKnown(visitor.peer))
+      if (cause instanceof TaskOrgError && cause.kind === 'not_listed' && this.#hooks.isKnown(visitor.peer))
         this.#hooks.onStruck(visitor.peer);
       this.#refused(visitor, channel, cause);
     }
@@ -248,8 +250,9 @@ export class AdmissionGate {
 
   async #settle(visitor: Visitor, channel: FrameChannel, key: AdmissionKey, remote: PeerInfo): Promise<void> {
     // A removed peer may still know an older secret: only the current one buys time outside the allow-list.
-    if (this.#hooks.isKnown(visitor.peer)) visitor.hold.resolve();
-    else if (!key.current) visitor.hold.reject(notListed());
+    const standing = this.#standing(visitor, remote);
+    if (standing === 'listed') visitor.hold.resolve();
+    else if (standing === 'removed' || !key.current) visitor.hold.reject(notListed());
     else visitor.heldBy = key.id;
     const prolong = (): void => {
       if (visitor.prolonged) return;
@@ -262,7 +265,7 @@ export class AdmissionGate {
     const allowed = this.#hooks.checks.check(visitor.connection, visitor.peer, remote)?.then(() => listed) ?? listed;
     await agree(channel, allowed, () => this.#accept(visitor), prolong).catch((cause: unknown) => {
       const isFinal = cause instanceof RemoteRefusal && ['wrong_version', 'already_exists'].includes(cause.code);
-      if (isFinal && key.current && this.#hooks.isKnown(visitor.peer)) this.#hooks.onRejected(cause);
+      if (isFinal && (key.current || key === IDENTITY_KEY) && this.#hooks.isKnown(visitor.peer)) this.#hooks.onRejected(cause);
       throw cause;
     });
     if (this.#visitors.get(visitor.connection.id) !== visitor) return;
@@ -282,15 +285,18 @@ export class AdmissionGate {
     if (visitor.state === 'proving') visitor.state = 'accepted';
   }
 
-  #choose(visitor: Visitor, mode: AdmissionMode, ids: readonly string[]): AdmissionKey | TaskOrgError {
-    if (mode === 'member') {
-      const keys = this.#hooks.keys();
-      for (const id of ids) {
-        const key = keys.find((candidate) => candidate.id === id);
-        if (key) return key;
-      }
-      return new TaskOrgError('not_admitted', 'none of the secrets is known here');
-    }
+  #local(): PeerInfo {
+    return { ...this.#hooks.checks.local, position: this.#hooks.memberList()?.position };
+  }
+
+  /** The allow-list may name a removed peer on the word of a member that is behind, so the records come first. */
+  #standing({ peer }: Visitor, remote: PeerInfo): Standing {
+    if (wasRemoved(peer, remote, this.#hooks.memberList())) return 'removed';
+    return this.#hooks.isKnown(peer) ? 'listed' : 'unknown';
+  }
+
+  #choose(visitor: Visitor, mode: AdmissionMode, ids: readonly string[], remote: PeerInfo): AdmissionKey | TaskOrgError {
+    if (mode === 'member') return chooseMemberKey(this.#hooks.keys(), ids, this.#standing(visitor, remote), remote);
     const invitation = this.#invitations.get(ids[0] ?? '');
     if (!invitation)
       return new TaskOrgError(
@@ -387,21 +393,4 @@ function countStreams(connection: Connection, accepts: () => boolean): void {
     const { detail } = event as CustomEvent<Stream>;
     if (!accepts()) detail.abort(new Error('more streams than a peer may open'));
   });
-}
-
-/** A refusal with all that a person needs, inside the proven channel. */
-function writeRefusal(channel: FrameChannel, error: TaskOrgError): void {
-  try {
-    channel.write(
-      encode({
-        t: 'refused',
-        c: error.code,
-        r: error.message.slice(0, 512),
-        x: error.retryable,
-        h: error.hint ?? null,
-      }),
-    );
-  } catch {
-    // The stream is gone: nobody is left to be told.
-  }
 }

@@ -1,8 +1,10 @@
 import { encode } from '@ipld/dag-cbor';
 import type { KnownPeer } from '../../core/peer/topology.ts';
+import type { TaskOrgError } from '../../model/errors.ts';
 import { type NodeId, nodeId } from '../../model/ids.ts';
 import type { JoinGrant, JoinRequest } from '../../ports/transport.ts';
 import { readMessage } from './admission.ts';
+import type { FrameChannel } from './frame-channel.ts';
 import { FrameError } from './frame-reader.ts';
 
 // What follows a proven invitation, on the same stream: the request of the one who joins, the grant of the member.
@@ -48,8 +50,25 @@ export function encodeGrant(grant: JoinGrant): Uint8Array {
     c: grant.clusterId,
     s: grant.secret,
     d: [...grant.dataKeys],
-    p: grant.peers.map((peer) => ({ i: peer.id, a: [...peer.addresses] })),
+    p: grant.peers.map((peer) => ({ i: peer.id, a: peer.addresses.slice(0, MAX_ADDRESSES) })),
   });
+}
+
+/** A refusal with all that a person needs, inside the proven channel. */
+export function writeRefusal(channel: FrameChannel, error: TaskOrgError): void {
+  try {
+    channel.write(
+      encode({
+        t: 'refused',
+        c: error.code,
+        r: error.message.slice(0, 512),
+        x: error.retryable,
+        h: error.hint ?? null,
+      }),
+    );
+  } catch {
+    // The stream is gone: nobody is left to be told.
+  }
 }
 
 export function decodeGrant(message: Readonly<Record<string, unknown>>): JoinGrant {

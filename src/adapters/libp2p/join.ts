@@ -2,6 +2,7 @@ import type { Connection, PrivateKey } from '@libp2p/interface';
 import { peerIdFromPrivateKey } from '@libp2p/peer-id';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { nodeId } from '../../model/ids.ts';
+import { formatAddress } from '../../model/peer-address.ts';
 import type { JoinToken } from '../../model/token.ts';
 import type { JoinGrant } from '../../ports/transport.ts';
 import { abortConnection } from './abort-connection.ts';
@@ -12,10 +13,12 @@ import { race } from './dialer.ts';
 import { FrameChannel } from './frame-channel.ts';
 import { admissionProtocol } from './gate.ts';
 import { decodeGrant, encodeJoinRequest, type JoinInfo } from './join-messages.ts';
+import { dialFailureReason, nobodyAnswered } from './join-failure.ts';
 import { listenAddresses } from './listen-addresses.ts';
 import { Mdns } from './mdns.ts';
 import { type BuiltNode, createNode, startNode } from './node.ts';
 import { localPeerInfo } from './peer-info.ts';
+import { resolvingNames } from './resolve-names.ts';
 
 // Joining: with nothing but a token, find a member of its cluster (the token's addresses, mDNS), prove the invitation,
 // ask, and take the grant over the connection that noise encrypts and the invitation has proven at both ends.
@@ -92,7 +95,8 @@ async function untilGranted(
   signal: AbortSignal,
   log: TransportLog,
 ): Promise<JoinGrant> {
-  let last: TaskOrgError | null = null;
+  let refusal: TaskOrgError | undefined;
+  const attempts = new Map<string, string>();
   while (!signal.aborted) {
     const refusals: TaskOrgError[] = [];
     let tried = 0;
@@ -100,25 +104,34 @@ async function untilGranted(
       if (signal.aborted) break;
       tried++;
       const outcome = await race(
-        node.components.transportManager,
+        resolvingNames(node.components.transportManager),
         peer,
         addresses,
         AbortSignal.any([signal, AbortSignal.timeout(DIAL_MS)]),
       );
       if (!outcome.ok) {
-        last ??= new TaskOrgError(
-          'unreachable',
-          `no answer from ${outcome.failures.map((f) => f.address).join(', ')}`,
-          { retryable: true },
-        );
+        for (const { address, cause } of outcome.failures) {
+          const reason = dialFailureReason(cause);
+          if (!attempts.has(address)) log.info({ address, reason }, 'cannot reach a member at this address yet');
+          // The caller's time limit ends a dial too, which says nothing about the address.
+          if (!signal.aborted || !attempts.has(address)) attempts.set(address, reason);
+        }
         continue;
       }
       try {
-        return await ask(outcome.connection, node, token, info, signal);
+        const grant = await ask(outcome.connection, node, token, info, signal);
+        // The member may not know the address at which it was reached.
+        const asked = outcome.connection.remotePeer.toString();
+        const peers = grant.peers.map(({ id, addresses: known }) => ({
+          id,
+          addresses: id === asked ? [...new Set([outcome.address, ...known])] : known,
+        }));
+        return { ...grant, peers };
       } catch (cause) {
         const error = toTaskOrgError(cause);
         // A member's refusal says more than a lost connection, which the caller's time limit also causes.
-        if (last === null || error.code !== 'unreachable') last = error;
+        if (error.code === 'unreachable') attempts.set(outcome.address, error.message);
+        else refusal = error;
         log.info(
           { address: outcome.address, code: error.code, reason: error.message },
           'not admitted through this peer',
@@ -133,13 +146,7 @@ async function untilGranted(
     if (tried > 0 && refusals.length === tried && refusals[0]) throw refusals[0];
     await candidates.pause(ROUND_PAUSE_MS, signal);
   }
-  throw (
-    last ??
-    new TaskOrgError('unreachable', 'no peer of the cluster answered', {
-      retryable: true,
-      hint: 'Check that a peer of the cluster runs and that this machine reaches one of the addresses in the token.',
-    })
-  );
+  throw refusal ?? nobodyAnswered(attempts);
 }
 
 async function ask(
@@ -157,7 +164,7 @@ async function ask(
       .catch((cause) => {
         const unsupported = cause instanceof Error && cause.name === 'UnsupportedProtocolError';
         throw unsupported
-          ? new TaskOrgError('token_other_cluster', 'the peer at this address belongs to another cluster', { cause })
+          ? new TaskOrgError('token_other_cluster', `the peer at ${formatAddress(connection.remoteAddr.toString())} belongs to another cluster`, { cause })
           : new TaskOrgError('unreachable', 'the connection was lost', { retryable: true, cause });
       });
     const channel = new FrameChannel(stream, GRANT_BYTES);

@@ -7,6 +7,7 @@ import { type AddressDialer, race } from './dialer.ts';
 import type { PeerLinks } from './links.ts';
 import { Mdns } from './mdns.ts';
 import { Redialer } from './redial.ts';
+import { resolvingNames } from './resolve-names.ts';
 
 // The way to the other peers: hears of their addresses, dials them, and tries the wanted ones for ever.
 
@@ -84,7 +85,7 @@ export class PeerFinder {
     if (this.#hooks.heldOff(to))
       throw new TaskOrgError('unreachable', `${to} is held off for what it sent`, { retryable: true });
     this.#counters.add('dials');
-    const outcome = await race(dialer, to, this.#book.addresses(to), signal);
+    const outcome = await race(resolvingNames(dialer), to, this.#book.addresses(to), signal);
     if (outcome.ok) {
       try {
         return await this.#links.whenUp(to, AbortSignal.any([signal, AbortSignal.timeout(UP_MS)]));

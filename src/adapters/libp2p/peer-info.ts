@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { FIRST_RELEASED_VERSION } from '../../model/cluster-version.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
+import type { RecordsPosition } from '../../ports/transport.ts';
 
 // What each end says about its process during admission. The first release sends none of it, and ignores it.
 
@@ -11,6 +12,8 @@ export interface PeerInfo {
   readonly instance: string | undefined;
   /** When it started, on the local monotonic clock. */
   readonly startedAt: number;
+  /** Of its records, if they name it as a member. */
+  readonly position?: RecordsPosition | undefined;
 }
 
 /** Start times this close cannot be ordered by uptime: each member measures with another network delay. */
@@ -25,12 +28,13 @@ export const localPeerInfo = (): PeerInfo => ({
 export const encodePeerInfo = (info: PeerInfo | undefined): object =>
   info?.instance === undefined
     ? {}
-    : { v: info.version, i: info.instance, u: Math.round(performance.now() - info.startedAt) };
+    : { v: info.version, i: info.instance, u: Math.round(performance.now() - info.startedAt), ...(info.position && { e: info.position.epoch, a: info.position.index }) };
 
-export const decodePeerInfo = ({ v, i, u }: Readonly<Record<string, unknown>>): PeerInfo => ({
+export const decodePeerInfo = ({ v, i, u, e, a }: Readonly<Record<string, unknown>>): PeerInfo => ({
   version: typeof v === 'number' && Number.isSafeInteger(v) ? v : FIRST_RELEASED_VERSION,
   instance: typeof i === 'string' ? i.slice(0, 64) : undefined,
   startedAt: performance.now() - (typeof u === 'number' ? u : 0),
+  position: typeof e === 'string' && typeof a === 'number' ? { epoch: e, index: a } : undefined,
 });
 
 export const isOtherProcess = (a: PeerInfo, b: PeerInfo): boolean => a.instance !== b.instance;

@@ -1,5 +1,6 @@
 import type { NodeFacts } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
+import type { PeerRecord } from '../../model/records.ts';
 import type { ClusterState } from '../state/types.ts';
 
 /** A peer and where it may be dialled. */
@@ -33,10 +34,6 @@ export interface Topology {
 /** Newcomers that may have joined while a peer was away, and may lead now. */
 const MAX_VOUCHED = 16;
 
-/** Newest first: what the peer says of itself now, then what it was admitted with. */
-const addressesOf = (said: readonly string[] | undefined, admitted: readonly string[]): string[] => [
-  ...new Set([...(said ?? []), ...admitted]),
-];
 const hasAddresses = (peer: KnownPeer | undefined, addresses: readonly string[]): peer is KnownPeer =>
   peer?.addresses.length === addresses.length && peer.addresses.every((a, i) => a === addresses[i]);
 
@@ -45,6 +42,14 @@ export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topol
   let ids: NodeId[] = [self, ...peers.keys()];
   let listed = false;
   const vouched = new Map<NodeId, KnownPeer>();
+
+  /** Behind NAT, the member that admitted this peer may not know the address at which it was reached. */
+  const [sponsor] = seeds;
+
+  /** Newest first: what the peer says of itself now, then what it was admitted with. */
+  const addressesOf = (said: readonly string[] = [], { nodeId, addresses }: PeerRecord): string[] => [
+    ...new Set([...said, ...addresses, ...(nodeId === sponsor?.id ? sponsor.addresses.slice(0, 1) : [])]),
+  ];
 
   const put = (next: Map<NodeId, KnownPeer>): void => {
     peers = new Map([...next, ...vouched]);
@@ -60,7 +65,7 @@ export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topol
       if (record.nodeId === self) continue;
       vouched.delete(record.nodeId);
       const before = peers.get(record.nodeId);
-      const addresses = addressesOf(facts.get(record.nodeId)?.addresses, record.addresses);
+      const addresses = addressesOf(facts.get(record.nodeId)?.addresses, record);
       const same = hasAddresses(before, addresses);
       if (!same) changed = true;
       next.set(record.nodeId, same ? before : { id: record.nodeId, addresses });
@@ -78,7 +83,7 @@ export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topol
     hasMoved: (state, facts) => {
       const record = facts && state.peers.get(facts.nodeId);
       if (record === undefined) return false;
-      return !hasAddresses(peers.get(record.nodeId), addressesOf(facts?.addresses, record.addresses));
+      return !hasAddresses(peers.get(record.nodeId), addressesOf(facts?.addresses, record));
     },
     wanted: (monitored, voters, fullMeshPeers) => {
       if (ids.length <= fullMeshPeers) return [...peers.keys()];

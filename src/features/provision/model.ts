@@ -16,7 +16,7 @@ const shared = {
   args: Type.Optional(
     Type.Array(
       text(
-        '^(?!--(join|data-dir|cluster-key-file))[^\\x00-\\x1f]*$',
+        '^(?!--(join(?!-address)|data-dir|cluster-key-file))[^\\x00-\\x1f]*$',
         'an option of task-org-peer other than --join, --data-dir and --cluster-key-file',
       ),
       { maxItems: 256 },

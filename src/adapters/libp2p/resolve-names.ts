@@ -1,0 +1,34 @@
+import type { LookupAddress } from 'node:dns';
+import { lookup } from 'node:dns/promises';
+import { unlessAborted } from '../../model/unless-aborted.ts';
+import { type AddressDialer, race } from './dialer.ts';
+
+// The TCP transport would connect to a name by itself, but the connection would then not tell its IP address.
+
+const MAX_IPS = 8;
+
+/** A lookup cannot be cancelled and holds a thread of libuv's pool, so dials share the one in progress. */
+const lookups = new Map<string, Promise<LookupAddress[]>>();
+
+function resolve(name: string): Promise<LookupAddress[]> {
+  const found = lookups.get(name) ?? lookup(name, { all: true }).finally(() => lookups.delete(name));
+  lookups.set(name, found);
+  return found;
+}
+
+/** Resolves `/dns`, `/dns4` and `/dns6` with the system's resolver at each dial, and races the name's addresses. */
+export const resolvingNames = (dialer: AddressDialer): AddressDialer => ({
+  async dial(address, options) {
+    const [, only, name, rest] = /^\/dns([46]?)\/([^/]+)(\/.*)$/.exec(address.toString()) ?? [];
+    if (name === undefined) return dialer.dial(address, options);
+    const found = await unlessAborted(resolve(name), options.signal);
+    const targets = [...new Set(found.map(({ family }) => family))]
+      .filter((family) => only === '' || Number(only) === family)
+      .flatMap((family) => found.filter((ip) => ip.family === family).slice(0, MAX_IPS / 2))
+      .map((ip) => `/ip${ip.family}/${ip.address}${rest}`);
+    const outcome = await race(dialer, null, targets, options.signal);
+    if (outcome.ok) return outcome.connection;
+    // The last failure says most: a family without a route fails at once.
+    throw outcome.failures.at(-1)?.cause ?? Object.assign(new Error(`${name} has no address`), { code: 'ENOTFOUND' });
+  },
+});
