@@ -61,8 +61,23 @@ export async function publishHostFacts(deps: {
     // Without reading the host again, which may hang on the very fault.
     { clock, log, onChange: () => latest && post(latest) },
   );
+  let isRecording = false;
+  /** Facts are not stored: a member that restarts finds this one by its record. */
+  function recordAnnounced(addresses: readonly string[]): void {
+    const { self } = transport;
+    const recorded = driver.peer.state().peers.get(self)?.addresses;
+    if (isRecording || !recorded || settings.announce.every((address) => recorded.includes(address))) return;
+    isRecording = true;
+    void driver
+      .propose({ type: 'peer.update', by: self, at: clock.wall(), nodeId: self, patch: { addresses: [...addresses] } })
+      .catch((error: unknown) => log.debug({ error: String(error) }, 'announced addresses not recorded yet'))
+      .finally(() => {
+        isRecording = false;
+      });
+  }
   function post(head: HostFacts): void {
     latest = head;
+    recordAnnounced(head.addresses);
     const isSupported = clusterSupports(driver.peer.state(), 8);
     const hostAccess = isSupported && deps.hostAccess();
     const onlyProcesses = isSupported && !head.canFence && boot?.facts.selfTest.processGroup;

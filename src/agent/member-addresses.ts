@@ -11,7 +11,8 @@ export const publishedAddresses = (announce: readonly string[], listening: reado
   announce.some((address) => ipOf(address) !== null) ? announce : [...announce, ...listening].slice(0, 32);
 
 /** RFC 1918, RFC 6598, link-local and unique local addresses. */
-const PRIVATE = /^\/ip4\/(10|192\.168|169\.254|172\.(1[6-9]|2\d|3[01])|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7]))\.|^\/ip6\/f[cd]..:/;
+const PRIVATE =
+  /^\/ip4\/(10|192\.168|169\.254|172\.(1[6-9]|2\d|3[01])|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7]))\.|^\/ip6\/f[cd]..:/;
 
 /** From how far an address can be dialled: 0 from anywhere, 1 from its network, 2 from its machine. */
 const scope = (address: string): number => (isLoopback(address) ? 2 : PRIVATE.test(address) ? 1 : 0);

@@ -103,7 +103,15 @@ export async function startAgent(
     onHostChanged,
   });
   created.resolve(features);
-  const others = await startPeerServices({ announce: settings.announce, adapters, peer, features: features.all, exits, notices, log });
+  const others = await startPeerServices({
+    announce: settings.announce,
+    adapters,
+    peer,
+    features: features.all,
+    exits,
+    notices,
+    log,
+  });
   host = await publishHostFacts({
     hostAccess: features.hostAccess.facts,
     settings,

@@ -106,7 +106,9 @@ export async function proveAsDialler(
   );
   const challenge = readMessage(await channel.read());
   throwIfRefused(challenge);
-  const key = (mode === 'member' ? [...offered, IDENTITY_KEY] : offered).find((candidate) => candidate.id === challenge.k);
+  const key = (mode === 'member' ? [...offered, IDENTITY_KEY] : offered).find(
+    (candidate) => candidate.id === challenge.k,
+  );
   const listenerNonce = bytesField(challenge, 'n', NONCE_BYTES);
   const theirs = bytesField(challenge, 'p', MAC_BYTES);
   if (challenge.t !== 'challenge' || key === undefined) throw new FrameError('malformed', 'not an answer to a hello');
@@ -181,7 +183,10 @@ export function chooseMemberKey(
 
 /** Its records name it, and later records of the same log do not. */
 export const wasRemoved = (peer: NodeId, { position }: PeerInfo, list: MemberList | undefined): boolean =>
-  list !== undefined && position?.epoch === list.position.epoch && position.index < list.position.index && !list.has(peer);
+  list !== undefined &&
+  position?.epoch === list.position.epoch &&
+  position.index < list.position.index &&
+  !list.has(peer);
 
 /** The refusal that tells a member that it was removed. */
 export const notListed = (): TaskOrgError => new TaskOrgError('not_admitted', NOT_LISTED, { kind: 'not_listed' });

@@ -265,7 +265,8 @@ export class AdmissionGate {
     const allowed = this.#hooks.checks.check(visitor.connection, visitor.peer, remote)?.then(() => listed) ?? listed;
     await agree(channel, allowed, () => this.#accept(visitor), prolong).catch((cause: unknown) => {
       const isFinal = cause instanceof RemoteRefusal && ['wrong_version', 'already_exists'].includes(cause.code);
-      if (isFinal && (key.current || key === IDENTITY_KEY) && this.#hooks.isKnown(visitor.peer)) this.#hooks.onRejected(cause);
+      if (isFinal && (key.current || key === IDENTITY_KEY) && this.#hooks.isKnown(visitor.peer))
+        this.#hooks.onRejected(cause);
       throw cause;
     });
     if (this.#visitors.get(visitor.connection.id) !== visitor) return;
@@ -295,7 +296,12 @@ export class AdmissionGate {
     return this.#hooks.isKnown(peer) ? 'listed' : 'unknown';
   }
 
-  #choose(visitor: Visitor, mode: AdmissionMode, ids: readonly string[], remote: PeerInfo): AdmissionKey | TaskOrgError {
+  #choose(
+    visitor: Visitor,
+    mode: AdmissionMode,
+    ids: readonly string[],
+    remote: PeerInfo,
+  ): AdmissionKey | TaskOrgError {
     if (mode === 'member') return chooseMemberKey(this.#hooks.keys(), ids, this.#standing(visitor, remote), remote);
     const invitation = this.#invitations.get(ids[0] ?? '');
     if (!invitation)

@@ -164,7 +164,11 @@ async function ask(
       .catch((cause) => {
         const unsupported = cause instanceof Error && cause.name === 'UnsupportedProtocolError';
         throw unsupported
-          ? new TaskOrgError('token_other_cluster', `the peer at ${formatAddress(connection.remoteAddr.toString())} belongs to another cluster`, { cause })
+          ? new TaskOrgError(
+              'token_other_cluster',
+              `the peer at ${formatAddress(connection.remoteAddr.toString())} belongs to another cluster`,
+              { cause },
+            )
           : new TaskOrgError('unreachable', 'the connection was lost', { retryable: true, cause });
       });
     const channel = new FrameChannel(stream, GRANT_BYTES);

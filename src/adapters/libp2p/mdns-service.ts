@@ -1,9 +1,11 @@
-import type { RemoteInfo } from 'node:dgram';
+import { createSocket, type RemoteInfo } from 'node:dgram';
+import { isIPv6 } from 'node:net';
+import { networkInterfaces } from 'node:os';
 import type { Answer } from 'dns-packet';
 import multicastDns from 'multicast-dns';
 
-// One service name on mDNS (RFC 6762), for peer discovery and for pairing. Each IPv4 interface gets its own socket, because a
-// shared one sends only through the default route's interface.
+// One service name on mDNS (RFC 6762), for peer discovery and for pairing. Each interface gets its own socket per IP version,
+// because a shared one sends only through the default route's interface.
 
 /** RFC 6762, section 6: a record is multicast at most once a second, however many ask. */
 const ANSWER_GAP_MS = 1_000;
@@ -13,12 +15,27 @@ export interface MdnsSocket {
   close(): Promise<void>;
 }
 
+/** The name of the interface with this address, and all its addresses of that IP version. */
+export function interfaceOf(address: string): { readonly name: string; readonly addresses: string[] } {
+  for (const [name, entries = []] of Object.entries(networkInterfaces())) {
+    const addresses = entries.map((entry) => entry.address).filter((other) => isIPv6(other) === isIPv6(address));
+    if (addresses.includes(address)) return { name, addresses };
+  }
+  return { name: '', addresses: [] };
+}
+
+function socketOptions(address: string): multicastDns.Options {
+  if (!isIPv6(address)) return { interface: address, bind: '0.0.0.0' };
+  const socket = createSocket({ type: 'udp6', reuseAddr: true, ipv6Only: true });
+  return { socket, type: 'udp6', ip: 'ff02::fb', interface: `::%${interfaceOf(address).name}`, bind: '::' };
+}
+
 export function openMdnsSocket(
   address: string,
   onResponse: (packet: multicastDns.ResponsePacket, from: RemoteInfo) => void,
   port?: number,
 ): MdnsSocket {
-  const mdns = multicastDns({ interface: address, bind: '0.0.0.0', ...(port === undefined ? {} : { port }) });
+  const mdns = multicastDns({ ...socketOptions(address), ...(port === undefined ? {} : { port }) });
   mdns.on('response', onResponse);
   return { mdns, close: () => new Promise((resolve) => mdns.destroy(resolve)) };
 }

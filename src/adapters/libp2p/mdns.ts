@@ -1,4 +1,5 @@
 import { createHash, randomBytes } from 'node:crypto';
+import { isIPv6 } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import { peerIdFromString } from '@libp2p/peer-id';
 import type { Answer } from 'dns-packet';
@@ -7,10 +8,10 @@ import { ipOf, isLoopback, peerIdOf, withoutPeerId } from './address-book.ts';
 import type { Counters, TransportLog } from './counters.ts';
 import { isContainerNetwork } from './listen-addresses.ts';
 import { libraryAddress, openLibrarySocket } from './mdns-library.ts';
-import { MdnsService, type MdnsSocket, openMdnsSocket } from './mdns-service.ts';
+import { interfaceOf, MdnsService, type MdnsSocket, openMdnsSocket } from './mdns-service.ts';
 
 // Peer discovery in libp2p's mDNS format: a PTR query for the service tag; PTR plus TXT `dnsaddr=<multiaddr>` in answer.
-// @libp2p/mdns listens on the interface that it can serve (mdns-library.ts); every other IPv4 interface gets a plain socket.
+// @libp2p/mdns listens on the interface that it can serve (mdns-library.ts); every other interface, and IPv6, gets a plain socket.
 // The service tag is a hash of the cluster id, so clusters on one LAN do not see each other. Nothing heard here is
 // trusted: it is an address to try, and admission follows.
 
@@ -162,10 +163,11 @@ export class Mdns {
 
   #records(interfaceAddress: string): Answer[] {
     if (!this.#options.announce) return [];
+    const served = isIPv6(interfaceAddress) ? interfaceOf(interfaceAddress).addresses : [interfaceAddress];
     const texts = this.#options
       .addresses()
       // An address of another interface would be tried in vain.
-      .filter((address) => ipOf(address) === interfaceAddress)
+      .filter((address) => served.includes(ipOf(address) ?? ''))
       .slice(0, MAX_ANSWER_ADDRESSES)
       .map((address) => `dnsaddr=${withoutPeerId(address)}/p2p/${this.#options.self}`)
       .filter((text) => text.length <= MAX_TXT_BYTES);
@@ -204,19 +206,26 @@ export class Mdns {
 /**
  * Every IPv4 address that is not internal. Loopback when there is no other, or when this peer can be reached there only
  * (several peers on one machine): then the LAN is not bothered.
+ * Also one IPv6 address of each interface on which this peer listens with IPv6. Link-local ones do not count, so an IPv4 LAN gets no
+ * second socket.
  * Not containers' networks: no other machine is there, and to enter a multicast group makes the event loop wait for the kernel's
  * network lock, for seconds just when such a network appears because containers start.
  */
-export function interfaceAddresses(own: readonly string[]): string[] {
-  const all = Object.entries(networkInterfaces())
-    .flatMap(([name, addresses]) => (isContainerNetwork(name) ? [] : addresses))
-    .filter((address) => address?.family === 'IPv4');
-  const outer = all.filter((address) => !address?.internal);
-  const inner = all.filter((address) => address?.internal);
+export function interfaceAddresses(own: readonly string[], interfaces = networkInterfaces()): string[] {
+  const networks = Object.entries(interfaces).flatMap(([name, addresses = []]) =>
+    isContainerNetwork(name) ? [] : [addresses],
+  );
+  const ipv4 = networks.flat().filter(({ family }) => family === 'IPv4');
+  const outer = ipv4.filter(({ internal }) => !internal);
+  const inner = ipv4.filter(({ internal }) => internal);
+  const ownIps = own.map(ipOf);
+  const ipv6 = networks.flatMap(
+    (addresses) =>
+      addresses.find(({ family, internal, address }) => family === 'IPv6' && !internal && ownIps.includes(address)) ??
+      [],
+  );
   const loopbackOnly = outer.length === 0 || (own.length > 0 && own.every(isLoopback));
-  return (loopbackOnly ? inner : outer)
-    .flatMap((address) => (address ? [address.address] : []))
-    .slice(0, MAX_INTERFACES);
+  return [...(loopbackOnly ? inner : outer), ...ipv6].map(({ address }) => address).slice(0, MAX_INTERFACES);
 }
 
 function isPeerId(text: string): boolean {

@@ -28,7 +28,12 @@ export const localPeerInfo = (): PeerInfo => ({
 export const encodePeerInfo = (info: PeerInfo | undefined): object =>
   info?.instance === undefined
     ? {}
-    : { v: info.version, i: info.instance, u: Math.round(performance.now() - info.startedAt), ...(info.position && { e: info.position.epoch, a: info.position.index }) };
+    : {
+        v: info.version,
+        i: info.instance,
+        u: Math.round(performance.now() - info.startedAt),
+        ...(info.position && { e: info.position.epoch, a: info.position.index }),
+      };
 
 export const decodePeerInfo = ({ v, i, u, e, a }: Readonly<Record<string, unknown>>): PeerInfo => ({
   version: typeof v === 'number' && Number.isSafeInteger(v) ? v : FIRST_RELEASED_VERSION,

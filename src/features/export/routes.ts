@@ -94,7 +94,7 @@ export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): voi
     async ({ params, body }) => {
       const node = findNode(peer, params.node);
       const host = ctx.transport.hostOf(node);
-      if (host === undefined) throw new TaskOrgError('unreachable', `there is no connection to ${params.node}`);
+      if (host === undefined) throw new TaskOrgError('unreachable', `there is no direct connection to ${params.node}`);
       const offer = await askForOffer(ctx.transport, node, body.method);
       return { ...offer, host, key: Buffer.from(offer.key).toString('base64url') };
     },

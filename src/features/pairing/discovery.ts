@@ -1,3 +1,4 @@
+import { isIPv4, isIPv6 } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Answer } from 'dns-packet';
 import { MdnsService, openMdnsSocket } from '../../adapters/libp2p/mdns-service.ts';
@@ -42,14 +43,23 @@ export class Discovery {
       burst: 1,
       // RFC 6762, section 6: machines that answer the same query do not all answer at once.
       delayMs: () => 20 + 100 * Math.random(),
-      records: () => {
+      records: (address) => {
         const announcement = announce();
-        return announcement ? encodeAnnouncement(announcement) : [];
+        if (!announcement) return [];
+        // Over IPv6 the packet's source is link-local, where the pairing port may not listen.
+        const host: Answer[] = isIPv6(address)
+          ? [{ name: `${self}.${SERVICE}`, type: 'AAAA', ttl: TTL_S, data: address }]
+          : [];
+        return [...encodeAnnouncement(announcement), ...host];
       },
       open: (address) =>
         openMdnsSocket(address, ({ answers = [] }, from) => {
           const found = this.#browsing && this.#heard.size < MAX_NEIGHBOURS && decodeAnnouncement(answers);
-          if (found && found.id !== self) this.#heard.set(found.id, { ...found, address: from.address });
+          if (!found || found.id === self) return;
+          const address = answers.flatMap((one) => (one.type === 'AAAA' ? one.data : []))[0] ?? from.address;
+          // IPv4 is preferred, since a firewall that was set up for pairing is more likely to pass it.
+          if (isIPv4(address) || !isIPv4(this.#heard.get(found.id)?.address ?? ''))
+            this.#heard.set(found.id, { ...found, address });
         }),
     });
   }

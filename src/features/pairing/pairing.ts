@@ -1,5 +1,6 @@
+import { isIPv4, isIPv6 } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { ipOf } from '../../adapters/libp2p/address-book.ts';
+import { ipOf, isLoopback } from '../../adapters/libp2p/address-book.ts';
 import { interfaceAddresses } from '../../adapters/libp2p/mdns.ts';
 import { pollUntil } from '../../driver/retry.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
@@ -24,6 +25,17 @@ const SEARCH_EVERY_MS = { keyed: 10_000, other: 60_000 };
 const MAX_SPONSORS_TRIED = 8;
 const MAX_REPORTS = 100;
 
+/** Where the peer listens, IPv4 first. `::` serves both IP versions, and is used only if the machine has an IPv6 address. */
+function pairingAddress(
+  listen: readonly string[],
+  own: readonly string[],
+): { host: string | undefined; port: string | undefined } {
+  const [ipv4, ipv6] = ['/ip4/', '/ip6/'].map((prefix) => listen.find((one) => one.startsWith(prefix))?.split('/'));
+  const hasIpv6 = own.some((one) => one.startsWith('/ip6/') && !isLoopback(one));
+  const [, , host, , port] = (hasIpv6 && ipv4?.[2] === '0.0.0.0' && ipv6?.[2] === '::' ? ipv6 : (ipv4 ?? ipv6)) ?? [];
+  return { host, port };
+}
+
 /** Joining over the LAN, by pairing code or by cluster key. See README.md. */
 export class Pairing {
   readonly #ctx: FeatureContext;
@@ -33,6 +45,7 @@ export class Pairing {
   readonly #reported = new Set<string>();
   #code: { readonly text: string; readonly key: Buffer } | undefined;
   #server: PairingServer | undefined;
+  #host: string | undefined;
   #joining = false;
   #inviting = 0;
   #stopped = false;
@@ -158,7 +171,10 @@ export class Pairing {
   async #updateListeners(): Promise<void> {
     const { transport, settings, name } = this.#ctx;
     const own = transport.addresses();
-    const interfaces = interfaceAddresses(own).filter((ip) => own.some((one) => ipOf(one) === ip));
+    const { host, port } = pairingAddress(settings.listen, own);
+    const interfaces = interfaceAddresses(own).filter(
+      (ip) => own.some((one) => ipOf(one) === ip) && (isIPv4(ip) || isIPv6(host ?? '')),
+    );
     void this.#discovery.service.useInterfaces(interfaces);
     if (!this.#isPending()) this.#code = undefined;
     else if (!this.#code) {
@@ -168,12 +184,14 @@ export class Pairing {
         `${name} is a cluster of one. To add it to another cluster, run on a member: task-org node admit ${name} --code ${text}`,
       );
     }
-    const [, , host, , port] = settings.listen.find((one) => one.startsWith('/ip4/'))?.split('/') ?? [];
-    if (host === undefined || !(this.#code || this.#key)) {
+    const isWanted = host !== undefined && (this.#code || this.#key);
+    // An IPv6 address may come after the start, with the router's advertisement.
+    if (!isWanted || host !== this.#host) {
       this.#server?.close();
       this.#server = undefined;
-      return;
+      this.#host = host;
     }
+    if (!isWanted) return;
     const listen = (at: number) => listenForPairing({ host, port: at }, (identity) => this.#method(identity));
     this.#server ??= await listen(port === '7420' ? PAIRING_PORT : 0).catch(() => listen(0));
   }

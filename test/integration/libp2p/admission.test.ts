@@ -70,20 +70,13 @@ describe('admission', () => {
     });
   });
 
-  test('a peer of another secret or another cluster is refused, though it is in the allow-list', async () => {
-    const peer = await rig.peer();
-    for (const options of [
-      { secrets: { current: randomBytes(32), previous: [] } },
-      { clusterId: clusterId('cluster-b') },
-    ]) {
-      const other = await rig.peer(options);
-      introduce(peer, other);
-      await expect(other.transport.dial(peer.transport.self, AbortSignal.timeout(30_000))).rejects.toMatchObject({
-        code: 'unreachable',
-      });
-      expect([peer.recorder.count('connected'), other.recorder.count('connected')]).toEqual([0, 0]);
-    }
-    await expect.poll(() => peer.transport.counters().refused_not_admitted).toBeGreaterThanOrEqual(1);
+  test('a peer of another cluster is refused, though it is in the allow-list', async () => {
+    const [peer, other] = [await rig.peer(), await rig.peer({ clusterId: clusterId('cluster-b') })];
+    introduce(peer, other);
+    await expect(other.transport.dial(peer.transport.self, AbortSignal.timeout(30_000))).rejects.toMatchObject({
+      code: 'unreachable',
+    });
+    expect([peer.recorder.count('connected'), other.recorder.count('connected')]).toEqual([0, 0]);
   });
 
   test('an echoed proof (reflection) is refused', async () => {

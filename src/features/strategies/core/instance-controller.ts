@@ -7,6 +7,7 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { machines } from '../../network/core.ts';
+import { hostAndPort } from '../../../model/peer-address.ts';
 import { configurations, type Instance, instances, isUp, type Reference } from '../model/records.ts';
 import { referenceKey } from '../model/template.ts';
 import { readyReplicas } from './health.ts';
@@ -20,8 +21,8 @@ import type { Timers } from './timers.ts';
 const LAST_BACKUP_MS = 150_000;
 
 function machineAddress({ state, facts }: ClusterView, node: NodeId): string | undefined {
-  const all = (facts.get(node)?.addresses ?? []).flatMap((address) => /^\/ip4\/([^/]+)/.exec(address)?.[1] ?? []);
-  return machines.get(state, node)?.address ?? all.find((ip) => !ip.startsWith('127.')) ?? all[0];
+  const all = (facts.get(node)?.addresses ?? []).flatMap((address) => /^\/ip[46]\/([^/]+)/.exec(address)?.[1] ?? []);
+  return machines.get(state, node)?.address ?? all.find((ip) => !ip.startsWith('127.') && ip !== '::1') ?? all[0];
 }
 
 /** The port of its machine on which a replica answers. A container on the host's network publishes none. */
@@ -42,7 +43,7 @@ function resolve(clusterView: ClusterView, { instance, entity, port }: Reference
   if (target === undefined) return undefined;
   const addresses = readyReplicas(clusterView, target).flatMap(({ node, fact }) => {
     const [host, bound] = [machineAddress(clusterView, node), machinePort(target.spec, fact.ports, port)];
-    return host && bound ? `${host}:${bound}` : [];
+    return host && bound ? hostAndPort(host, bound) : [];
   });
   return addresses.find((address) => address === before) ?? addresses[0];
 }

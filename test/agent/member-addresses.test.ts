@@ -1,0 +1,24 @@
+import { expect, test } from 'vitest';
+import { publishedAddresses, tokenAddresses } from '../../src/agent/member-addresses.ts';
+import type { KnownPeer } from '../../src/core/peer/topology.ts';
+import { nodeId } from '../../src/model/ids.ts';
+
+const ip = (host: string): string => `/ip4/${host}/tcp/7420`;
+const peer = (id: string, ...addresses: string[]): KnownPeer => ({ id: nodeId(id), addresses });
+
+test('a token made behind NAT names the public member before the others, within 16 addresses', () => {
+  const many = (net: number): string[] => Array.from({ length: 20 }, (_, i) => ip(`192.168.${net}.${i + 1}`));
+  const homes = [1, 2, 3, 4, 5].map((n) => peer(`home${n}`, ...many(n)));
+  const vm = peer('vm', ip('10.0.0.2'), ip('172.17.0.1'), ip('203.0.113.7'));
+  const self = peer('self', '/dns/home.example.org/tcp/1', ...many(0));
+  const others = [peer('dead', ip('203.0.113.9')), ...homes, vm];
+  const addresses = tokenAddresses(self, others, (id) => (id === 'dead' ? undefined : 'other'));
+  expect(addresses).toHaveLength(16);
+  expect(addresses[0]).toBe('/dns/home.example.org/tcp/1/p2p/self');
+  expect(addresses.slice(8, 10)).toEqual([`${ip('10.0.0.2')}/p2p/vm`, `${ip('203.0.113.7')}/p2p/vm`]);
+});
+
+test('an announced IP address replaces those listened on, and a name precedes them', () => {
+  expect(publishedAddresses([ip('203.0.113.7')], [ip('10.0.0.2')])).toEqual([ip('203.0.113.7')]);
+  expect(publishedAddresses(['/dns/vm/tcp/1'], [ip('10.0.0.2')])).toEqual(['/dns/vm/tcp/1', ip('10.0.0.2')]);
+});
