@@ -176,7 +176,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       ),
       interface: text(
         '',
-        'Interface that carries container traffic to other machines. Empty: the one on their network.',
+        'Interface that carries container traffic to other machines. Empty: the one that carries the connection to each.',
         { maxLength: 15 },
       ),
       domain: text('', 'DNS domain of the cluster. Empty: taskorg.internal.', {
@@ -193,7 +193,12 @@ export const PeerConfigSchema = section('One peer of task-org.', {
         'auto',
         'Only wireguard encrypts. auto: wireguard if the first machine has it, else vxlan.',
       ),
-      port: whole(0, 0, 65535, 'UDP port of the tunnel. 0: a free one from 7500 to 7899.'),
+      port: whole(
+        0,
+        0,
+        65535,
+        'UDP port of the tunnel. 0: 7500, shifted as far as the TCP port is from 7420, or the next free one up to 7899.',
+      ),
     },
   ),
   api: section('The API and the web page over TCP. Calls need a token.', {

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import type { PeerSettings } from '../../model/config-schema.ts';
-import { CLOSED, Whole } from '../../model/record-schemas.ts';
+import { CLOSED, NodeIdSchema, Whole } from '../../model/record-schemas.ts';
 import { Ipv4 } from '../../model/task-spec.ts';
 
 export const DEFAULT_DOMAIN = 'taskorg.internal';
@@ -22,9 +22,33 @@ export const NetworkConfig = Type.Object(
 export type NetworkConfig = Static<typeof NetworkConfig>;
 export type CompleteConfig = Required<Omit<NetworkConfig, 'domain'>>;
 
+/** The first records version with `paths`, IPv6 addresses and automatic ranges. */
+export const PATHS_VERSION = 10;
+export const MAX_PATHS = 256;
+
+const Ip = Type.Union([Ipv4, Type.String({ pattern: '^[0-9a-f]{0,4}(:[0-9a-f]{0,4}){2,7}$' })]);
+const Mtu = Whole(576, 65536);
+
+/** How a machine's peer connection to another one runs. */
+const PathReport = Type.Union([
+  /** `remote` and `local`: the connection's ends, as this machine sees them. `mtu`: of its device. */
+  Type.Object({ kind: Type.Literal('direct'), remote: Ip, local: Ip, mtu: Mtu }, CLOSED),
+  /** `via`: the forwarder that this end proposes. */
+  Type.Object({ kind: Type.Literal('relayed'), via: Type.Optional(NodeIdSchema) }, CLOSED),
+  /** It runs outside `network.interface`, so the pair uses its registered addresses. */
+  Type.Object({ kind: Type.Literal('registered') }, CLOSED),
+]);
+export type PathReport = Static<typeof PathReport>;
+
 /** How other machines reach a machine's containers. */
 export const Endpoint = Type.Object(
-  { address: Ipv4, mtu: Whole(576, 65536), publicKey: Type.String({ pattern: '^[A-Za-z0-9+/]{43}=$' }) },
+  {
+    address: Ip,
+    mtu: Mtu,
+    publicKey: Type.String({ pattern: '^[A-Za-z0-9+/]{43}=$' }),
+    /** By node id, for the connections that do not run between the two registered addresses. */
+    paths: Type.Optional(Type.Record(Type.String(), PathReport, { maxProperties: MAX_PATHS })),
+  },
   CLOSED,
 );
 export type Endpoint = Static<typeof Endpoint>;
@@ -43,6 +67,8 @@ export const GATEWAY_DNS_PORT = 7453;
 export const PROBE_PORT = 7454;
 /** Asks whether a machine has set up the service network. */
 export const METHOD_IS_CONNECTED = 'network.is-connected';
+/** Asks which private networks a machine uses or routes. */
+export const METHOD_ROUTES = 'network.routes';
 
 /** The cluster-wide values that a peer's settings name. */
 export const initialConfig = ({ network: { domain, range, transport, port } }: PeerSettings): NetworkConfig => ({

@@ -14,7 +14,12 @@ import { NetworkStatus, NetworkView, viewNetworks, viewStatus } from './views.ts
 const params = Type.Object({ name: NetworkName });
 const NewNetwork = fields({ name: NetworkName, labels: Type.Optional(Labels) });
 
-export function networkRoutes(app: Routes, api: ApiContext, directory: () => Service[]): void {
+export function networkRoutes(
+  app: Routes,
+  api: ApiContext,
+  directory: () => Service[],
+  requireFreeRange: (range: string) => Promise<void>,
+): void {
   const { peer } = api.driver;
 
   app.get('/network', route('viewer', 'Settings and machines of the service network', NetworkStatus), () =>
@@ -23,9 +28,10 @@ export function networkRoutes(app: Routes, api: ApiContext, directory: () => Ser
   app.post(
     '/network',
     route('admin', 'Change settings of the service network', ChangeView, { body: NetworkConfig }),
-    ({ body }) => {
+    async ({ body }) => {
       if (Object.keys(body).length === 0)
         throw new TaskOrgError('invalid_input', 'give a domain, range, transport or port');
+      if (body.range !== undefined) await requireFreeRange(body.range);
       return proposeCommand(api, 'network', configure, { values: body, overwrite: true });
     },
   );

@@ -4,10 +4,11 @@ import type { PeerSettings } from '../../model/config-schema.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
+import { overlaps, rangeProblem } from './core/addresses.ts';
 import { configure } from './core/commands.ts';
 import { type Service, serviceDirectory } from './core/directory.ts';
 import { configOf } from './core/records.ts';
-import { initialConfig, METHOD_IS_CONNECTED } from './model.ts';
+import { initialConfig, METHOD_IS_CONNECTED, METHOD_ROUTES } from './model.ts';
 import { networkRoutes } from './routes.ts';
 import type { ClosedPort } from './schemas.ts';
 import { coalesce } from './service/coalesce.ts';
@@ -53,13 +54,29 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
     ctx.log.error({ reason: answer.result.reason }, 'network settings refused');
   });
 
+  const ownNetworks = async (): Promise<string[]> => (await reconciler?.ownNetworks().catch(() => [])) ?? [];
+  const requireFreeRange = async (range: string): Promise<void> => {
+    if (rangeProblem(range) !== undefined || range === configOf(peer.state()).range) return;
+    const { used } = await (await import('./service/ranges.ts')).usedNetworks(ctx, await ownNetworks());
+    const clash = used.find(({ network }) => overlaps(network, range));
+    if (clash !== undefined)
+      throw new TaskOrgError(
+        'refused',
+        `range: ${range} overlaps ${clash.network}, which ${clash.member} uses or routes; choose another`,
+      );
+  };
+
   return {
     directory,
     checks: reconciler?.checks ?? [],
-    onRequest: (method) =>
-      method === METHOD_IS_CONNECTED ? Promise.resolve(encodeCbor(reconciler?.isConnected() ?? false)) : undefined,
+    onRequest: (method) => {
+      if (method === METHOD_ROUTES) return ownNetworks().then(encodeCbor);
+      return method === METHOD_IS_CONNECTED
+        ? Promise.resolve(encodeCbor(reconciler?.isConnected() ?? false))
+        : undefined;
+    },
     closedPorts: async () => reconciler?.closedPorts() ?? [],
-    routes: (app, api) => networkRoutes(app, api, directory),
+    routes: (app, api) => networkRoutes(app, api, directory, requireFreeRange),
     problems: () =>
       [...refusals, ...(reconciler?.problems ?? [])]
         .slice(0, MAX_PROBLEMS)

@@ -210,5 +210,6 @@ function taskEntry(state: ClusterState, service: Service, nodes: ReadonlyMap<Nod
 function lanAddresses(multiaddrs: readonly string[], preferred: string | undefined): string[] {
   const all = multiaddrs.flatMap((multiaddr) => /^\/ip[46]\/([^/]+)/.exec(multiaddr)?.[1] ?? []).filter(isIP);
   const usable = all.every(isLoopback) ? all : all.filter((ip) => !isLoopback(ip));
-  return [preferred ?? usable.find(isIPv4), usable.find(isIPv6)].filter((ip) => ip !== undefined);
+  const best = preferred === undefined ? usable : [preferred, ...usable];
+  return [best.find(isIPv4), best.find(isIPv6)].filter((ip) => ip !== undefined);
 }

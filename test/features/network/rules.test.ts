@@ -10,7 +10,7 @@ import {
   vipRange,
 } from '../../../src/features/network/core/addresses.ts';
 import { addressLifetime, KERNEL_DELAY_MS } from '../../../src/features/network/core/floating.ts';
-import { chooseUplink, overlappingRoute, routeCommands } from '../../../src/features/network/core/links.ts';
+import { chooseUplink, overlappingRoutes, routeCommands } from '../../../src/features/network/core/links.ts';
 import { buildRules } from '../../../src/features/network/core/rules.ts';
 import { updateScript } from '../../../src/features/network/core/ruleset.ts';
 import { PROGRAM_ENV } from '../../../src/features/network/service/programs.ts';
@@ -95,7 +95,7 @@ it("avoids the host's routes, and deletes only its own", () => {
     { dst: '10.202.0.7' },
   ];
   expect(chooseRange(0, ['10.193.0.0/24'])).toBe('10.196.0.0/14');
-  expect(overlappingRoute(routes, topology.range, topology.names)).toEqual({ dst: '10.202.0.7' });
+  expect(overlappingRoutes(routes, topology.range, topology.names)).toEqual([{ dst: '10.202.0.7' }]);
   expect(routeCommands(topology, routes).filter((line) => line.includes(' del '))).toEqual([
     'route del 10.201.9.0/24 proto 174',
   ]);
@@ -105,8 +105,8 @@ it("prefers the peers' network to the default route", () => {
   const lan = sampleTopology('routes').uplink;
   const wan = { ...lan, device: 'wan', address: '198.51.100.1' };
   const routes = [{ dst: 'default', dev: 'wan' }];
-  expect(chooseUplink([lan, wan], routes, [])).toBe(wan);
-  expect(chooseUplink([wan, lan], routes, ['192.0.2.2'])).toBe(lan);
+  expect(chooseUplink([lan, wan], routes, { peers: [], devices: [] })).toBe(wan);
+  expect(chooseUplink([wan, lan], routes, { peers: ['192.0.2.2'], devices: [] })).toBe(lan);
 });
 
 it('a floating address expires before its lease', () => {

@@ -8,6 +8,15 @@ const PRIVATE_RANGES = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64
 const toNumber = (address: string): number => address.split('.').reduce((sum, part) => sum * 256 + Number(part), 0);
 const toText = (n: number): string => `${n >>> 24}.${(n >>> 16) & 255}.${(n >>> 8) & 255}.${n & 255}`;
 
+export const isIpv6 = (address: string): boolean => address.includes(':');
+
+/** The 128 bits of an IPv6 address, as text. */
+export function ipv6Bits(address: string): string {
+  const [head = [], tail = []] = address.split('::').map((part) => part.split(':').filter(Boolean));
+  const zeros = Array.from({ length: 8 - head.length - tail.length }, () => '0');
+  return [...head, ...zeros, ...tail].map((group) => Number.parseInt(group, 16).toString(2).padStart(16, '0')).join('');
+}
+
 /** A bare address counts as /32. */
 export function parseCidr(cidr: string): { start: number; size: number; prefix: number } {
   const [address = '', prefix = '32'] = cidr.split('/');
@@ -21,6 +30,7 @@ export function contains(outer: string, inner: string): boolean {
 }
 
 export const overlaps = (a: string, b: string): boolean => contains(a, b) || contains(b, a);
+export const overlapsPrivate = (cidr: string): boolean => PRIVATE_RANGES.some((range) => overlaps(range, cidr));
 export const addressAt = (cidr: string, offset: number): string => toText(parseCidr(cidr).start + offset);
 
 export const vipRange = (range: string): string => `${addressAt(range, 0)}/${parseCidr(range).prefix + 2}`;
@@ -53,5 +63,7 @@ export function rangeProblem(range: string): string | undefined {
 /** A range that overlaps none of `routes`. `seed` makes clusters differ. */
 export function chooseRange(seed: number, routes: readonly string[]): string | undefined {
   const candidates = Array.from({ length: 12 }, (_, i) => `10.${192 + ((seed + i) % 12) * 4}.0.0/14`);
-  return [...candidates, '172.28.0.0/14'].find((range) => !routes.some((route) => overlaps(route, range)));
+  return [...candidates, '172.28.0.0/14', '172.24.0.0/14', '198.18.0.0/15'].find(
+    (range) => !routes.some((route) => overlaps(route, range)),
+  );
 }

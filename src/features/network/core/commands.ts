@@ -10,7 +10,7 @@ import { DEFAULT_NETWORK, isIngress, networkIssues, networkMode, networksOf } fr
 import { NetworkName, type TaskSpec } from '../../../model/task-spec.ts';
 import { Endpoint, NetworkConfig } from '../model.ts';
 import { contains, machineCapacity, nextFree, rangeProblem, vipCapacity } from './addresses.ts';
-import { CONFIG_ID, configOf, configs, machines, networks, vips } from './records.ts';
+import { AUTOMATIC_ID, CONFIG_ID, configOf, configs, isRangeAutomatic, machines, networks, vips } from './records.ts';
 import { termsOf } from '../../../core/lease/terms.ts';
 
 export const BUILT_IN_NETWORKS: readonly string[] = [DEFAULT_NETWORK, 'host', 'none'];
@@ -43,24 +43,33 @@ function assignVips(change: Change, tasks: Iterable<TaskId>): void {
   }
 }
 
+export const isRangeInUse = (state: ClusterState): boolean =>
+  machines.all(state).size > 0 &&
+  [...state.tasks.values()].some(
+    ({ spec, slots }) => needsVip(spec) && slots.some((slot) => slot.state.kind === 'assigned'),
+  );
+
 function rangeConflict(state: ClusterState, range: string): string | undefined {
   const tasks = [...state.tasks.values()].filter(({ spec }) => needsVip(spec));
   const members = [...machines.all(state).values()];
   if (members.some(({ address }) => contains(range, address))) return `${range} overlaps the machines' own network`;
   if (tasks.length > vipCapacity(range) || members.some(({ index }) => index >= machineCapacity(range)))
     return `${range} is too small: it holds ${machineCapacity(range)} machines and ${vipCapacity(range)} tasks`;
-  if (members.length > 0 && tasks.some(({ slots }) => slots.some((slot) => slot.state.kind === 'assigned')))
-    return 'it cannot change while containers run; stop their tasks first';
+  if (isRangeInUse(state)) return 'it cannot change while containers run; stop their tasks first';
   return undefined;
 }
 
 export const configure = defineCommand({
   name: 'network.configure',
   since: 8,
-  schema: Type.Object({ values: NetworkConfig, overwrite: Type.Boolean() }, CLOSED),
-  apply: (change, { values, overwrite }) => {
+  schema: Type.Object(
+    { values: NetworkConfig, overwrite: Type.Boolean(), isAutomatic: Type.Optional(Type.Literal(true)) },
+    CLOSED,
+  ),
+  apply: (change, { values, overwrite, isAutomatic }) => {
     const { state } = change;
     const before = configOf(state);
+    if (isAutomatic && overwrite && !isRangeAutomatic(state)) return refused('stale', 'the range was set meanwhile');
     const after = overwrite ? { ...before, ...values } : { ...values, ...before };
     if (after.domain?.split('.').some((label) => !DOMAIN_LABEL.test(label)))
       return refused('refused', `domain: expected a lower-case name such as lab.internal, found '${after.domain}'`);
@@ -68,6 +77,8 @@ export const configure = defineCommand({
     const problem = range === undefined ? undefined : (rangeProblem(range) ?? rangeConflict(state, range));
     if (problem !== undefined) return refused('refused', `range: ${problem}`);
     configs.put(change, CONFIG_ID, after);
+    if (isAutomatic && range !== undefined) configs.put(change, AUTOMATIC_ID, { range });
+    else if (!isAutomatic && overwrite && values.range !== undefined) configs.delete(change, AUTOMATIC_ID);
     if (range !== undefined) {
       const tasks = [...state.tasks.keys()].sort();
       for (const id of tasks) vips.delete(change, id);

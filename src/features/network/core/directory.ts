@@ -52,7 +52,7 @@ export interface DirectoryInput {
   readonly previous?: readonly ServiceReplica[];
 }
 
-export function isReachable({ members, state }: DirectoryInput, node: NodeId): boolean {
+export function isReachable({ members, state }: Pick<DirectoryInput, 'members' | 'state'>, node: NodeId): boolean {
   const status = members.get(node)?.status;
   return status === 'left' ? state.peers.get(node)?.maintenance === 'restart' : status !== 'dead';
 }

@@ -23,13 +23,17 @@ function bestRanked<T extends Replica>(replicas: readonly T[], rankOf: (node: No
   return replicas.filter(({ node }) => rankOf(node) <= best);
 }
 
-/** The replicas that this machine should use through the service network. Its own are always among them. */
-export function viaServiceNetwork<T extends Replica>(replicas: readonly T[], { self, facts }: Observer): T[] {
+export function isPathBroken(facts: Observer['facts'], a: NodeId, b: NodeId): boolean {
   const misses = (from: NodeId, to: NodeId): boolean =>
     facts.get(from)?.faults?.some(({ unreachable }) => unreachable?.includes(to)) === true;
+  return misses(a, b) || misses(b, a);
+}
+
+/** The replicas that this machine should use through the service network. Its own are always among them. */
+export function viaServiceNetwork<T extends Replica>(replicas: readonly T[], { self, facts }: Observer): T[] {
   return bestRanked(replicas, (node) => {
     if (node === self) return 0;
-    if (isAffected(facts.get(node), 'service-network') || misses(self, node) || misses(node, self)) return 2;
+    if (isAffected(facts.get(node), 'service-network') || isPathBroken(facts, self, node)) return 2;
     return isAffected(facts.get(self), 'service-network') ? 1 : 0;
   });
 }

@@ -41,7 +41,7 @@ export function wantedRules(saved: SavedRules, topology: Topology, exits: readon
     `${forward} -d ${range} -m conntrack --ctstate DNAT ${jump} ACCEPT`,
     `${forward} -s ${range} -m conntrack --ctstate DNAT ${jump} ACCEPT`,
     // Keeps unpublished ports closed while our table is missing.
-    `${forward} ! -s ${range} -d ${range} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT ${jump} DROP`,
+    `${forward} ! -s ${range} -d ${topology.overlaps.length > 0 ? topology.subnet : range} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT ${jump} DROP`,
     ...exits.flatMap((device) => [
       `${forward} -s ${range} -o ${device} ${jump} ACCEPT`,
       `${forward} -d ${range} -i ${device} -m conntrack --ctstate RELATED,ESTABLISHED ${jump} ACCEPT`,

@@ -1,10 +1,16 @@
-import type { CompleteConfig, Machine, Transport } from '../model.ts';
-import { addressAt, contains, overlaps, parseCidr, subnetAt } from './addresses.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { CompleteConfig, Transport } from '../model.ts';
+import { addressAt, contains, ipv6Bits, isIpv6, overlaps, parseCidr, subnetAt } from './addresses.ts';
 
 // The devices and routes that connect this machine's subnet to the others.
 
 /** Marks our routes. Unassigned in iproute2's rt_protos. */
 const ROUTE_PROTOCOL = '174';
+const BRIDGE_PREFIX = 'torg-';
+const MAX_OVERLAPS = 32;
+export const PEER_PORT = 7420;
+const FIRST_PORT = 7500;
+const PORTS = 400;
 /** Bytes that a transport adds to an IPv4 packet. */
 export const OVERHEAD: Readonly<Record<Transport, number>> = { wireguard: 60, vxlan: 50, routes: 0 };
 
@@ -22,16 +28,37 @@ export interface HostRoute {
   readonly dst: string;
   readonly dev?: string;
   readonly protocol?: string;
+  /** Absent: main. */
+  readonly table?: string;
+  /** Absent: unicast. */
+  readonly type?: string;
 }
 
 /** Names of what a cluster owns on a machine. `bridge` also names the Docker network. */
 export const namesFor = (tag: string) => ({
-  bridge: `torg-${tag}`,
+  bridge: BRIDGE_PREFIX + tag,
   wireguard: `torgw-${tag}`,
   vxlan: `torgv-${tag}`,
   table: `taskorg_${tag}`,
 });
 export type Names = ReturnType<typeof namesFor>;
+
+/** The way from one machine to another's subnet. */
+export interface Tunnel {
+  readonly node: NodeId;
+  readonly index: number;
+  readonly publicKey: string;
+  /** Where its packets are sent, unless `via` is set. */
+  readonly address: string;
+  /** Of the packets inside. */
+  readonly mtu: number;
+  /** The machine that forwards them. */
+  readonly via?: NodeId;
+  /** Neither machine can dial the other. */
+  readonly isRelayed: boolean;
+  /** Which ends the other one sees at an address that is not their own. */
+  readonly nat: { readonly here: boolean; readonly there: boolean };
+}
 
 /** This machine's place in the service network. */
 export interface Topology extends CompleteConfig {
@@ -40,45 +67,88 @@ export interface Topology extends CompleteConfig {
   readonly subnet: string;
   readonly gateway: string;
   readonly uplink: HostAddress;
-  readonly others: readonly Machine[];
+  readonly others: readonly Tunnel[];
+  /** The pairs of machines between which this one forwards, as indexes of their subnets. */
+  readonly forwarded: readonly (readonly [number, number])[];
+  /** Other programs' routes that overlap the range. */
+  readonly overlaps: readonly HostRoute[];
 }
 
-export const isOnLink = (own: HostAddress, address: string): boolean =>
-  contains(`${own.address}/${own.prefix}`, address);
+export function isOnLink({ address: own, prefix }: HostAddress, address: string): boolean {
+  if (isIpv6(own) !== isIpv6(address)) return false;
+  return isIpv6(own)
+    ? ipv6Bits(address).startsWith(ipv6Bits(own).slice(0, prefix))
+    : contains(`${own}/${prefix}`, address);
+}
 
-/** Prefers the network that most peers are on, then that of the default route. */
+export interface UplinkHints {
+  /** The other members' addresses. */
+  readonly peers: readonly string[];
+  /** The device of each direct peer connection. */
+  readonly devices: readonly string[];
+  readonly registered?: string | undefined;
+}
+
+/**
+ * Prefers a device that carries peer connections. Then IPv4, the registered address, the network that most peers are on, and that
+ * of the default route. Without a connection the registered address stays, so that a restart changes nothing.
+ */
 export function chooseUplink(
   candidates: readonly HostAddress[],
   routes: readonly HostRoute[],
-  peers: readonly string[],
+  { peers, devices, registered }: UplinkHints,
 ): HostAddress | undefined {
-  const defaultDevice = routes.find(({ dst }) => dst === 'default')?.dev;
-  const score = (own: HostAddress): number =>
-    2 * peers.filter((peer) => peer !== own.address && isOnLink(own, peer)).length +
-    Number(own.device === defaultDevice);
-  return candidates.toSorted((a, b) => score(b) - score(a))[0];
+  const defaultDevice = routes.find(({ dst, table }) => dst === 'default' && table === undefined)?.dev;
+  const scoresOf = (own: HostAddress): number[] => [
+    Number(devices.length > 0 ? devices.includes(own.device) : own.address === registered),
+    Number(!isIpv6(own.address)),
+    Number(own.address === registered),
+    peers.filter((peer) => peer !== own.address && isOnLink(own, peer)).length,
+    Number(own.device === defaultDevice),
+  ];
+  return candidates
+    .map((own) => ({ own, scores: scoresOf(own) }))
+    .sort((a, b) => b.scores.map((score, i) => score - (a.scores[i] ?? 0)).find(Boolean) ?? 0)[0]?.own;
 }
 
 /** Not a default route, nor a half of one as VPN clients add them. */
-export const isSpecific = ({ dst }: HostRoute): boolean => dst !== 'default' && !dst.endsWith('/1');
+const isSpecific = ({ dst }: HostRoute): boolean => dst !== 'default' && !dst.endsWith('/1');
 export const isOwnRoute = (route: HostRoute, range: string): boolean =>
   route.protocol === ROUTE_PROTOCOL && contains(range, route.dst);
 
-export const overlappingRoute = (routes: readonly HostRoute[], range: string, names: Names): HostRoute | undefined =>
-  routes.find(
+/** The networks and addresses of other programs. Another cluster shows by the routes of its bridge. */
+export const foreignRoutes = (routes: readonly HostRoute[], names: Names): HostRoute[] =>
+  routes.filter(
     (route) =>
       isSpecific(route) &&
+      route.type !== 'throw' &&
+      route.type !== 'broadcast' &&
       route.dev !== names.bridge &&
-      route.protocol !== ROUTE_PROTOCOL &&
-      overlaps(route.dst, range),
+      (route.protocol !== ROUTE_PROTOCOL || route.dev?.startsWith(BRIDGE_PREFIX)),
   );
+
+/** The widest first. */
+export const overlappingRoutes = (routes: readonly HostRoute[], range: string, names: Names): HostRoute[] =>
+  foreignRoutes(routes, names)
+    .filter(({ dst }) => overlaps(dst, range))
+    .sort((a, b) => parseCidr(a.dst).prefix - parseCidr(b.dst).prefix)
+    .slice(0, MAX_OVERLAPS);
+
+export const describeRoute = ({ dst, dev = 'this machine', table }: HostRoute): string =>
+  `the route to ${dst} on ${dev}${table === undefined ? '' : ` (table ${table})`}`;
+
+/** Our route to the whole range would hide one that is as wide or wider. */
+export const routesWholeRange = ({ range, overlaps: foreign }: Topology): boolean =>
+  !foreign.some(({ dst }) => contains(dst, range));
+
+/** The port of a new cluster. One whose peers have another TCP port, as a second cluster on a machine does, is shifted alike. */
+export function* tunnelPorts(peerPort: number): Generator<number> {
+  const shift = (((peerPort - PEER_PORT) % PORTS) + PORTS) % PORTS;
+  for (let i = 0; i < PORTS; i++) yield FIRST_PORT + ((shift + i) % PORTS);
+}
 
 export const vxlanMac = (index: number): string =>
   `02:74:6f:00:${index.toString(16).padStart(4, '0').replace(/^../, '$&:')}`;
-
-/** The largest packet to a machine whose uplink has this MTU. */
-export const pathMtu = ({ uplink, transport }: Topology, mtu: number): number =>
-  Math.min(mtu, uplink.mtu) - OVERHEAD[transport];
 
 /**
  * The engine publishes a port before its container can answer ARP. A client that connects in between waits for the next request,
@@ -96,9 +166,10 @@ export function routeCommands(topology: Topology, present: readonly HostRoute[])
     `route replace ${topology.subnet} dev ${names.bridge} proto kernel scope link src ${gateway}`,
     `ntable change name arp_cache dev ${names.bridge} ${BRIDGE_ARP}`,
   ];
-  if (transport !== 'routes') lines.push(`link set ${names[transport]} mtu ${uplink.mtu - OVERHEAD[transport]} up`);
+  const widest = Math.max(uplink.mtu - OVERHEAD[transport], ...topology.others.map(({ mtu }) => mtu));
+  if (transport !== 'routes') lines.push(`link set ${names[transport]} mtu ${widest} up`);
   // The whole range leads to the bridge, so that nothing addressed to it leaves by the default route.
-  const wanted = new Map([[range, `dev ${names.bridge}`]]);
+  const wanted = new Map(routesWholeRange(topology) ? [[range, `dev ${names.bridge}`]] : []);
   for (const { index, address, mtu } of topology.others) {
     const subnet = subnetAt(range, index);
     const hop = addressAt(subnet, 0);
@@ -109,21 +180,13 @@ export function routeCommands(topology: Topology, present: readonly HostRoute[])
       vxlan: `via ${hop} dev ${names.vxlan} onlink`,
       routes: `via ${address}`,
     };
-    wanted.set(subnet, `${path[transport]} mtu ${pathMtu(topology, mtu)}`);
+    wanted.set(subnet, `${path[transport]} mtu ${mtu}`);
   }
+  // `route replace` would delete the other program's route.
+  for (const { dst, table } of topology.overlaps) if (table === undefined) wanted.delete(dst);
   for (const [dst, path] of wanted) lines.push(`route replace ${dst} ${path} src ${gateway} proto ${ROUTE_PROTOCOL}`);
   for (const route of present)
     if (isOwnRoute(route, range) && !wanted.has(route.dst))
       lines.push(`route del ${route.dst} proto ${ROUTE_PROTOCOL}`);
   return lines;
 }
-
-/** Keepalives make a rebooted machine shake hands at once; the others would use its old session for 15 s. */
-export const wireguardConfig = ({ port, range, others }: Topology, privateKey: string): string =>
-  [
-    `[Interface]\nPrivateKey = ${privateKey}\nListenPort = ${port}\n`,
-    ...others.map(
-      ({ publicKey, address, index }) =>
-        `[Peer]\nPublicKey = ${publicKey}\nEndpoint = ${address}:${port}\nAllowedIPs = ${subnetAt(range, index)}\nPersistentKeepalive = 25\n`,
-    ),
-  ].join('\n');

@@ -25,6 +25,10 @@ export interface Target {
   readonly isSuspect: boolean;
   /** It reports a fault of its own that explains a failure. */
   readonly isFaulty: boolean;
+  /** What lies between the two, if anything: NAT, or no direct connection at all. */
+  readonly obstacle?: 'nat' | 'relayed' | undefined;
+  /** The name of the machine that forwards to it. */
+  readonly forwarder?: string | undefined;
 }
 
 /** `small-only`: a full-size packet got no answer, but a small one did. `unknown`: the probe says nothing about the path. */
@@ -41,12 +45,30 @@ interface Path {
   smallOnly: number;
 }
 
-type Tunnel = Pick<CompleteConfig, 'transport' | 'port'>;
+type Settings = Pick<CompleteConfig, 'transport' | 'port'> & { readonly overlaps?: readonly unknown[] };
 
-const remedyFor = ({ transport, port }: Tunnel): string =>
-  transport === 'routes'
-    ? 'let the network between the machines carry their container subnets, or use task-org network configure --transport wireguard'
+const USE_WIREGUARD = 'task-org network configure --transport wireguard';
+
+function remedyFor({ transport, port, overlaps = [] }: Settings, { obstacle, forwarder }: Target): string {
+  if (overlaps.length > 0) return 'remove the route that overlaps the range, or choose another range';
+  if (forwarder !== undefined)
+    return `${forwarder} forwards this traffic, so it must reach both machines, and its forward chains must accept the range`;
+  if (obstacle !== undefined && transport !== 'wireguard')
+    return `NAT or a firewall lies between the machines, which the transport ${transport} cannot cross: run ${USE_WIREGUARD}`;
+  if (obstacle === 'relayed')
+    return 'neither can dial the other, so add a machine that both reach to forward for them; it must run Docker and not be a witness';
+  if (obstacle === 'nat')
+    return `NAT lies between the machines: let UDP port ${port} reach the one that accepts connections, through its firewall and router`;
+  return transport === 'routes'
+    ? `let the network between the machines carry their container subnets, or use ${USE_WIREGUARD}`
     : `open UDP port ${port} between the machines, in both directions`;
+}
+
+/** At most two, which fit into a fault. Those for direct paths come first, since forwarded ones depend on them. */
+function remediesFor(settings: Settings, paths: readonly Path[]): string {
+  const targets = paths.map(({ target }) => target).sort((a, b) => Number(!!a.forwarder) - Number(!!b.forwarder));
+  return [...new Set(targets.map((target) => remedyFor(settings, target)))].slice(0, 2).join('; ');
+}
 
 function namesOf(paths: readonly Path[]): string {
   const names = paths.map(({ target }) => target.name).sort();
@@ -101,25 +123,28 @@ export class Paths {
   }
 
   /** Whether this machine reaches no other. A single failing target proves nothing: either end may be at fault. */
-  isolation(tunnel: Tunnel): CheckResult {
+  isolation(settings: Settings): CheckResult {
     if (this.#silentRounds === 0) return 'healthy';
     if (!this.#isIsolated()) return 'unknown';
     return {
       affects: ['service-network'],
       cause: 'it reaches no other machine through the service network',
-      remedy: remedyFor(tunnel),
+      remedy: remediesFor(
+        settings,
+        this.#counted().filter(({ lost }) => lost > 0),
+      ),
     };
   }
 
   /** Failing paths that neither end's own fault explains. */
-  brokenPaths(tunnel: Tunnel): CheckResult {
+  brokenPaths(settings: Settings): CheckResult {
     const broken = this.#counted().filter(({ lost, target }) => lost >= LOST_PROBES && !target.isFaulty);
     if (broken.length === 0 || this.#isIsolated()) return 'healthy';
     return {
       affects: [],
       unreachable: broken.slice(0, FAULT_LIMITS.unreachable).map(({ target }) => target.node),
       cause: `it does not reach ${namesOf(broken)} through the service network`,
-      remedy: remedyFor(tunnel),
+      remedy: remediesFor(settings, broken),
     };
   }
 
@@ -139,7 +164,10 @@ export class Paths {
 
   #isIsolated(): boolean {
     // A target whose last probe was `unknown` is left out. One that has not been tried yet may still answer.
-    const telling = this.#counted().filter((one) => one.lost > 0 || one.probedIn === one.answeredIn);
+    // A forwarded path fails with the path to its forwarder, so it is no further evidence.
+    const telling = this.#counted().filter(
+      (one) => !one.target.forwarder && (one.lost > 0 || one.probedIn === one.answeredIn),
+    );
     const lost = telling.filter((one) => one.lost > 0);
     return (
       this.#silentRounds >= LOST_PROBES &&

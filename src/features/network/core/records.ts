@@ -7,6 +7,8 @@ import { type CompleteConfig, DEFAULT_DOMAIN, Machine, NetworkConfig } from '../
 import { gatewayOf, subnetAt, vipAt } from './addresses.ts';
 
 export const CONFIG_ID = 'cluster';
+/** Holds the range while it is one that the product chose, and may choose again. */
+export const AUTOMATIC_ID = 'automatic';
 export const configs = defineRecord({ prefix: 'network-config', schema: NetworkConfig, since: 8 });
 /** By node id. */
 export const machines = defineRecord({ prefix: 'network-machine', schema: Machine, since: 8 });
@@ -22,6 +24,8 @@ export const networks = defineRecord({
 
 export const configOf = (state: ClusterState): NetworkConfig => configs.get(state, CONFIG_ID) ?? {};
 export const domainOf = (state: ClusterState): string => configOf(state).domain ?? DEFAULT_DOMAIN;
+
+export const isRangeAutomatic = (state: ClusterState): boolean => configs.get(state, AUTOMATIC_ID) !== undefined;
 
 export function completeConfig(state: ClusterState): CompleteConfig | undefined {
   const { range, transport, port } = configOf(state);

@@ -1,7 +1,7 @@
 import type { TaskId } from '../../../model/ids.ts';
 import { isIngress } from '../../../model/task-network.ts';
 import { GATEWAY_DNS_PORT, PROBE_PORT } from '../model.ts';
-import { contains, vipRange } from './addresses.ts';
+import { addressAt, contains, isIpv6, subnetAt, vipRange } from './addresses.ts';
 import type { Service, ServiceReplica } from './directory.ts';
 import type { Topology } from './links.ts';
 import type { Chain, Ruleset } from './ruleset.ts';
@@ -27,7 +27,7 @@ export const addressesOf = (replicas: readonly ServiceReplica[]): string[] =>
   replicas.flatMap(({ address }) => address ?? []);
 
 export function buildRules(input: RulesInput): Ruleset {
-  const members = new Set(input.topology.others.map(({ address }) => address));
+  const members = new Set(input.topology.others.flatMap(({ address }) => (isIpv6(address) ? [] : address)));
   const ruleset: Ruleset = {
     chains: new Map(
       Object.entries({
@@ -39,10 +39,43 @@ export function buildRules(input: RulesInput): Ruleset {
     sets: new Map([['machines', { type: 'ipv4_addr', elements: members }]]),
     counters: PROBE_COUNTERS,
   };
+  addForwarding(ruleset, input.topology);
+  addSubnets(ruleset, input.topology);
   addServices(ruleset, input);
   addPublishedPorts(ruleset, input);
   addIsolation(ruleset, input);
   return ruleset;
+}
+
+const SUBNET_MASK = '255.255.255.0';
+const subnetKey = (range: string, index: number): string => addressAt(subnetAt(range, index), 0);
+
+/** Matches the traffic that this machine passes on between two others. Their own rules have checked it, and check it again. */
+const forwardedTraffic = ({ names, forwarded }: Topology): string[] =>
+  forwarded.length === 0
+    ? []
+    : [`iifname "${names.wireguard}" ip saddr & ${SUBNET_MASK} . ip daddr & ${SUBNET_MASK} @forwarded_pairs`];
+
+/** It is not tracked, so a machine can take over in the middle of a connection. */
+function addForwarding({ chains, sets }: Ruleset, topology: Topology): void {
+  if (topology.forwarded.length === 0) return;
+  const pairs = topology.forwarded.map((pair) => pair.map((index) => subnetKey(topology.range, index)));
+  const elements = new Set(pairs.flatMap(([a, b]) => [`${a} . ${b}`, `${b} . ${a}`]));
+  sets.set('forwarded_pairs', { type: 'ipv4_addr . ipv4_addr', elements });
+  chains.set('untracked', {
+    hook: 'type filter hook prerouting priority -300',
+    rules: forwardedTraffic(topology).map((match) => `${match} notrack`),
+  });
+}
+
+/** Matches what another program routes inside the range, apart from the machines' subnets. */
+const foreignTraffic = ({ overlaps }: Topology): string[] =>
+  overlaps.map(({ dst }) => `ip daddr ${dst} ip daddr & ${SUBNET_MASK} != @subnets`);
+
+function addSubnets({ sets }: Ruleset, topology: Topology): void {
+  if (topology.overlaps.length === 0) return;
+  const elements = new Set([topology, ...topology.others].map(({ index }) => subnetKey(topology.range, index)));
+  sets.set('subnets', { type: 'ipv4_addr', elements });
 }
 
 /** The priorities put them before Docker's. */
@@ -65,6 +98,7 @@ function natChains({ topology, redirectsDns }: RulesInput): Record<string, Chain
       hook: 'type nat hook postrouting priority 90',
       rules: [
         `ip saddr ${subnet} ip daddr != ${range} ip daddr != 224.0.0.0/3 masquerade`,
+        ...foreignTraffic(topology).flatMap((match) => [`ip saddr ${subnet} ${match} masquerade`, `${match} accept`]),
         `ip saddr . ip daddr @hairpins snat to ${gateway}`,
         `ip saddr != ${range} ip daddr ${range} ip daddr != ${subnet} snat to ${gateway}`,
       ],
@@ -72,7 +106,9 @@ function natChains({ topology, redirectsDns }: RulesInput): Record<string, Chain
   };
 }
 
-function filterChains({ range, gateway, transport, port, names }: Topology): Record<string, Chain> {
+function filterChains(topology: Topology): Record<string, Chain> {
+  const { range, gateway, transport, port, names } = topology;
+  const acceptForeign = foreignTraffic(topology).map((match) => `${match} accept`);
   const bridge = `"${names.bridge}"`;
   const fromMachines = transport === 'routes' ? 'fib saddr . iif oif exists' : `iifname "${names[transport]}"`;
   const ifVxlan = (rule: string): string[] => (transport === 'vxlan' ? [rule] : []);
@@ -84,6 +120,8 @@ function filterChains({ range, gateway, transport, port, names }: Topology): Rec
         // Once masqueraded, a container would pass for its machine.
         ...ifVxlan(`udp dport ${port} ip daddr @machines drop`),
         `ip daddr != ${range} accept`,
+        ...acceptForeign,
+        ...forwardedTraffic(topology).map((match) => `${match} oifname "${names.wireguard}" accept`),
         'tcp flags & syn == syn tcp option maxseg size set rt mtu',
         'ct state vmap { established : accept, related : accept, invalid : drop }',
         `ip daddr ${vipRange(range)} goto refuse`,
@@ -104,7 +142,11 @@ function filterChains({ range, gateway, transport, port, names }: Topology): Rec
     },
     outgoing: {
       hook: 'type filter hook output priority -10',
-      rules: [`ip daddr ${vipRange(range)} goto refuse`, `oifname ${bridge} icmp type redirect drop`],
+      rules: [
+        `oifname { ${bridge}, "${names.wireguard}" } icmp type redirect drop`,
+        ...acceptForeign,
+        `ip daddr ${vipRange(range)} goto refuse`,
+      ],
     },
   };
 }

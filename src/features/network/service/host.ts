@@ -1,4 +1,5 @@
 import { isContainerNetwork } from '../../../adapters/libp2p/listen-addresses.ts';
+import { isIpv6 } from '../core/addresses.ts';
 import type { HostAddress, HostRoute } from '../core/links.ts';
 import { run } from './programs.ts';
 
@@ -10,19 +11,28 @@ export interface Device {
   readonly address?: string;
   readonly flags: readonly string[];
   readonly linkinfo?: { readonly info_data?: { readonly port?: number; readonly local?: string } };
-  readonly addr_info: readonly { family: string; local: string; prefixlen: number; scope: string; dynamic?: boolean }[];
+  readonly addr_info: readonly {
+    family: string;
+    local: string;
+    prefixlen: number;
+    scope: string;
+    dynamic?: boolean;
+    temporary?: boolean;
+  }[];
 }
 
 export const readDevices = async (): Promise<Device[]> => JSON.parse(await run('ip', ['-json', '-details', 'address']));
-export const readRoutes = async (): Promise<HostRoute[]> => JSON.parse(await run('ip', ['-json', '-4', 'route']));
+export const readRoutes = async (): Promise<HostRoute[]> =>
+  JSON.parse(await run('ip', ['-json', '-4', 'route', 'show', 'table', 'all']));
 
-/** IPv4 addresses that other machines may reach. */
-export const lanAddresses = (devices: readonly Device[]): HostAddress[] =>
+/** Addresses that other machines may reach. Temporary IPv6 addresses come last. */
+export const hostAddresses = (devices: readonly Device[]): HostAddress[] =>
   devices
     .filter(({ ifname, flags }) => flags.includes('UP') && !isContainerNetwork(ifname))
     .flatMap(({ ifname, mtu, addr_info }) =>
       addr_info
-        .filter(({ family, scope }) => family === 'inet' && scope !== 'host')
+        .filter(({ family, scope }) => (family === 'inet' ? scope !== 'host' : scope === 'global'))
+        .sort((a, b) => Number(a.temporary ?? false) - Number(b.temporary ?? false))
         .map(({ local, prefixlen, dynamic = false }) => ({
           device: ifname,
           mtu,
@@ -31,3 +41,6 @@ export const lanAddresses = (devices: readonly Device[]): HostAddress[] =>
           dynamic,
         })),
     );
+
+export const lanAddresses = (devices: readonly Device[]): HostAddress[] =>
+  hostAddresses(devices).filter(({ address }) => !isIpv6(address));

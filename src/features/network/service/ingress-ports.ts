@@ -1,4 +1,4 @@
-import { createSocket, type Socket } from 'node:dgram';
+import { createSocket, type Socket, type SocketType } from 'node:dgram';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { isIngress } from '../../../model/task-network.ts';
@@ -14,8 +14,8 @@ const MAX_RELAYED_CONNECTIONS = 1024;
 
 type IngressPort = Service['spec']['ports'][number] & { readonly vip: string; readonly task: string };
 
-async function bindUdp(port: number): Promise<Socket | undefined> {
-  const socket = createSocket('udp4').on('error', () => {});
+async function bindUdp(port: number, type: SocketType = 'udp4'): Promise<Socket | undefined> {
+  const socket = createSocket({ type, ipv6Only: type === 'udp6' }).on('error', () => {});
   return once(socket.bind(port), 'listening').then(
     () => socket,
     () => void socket.close(),
@@ -30,7 +30,7 @@ export async function isUdpPortFree(port: number): Promise<boolean> {
 
 /**
  * Binds each ingress port, so that our rules never capture another program's. The kernel redirects IPv4 clients before they get
- * here; traffic from loopback and TCP over IPv6 do arrive, and are relayed.
+ * here; traffic from loopback and over IPv6 does arrive, and is relayed.
  */
 export class IngressPorts {
   readonly #sync = createListenerSet<IngressPort>(portKey, (port) =>
@@ -70,13 +70,17 @@ export class IngressPorts {
     const socket = await bindUdp(port);
     if (socket === undefined) throw new Error(`cannot bind UDP port ${port}`);
     this.#newUdpPorts.push(port);
-    relayUdp(socket, () => ({ host: target.vip, port: target.container }));
+    // The machine may have no IPv6.
+    const sockets = [socket, await bindUdp(port, 'udp6')].filter((one) => one !== undefined);
+    for (const one of sockets) relayUdp(one, () => ({ host: target.vip, port: target.container }));
     return {
       port,
       update: (changed) => {
         target = changed;
       },
-      close: () => socket.close(),
+      close: () => {
+        for (const one of sockets) one.close();
+      },
     };
   }
 }

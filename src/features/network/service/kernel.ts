@@ -3,7 +3,7 @@ import { writeFile } from 'node:fs/promises';
 import { endianness, networkInterfaces } from 'node:os';
 import { isContainerNetwork } from '../../../adapters/libp2p/listen-addresses.ts';
 import { subnetAt } from '../core/addresses.ts';
-import type { Topology } from '../core/links.ts';
+import { routesWholeRange, type Topology } from '../core/links.ts';
 import { attempt } from './programs.ts';
 
 // The kernel's network settings, read from /proc and /sys, which costs far less than starting a program.
@@ -72,7 +72,11 @@ export function linkDefect(topology: Topology, read: ReadText): { cause: string;
     return local(`traffic within ${names.bridge} bypasses the firewall`);
   const routes = new Set(routeLines(read).map(destinationOf));
   // The kernel keeps the route to our own subnet for as long as the bridge has its address.
-  const missing = [subnet, range, ...others.map(({ index }) => subnetAt(range, index))].find((to) => !routes.has(to));
+  const missing = [
+    subnet,
+    ...(routesWholeRange(topology) ? [range] : []),
+    ...others.map(({ index }) => subnetAt(range, index)),
+  ].find((to) => !routes.has(to));
   if (missing === undefined) return undefined;
   return { cause: `the route to ${missing} is missing`, isLocal: missing === subnet || missing === range };
 }
@@ -84,7 +88,9 @@ export function hostSignature(): string {
     .map(([name, addresses = []]) => [
       name,
       readText(`/sys/class/net/${name}/mtu`),
-      addresses.flatMap(({ family, cidr }) => (family === 'IPv4' ? cidr : [])),
+      addresses.flatMap(({ scopeid, cidr }) => (scopeid ? [] : cidr)),
     ]);
-  return JSON.stringify([devices, routeLines(readText).filter((line) => !line.startsWith('torg'))]);
+  // Only fib_trie has every table, and only the other file has devices and gateways.
+  const routes = [readText('/proc/net/fib_trie'), routeLines(readText).filter((line) => !line.startsWith('torg'))];
+  return JSON.stringify([devices, routes]);
 }

@@ -1,39 +1,38 @@
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
+import { isDeepStrictEqual } from 'node:util';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command } from '../../../model/commands.ts';
 import { expectOk } from '../../../services/api/context.ts';
 import type { FeatureContext } from '../../context.ts';
-import { chooseRange, gatewayOf, subnetAt } from '../core/addresses.ts';
-import { configure, registerMachine } from '../core/commands.ts';
+import { chooseRange, contains, gatewayOf, subnetAt } from '../core/addresses.ts';
+import { configure, isRangeInUse, registerMachine } from '../core/commands.ts';
 import {
-  chooseUplink,
-  type HostAddress,
-  type HostRoute,
+  describeRoute,
   isOwnRoute,
-  isSpecific,
   type Names,
   namesFor,
-  overlappingRoute,
+  overlappingRoutes,
+  PEER_PORT,
   routeCommands,
   type Topology,
+  tunnelPorts,
 } from '../core/links.ts';
-import { completeConfig, configOf, machines } from '../core/records.ts';
-import { type CompleteConfig, initialConfig } from '../model.ts';
+import { completeConfig, configOf, isRangeAutomatic, machines } from '../core/records.ts';
+import { forwardedBy, tunnelsFrom } from '../core/tunnels.ts';
+import { type CompleteConfig, type Endpoint, initialConfig, PATHS_VERSION } from '../model.ts';
 import { Bridge } from './bridge.ts';
-import { type Device, lanAddresses, readDevices, readRoutes } from './host.ts';
+import { hostAddresses, lanAddresses, readDevices, readRoutes } from './host.ts';
 import { isUdpPortFree } from './ingress-ports.ts';
 import { type IptablesState, readIptables, removeIptables, syncIptables } from './iptables.ts';
 import { enableOwnForwarding, hostSignature, requireBridgeFilter } from './kernel.ts';
 import { batch, messageOf, requirePrograms, run } from './programs.ts';
+import { ownNetworks, usedNetworks } from './ranges.ts';
+import { type Host, registrationOf } from './registration.ts';
 import { hasWireguard, type KeyPair, loadKeys, syncTunnel, tunnelsAmong } from './tunnel.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 
-const FIRST_PORT = 7500;
-const PORTS = 400;
 const CHANGE_RANGE = 'choose another with task-org network configure --range';
-
-const ipv4Of = (multiaddrs: readonly string[]): string[] =>
-  multiaddrs.flatMap((one) => /^\/ip4\/(?!127\.)([\d.]+)\//.exec(one)?.[1] ?? []);
 
 /** Connects this machine to the service network: its registration, bridge, tunnel and routes. Calls must not overlap. */
 export class MachineLink {
@@ -48,6 +47,7 @@ export class MachineLink {
   readonly #dir: string;
   readonly #seed: number;
   #keys: KeyPair | undefined;
+  #host: Host | undefined;
   #applied = '';
   /** The machine's own networks. */
   #lanDevices: readonly string[] = [];
@@ -68,6 +68,7 @@ export class MachineLink {
     const errors: unknown[] = [];
     const report = (error: unknown): void => void errors.push(error);
     this.#syncedHost = undefined;
+    this.#host = undefined;
     await this.#sync(report).catch(report);
     if (errors.length > 0) this.#applied = '';
     this.problems = errors.map(messageOf);
@@ -80,6 +81,15 @@ export class MachineLink {
       return this.problems.length > 0 || this.#syncedHost === undefined || this.#syncedHost !== hostSignature();
     } catch {
       return true;
+    }
+  }
+
+  /** Whether its connections call for another registration, such as a new forwarder. */
+  hasNewPaths(): boolean {
+    try {
+      return this.#host !== undefined && !this.#isRegistered(registrationOf(this.#ctx, this.#host).endpoint);
+    } catch {
+      return false;
     }
   }
 
@@ -121,16 +131,16 @@ export class MachineLink {
 
     const host = hostSignature();
     const [devices, routes] = await Promise.all([readDevices(), readRoutes()]);
-    const config = completeConfig(this.#state) ?? (await this.#chooseConfig(routes));
-    const overlap = overlappingRoute(routes, config.range, names);
+    let config = completeConfig(this.#state) ?? (await this.#chooseConfig());
+    if (overlappingRoutes(routes, config.range, names).length > 0) config = await this.#moveRange(config);
+    const [overlap] = overlappingRoutes(routes, config.range, names);
     if (overlap !== undefined) {
-      report(
-        `the range ${config.range} overlaps the route to ${overlap.dst} on ${overlap.dev ?? 'this machine'}; ${CHANGE_RANGE}`,
-      );
-      if (!routes.some(({ dst, dev }) => dst === config.range && dev === names.bridge)) return;
+      report(`the range ${config.range} overlaps ${describeRoute(overlap)}; ${CHANGE_RANGE}`);
+      if (bridge !== 'no engine' && !(bridge?.subnet && contains(config.range, bridge.subnet))) return;
     }
     this.#keys ??= await loadKeys(this.#dir);
-    const topology = await this.#register(config, this.#uplink(devices, routes), this.#keys, report);
+    this.#host = { addresses: hostAddresses(devices), routes, publicKey: this.#keys.publicKey };
+    const topology = await this.#register(config, this.#host, report);
     if (topology === undefined) return;
 
     const observed = [
@@ -159,36 +169,41 @@ export class MachineLink {
     if (bridge !== 'no engine') this.#syncedHost = host;
   }
 
-  #uplink(devices: readonly Device[], routes: readonly HostRoute[]): HostAddress {
-    const { settings, transport } = this.#ctx;
-    const wanted = settings.network.interface;
-    const all = lanAddresses(devices).filter(({ device }) => wanted === '' || device === wanted);
-    const listening = all.filter(({ address }) => ipv4Of(settings.listen).includes(address));
-    const peers = [...this.#state.peers.values()].filter(({ nodeId }) => nodeId !== transport.self);
-    const uplink = chooseUplink(
-      listening.length > 0 ? listening : all,
-      routes,
-      ipv4Of(peers.flatMap(({ addresses }) => addresses)),
-    );
-    if (uplink === undefined)
-      throw new Error(`${wanted || 'this machine'} has no IPv4 address; check network.interface`);
-    return uplink;
+  async #freeRange(): Promise<{ range: string | undefined; isComplete: boolean }> {
+    const { used, isComplete } = await usedNetworks(this.#ctx, await ownNetworks(this.names));
+    return {
+      range: chooseRange(
+        this.#seed,
+        used.map(({ network }) => network),
+      ),
+      isComplete,
+    };
   }
 
-  async #chooseConfig(routes: readonly HostRoute[]): Promise<CompleteConfig> {
-    const given = { ...initialConfig(this.#ctx.settings), ...configOf(this.#state) };
-    const range =
-      given.range ??
-      chooseRange(
-        this.#seed,
-        routes.filter(isSpecific).map(({ dst }) => dst),
-      );
-    if (range === undefined) throw new Error(`every default range overlaps a route; ${CHANGE_RANGE}`);
-    let port = FIRST_PORT + (this.#seed % PORTS);
-    for (let i = 1; i < PORTS && !(await isUdpPortFree(port)); i++) port = FIRST_PORT + ((this.#seed + i) % PORTS);
-    const transport = given.transport ?? ((await hasWireguard(this.names)) ? 'wireguard' : 'vxlan');
+  /** A range that nobody asked for gives way to a member's route, as long as no container uses it. */
+  async #moveRange(config: CompleteConfig): Promise<CompleteConfig> {
+    if (!isRangeAutomatic(this.#state) || isRangeInUse(this.#state)) return config;
+    const { range, isComplete } = await this.#freeRange();
+    if (range === undefined || !isComplete) return config;
     await this.#propose(
-      configure.create(this.#meta(), { values: { range, port, transport, ...given }, overwrite: false }),
+      configure.create(this.#meta(), { values: { range }, overwrite: true, isAutomatic: true }),
+    ).catch(() => {});
+    return completeConfig(this.#state) ?? config;
+  }
+
+  async #chooseConfig(): Promise<CompleteConfig> {
+    const { settings } = this.#ctx;
+    const given = { ...initialConfig(settings), ...configOf(this.#state) };
+    const range = given.range ?? (await this.#freeRange()).range;
+    if (range === undefined) throw new Error(`every default range overlaps a route; ${CHANGE_RANGE}`);
+    let port = 0;
+    for (port of tunnelPorts(Number(/\/tcp\/(\d+)/.exec(settings.listen.join())?.[1]) || PEER_PORT))
+      if (await isUdpPortFree(port)) break;
+    const transport = given.transport ?? ((await hasWireguard(this.names)) ? 'wireguard' : 'vxlan');
+    const isAutomatic = given.range === undefined && clusterSupports(this.#state, PATHS_VERSION);
+    const values = { range, port, transport, ...given };
+    await this.#propose(
+      configure.create(this.#meta(), { values, overwrite: false, ...(isAutomatic && { isAutomatic }) }),
     );
     const config = completeConfig(this.#state);
     if (config === undefined)
@@ -196,25 +211,31 @@ export class MachineLink {
     return config;
   }
 
-  async #register(
-    config: CompleteConfig,
-    uplink: HostAddress,
-    { publicKey }: KeyPair,
-    report: (error: unknown) => void,
-  ): Promise<Topology | undefined> {
-    const {
-      settings,
-      transport: { self },
-    } = this.#ctx;
-    const address = (settings.network.interface === '' && ipv4Of(settings.announce)[0]) || uplink.address;
-    const known = machines.get(this.#state, self);
-    if (known?.address !== address || known.mtu !== uplink.mtu || known.publicKey !== publicKey)
-      await this.#propose(registerMachine.create(this.#meta(), { address, mtu: uplink.mtu, publicKey })).catch(report);
-    const own = machines.get(this.#state, self);
-    if (own === undefined) return undefined;
-    const subnet = subnetAt(config.range, own.index);
-    const others = [...machines.all(this.#state).values()].filter((one) => one !== own && one.address !== address);
-    return { ...config, names: this.names, index: own.index, subnet, gateway: gatewayOf(subnet), uplink, others };
+  #isRegistered(endpoint: Endpoint): boolean {
+    const known = machines.get(this.#state, this.#ctx.transport.self);
+    return isDeepStrictEqual(known, { ...endpoint, index: known?.index });
+  }
+
+  async #register(config: CompleteConfig, host: Host, report: (error: unknown) => void): Promise<Topology | undefined> {
+    const { self } = this.#ctx.transport;
+    const { uplink, endpoint } = registrationOf(this.#ctx, host);
+    if (!this.#isRegistered(endpoint))
+      await this.#propose(registerMachine.create(this.#meta(), endpoint)).catch(report);
+    const all = machines.all(this.#state);
+    const index = all.get(self)?.index;
+    if (index === undefined) return undefined;
+    const subnet = subnetAt(config.range, index);
+    return {
+      ...config,
+      names: this.names,
+      index,
+      subnet,
+      gateway: gatewayOf(subnet),
+      uplink,
+      others: tunnelsFrom(all, config.transport, self),
+      forwarded: config.transport === 'wireguard' ? forwardedBy(all, self) : [],
+      overlaps: overlappingRoutes(host.routes, config.range, this.names),
+    };
   }
 
   #meta() {

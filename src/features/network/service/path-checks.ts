@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { peerName } from '../../../core/state/peer-name.ts';
 import { readMessage } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { NodeId } from '../../../model/ids.ts';
@@ -7,9 +8,8 @@ import { checker } from '../../../model/record-schemas.ts';
 import type { MachineCheck } from '../../../ports/machine-check.ts';
 import type { FeatureContext } from '../../context.ts';
 import { gatewayOf, subnetAt } from '../core/addresses.ts';
-import { pathMtu, type Topology } from '../core/links.ts';
+import type { Topology } from '../core/links.ts';
 import { Paths, type ProbeResult, type Target } from '../core/paths.ts';
-import { machines } from '../core/records.ts';
 import { METHOD_IS_CONNECTED, PROBE_PORT } from '../model.ts';
 import { probePath, sendForwardProbe } from './path-probe.ts';
 import { forwardProbeAddress, judgeForwarding, type ProbeCounts } from '../core/forwarding.ts';
@@ -73,33 +73,35 @@ export function forwardingCheck(
   };
 }
 
-function targetsOf({ driver: { peer }, transport: { self } }: FeatureContext, topology: Topology): Target[] {
+function targetsOf({ driver: { peer } }: FeatureContext, topology: Topology): Target[] {
   const state = peer.state();
   // An earlier release lacks the rule that answers.
   if (!clusterSupports(state, FAULTS_VERSION)) return [];
-  const routed = new Set(topology.others.map(({ index }) => index));
+  const isFaulty = (node: NodeId): boolean => isAffected(peer.facts().get(node), 'service-network');
   const ownKey = `${topology.transport} ${topology.range} ${topology.port} ${topology.uplink.address}`;
-  return [...state.peers.values()].flatMap(({ nodeId: node, name, witness, maintenance }) => {
-    const machine = machines.get(state, node);
+  return topology.others.flatMap(({ node, address, publicKey, via, isRelayed, nat }) => {
+    const member = state.peers.get(node);
     const status = peer.members().get(node)?.status;
-    if (node === self || machine === undefined || !routed.has(machine.index) || witness || maintenance) return [];
+    if (member === undefined || member.witness || member.maintenance) return [];
     if (status !== 'alive' && status !== 'suspect') return [];
     return {
       node,
-      name,
-      key: `${ownKey} ${machine.address} ${machine.publicKey}`,
+      name: member.name,
+      key: `${ownKey} ${via ?? address} ${publicKey}`,
       isSuspect: status === 'suspect',
-      isFaulty: isAffected(peer.facts().get(node), 'service-network'),
+      isFaulty: isFaulty(node) || (via !== undefined && isFaulty(via)),
+      obstacle: isRelayed ? 'relayed' : nat.here || nat.there ? 'nat' : undefined,
+      forwarder: via && peerName(state, via),
     };
   });
 }
 
-async function probe({ driver, transport }: FeatureContext, topology: Topology, node: NodeId): Promise<ProbeResult> {
-  const machine = machines.get(driver.peer.state(), node);
-  if (machine === undefined) return 'unknown';
-  const subnet = subnetAt(topology.range, machine.index);
+async function probe({ transport }: FeatureContext, topology: Topology, node: NodeId): Promise<ProbeResult> {
+  const tunnel = topology.others.find((one) => one.node === node);
+  if (tunnel === undefined) return 'unknown';
+  const subnet = subnetAt(topology.range, tunnel.index);
   sendForwardProbe(forwardProbeAddress(subnet), PROBE_PORT);
-  const result = await probePath(gatewayOf(subnet), PROBE_PORT, pathMtu(topology, machine.mtu));
+  const result = await probePath(gatewayOf(subnet), PROBE_PORT, tunnel.mtu);
   if (result !== 'lost') return result;
   // Its record stays when it is off the service network, for instance after a reboot without an engine.
   const isConnected = await transport

@@ -28,6 +28,7 @@ import { IngressPorts } from './ingress-ports.ts';
 import { MachineLink } from './machine-link.ts';
 import { forwardingCheck, pathChecks } from './path-checks.ts';
 import { messageOf } from './programs.ts';
+import { ownNetworks } from './ranges.ts';
 import { loadView, type SavedView, saveView } from './saved-view.ts';
 import { setTimeout as sleep } from 'node:timers/promises';
 
@@ -96,7 +97,7 @@ export class Reconciler {
   start(): void {
     this.#retry = setInterval(() => {
       this.#changed();
-      if (this.#link.isStale()) void this.#syncLink();
+      if (this.#link.isStale() || this.#link.hasNewPaths()) void this.#syncLink();
     }, RETRY_MS);
     this.#changed();
     void this.#syncLink();
@@ -104,6 +105,7 @@ export class Reconciler {
 
   onNotice(notice: PeerNotice): void {
     if (notice.type === 'member') this.#floating.announce();
+    if (notice.type === 'member' && this.#link.hasNewPaths()) void this.#syncLink();
     if (['member', 'tasks-changed', 'replicas-changed', 'remote-replicas-changed'].includes(notice.type))
       this.#changed();
     if (notice.type !== 'records-changed') return;
@@ -123,6 +125,11 @@ export class Reconciler {
       members: peer.members(),
       previous: this.#replicas,
     });
+  }
+
+  /** The private networks that this machine uses or routes. */
+  ownNetworks(): Promise<string[]> {
+    return ownNetworks(this.#link.names);
   }
 
   isConnected(): boolean {

@@ -3,7 +3,9 @@ import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject 
 import { once } from 'node:events';
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { type Names, type Topology, vxlanMac, wireguardConfig } from '../core/links.ts';
+import { isIpv6 } from '../core/addresses.ts';
+import { type Names, type Topology, vxlanMac } from '../core/links.ts';
+import { provenEndpoints, wireguardConfig } from '../core/wireguard.ts';
 import type { Device } from './host.ts';
 import { isUdpPortFree } from './ingress-ports.ts';
 import { attempt, batch, isInstalled, PROGRAM_ENV, requirePrograms, run } from './programs.ts';
@@ -99,10 +101,14 @@ export async function syncTunnel(
         `link add ${name} address ${vxlanMac(index)} type vxlan id 1 local ${uplink.address} dstport ${port} nolearning`,
       ]);
   }
-  if (transport === 'wireguard') await configureWireguard(name, wireguardConfig(topology, keys.privateKey), dir);
-  else
+  if (transport === 'wireguard') {
+    const dump = others.some(({ nat }) => nat.there) ? await run('wg', ['show', name, 'dump']) : '';
+    await configureWireguard(name, wireguardConfig(topology, keys.privateKey, provenEndpoints(dump, port)), dir);
+  } else
     await batch(
       'bridge',
-      others.map((other) => `fdb replace ${vxlanMac(other.index)} dev ${name} dst ${other.address}`),
+      others
+        .filter(({ address }) => !isIpv6(address))
+        .map((other) => `fdb replace ${vxlanMac(other.index)} dev ${name} dst ${other.address}`),
     );
 }

@@ -5,7 +5,7 @@ const MAX_FLOWS = 1024;
 const IDLE_MS = 30_000;
 
 /**
- * Passes the datagrams that `server` gets from loopback on to `target`, and the replies back. The kernel cannot redirect those, and
+ * Passes the datagrams that `server` gets from loopback or over IPv6 on to `target`, and the replies back. The kernel cannot redirect those, and
  * a machine may use its own published DNS server. At the limit, the least recently used flow ends.
  */
 export function relayUdp(server: Socket, target: () => Endpoint): void {
@@ -30,7 +30,7 @@ export function relayUdp(server: Socket, target: () => Endpoint): void {
     return { socket, timer };
   };
   server.on('message', (datagram, client) => {
-    if (!isLoopback(client.address) || client.port === 0) return;
+    if (!(isLoopback(client.address) || client.family === 'IPv6') || client.port === 0) return;
     const key = `${client.address}:${client.port}`;
     const flow = flows.get(key) ?? open(key, client);
     flows.delete(key);

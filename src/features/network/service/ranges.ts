@@ -1,0 +1,46 @@
+import { Type } from 'typebox';
+import { readMessage } from '../../../model/cbor.ts';
+import { checker } from '../../../model/record-schemas.ts';
+import type { FeatureContext } from '../../context.ts';
+import { isIpv6, overlapsPrivate } from '../core/addresses.ts';
+import { foreignRoutes, type Names } from '../core/links.ts';
+import { machines } from '../core/records.ts';
+import { METHOD_ROUTES } from '../model.ts';
+import { readRoutes } from './host.ts';
+import { hostsOf } from './registration.ts';
+
+const MAX_ROUTES = 4096;
+const REQUEST_TIMEOUT_MS = 3000;
+const Answer = Type.Array(Type.String({ pattern: '^[\\d./]{7,18}$' }), { maxItems: MAX_ROUTES });
+
+/** The private networks that this machine uses or routes, in any table. */
+export const ownNetworks = async (names: Names): Promise<string[]> =>
+  [...new Set(foreignRoutes(await readRoutes(), names).map(({ dst }) => dst))]
+    .filter(overlapsPrivate)
+    .slice(0, MAX_ROUTES);
+
+export interface UsedNetworks {
+  readonly used: readonly { readonly member: string; readonly network: string }[];
+  /** Every living member has answered. */
+  readonly isComplete: boolean;
+}
+
+/** Asks the living members. Of the others, and of earlier releases, only the addresses are known. `own`: this machine's answer. */
+export async function usedNetworks(ctx: FeatureContext, own: readonly string[]): Promise<UsedNetworks> {
+  const { peer } = ctx.driver;
+  let isComplete = true;
+  const lists = [...peer.state().peers.values()].map(async ({ nodeId, name, addresses }) => {
+    const registered = machines.get(peer.state(), nodeId)?.address ?? [];
+    const networks = hostsOf(addresses)
+      .concat(registered)
+      .filter((host) => !isIpv6(host));
+    if (nodeId === peer.self) networks.push(...own);
+    else if (peer.members().get(nodeId)?.status === 'alive')
+      await ctx.transport
+        .request(nodeId, METHOD_ROUTES, new Uint8Array(), { timeoutMs: REQUEST_TIMEOUT_MS })
+        .then((bytes) => networks.push(...readMessage(bytes, checker(Answer), METHOD_ROUTES)))
+        .catch(() => (isComplete = false));
+    return networks.map((network) => ({ member: name, network }));
+  });
+  return { used: (await Promise.all(lists)).flat(), isComplete };
+}

@@ -1,0 +1,87 @@
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { isAffected } from '../../../model/machine-faults.ts';
+import type { FeatureContext } from '../../context.ts';
+import { isIpv6 } from '../core/addresses.ts';
+import { isReachable } from '../core/directory.ts';
+import { isPathBroken } from '../core/faults.ts';
+import { chooseUplink, type HostAddress, type HostRoute } from '../core/links.ts';
+import { configOf, machines } from '../core/records.ts';
+import { type Connection, reportPaths } from '../core/tunnels.ts';
+import { type Endpoint, PATHS_VERSION } from '../model.ts';
+
+/** What a registration is derived from, besides the peer's connections. */
+export interface Host {
+  readonly addresses: readonly HostAddress[];
+  readonly routes: readonly HostRoute[];
+  readonly publicKey: string;
+}
+
+export const hostsOf = (multiaddrs: readonly string[]): string[] =>
+  multiaddrs.flatMap((one) => /^\/ip[46]\/(?!127\.|::1\/)([\da-f.:]+)\//.exec(one)?.[1] ?? []);
+
+/** A socket that listens on both IP versions writes IPv4 addresses with a prefix. */
+const unmapped = (host: string): string => host.replace(/^::ffff:(?=\d+\.)/, '');
+
+function connectionsOf({ transport }: FeatureContext): Map<NodeId, Connection> {
+  const connections = new Map<NodeId, Connection>();
+  for (const node of transport.connected()) {
+    const path = transport.pathOf(node);
+    if (path?.kind === 'relayed') connections.set(node, path);
+    else if (path !== undefined)
+      connections.set(node, { ...path, remoteHost: unmapped(path.remoteHost), localHost: unmapped(path.localHost) });
+  }
+  return connections;
+}
+
+function forwarderRank({ driver: { peer } }: FeatureContext, via: NodeId, to: NodeId): number {
+  const facts = peer.facts();
+  if (!isReachable({ state: peer.state(), members: peer.members() }, via)) return Number.POSITIVE_INFINITY;
+  const isImpaired =
+    isAffected(facts.get(via), 'service-network') ||
+    facts.get(via)?.runtimes.includes('docker') === false ||
+    [peer.self, to].some((end) => isPathBroken(facts, end, via));
+  return Number(isImpaired);
+}
+
+/** What this machine should have in the records now. Starts no program. Throws if it has no usable address. */
+export function registrationOf(ctx: FeatureContext, host: Host): { uplink: HostAddress; endpoint: Endpoint } {
+  const { settings, driver, transport } = ctx;
+  const { self } = transport;
+  const state = driver.peer.state();
+  const pinnedDevice = settings.network.interface;
+  const hasPaths = clusterSupports(state, PATHS_VERSION);
+  const allowsIpv6 = hasPaths && configOf(state).transport === 'wireguard';
+  const connections = connectionsOf(ctx);
+  const onDevice = host.addresses.filter(({ device }) => pinnedDevice === '' || device === pinnedDevice);
+  const usable = onDevice.filter(({ address }) => allowsIpv6 || !isIpv6(address));
+  const listening = usable.filter(({ address }) => hostsOf(settings.listen).includes(address));
+  const locals = [...connections.values()].flatMap((one) => (one.kind === 'direct' ? one.localHost : []));
+  const uplink = chooseUplink(listening.length > 0 ? listening : usable, host.routes, {
+    peers: hostsOf([...state.peers.values()].flatMap(({ nodeId, addresses }) => (nodeId === self ? [] : addresses))),
+    devices: locals.flatMap((local) => host.addresses.find(({ address }) => address === local)?.device ?? []),
+    registered: machines.get(state, self)?.address,
+  });
+  if (uplink === undefined)
+    throw new Error(
+      onDevice.length === 0
+        ? `${pinnedDevice || 'this machine'} has no IP address; check network.interface`
+        : `${pinnedDevice || 'this machine'} has only IPv6, which needs ${
+            hasPaths ? 'task-org network configure --transport wireguard' : 'every member upgraded'
+          }`,
+    );
+  const announced = pinnedDevice === '' ? hostsOf(settings.announce).find((one) => !isIpv6(one)) : undefined;
+  const address = announced ?? uplink.address;
+  const paths = !hasPaths
+    ? undefined
+    : reportPaths({
+        self,
+        machines: machines.all(state),
+        address,
+        addresses: host.addresses,
+        pinnedDevice,
+        connections,
+        forwarderRank: (via, to) => forwarderRank(ctx, via, to),
+      });
+  return { uplink, endpoint: { address, mtu: uplink.mtu, publicKey: host.publicKey, ...(paths && { paths }) } };
+}
