@@ -23,7 +23,7 @@ export function networkRoutes(
   const { peer } = api.driver;
 
   app.get('/network', route('viewer', 'Settings and machines of the service network', NetworkStatus), () =>
-    viewStatus(peer.state(), peer.facts(), directory()),
+    viewStatus(peer.state(), peer.facts(), directory(), peer.self),
   );
   app.post(
     '/network',

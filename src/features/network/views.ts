@@ -8,8 +8,12 @@ import { Null } from '../../model/record-schemas.ts';
 import { BUILT_IN_NETWORKS } from './core/commands.ts';
 import type { Service } from './core/directory.ts';
 import { configOf, domainOf, machines, networks, subnetOf } from './core/records.ts';
+import { tunnelsFrom } from './core/tunnels.ts';
 import { Transport } from './model.ts';
 import { networkProblemsIn } from '../../model/released/error-texts.ts';
+
+/** Above this, the list of all pairs would be too long. */
+const MAX_MACHINES_WITH_TUNNELS = 32;
 
 const OptionalText = Null(Type.String());
 
@@ -42,6 +46,17 @@ export const NetworkStatus = Type.Object({
       subnet: OptionalText,
       address: OptionalText,
       problems: Type.Array(Type.String()),
+      tunnels: Type.Optional(
+        Type.Array(
+          Type.Object({
+            to: Type.String(),
+            endpoint: Null(Type.String({ description: 'the IP address to which its packets are sent' })),
+            via: Null(Type.String({ description: 'the machine that forwards them instead' })),
+            mtu: Type.Number(),
+          }),
+          { description: `above ${MAX_MACHINES_WITH_TUNNELS} machines, only those of the machine that answers` },
+        ),
+      ),
     }),
   ),
   detached: Type.Array(Type.String(), {
@@ -84,13 +99,25 @@ export function viewStatus(
   state: ClusterState,
   facts: ReadonlyMap<NodeId, NodeFacts>,
   services: readonly Service[],
+  self: NodeId,
 ): NetworkStatus {
   const { range = null, transport = null, port = null } = configOf(state);
+  const all = machines.all(state);
+  const tunnelsOf = (from: NodeId) =>
+    (transport === null ? [] : tunnelsFrom(all, transport, from))
+      .map(({ node, address, via, mtu }) => ({
+        to: peerName(state, node),
+        endpoint: via === undefined ? address : null,
+        via: via === undefined ? null : peerName(state, via),
+        mtu,
+      }))
+      .sort((a, b) => a.to.localeCompare(b.to));
   const members = Array.from(state.peers.values(), ({ nodeId, name }) => ({
     name,
     subnet: subnetOf(state, nodeId)?.subnet ?? null,
     address: machines.get(state, nodeId)?.address ?? null,
     problems: networkProblems(facts.get(nodeId)),
+    ...((nodeId === self || all.size <= MAX_MACHINES_WITH_TUNNELS) && { tunnels: tunnelsOf(nodeId) }),
   }));
   const detached = services
     .filter(({ vip, ready }) => vip && ready.some(({ address }) => !address))

@@ -5,8 +5,9 @@ import { createState } from '../../../src/core/state/snapshot.ts';
 import { apply } from '../../../src/core/state/state.ts';
 import type { FeatureContext } from '../../../src/features/context.ts';
 import { networkCore } from '../../../src/features/network/core/commands.ts';
-import { Paths, type ProbeResult } from '../../../src/features/network/core/paths.ts';
+import { Paths, type ProbeResult, type Target } from '../../../src/features/network/core/paths.ts';
 import { machines } from '../../../src/features/network/core/records.ts';
+import { tunnelsFrom } from '../../../src/features/network/core/tunnels.ts';
 import { pathChecks } from '../../../src/features/network/service/path-checks.ts';
 import { probePath } from '../../../src/features/network/service/path-probe.ts';
 import { encodeCbor } from '../../../src/model/cbor.ts';
@@ -183,7 +184,7 @@ describe('which targets count', () => {
     } as unknown as FeatureContext;
     const [tunnel] = pathChecks(ctx, () => ({
       ...sampleTopology('wireguard'),
-      others: [...machines.all(state).values()],
+      others: tunnelsFrom(machines.all(state), 'wireguard', nodeId('n1')),
     }));
     for (let i = 0; i < rounds; i++, now += ROUND_MS)
       if (typeof (await tunnel?.run(new AbortController().signal)) === 'object') return true;
@@ -206,5 +207,43 @@ describe('which targets count', () => {
     { rounds: SETTLING + 3 },
   ])('not %j', async (scene) => {
     expect(await blamesItself(scene)).toBe(false);
+  });
+});
+
+describe('behind NAT', () => {
+  /** After 20 rounds in which neither `vm` nor `home` answers, or only `vm`. */
+  function failing(home: Partial<Target>, vm: ProbeResult): Paths {
+    const target = (name: string): Target => ({ node: nodeId(name), name, key: '', isSuspect: false, isFaulty: false });
+    const targets = [
+      { ...target('vm'), obstacle: 'nat' as const },
+      { ...target('home'), ...home },
+    ];
+    const paths = new Paths();
+    for (let round = 0; round < 20; round++)
+      paths.endRound(
+        new Map(paths.startRound(targets, round * ROUND_MS).map((node) => [node, node === 'vm' ? vm : 'lost'])),
+      );
+    return paths;
+  }
+
+  it('a machine does not blame itself when only its path to the forwarder is known to fail', () => {
+    const paths = failing({ obstacle: 'relayed', forwarder: 'vm' }, 'lost');
+    expect(paths.isolation(TUNNEL)).toBe('unknown');
+    expect(paths.brokenPaths(TUNNEL)).toMatchObject({
+      affects: [],
+      remedy: expect.stringMatching(/^NAT.*UDP port 7500/),
+    });
+  });
+
+  it.each<[Partial<Target>, Parameters<Paths['brokenPaths']>[0], string]>([
+    [{ obstacle: 'relayed', forwarder: 'vm' }, TUNNEL, 'vm forwards'],
+    [{ obstacle: 'relayed' }, TUNNEL, 'add a machine that both reach'],
+    [{ obstacle: 'nat' }, { ...TUNNEL, transport: 'vxlan' }, '--transport wireguard'],
+    [{ obstacle: 'relayed' }, { ...TUNNEL, transport: 'routes' }, '--transport wireguard'],
+    [{}, { ...TUNNEL, overlaps: [{}] }, 'overlaps the range'],
+  ])('%j with %j does not blame the port', (home, settings, remedy) => {
+    const fault = failing(home, 'answered').brokenPaths(settings);
+    expect(fault).toMatchObject({ remedy: expect.stringContaining(remedy) });
+    expect(JSON.stringify(fault)).not.toContain('UDP');
   });
 });

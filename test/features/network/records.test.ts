@@ -69,6 +69,19 @@ describe('records', () => {
     expect(configOf(state)).toEqual({ range: '10.200.0.0/22' });
   });
 
+  it('moves a range by itself only while nobody has set it', () => {
+    const state = createState(createCatalog([networkCore]));
+    const run = (draft: Draft): boolean =>
+      apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command).result.ok;
+    const choose = (range: string, overwrite: boolean): boolean =>
+      run(command('configure', { values: { range }, overwrite, isAutomatic: true }));
+    run(init);
+    run({ type: 'setting.set', key: 'cluster.version', value: '10' });
+    expect([choose('10.200.0.0/14', false), choose('10.204.0.0/14', true)]).toEqual([true, true]);
+    run(configure({ range: '10.204.0.0/14' }));
+    expect([choose('10.208.0.0/14', true), configOf(state)]).toEqual([false, { range: '10.204.0.0/14' }]);
+  });
+
   it('refuses a taken ingress port or address', () => {
     const { run } = cluster();
     const port = { host: 80, container: 80, protocol: 'tcp' } as const;

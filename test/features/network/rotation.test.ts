@@ -131,7 +131,7 @@ it('a new fault counts as a change', () => {
 
 it('network status shows the faults of the network only', () => {
   const { state, facts } = cluster({ faults: { 1: DISK, 2: NO_PATH_TO_1, 3: PORTS } }).input;
-  expect(viewStatus(state, facts, []).machines.map(({ problems }) => problems)).toEqual([
+  expect(viewStatus(state, facts, [], nodeId('n1')).machines.map(({ problems }) => problems)).toEqual([
     [],
     ['tunnel-path fails; repair it'],
     ['chains fails; repair it'],

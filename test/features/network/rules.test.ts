@@ -34,12 +34,14 @@ it.skipIf(lacks('lab', 'program:nft'))('an update leaves nftables as a full writ
   const ruleset = fc
     .tuple(fc.array(fc.nat(3), { maxLength: 10 }), fc.constantFrom('routes', 'vxlan', 'wireguard'))
     .map(([counts, transport]) =>
-      buildRules(
-        sampleInput(
-          counts.map((count, i) => sampleService(i, count)),
-          transport,
-        ),
-      ),
+      buildRules({
+        ...sampleInput(counts.map((count, i) => sampleService(i, count))),
+        topology: {
+          ...sampleTopology(transport),
+          forwarded: counts.slice(3).map((count) => [count + 1, 9]),
+          overlaps: counts.slice(6).map((count) => ({ dst: `10.200.${count}.0/24` })),
+        },
+      }),
     );
   const property = fc.property(ruleset, ruleset, (a, b) => {
     expect(resultOf(updateScript('t', undefined, a), updateScript('t', a, b))).toEqual(
@@ -107,6 +109,28 @@ it("prefers the peers' network to the default route", () => {
   const routes = [{ dst: 'default', dev: 'wan' }];
   expect(chooseUplink([lan, wan], routes, { peers: [], devices: [] })).toBe(wan);
   expect(chooseUplink([wan, lan], routes, { peers: ['192.0.2.2'], devices: [] })).toBe(lan);
+});
+
+it('follows the device of the peer connections, and keeps its address without any', () => {
+  const lan = sampleTopology('routes').uplink;
+  const lan6 = { ...lan, address: 'fd00::1', prefix: 64 };
+  const vpn = { ...lan, device: 'tailscale0', address: '100.64.0.1', prefix: 32 };
+  const choose = (devices: string[], registered: string) =>
+    chooseUplink([lan6, lan, vpn], [{ dst: 'default', dev: 'eth0' }], { peers: ['192.0.2.2'], devices, registered });
+  expect(choose(['tailscale0'], lan.address)).toBe(vpn);
+  expect(choose([], vpn.address)).toBe(vpn);
+  expect(choose(['eth0', 'tailscale0'], vpn.address)).toBe(vpn);
+  expect(choose(['eth0'], lan6.address)).toBe(lan);
+});
+
+it('finds an overlap in any table, and leaves the foreign route in force', () => {
+  const base = sampleTopology('wireguard');
+  const own = { dst: '10.201.0.1', dev: base.names.bridge, table: 'local', type: 'local' };
+  const foreign = [{ dst: '10.192.0.0/10', table: '52' }, { dst: '10.201.1.0/24' }];
+  const found = overlappingRoutes([own, { dst: '10.0.0.0/8', type: 'throw' }, ...foreign], base.range, base.names);
+  expect(found).toEqual(foreign);
+  const commands = routeCommands({ ...base, overlaps: found }, [{ dst: base.range, protocol: '174' }]);
+  expect(commands.filter((line) => line.includes('proto 174'))).toEqual(['route del 10.200.0.0/14 proto 174']);
 });
 
 it('a floating address expires before its lease', () => {

@@ -20,9 +20,30 @@ export function statusCommand(network: Command): void {
         { title: 'MACHINE', value: (one) => one.name },
         { title: 'SUBNET', value: (one) => one.subnet ?? 'none' },
         { title: 'ADDRESS', value: (one) => one.address ?? '' },
+        { title: 'MTU', value: (one) => [...new Set(one.tunnels?.map(({ mtu }) => mtu))].join(', ') },
       ],
       status.machines,
     );
+    printTunnels(status);
     printPaths(paths);
   });
+}
+
+/** Only those that do not lead straight to the other machine's address. */
+function printTunnels({ machines }: NetworkStatus): void {
+  const addresses = new Map(machines.map(({ name, address }) => [name, address]));
+  const rows = machines
+    .flatMap(({ name, tunnels = [] }) => tunnels.map((tunnel) => ({ from: name, ...tunnel })))
+    .filter(({ to, endpoint }) => endpoint !== addresses.get(to));
+  if (rows.length === 0) return;
+  print('');
+  printTable<(typeof rows)[number]>(
+    [
+      { title: 'TUNNEL FROM', value: (one) => one.from },
+      { title: 'TO', value: (one) => one.to },
+      { title: 'ENDPOINT', value: (one) => one.endpoint ?? `forwarded by ${one.via}` },
+      { title: 'MTU', value: (one) => String(one.mtu) },
+    ],
+    rows,
+  );
 }

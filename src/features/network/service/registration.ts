@@ -56,11 +56,18 @@ export function registrationOf(ctx: FeatureContext, host: Host): { uplink: HostA
   const onDevice = host.addresses.filter(({ device }) => pinnedDevice === '' || device === pinnedDevice);
   const usable = onDevice.filter(({ address }) => allowsIpv6 || !isIpv6(address));
   const listening = usable.filter(({ address }) => hostsOf(settings.listen).includes(address));
-  const locals = [...connections.values()].flatMap((one) => (one.kind === 'direct' ? one.localHost : []));
+  const registered = machines.get(state, self);
+  // The last known path counts for a machine that is not connected now.
+  const locals = [...new Set([...connections.keys(), ...machines.all(state).keys()])].flatMap((node) => {
+    const [connection, report] = [connections.get(node as NodeId), registered?.paths?.[node]];
+    if (connection !== undefined) return connection.kind === 'direct' ? connection.localHost : [];
+    if (report !== undefined) return report.kind === 'direct' ? report.local : [];
+    return node === self ? [] : (registered?.address ?? []);
+  });
   const uplink = chooseUplink(listening.length > 0 ? listening : usable, host.routes, {
     peers: hostsOf([...state.peers.values()].flatMap(({ nodeId, addresses }) => (nodeId === self ? [] : addresses))),
     devices: locals.flatMap((local) => host.addresses.find(({ address }) => address === local)?.device ?? []),
-    registered: machines.get(state, self)?.address,
+    registered: registered?.address,
   });
   if (uplink === undefined)
     throw new Error(
