@@ -37,8 +37,13 @@ function processes(run: string): string[] {
 
 /** What could be a leftover of the run with this id. */
 export function leftovers(run: string): string[] {
-  const mounts = text('/proc/self/mounts').split('\n').map((line) => line.split(' ')[1] ?? '');
-  const images = names('/sys/block').map((name) => ({ name, file: text(`/sys/block/${name}/loop/backing_file`).trim() }));
+  const mounts = text('/proc/self/mounts')
+    .split('\n')
+    .map((line) => line.split(' ')[1] ?? '');
+  const images = names('/sys/block').map((name) => ({
+    name,
+    file: text(`/sys/block/${name}/loop/backing_file`).trim(),
+  }));
   return [
     ...processes(run),
     ...mounts.filter(isTemporary).map((path) => `mount ${path}`),
@@ -49,7 +54,9 @@ export function leftovers(run: string): string[] {
 
 /** Mounts, devices and namespaces do not say whose they are. */
 function hasOtherRun(run: string): boolean {
-  const environments = names('/proc').filter((pid) => /^\d+$/.test(pid)).map((pid) => text(`/proc/${pid}/environ`));
+  const environments = names('/proc')
+    .filter((pid) => /^\d+$/.test(pid))
+    .map((pid) => text(`/proc/${pid}/environ`));
   return environments.some((one) => one.includes('VITEST=true') && !one.includes(run));
 }
 

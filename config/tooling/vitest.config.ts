@@ -81,7 +81,13 @@ export default defineConfig({
       },
       {
         extends: true,
-        test: { name: 'clusters', include: CLUSTERS, exclude: QUICK_CLUSTERS, maxWorkers: availableParallelism(), sequence: { groupOrder: 1 } },
+        test: {
+          name: 'clusters',
+          include: CLUSTERS,
+          exclude: QUICK_CLUSTERS,
+          maxWorkers: availableParallelism(),
+          sequence: { groupOrder: 1 },
+        },
       },
       {
         extends: true,

@@ -10,8 +10,11 @@ import { createAgentLog } from './log.ts';
 import { startPeerServices } from './peer-services.ts';
 import { createAgentPeer } from './peer.ts';
 import { loadSettings, NO_ENFORCEMENT } from './settings.ts';
+import { clusterSupports } from '../model/cluster-version.ts';
 import type { Maintenance } from '../model/records.ts';
 import { createNoticeBus } from '../services/api/context.ts';
+import { FAST_PORT_VERSION, FastConnections } from '../services/fast/fast-connections.ts';
+import { fastListen } from '../services/fast/fast-port.ts';
 import { createFeatureServices, type FeatureServices } from '../features/services.ts';
 import { logLimitations } from './limitations.ts';
 
@@ -94,6 +97,13 @@ export async function startAgent(
     dataKeys,
     driver: peer.driver,
     transport,
+    fast: new FastConnections({
+      transport,
+      listen: fastListen(settings.listen),
+      clock: adapters.clock,
+      log,
+      hasEarlierMembers: () => !clusterSupports(peer.driver.peer.state(), FAST_PORT_VERSION),
+    }),
     supervisor: adapters.supervisors.link,
     runtime: peer.runtimeDriver.runtime,
     notices,

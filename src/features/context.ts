@@ -7,6 +7,7 @@ import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import type { Transport } from '../ports/transport.ts';
 import type { NoticeBus } from '../services/api/context.ts';
+import type { FastConnections } from '../services/fast/fast-connections.ts';
 
 /** Both end this agent shortly after they settle. */
 export interface Membership {
@@ -38,6 +39,7 @@ export interface FeatureContext {
   readonly driver: PeerDriver;
   /** Not connected to anybody before the service's `start`. */
   readonly transport: Transport;
+  readonly fast: FastConnections;
   readonly supervisor: SupervisorLink;
   readonly runtime: (kind: 'docker' | 'process') => Runtime | undefined;
   readonly notices: NoticeBus;

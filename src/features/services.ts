@@ -83,6 +83,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const telemetry = createTelemetryService(ctx);
   const chains = createChainService(ctx, telemetry);
   const all: FeatureService[] = [
+    ctx.fast,
     createAccessService(ctx),
     createDiskService(ctx),
     telemetry,

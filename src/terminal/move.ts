@@ -146,7 +146,7 @@ async function untilTargetInSync(
         'timeout',
         `${task.name} keeps running where it is: no progress in ${timeout} s (${state})`,
         {
-          hint: 'check the free disk space on the target, and that its replication port (7423/tcp) is open',
+          hint: 'check the free disk space on the target, and its connection: task-org network status',
         },
       );
     }

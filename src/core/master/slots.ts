@@ -58,7 +58,6 @@ export type Need =
 
 export type Relocation = Extract<Need, { kind: 'place' | 'fence' }>;
 
-
 const NOTHING: Need = { kind: 'nothing' };
 
 export interface SlotView {

@@ -81,7 +81,7 @@ export function openChunkReader(
   async function readDirectly(holder: string, ids: readonly ChunkId[], onChunk: OnChunk): Promise<void> {
     try {
       const offer = await offerOf(holder);
-      if (offer !== undefined) await direct.fetch(offer.host, offer, ids, onChunk, signal);
+      if (offer !== undefined) await direct.fetch({ host: offer.host, port: offer.port }, offer, ids, onChunk, signal);
     } catch {
       offers.set(holder, { offer: Promise.resolve(undefined), until: performance.now() + RETRY_DIRECT_MS });
     }

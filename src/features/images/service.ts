@@ -71,6 +71,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const fetcher = createImageFetcher({
     peer,
     transport,
+    fast: deps.fast,
     imageStore,
     clock,
     log,

@@ -5,6 +5,7 @@ import type { ClusterLogin } from '../../adapters/docker/images/registry-credent
 import type { PeerSettings } from '../../model/config-schema.ts';
 import type { ImageStore } from '../../ports/images.ts';
 import type { Transport } from '../../ports/transport.ts';
+import type { FastConnections } from '../../services/fast/fast-connections.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import { openChunkStore } from '../chunks/chunk-store.ts';
@@ -13,7 +14,6 @@ import { openImageStore } from '../images/image-store.ts';
 import { openDirectoryTrees } from '../snapshots/directory-trees.ts';
 import { createChunkExchange, METHOD_DIRECT } from '../transfer/chunk-exchange.ts';
 import { createDirectChannel } from '../transfer/direct-channel.ts';
-import { directListen } from '../transfer/direct-server.ts';
 import { createBlobService } from './blob-service.ts';
 import { makeScratchDir } from './scratch.ts';
 import { createSnapshotImports, type SnapshotImports } from './snapshot-imports.ts';
@@ -42,6 +42,7 @@ export async function openBlobs(
     readonly dataKeys: readonly Uint8Array[];
     readonly settings: PeerSettings;
     readonly transport: Transport;
+    readonly fast: FastConnections;
   },
 ): Promise<AgentBlobs> {
   const { dataDir, dataKeys, settings, transport, clock, log } = deps;
@@ -50,9 +51,9 @@ export async function openBlobs(
   const chunkOptions = { dir, steadyMs: steadyTime(dir), dataKeys, ...limits };
   const scratchDir = join(dataDir, 'scratch');
   await rm(scratchDir, { recursive: true, force: true });
-  const store = openChunkStore({ ...chunkOptions, direct: directListen(settings.listen, 1) });
+  const store = openChunkStore(chunkOptions);
   const trees = openTrees(chunkOptions);
-  const direct = createDirectChannel({ transport, chunks: store, clock, method: METHOD_DIRECT, log });
+  const direct = createDirectChannel({ ...deps, purpose: 'chunks', chunks: store, method: METHOD_DIRECT });
   const exchange = createChunkExchange({ transport, store, trees, clock, direct });
 
   async function temporary(dataKeys: readonly Uint8Array[]) {
@@ -71,7 +72,7 @@ export async function openBlobs(
     chunkOptions,
     openImageCache: (login) => {
       const blocks = { dir: join(dataDir, 'images'), dataKeys, ...limits, quotaBytes: null };
-      return openImageStore({ blocks, direct: directListen(settings.listen, 2) }, log, login);
+      return openImageStore({ blocks }, log, login);
     },
     foreign: {
       snapshots: imports,

@@ -9,13 +9,15 @@ import type {
   StoredBytes,
   StoredForms,
 } from '../../ports/chunk-store.ts';
-import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { ArrivedChunk, DirectKey, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { Handover } from '../../ports/fast-route.ts';
 import { WorkerLink } from '../../adapters/worker/worker-link.ts';
 import { toTransferable } from './transfer-buffers.ts';
-import type { ChunkStoreOptions, StoreWorkerMethods } from './store-worker.ts';
+import type { ChunkFilesOptions } from './chunk-files.ts';
+import type { StoreWorkerMethods } from './store-worker.ts';
 
 /** The worker starts with the first call, so that call reports any problem with the directory. */
-export const openChunkStore = (options: ChunkStoreOptions): ChunkStore =>
+export const openChunkStore = (options: ChunkFilesOptions): ChunkStore =>
   new StoreOnWorker(new WorkerLink({ role: 'chunks', options }));
 
 export type StoreWorker = Pick<WorkerLink<StoreWorkerMethods>, 'call' | 'stream' | 'close'>;
@@ -44,8 +46,12 @@ export class StoreOnWorker implements ChunkStore {
     return this.#worker.call('raw', { ids, maxBytes }, signal);
   }
 
-  offerDirect(signal: AbortSignal): Promise<DirectOffer> {
+  offerDirect(signal: AbortSignal): Promise<DirectKey> {
     return this.#worker.call('offerDirect', undefined, signal);
+  }
+
+  takeConnection(handover: Handover, signal: AbortSignal): Promise<boolean> {
+    return this.#worker.call('takeConnection', handover, signal);
   }
 
   fetchDirect(wanted: WantedChunks, signal: AbortSignal): AsyncIterable<readonly ArrivedChunk[]> {

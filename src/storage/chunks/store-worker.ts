@@ -6,9 +6,9 @@ import { chunkDigest } from '../../model/chunk-id.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ChunkUsage, Collected, Scrubbed, StoredBytes, StoredForms } from '../../ports/chunk-store.ts';
-import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { ArrivedChunk, DirectKey, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { Handover } from '../../ports/fast-route.ts';
 import { DirectEnd } from '../transfer/direct-end.ts';
-import type { DirectListen } from '../transfer/direct-server.ts';
 import { type Moved, serve } from '../../adapters/worker/serve.ts';
 import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from './chunk-files.ts';
 import { DigestSet } from './digest-set.ts';
@@ -20,13 +20,8 @@ import { measureUsage } from './quota.ts';
 import { saveTime, withSteadyTime } from './steady-time.ts';
 import { sweep } from './sweep.ts';
 
-export interface ChunkStoreOptions extends ChunkFilesOptions {
-  /** Where to listen for direct connections. */
-  readonly direct?: DirectListen | undefined;
-}
-
 export function serveChunks(port: MessagePort, options: unknown): void {
-  const methods = new StoreWorkerMethods(options as ChunkStoreOptions);
+  const methods = new StoreWorkerMethods(options as ChunkFilesOptions);
   serve(port, methods, () => methods.close());
 }
 
@@ -44,13 +39,13 @@ export class StoreWorkerMethods {
   /** The running collection's live chunks and start time. */
   #marks: { readonly live: DigestSet; readonly sinceMs: number } | undefined;
 
-  constructor(options: ChunkStoreOptions, host: StoreHost = THIS_MACHINE) {
+  constructor(options: ChunkFilesOptions, host: StoreHost = THIS_MACHINE) {
     this.#options = options;
     this.#host = withSteadyTime(host, options.steadyMs);
     this.#layout = layoutOf(options.dir, this.#host);
     this.#files = openChunkFiles(options, host);
     this.#pins = new Pins(host, join(options.dir, 'pins'), this.#host.wall());
-    this.#direct = new DirectEnd(options.direct, (id) => this.#files.unverified(id));
+    this.#direct = new DirectEnd((id) => this.#files.unverified(id));
   }
 
   has({ ids, leaseMs }: { readonly ids: readonly ChunkId[]; readonly leaseMs: number }): readonly boolean[] {
@@ -99,8 +94,12 @@ export class StoreWorkerMethods {
     return storedForms(this.#files, ids, maxBytes);
   }
 
-  offerDirect(): Promise<DirectOffer> {
-    return this.#direct.offer();
+  offerDirect(): DirectKey {
+    return this.#direct.server.offer();
+  }
+
+  takeConnection(handover: Handover): Promise<boolean> {
+    return this.#direct.server.take(handover);
   }
 
   async *fetchDirect(

@@ -2,7 +2,8 @@ import { pullImage } from '../../adapters/docker/images/registry.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { StoredBytes, StoredForms } from '../../ports/chunk-store.ts';
-import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { ArrivedChunk, DirectKey, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { Handover } from '../../ports/fast-route.ts';
 import {
   blocksIn,
   blocksOf,
@@ -160,8 +161,12 @@ class ImageStoreOnWorker implements ImageStore {
     return this.#worker.call('raw', { ids, maxBytes }, signal);
   }
 
-  offerDirect(signal: AbortSignal): Promise<DirectOffer> {
+  offerDirect(signal: AbortSignal): Promise<DirectKey> {
     return this.#worker.call('offerDirect', undefined, signal);
+  }
+
+  takeConnection(handover: Handover, signal: AbortSignal): Promise<boolean> {
+    return this.#worker.call('takeConnection', handover, signal);
   }
 
   fetchDirect(wanted: WantedChunks, signal: AbortSignal): AsyncIterable<readonly ArrivedChunk[]> {

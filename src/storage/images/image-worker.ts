@@ -5,14 +5,14 @@ import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { GrowingList } from '../../model/growing-list.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
-import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { ArrivedChunk, DirectKey, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { Handover } from '../../ports/fast-route.ts';
 import type { ImageOutline, PackedImage } from '../../ports/images.ts';
 import { free } from '../chunks/free.ts';
 import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from '../chunks/chunk-files.ts';
 import { storedForms } from '../chunks/transfer-buffers.ts';
 import { framed } from '../chunks/unencrypted-format.ts';
 import { DirectEnd } from '../transfer/direct-end.ts';
-import type { DirectListen } from '../transfer/direct-server.ts';
 import { serve } from '../../adapters/worker/serve.ts';
 import { dockerClient } from '../../adapters/docker/docker-client.ts';
 import { EngineApi, runtimeFailed } from '../../adapters/docker/engine-api.ts';
@@ -51,8 +51,6 @@ export interface ImageStoreOptions {
   /** Undefined: DOCKER_HOST, or the default socket. */
   readonly socketPath?: string;
   readonly blocks: ChunkFilesOptions;
-  /** Where to listen for direct connections. */
-  readonly direct?: DirectListen | undefined;
 }
 
 export function serveImages(port: MessagePort, options: unknown): void {
@@ -96,11 +94,11 @@ export class ImageWorkerMethods {
   /** Resolves when more blocks have arrived. */
   #nextBlocks = Promise.withResolvers<void>();
 
-  constructor({ socketPath, blocks, direct }: ImageStoreOptions) {
+  constructor({ socketPath, blocks }: ImageStoreOptions) {
     this.#api = new EngineApi(socketPath);
     this.#options = { ...blocks, isCache: true, isUnencrypted: true };
     this.#files = this.#open();
-    this.#direct = new DirectEnd(direct, (id) => this.#files.unverified(id));
+    this.#direct = new DirectEnd((id) => this.#files.unverified(id));
   }
 
   #open(): OpenChunkFiles {
@@ -308,8 +306,12 @@ export class ImageWorkerMethods {
     return storedForms(this.#files, ids, maxBytes);
   }
 
-  offerDirect(): Promise<DirectOffer> {
-    return this.#direct.offer();
+  offerDirect(): DirectKey {
+    return this.#direct.server.offer();
+  }
+
+  takeConnection(handover: Handover): Promise<boolean> {
+    return this.#direct.server.take(handover);
   }
 
   fetchDirect(wanted: WantedChunks, signal: AbortSignal): AsyncGenerator<readonly ArrivedChunk[], void, undefined> {

@@ -7,13 +7,17 @@ import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { checker } from '../../model/record-schemas.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { type ArrivedChunk, DIRECT_OFFER_MS, type DirectChunks, type DirectOffer } from '../../ports/direct-chunks.ts';
+import type { Route, TakeConnection, TcpAddress } from '../../ports/fast-route.ts';
 import { type Log, SILENT_LOG } from '../../ports/log.ts';
 import type { Transport } from '../../ports/transport.ts';
+import type { FastConnections } from '../../services/fast/fast-connections.ts';
+import { handOver, routeFor } from '../../services/fast/hand-over.ts';
 
 // Fetches chunks over a direct connection (`ports/direct-chunks.ts`) where one is possible. The peer is asked for an offer, which is
-// cached. A firewall, a forwarded port or an older version only costs one failed attempt per `RETRY_MS`.
+// cached. After a connection has failed, the peer's chunks use streams for `RETRY_MS`.
 
 const ASK_TIMEOUT_MS = 2_000;
+const TAKE_MS = 30_000;
 const RETRY_MS = 60_000;
 
 const OfferMessage = checker(
@@ -44,18 +48,23 @@ interface CachedOffer {
   /** Undefined if the peer cannot be reached directly. */
   readonly offer: Promise<DirectOffer | undefined>;
   readonly untilMs: MonoMs;
+  /** Set once its port is known to be reachable. */
+  address?: TcpAddress;
 }
 
 export function createDirectChannel(deps: {
   readonly transport: Pick<Transport, 'request' | 'hostOf'>;
+  readonly fast: Pick<FastConnections, 'connect' | 'expect'>;
+  readonly purpose: 'chunks' | 'images';
   readonly chunks: DirectChunks;
   readonly clock: Pick<Clock, 'mono'>;
   /** The RPC method that asks for an offer. */
   readonly method: string;
   readonly log?: Log;
 }): DirectChannel {
-  const { transport, chunks, clock, method, log = SILENT_LOG } = deps;
+  const { transport, fast, purpose, chunks, clock, method, log = SILENT_LOG } = deps;
   const offers = new Map<NodeId, CachedOffer>();
+  const take: TakeConnection = (handover) => chunks.takeConnection(handover, AbortSignal.timeout(TAKE_MS));
 
   const remember = (peer: NodeId, offer: CachedOffer['offer'], ms: number): CachedOffer => {
     for (const [id, { untilMs }] of offers) if (untilMs <= clock.mono()) offers.delete(id);
@@ -79,17 +88,41 @@ export function createDirectChannel(deps: {
     return remember(peer, offer, DIRECT_OFFER_MS / 2);
   }
 
+  /** Throws unreachable. */
+  async function findRoute(peer: NodeId, offer: DirectOffer): Promise<Route | undefined> {
+    try {
+      const connection = await fast.connect(peer, offer);
+      return connection && (await routeFor(connection, take));
+    } catch (cause) {
+      throw new TaskOrgError('unreachable', toTaskOrgError(cause).message, { cause });
+    }
+  }
+
+  async function makeOffer(signal: AbortSignal): Promise<Uint8Array> {
+    const { identity, key } = await chunks.offerDirect(signal);
+    const expiry = AbortSignal.timeout(DIRECT_OFFER_MS);
+    const { port } = await fast.expect(purpose, identity, (socket) => handOver(socket, take).catch(() => {}), expiry);
+    return encode({ port, identity, key });
+  }
+
   return {
     fetch: async (ids, from, leaseMs, onArrived, signal) => {
-      const host = transport.hostOf(from);
-      if (host === undefined) return false;
+      if (transport.hostOf(from) === undefined) return false;
       const cached = offerOf(from);
       const offer = await cached.offer;
       signal.throwIfAborted();
       if (offer === undefined) return false;
-      try {
-        for await (const some of chunks.fetchDirect({ host, offer, ids, leaseMs }, signal)) onArrived(some);
+      const fetchOver = async (route: Route | undefined): Promise<boolean> => {
+        for await (const some of chunks.fetchDirect({ route, offer, ids, leaseMs }, signal)) onArrived(some);
         return true;
+      };
+      try {
+        return await fetchOver(cached.address).catch(async (error: unknown) => {
+          if (toTaskOrgError(error).code !== 'not_found') throw error;
+          const route = await findRoute(from, offer);
+          if (route !== undefined && 'port' in route) cached.address = route;
+          return route !== undefined && (await fetchOver(route));
+        });
       } catch (error) {
         signal.throwIfAborted();
         const { code } = toTaskOrgError(error);
@@ -100,8 +133,7 @@ export function createDirectChannel(deps: {
         return false;
       }
     },
-    onRequest: (asked, signal) =>
-      asked === method ? chunks.offerDirect(signal).then((offer) => encode({ ...offer })) : undefined,
+    onRequest: (asked, signal) => (asked === method ? makeOffer(signal) : undefined),
   };
 }
 

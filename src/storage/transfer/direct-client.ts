@@ -1,15 +1,13 @@
-import type { OnReadOpts } from 'node:net';
-import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls';
+import type { TLSSocket } from 'node:tls';
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
-import type { DirectOffer } from '../../ports/direct-chunks.ts';
+import type { DirectKey } from '../../ports/direct-chunks.ts';
+import type { Route } from '../../ports/fast-route.ts';
+import { dialPsk } from '../../services/fast/psk.ts';
 import { AnswerReader } from './answer-reader.ts';
-import { IDLE_MS, TLS, writeIds } from './wire.ts';
+import { IDLE_MS, writeIds } from './wire.ts';
 
-/** On a network where connecting takes longer, a direct connection gains little. */
-const CONNECT_MS = 1_500;
-const READ_BYTES = 64 * 1024;
 const IDLE_CONNECTIONS = 64;
 
 type OnChunk = (chunk: StoredBytes) => void;
@@ -21,13 +19,15 @@ export class DirectClient {
 
   /** `onChunk` gets each chunk as it arrives, with bytes that are valid only during the call. If it throws, the transfer ends. */
   async fetch(
-    host: string,
-    offer: DirectOffer,
+    route: Route | undefined,
+    offer: DirectKey,
     ids: readonly ChunkId[],
     onChunk: OnChunk,
     signal: AbortSignal,
   ): Promise<void> {
-    const connection = this.#take(offer.identity) ?? (await Connection.open(host, offer, signal));
+    const idle = route !== undefined && 'held' in route ? undefined : this.#take(offer.identity);
+    const connection = idle ?? (route && (await Connection.open(route, offer, signal)));
+    if (connection === undefined) throw new TaskOrgError('not_found', 'no connection is idle');
     await connection.ask(ids, onChunk, signal);
     if (this.#idle.size >= IDLE_CONNECTIONS) return connection.end();
     this.#idle.set(connection, offer.identity);
@@ -58,58 +58,21 @@ interface Request {
 class Connection {
   onClose: () => void = () => {};
   readonly #socket: TLSSocket;
+  readonly #answer = new AnswerReader({
+    onChunk: (chunk) => this.#onChunk(chunk),
+    onEnd: () => this.#request?.answered(),
+  });
   #request: Request | undefined;
 
-  static async open(host: string, { port, identity, key }: DirectOffer, signal: AbortSignal): Promise<Connection> {
-    signal.throwIfAborted();
-    const ready = Promise.withResolvers<void>();
-    const connection = new Connection(host, port, { identity, psk: key }, ready.resolve);
-    const socket = connection.#socket;
-    const giveUp = (): void => void socket.destroy(new Error('no connection in time'));
-    const timer = setTimeout(giveUp, CONNECT_MS);
-    signal.addEventListener('abort', giveUp, { once: true });
-    socket.once('close', () => ready.reject(unreachable(socket.errored)));
-    try {
-      await ready.promise;
-      return connection;
-    } finally {
-      clearTimeout(timer);
-      signal.removeEventListener('abort', giveUp);
-    }
+  static async open(route: Route, offer: DirectKey, signal: AbortSignal): Promise<Connection> {
+    let connection: Connection | undefined;
+    const socket = await dialPsk(route, offer, signal, (bytes) => connection && connection.#read(bytes));
+    connection = new Connection(socket);
+    return connection;
   }
 
-  private constructor(
-    host: string,
-    port: number,
-    credentials: { readonly identity: string; readonly psk: Uint8Array },
-    onReady: () => void,
-  ) {
-    const answer = new AnswerReader({
-      onChunk: (chunk) => this.#onChunk(chunk),
-      onEnd: () => this.#request?.answered(),
-    });
-    const onRead = (length: number, buffer: Uint8Array): boolean => {
-      try {
-        answer.read(buffer.subarray(0, length));
-      } catch (error) {
-        this.#socket.destroy(error as Error);
-      }
-      return true;
-    };
-    const options: ConnectionOptions & { readonly onread: OnReadOpts } = {
-      ...TLS,
-      host,
-      port,
-      pskCallback: () => credentials,
-      // Knowing the key proves that the server made the offer. No certificate may take its place.
-      ca: [],
-      checkServerIdentity: () => undefined,
-      // Reusing one read buffer means that incoming bytes are copied only once, into their frame.
-      onread: { buffer: Buffer.allocUnsafeSlow(READ_BYTES), callback: onRead },
-    };
-    this.#socket = connect(options);
-    this.#socket.on('secureConnect', onReady);
-    this.#socket.on('error', () => {}); // reported by the `close` listener
+  private constructor(socket: TLSSocket) {
+    this.#socket = socket;
     this.#socket.on('close', () => {
       this.#request?.failed(unreachable(this.#socket.errored));
       this.onClose();
@@ -135,6 +98,14 @@ class Connection {
 
   end(): void {
     this.#socket.destroy();
+  }
+
+  #read(bytes: Uint8Array): void {
+    try {
+      this.#answer.read(bytes);
+    } catch (error) {
+      this.#socket.destroy(error as Error);
+    }
   }
 
   #onChunk(chunk: StoredBytes): void {

@@ -1,29 +1,25 @@
 import type { ChunkId } from '../../model/backups.ts';
 import { GrowingList } from '../../model/growing-list.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
-import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { ArrivedChunk, WantedChunks } from '../../ports/direct-chunks.ts';
 import { DirectClient } from './direct-client.ts';
-import { type DirectListen, DirectServer, type ReadStored } from './direct-server.ts';
+import { DirectServer, type ReadStored } from './direct-server.ts';
 
 /** Arrivals are reported in batches, because each report wakes the main thread. */
 const REPORT_INTERVAL_MS = 100;
 
 /** A store's server and client for direct connections. It runs on the store's worker thread. */
 export class DirectEnd {
+  readonly server: DirectServer;
   readonly #client = new DirectClient();
-  readonly #server: DirectServer;
 
-  constructor(listen: DirectListen | undefined, read: ReadStored) {
-    this.#server = new DirectServer(listen, read);
-  }
-
-  offer(): Promise<DirectOffer> {
-    return this.#server.offer();
+  constructor(read: ReadStored) {
+    this.server = new DirectServer(read);
   }
 
   /** `store` gets each chunk as it arrives. The bytes are valid only during the call. */
   async *fetch(
-    { host, offer, ids }: Omit<WantedChunks, 'leaseMs'>,
+    { route, offer, ids }: Omit<WantedChunks, 'leaseMs'>,
     store: (chunk: StoredBytes) => void,
     signal: AbortSignal,
   ): AsyncGenerator<readonly ArrivedChunk[], void, undefined> {
@@ -32,7 +28,7 @@ export class DirectEnd {
       store({ id, stored });
       arrived.add([{ id: id as ChunkId, storedBytes: stored.length }]);
     };
-    const over = this.#client.fetch(host, offer, ids, onChunk, signal).then(
+    const over = this.#client.fetch(route, offer, ids, onChunk, signal).then(
       () => arrived.end(),
       (error: unknown) => arrived.end(error),
     );
@@ -44,6 +40,6 @@ export class DirectEnd {
 
   close(): void {
     this.#client.close();
-    this.#server.close();
+    this.server.close();
   }
 }

@@ -1,4 +1,3 @@
-import type { ConnectionOptions, TlsOptions } from 'node:tls';
 import { type ChunkId, chunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { frame } from '../../model/framing.ts';
@@ -6,12 +5,6 @@ import { LIMITS } from '../../model/limits.ts';
 
 // A request is one frame of chunk ids, one per line. The answer is a frame for each chunk that the server has
 // (`driver/chunk-frames.ts`), then an empty frame.
-
-/** A pre-shared key replaces certificates. AES-128-GCM is the fastest TLS 1.3 cipher on common processors. */
-export const TLS = {
-  minVersion: 'TLSv1.3',
-  ciphers: 'TLS_AES_128_GCM_SHA256',
-} as const satisfies ConnectionOptions & TlsOptions;
 
 /**
  * The timeout of a silent connection, whether it awaits an answer or the next request. It exceeds the time that a slow disk needs

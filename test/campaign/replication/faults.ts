@@ -13,7 +13,7 @@ interface Fault extends Round, Roles {
   readonly cluster: Cluster;
 }
 
-const REPLICATION_PORT = '7423';
+const REPLICATION_PORT = '7421';
 const RESYNC_MIB = 48;
 /** Longer than a failover takes once there is a master. */
 const STALE_WAIT_MS = 8_000;

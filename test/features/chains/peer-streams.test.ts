@@ -9,6 +9,7 @@ import { nodeId } from '../../../src/model/ids.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import { Recorder } from '../../contract/transport-recorder.ts';
 import { createMemoryTransport, MemoryNetwork } from '../../fakes/transport.ts';
+import { fastConnections } from '../../fixtures/fast-port.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 
 const [A, B] = [nodeId('peer-a'), nodeId('peer-b')];
@@ -18,11 +19,11 @@ const until = (condition: () => boolean) => vi.waitUntil(condition, { timeout: 3
 
 afterEach(() => void vi.useRealTimers());
 
-/** A sends to B. B listens on 127.0.0.1, and its offers name a relay on 127.0.0.2. */
-async function pair({ isOpen = true } = {}) {
+/** A sends to B. B listens on 127.0.0.1, A reaches it through a relay on 127.0.0.2, and B reaches A if `isReversed`. */
+async function pair({ isOpen = true, isReversed = false } = {}) {
   const network = new MemoryNetwork();
   const port = await freePort();
-  const seen = { ids: [] as number[], broken: [] as string[], relayed: '', isCut: false, logged: 0 };
+  const seen = { ids: [] as number[], broken: [] as string[], relayed: '', streamed: 0, isCut: false, logged: 0 };
   const relay = createServer((near) => {
     const far = connect(port, '127.0.0.1');
     near.on('data', (bytes) => {
@@ -36,8 +37,18 @@ async function pair({ isOpen = true } = {}) {
   const start = async (self: typeof A) => {
     const transport = createMemoryTransport({ self, network });
     const log = { ...SILENT_LOG, info: () => void seen.logged++ };
+    const { request, openStream, connected } = transport;
+    const fast = fastConnections(
+      {
+        request: request.bind(transport),
+        openStream: openStream.bind(transport),
+        connected: connected.bind(transport),
+        hostOf: () => (self === A || !isReversed ? '127.0.0.2' : '127.0.0.1'),
+      },
+      { listen: { host: '127.0.0.1', port: self === B ? port - 1 : 0 } },
+    );
     const streams = new PeerStreams(
-      { transport, log, listen: { host: '127.0.0.1', port } },
+      { transport, log, fast },
       {
         onMessage: (_from, message, body) =>
           message.kind === 'result' && `${body}` === SECRET.repeat(1000) && seen.ids.push(message.id),
@@ -46,16 +57,21 @@ async function pair({ isOpen = true } = {}) {
     );
     const recorder = new Recorder();
     recorder.stream = (from, _method, payload, stream, signal) => {
-      const write = (offer: Uint8Array) =>
-        stream.write(
-          Buffer.from(`${Buffer.from(offer).toString('latin1').replace('127.0.0.1', '127.0.0.2')}`, 'latin1'),
-        );
-      return streams.serve(from, payload, { ...stream, write }, signal);
+      const source = (async function* () {
+        for await (const bytes of stream.source) {
+          seen.streamed += bytes.length;
+          yield bytes;
+        }
+      })();
+      return streams.serve(from, payload, { ...stream, source }, signal);
     };
+    recorder.onRequest = async (from, method, payload, signal) =>
+      (await fast.onRequest(method, payload, signal, from)) as Uint8Array;
     await transport.start(recorder, never);
     transport.setPeers([A, B].map((id) => ({ id, addresses: [] })));
     onTestFinished(() => {
       streams.close();
+      fast.stop();
       return transport.stop();
     });
     return { transport, streams, recorder };
@@ -80,6 +96,12 @@ test('continues in order on an encrypted direct connection, which ends when the 
   expect(seen.broken).toEqual([]);
   b.transport.setPeers([]);
   await until(() => seen.broken.includes(A) && seen.broken.includes(B));
+});
+
+test('continues on a connection that the receiver dials', async () => {
+  const { seen, sendUntil } = await pair({ isOpen: false, isReversed: true });
+  await sendUntil(() => seen.ids.length * SECRET.length * 1000 > seen.streamed + 100_000);
+  expect([seen.broken, seen.logged]).toEqual([[], 0]);
 });
 
 test('stays on the stream if the port is closed', async () => {
@@ -113,13 +135,15 @@ test('sends to an earlier release, which makes no offer', async () => {
 });
 
 test('an offer admits one connection with its key, until it is withdrawn', async () => {
-  const listener = new DirectListener({ host: '127.0.0.1', port: 0 });
+  const fast = fastConnections(createMemoryTransport({ self: A, network: new MemoryNetwork() }));
+  const listener = new DirectListener(fast);
   const [first, second] = [new AbortController(), new AbortController()];
-  onTestFinished(() => listener.close());
+  onTestFinished(() => fast.stop());
   const [made, withdrawn] = [await listener.offer(first.signal), await listener.offer(second.signal)];
   if (!made || !withdrawn) throw new Error('no offer');
   second.abort();
-  const dial = (offer: typeof made.offer) => connectDirect('127.0.0.1', offer, never, () => {});
+  const dial = (offer: typeof made.offer) =>
+    connectDirect({ host: '127.0.0.1', port: offer.port }, offer, never, () => {});
   await expect(dial(withdrawn.offer)).rejects.toThrow();
   await expect(dial({ ...made.offer, key: withdrawn.offer.key })).rejects.toThrow();
   const socket = await dial(made.offer);

@@ -2,6 +2,7 @@ import { hash } from 'node:crypto';
 import { setImmediate } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
 import { createSystemClock } from '../../../src/adapters/clock/system-clock.ts';
+import { fastConnections } from '../../fixtures/fast-port.ts';
 import { createMemoryTransport, MemoryNetwork } from '../../fakes/transport.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { createImageFetcher, type ImageFetcher } from '../../../src/features/images/service/image-fetcher.ts';
@@ -51,6 +52,7 @@ class FakeDepot implements ImageStore {
   }
   prepare = async () => 0;
   offerDirect = () => Promise.reject(new Error('over streams only'));
+  takeConnection = async () => false;
   fetchDirect = () => Promise.reject(new Error('over streams only')) as never;
   async load(
     reference: string,
@@ -115,7 +117,14 @@ describe('an image that is not here', () => {
       const transport = createMemoryTransport({ self: id, network });
       const peer = { self: id, facts: () => new Map() } as unknown as Peer;
       const common = { clock: createSystemClock(), log: SILENT_LOG, onArrived: () => {} };
-      const fetcher = createImageFetcher({ peer, transport, imageStore, registry, ...common });
+      const fetcher = createImageFetcher({
+        peer,
+        transport,
+        fast: fastConnections(transport),
+        imageStore,
+        registry,
+        ...common,
+      });
       machines.push({ id, imageStore, fetcher, transport });
     }
     for (const { transport, fetcher } of machines) {

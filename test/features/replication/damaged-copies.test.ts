@@ -12,6 +12,7 @@ import type { PrimaryRunner } from '../../../src/features/replication/server/pri
 import { dataSetOf } from '../../../src/model/backups.ts';
 import type { NodeId } from '../../../src/model/ids.ts';
 import { overwrite } from '../../fixtures/overwrite.ts';
+import { portFor } from '../../fixtures/fast-port.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // The volume server's own code on real files and connections, without FUSE, agents or Raft.
@@ -84,7 +85,8 @@ async function startVolume() {
       const opened: PrimaryRunner = new Runner(await on(self).opener.asPrimary(request, unanswered), request, {
         offer: async (node: NodeId) => {
           if (!on(node).isOn) throw new Error('it is off');
-          return { host: '127.0.0.1', ...(await on(node).listener.grant(grant, { host: '127.0.0.1', port: 0 })) };
+          const { listener } = on(node);
+          return { key: listener.grant(grant), route: await portFor((handover) => listener.take(handover), ID) };
         },
         propose: ({ revision, inSync, checkpoint, reason }: typeof record & { reason: string }) => {
           if (revision !== record.revision) return;

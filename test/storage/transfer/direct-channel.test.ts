@@ -25,13 +25,16 @@ beforeEach(() => {
     return answer();
   };
   async function* fetchDirect(wanted: WantedChunks) {
+    if (wanted.route === undefined) throw new TaskOrgError('not_found', 'no connection is idle');
     tried.push(wanted);
     if (failure !== undefined) throw failure;
     yield [{ id: 'x' as ChunkId, storedBytes: 1 }];
   }
   line = createDirectChannel({
     transport: { request, hostOf: () => '10.0.0.1' },
-    chunks: { fetchDirect, offerDirect: async () => offer },
+    fast: { connect: async (_, { port }) => ({ host: '10.0.0.1', port }), expect: async () => offer },
+    purpose: 'chunks',
+    chunks: { fetchDirect, takeConnection: async () => true, offerDirect: async () => offer },
     clock: { mono: () => monoMs(now) },
     method: 'offer',
   });
@@ -39,7 +42,7 @@ beforeEach(() => {
 
 it('asks for an offer once, and again long before it ends', async () => {
   expect([await fetch(), await fetch()]).toEqual([true, true]);
-  expect([asked, tried[0]?.host, tried[0]?.offer]).toEqual([1, '10.0.0.1', offer]);
+  expect([asked, tried[0]?.route, tried[0]?.offer]).toEqual([1, { host: '10.0.0.1', port: 7421 }, offer]);
   now += 5 * 60_000;
   await fetch();
   expect(asked).toBe(2);

@@ -38,7 +38,13 @@ it.skipIf(lacks('program:openssl'))(
     await once(server.listen(0, '127.0.0.1'), 'listening');
 
     const offer = { port: (server.address() as AddressInfo).port, identity: 'one', key: new Uint8Array(32) };
-    const fetching = new DirectClient().fetch('127.0.0.1', offer, [chunkIdOf(new Uint8Array(32))], () => {}, never);
+    const fetching = new DirectClient().fetch(
+      { host: '127.0.0.1', port: offer.port },
+      offer,
+      [chunkIdOf(new Uint8Array(32))],
+      () => {},
+      never,
+    );
     await expect(fetching).rejects.toMatchObject({ code: 'unreachable' });
     expect(wasAsked).toBe(false);
   },

@@ -1,6 +1,5 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { directListen } from '../../../storage/transfer/direct-server.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { TelemetryService } from '../../telemetry/service.ts';
 import { sessionKey, sessionOf, sessions } from '../core/records.ts';
@@ -12,9 +11,6 @@ import { LocalStages } from './local-stages.ts';
 import { PeerStreams } from './peer-streams.ts';
 import { type EntryParts, SessionEntry } from './session-entry.ts';
 
-/** Of the port for direct connections, from the agent's own. */
-const PORT_OFFSET = 4;
-
 /** This machine's part in moving packets: their entries, its handlers, and the streams to other machines. */
 export class DataPlane {
   readonly streams: PeerStreams;
@@ -24,15 +20,12 @@ export class DataPlane {
   readonly #entries = new Map<string, SessionEntry>();
 
   constructor(ctx: FeatureContext, telemetry: TelemetryService) {
-    this.streams = new PeerStreams(
-      { ...ctx, listen: directListen(ctx.settings.listen, PORT_OFFSET) },
-      {
-        onMessage: (from, message, body) => this.#onMessage(from, message, body),
-        onBroken: (node, entries) => {
-          for (const entry of entries) this.streams.send(entry, { kind: 'link-lost', node }, NO_BODY);
-        },
+    this.streams = new PeerStreams(ctx, {
+      onMessage: (from, message, body) => this.#onMessage(from, message, body),
+      onBroken: (node, entries) => {
+        for (const entry of entries) this.streams.send(entry, { kind: 'link-lost', node }, NO_BODY);
       },
-    );
+    });
     this.#stages = new LocalStages(ctx, this.streams);
     // A random start, so that an answer to an earlier agent matches no packet of this one.
     let lastId = Buffer.from(ctx.random.bytes(6)).readUIntBE(0, 6);

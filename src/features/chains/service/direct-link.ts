@@ -1,16 +1,14 @@
 import { randomBytes } from 'node:crypto';
-import { once } from 'node:events';
-import type { AddressInfo } from 'node:net';
-import { connect, createServer, type Server, type TLSSocket } from 'node:tls';
+import type { Duplex } from 'node:stream';
+import type { TLSSocket } from 'node:tls';
 import { type Static, Type } from 'typebox';
 import { Str, Whole } from '../../../model/record-schemas.ts';
-import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
-import { TLS } from '../../../storage/transfer/wire.ts';
+import type { TcpAddress } from '../../../ports/fast-route.ts';
+import type { FastConnections } from '../../../services/fast/fast-connections.ts';
+import { dialPsk, PskServer } from '../../../services/fast/psk.ts';
 
 // TLS connections with a pre-shared key, which carry packets for a fraction of the CPU time of the agents' transport.
 
-const CONNECT_MS = 3000;
-const MAX_CONNECTIONS = 1024;
 const HEARTBEAT_MS = 1000;
 const HEARTBEAT = Uint8Array.of(0);
 const MAX_MISSED_HEARTBEATS = 4;
@@ -31,92 +29,49 @@ interface Expected {
   accept(socket: TLSSocket): void;
 }
 
-/** Listens from the first offer on. */
 export class DirectListener {
-  readonly #listen: DirectListen | undefined;
+  readonly #fast: Pick<FastConnections, 'expect'>;
   /** By identity. */
   readonly #expected = new Map<string, Expected>();
-  #server: Promise<Server | undefined> | undefined;
+  readonly #server = new PskServer((identity) => this.#expected.get(identity));
 
-  constructor(listen: DirectListen | undefined) {
-    this.#listen = listen;
+  constructor(fast: Pick<FastConnections, 'expect'>) {
+    this.#fast = fast;
   }
 
   /** Admits one connection. `signal` withdraws the offer and closes the connection. Undefined if this machine cannot listen. */
   async offer(signal: AbortSignal): Promise<{ offer: Offer; socket: Promise<TLSSocket> } | undefined> {
-    const listen = this.#listen;
-    if (listen === undefined) return undefined;
-    this.#server ??= this.#open(listen)
-      .catch(() => this.#open({ ...listen, port: 0 }))
-      .catch(() => undefined);
-    const address = (await this.#server)?.address() as AddressInfo | null | undefined;
-    if (!address || signal.aborted) return undefined;
     const [identity, key] = [randomBytes(32).toString('hex'), randomBytes(32)];
+    const address = await this.#fast
+      .expect('chains', identity, (socket) => this.#server.accept(socket), signal)
+      .catch(() => undefined);
+    if (address === undefined || signal.aborted) return undefined;
     const { promise, resolve, reject } = Promise.withResolvers<TLSSocket>();
     promise.catch(() => {});
-    this.#expected.set(identity, { key, accept: resolve });
+    const accept = (socket: TLSSocket): void => {
+      if (!this.#expected.delete(identity)) return void socket.destroy();
+      const heartbeat = setInterval(() => socket.writable && socket.write(HEARTBEAT), HEARTBEAT_MS);
+      resolve(socket.on('close', () => clearInterval(heartbeat)));
+    };
+    this.#expected.set(identity, { key, accept });
     signal.addEventListener('abort', () => {
       this.#expected.delete(identity);
       reject(signal.reason);
       promise.then((socket) => socket.destroy()).catch(() => {});
     });
-    const host = ['::', '0.0.0.0'].includes(address.address) ? {} : { host: address.address };
-    return { offer: { ...host, port: address.port, identity, key: key.toString('hex') }, socket: promise };
-  }
-
-  async close(): Promise<void> {
-    (await this.#server)?.close();
-  }
-
-  async #open({ host, port }: DirectListen): Promise<Server> {
-    const identities = new WeakMap<TLSSocket, string>();
-    const pskCallback = (socket: TLSSocket, identity: string): Buffer | null => {
-      identities.set(socket, identity);
-      return this.#expected.get(identity)?.key ?? null;
-    };
-    const server = createServer({ ...TLS, pskCallback, handshakeTimeout: CONNECT_MS, noDelay: true }, (socket) => {
-      socket.on('error', () => {}); // only the close matters
-      const identity = identities.get(socket) ?? '';
-      const expected = this.#expected.get(identity);
-      if (expected === undefined) return void socket.destroy();
-      this.#expected.delete(identity);
-      const heartbeat = setInterval(() => socket.writable && socket.write(HEARTBEAT), HEARTBEAT_MS);
-      socket.on('close', () => clearInterval(heartbeat));
-      expected.accept(socket);
-    });
-    server.maxConnections = MAX_CONNECTIONS;
-    server.on('tlsClientError', (_error, socket) => socket.destroy());
-    server.listen({ port, host });
-    await once(server, 'listening');
-    // Later errors affect a single connection.
-    return server.on('error', () => {});
+    return { offer: { ...address, identity, key: key.toString('hex') }, socket: promise };
   }
 }
 
 /** The connection closes with `signal`, and calls `onSilent` if heartbeats stop, as after a change of a firewall. */
 export async function connectDirect(
-  host: string,
-  { port, identity, key }: Offer,
+  to: TcpAddress | Duplex,
+  { identity, key }: Offer,
   signal: AbortSignal,
   onSilent: () => void,
 ): Promise<TLSSocket> {
-  const socket = connect({
-    ...TLS,
-    host,
-    port,
-    pskCallback: () => ({ identity, psk: Buffer.from(key, 'hex') }),
-    // A server that does not know the key cannot get through with a certificate either.
-    ca: [],
-    checkServerIdentity: () => undefined,
-  });
+  const socket = await dialPsk(to, { identity, key: Buffer.from(key, 'hex') }, signal);
   const close = (): void => void socket.destroy();
-  socket.on('error', () => {}); // only the close matters
-  try {
-    await once(socket, 'secureConnect', { signal: AbortSignal.any([signal, AbortSignal.timeout(CONNECT_MS)]) });
-  } catch (error) {
-    close();
-    throw error;
-  }
   let heardBytes = socket.bytesRead;
   let missed = 0;
   const watch = setInterval(() => {
@@ -129,5 +84,5 @@ export async function connectDirect(
     clearInterval(watch);
     signal.removeEventListener('abort', close);
   });
-  return socket.setNoDelay().resume();
+  return socket.resume();
 }

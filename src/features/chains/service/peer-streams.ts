@@ -7,7 +7,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import { checker } from '../../../model/record-schemas.ts';
 import type { Log } from '../../../ports/log.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
-import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
+import type { FastConnections } from '../../../services/fast/fast-connections.ts';
 import { encodeFrame, type Frame, frameParts, frameReader, readFrames } from '../frames.ts';
 import { Message, NO_BODY } from '../model/messages.ts';
 import { connect, METHODS, preciseNow } from './cluster.ts';
@@ -32,7 +32,7 @@ const checkOffer = checker(Offer);
 interface Dependencies {
   readonly transport: Transport;
   readonly log: Log;
-  readonly listen: DirectListen | undefined;
+  readonly fast: Pick<FastConnections, 'connect' | 'expect'>;
 }
 
 export interface StreamEvents {
@@ -61,16 +61,18 @@ function stamped(message: Message): Message {
 export class PeerStreams {
   readonly #transport: Transport;
   readonly #log: Log;
+  readonly #fast: Dependencies['fast'];
   readonly #listener: DirectListener;
   readonly #events: StreamEvents;
   readonly #outgoing = new Map<NodeId, Outgoing>();
   /** Peers whose last direct connection went silent. */
   readonly #silent = new Set<NodeId>();
 
-  constructor({ transport, log, listen }: Dependencies, events: StreamEvents) {
+  constructor({ transport, log, fast }: Dependencies, events: StreamEvents) {
     this.#transport = transport;
     this.#log = log;
-    this.#listener = new DirectListener(listen);
+    this.#fast = fast;
+    this.#listener = new DirectListener(fast);
     this.#events = events;
   }
 
@@ -115,7 +117,6 @@ export class PeerStreams {
   /** Without a peer: all streams. */
   close(peer?: NodeId): void {
     for (const [to, out] of this.#outgoing) if (to === (peer ?? to)) out.abort.abort();
-    if (peer === undefined) void this.#listener.close();
   }
 
   #open(to: NodeId): Outgoing {
@@ -164,16 +165,15 @@ export class PeerStreams {
       this.#silent.add(to);
       out.abort.abort();
     };
-    const host = offer.host ?? this.#transport.hostOf(to);
-    if (host === undefined) return;
     if (this.#silent.delete(to)) await delay(DIRECT_RETRY_MS, undefined, { signal });
     for (let failures = 0; out.direct === undefined; failures++)
       try {
-        out.direct = await connectDirect(host, offer, signal, onSilent);
+        const connection = await this.#fast.connect(to, offer);
+        if (connection === undefined) throw new TaskOrgError('unreachable', 'neither fast port can be reached');
+        out.direct = await connectDirect(connection, offer, signal, onSilent);
       } catch (error) {
         signal.throwIfAborted();
-        const isTimeout = (error as Error).name === 'AbortError';
-        if (failures === 0) report(isTimeout ? 'the port does not answer; check the firewall' : String(error));
+        if (failures === 0) report(String(error));
         await delay(DIRECT_RETRY_MS, undefined, { signal });
       }
   }

@@ -20,6 +20,7 @@ import {
 } from '../../../ports/images.ts';
 import { type Log, SILENT_LOG } from '../../../ports/log.ts';
 import type { ByteStream, StreamServer, Transport } from '../../../ports/transport.ts';
+import type { FastConnections } from '../../../services/fast/fast-connections.ts';
 import { framesIn, slices, writeStored } from '../../../storage/transfer/chunk-exchange.ts';
 import { decodeChunk } from '../../../driver/chunk-frames.ts';
 import { idsIn } from '../../../storage/transfer/chunk-messages.ts';
@@ -93,6 +94,7 @@ export interface ImageExchange {
 
 export function createImageExchange(deps: {
   readonly transport: Transport;
+  readonly fast: Pick<FastConnections, 'connect' | 'expect'>;
   readonly imageStore: ImageStore;
   readonly clock: Clock;
   readonly log?: Log;
@@ -102,7 +104,7 @@ export function createImageExchange(deps: {
   readonly using: <T>(work: () => Promise<T>) => Promise<T>;
 }): ImageExchange {
   const { transport, imageStore, clock, log = SILENT_LOG } = deps;
-  const direct = createDirectChannel({ transport, chunks: imageStore, clock, method: METHOD_DIRECT, log });
+  const direct = createDirectChannel({ ...deps, purpose: 'images', chunks: imageStore, method: METHOD_DIRECT });
   /** For each image reference, the peers that requested it and when, newest last. */
   const requesters = new Map<string, Map<NodeId, number>>();
 

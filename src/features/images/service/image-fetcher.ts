@@ -13,6 +13,7 @@ import type { Clock } from '../../../ports/clock.ts';
 import { blocksOf, type ImageStore, type ImageOutline } from '../../../ports/images.ts';
 import type { Log } from '../../../ports/log.ts';
 import type { Transport } from '../../../ports/transport.ts';
+import type { FastConnections } from '../../../services/fast/fast-connections.ts';
 import { slices } from '../../../storage/transfer/chunk-exchange.ts';
 import { wrongPlatform } from './choose-pins.ts';
 import { fetchBlocks } from './fetch-blocks.ts';
@@ -64,6 +65,7 @@ const countBlocks = (layers: readonly CountedLayer[]): number =>
 export function createImageFetcher(deps: {
   readonly peer: Peer;
   readonly transport: Transport;
+  readonly fast: Pick<FastConnections, 'connect' | 'expect'>;
   readonly imageStore: ImageStore;
   readonly clock: Clock;
   readonly log: Log;
@@ -148,7 +150,7 @@ export function createImageFetcher(deps: {
       packs.set(id, begun);
       return opened(begun);
     });
-  const exchange = createImageExchange({ transport, imageStore, clock, log, packed, using });
+  const exchange = createImageExchange({ transport, fast: deps.fast, imageStore, clock, log, packed, using });
 
   /** A connected peer that has the image. All machines use the same order, so only one engine has to export it. */
   async function nextHolder(

@@ -1,12 +1,10 @@
 import { randomBytes } from 'node:crypto';
-import { once } from 'node:events';
 import { rmSync } from 'node:fs';
-import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { connect, createServer, type TLSSocket } from 'node:tls';
+import type { TLSSocket } from 'node:tls';
 import { TaskOrgError } from '../../../model/errors.ts';
-import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
-import { TLS } from '../../../storage/transfer/wire.ts';
+import type { Handover } from '../../../ports/fast-route.ts';
+import { dialPsk, PskServer } from '../../../services/fast/psk.ts';
 import type { Grant, Offer } from './control.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { DAMAGE_FILE } from './copy-layout.ts';
@@ -16,70 +14,43 @@ import { decodeToCopy, encodeFromCopy } from './wire.ts';
 
 // Connections from primaries to replicas: TLS 1.3 with a pre-shared key, which the agents exchange for one term of one volume.
 
-const HANDSHAKE_MS = 3000;
-const MAX_CONNECTIONS = 1024;
-/** A primary whose machine has lost power closes nothing. */
-const KEEPALIVE_MS = 30_000;
-
 /** `signal` also ends the established connection. */
-export async function dial({ host, port, key }: Offer, id: string, signal: AbortSignal): Promise<TLSSocket> {
-  const pskCallback = () => ({ psk: Buffer.from(key, 'hex'), identity: id });
-  // A server that does not know the key cannot get through with a certificate either.
-  const socket = connect({ ...TLS, host, port, pskCallback, ca: [], checkServerIdentity: () => undefined });
-  socket.on('error', () => {}).setNoDelay(true);
+export async function dial({ route, key }: Offer, id: string, signal: AbortSignal): Promise<TLSSocket> {
+  const socket = await dialPsk(route, { identity: id, key: Buffer.from(key, 'hex') }, signal);
+  if (signal.aborted) socket.destroy();
   signal.addEventListener('abort', () => socket.destroy());
-  try {
-    await once(socket, 'secureConnect', { signal: AbortSignal.any([signal, AbortSignal.timeout(HANDSHAKE_MS)]) });
-    return socket;
-  } catch (error) {
-    socket.destroy();
-    const { code } = error as NodeJS.ErrnoException;
-    throw new Error(`cannot connect to ${host} on TCP port ${port} (${code === 'ABORT_ERR' ? 'timeout' : code})`);
-  }
+  return socket;
 }
 
-/** Accepts the primaries that the agent has granted access. Listens from the first grant on. */
+/** Accepts the primaries that the agent has granted access. */
 export class ReplicaListener {
   readonly #grants = new Map<string, Grant & { readonly key: Buffer }>();
-  readonly #onConnection: (grant: Grant, socket: TLSSocket) => void;
-  #port: Promise<number> | undefined;
+  readonly #server: PskServer;
 
   constructor(onConnection: (grant: Grant, socket: TLSSocket) => void) {
-    this.#onConnection = onConnection;
+    this.#server = new PskServer((id) => {
+      const grant = this.#grants.get(id);
+      if (grant === undefined) return undefined;
+      const accept = (socket: TLSSocket): void =>
+        this.#grants.get(id)?.term === grant.term ? onConnection(grant, socket) : void socket.destroy();
+      return { key: grant.key, accept };
+    });
   }
 
-  /** Replaces the volume's earlier grant, unless that is for the same term. */
-  async grant(grant: Grant, listen: DirectListen): Promise<Omit<Offer, 'host'>> {
+  /** Replaces the volume's earlier grant, unless that is for the same term. Returns the key. */
+  grant(grant: Grant): string {
     const known = this.#grants.get(grant.id);
     const key = known?.term === grant.term ? known.key : randomBytes(32);
     this.#grants.set(grant.id, { ...grant, key });
-    this.#port ??= this.#listen(listen).catch(() => this.#listen({ ...listen, port: 0 }));
-    return { port: await this.#port, key: key.toString('hex') };
+    return key.toString('hex');
   }
 
   revoke(id: string): void {
     this.#grants.delete(id);
   }
 
-  async #listen({ host, port }: DirectListen): Promise<number> {
-    const used = new WeakMap<TLSSocket, Grant>();
-    const pskCallback = (socket: TLSSocket, id: string): Buffer | null => {
-      const grant = this.#grants.get(id);
-      if (grant !== undefined) used.set(socket, grant);
-      return grant?.key ?? null;
-    };
-    const server = createServer({ ...TLS, pskCallback, handshakeTimeout: HANDSHAKE_MS, noDelay: true });
-    server.maxConnections = MAX_CONNECTIONS;
-    server.on('tlsClientError', (_error, socket) => socket.destroy());
-    server.on('secureConnection', (socket) => {
-      socket.on('error', () => {}).setKeepAlive(true, KEEPALIVE_MS);
-      const grant = used.get(socket);
-      if (grant !== undefined && this.#grants.get(grant.id)?.term === grant.term) this.#onConnection(grant, socket);
-      else socket.destroy();
-    });
-    await once(server.listen({ port, host }), 'listening');
-    server.on('error', () => {});
-    return (server.address() as AddressInfo).port;
+  take(handover: Handover): Promise<boolean> {
+    return this.#server.take(handover);
   }
 }
 

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { DataSetId } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
-import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
+import type { Route, TakeConnection } from '../../../ports/fast-route.ts';
 import type { CopyPlan, PrimaryState, Proposal } from '../core/primary-state.ts';
 
 // What the agent and its volume server say to each other, as lines of JSON. Both are of one build: the agent replaces any other.
@@ -27,8 +27,7 @@ export interface Grant {
 }
 
 export interface Offer {
-  readonly host: string;
-  readonly port: number;
+  readonly route: Route;
   readonly key: string;
 }
 
@@ -108,7 +107,9 @@ export interface ServerCalls {
   flush(request: { readonly set: DataSetId }): Promise<void>;
   /** Compares every copy that is in sync, and resolves when that is done, with the counts of this pass. */
   scrub(request: { readonly set: DataSetId }): Promise<VolumeStatus>;
-  grant(request: Grant & { readonly listen: DirectListen }): Promise<Omit<Offer, 'host'>>;
+  /** Returns the key. */
+  grant(request: Grant): Promise<string>;
+  take: TakeConnection;
   /** Ends any use of a copy whose volume no longer exists, and refuses all primaries from now on. */
   seize(request: { readonly id: string }): Promise<void>;
   /** Deletes a copy. It stays while it is mounted, or while a primary is connected to it. */

@@ -349,7 +349,7 @@ export class PrimaryRunner {
       connection.stream = new FrameStream(socket, (body) => {
         const message = decodeFromCopy(body);
         // After a failure the agent on the other side is asked again, and tells why.
-        if (known === undefined && message.type === 'flushed') this.#offers.set(node, offer);
+        if (known === undefined && message.type === 'flushed' && 'port' in offer.route) this.#offers.set(node, offer);
         this.#onReply(node, connection, message);
         return true;
       });

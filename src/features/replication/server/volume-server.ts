@@ -183,11 +183,12 @@ export class VolumeServer {
       const comparedBytes = after.comparedBytes - before.comparedBytes;
       return { ...after, differingPieces, comparedBytes, repairedPieces: after.repairedPieces - before.repairedPieces };
     },
-    grant: async ({ listen, ...grant }) => {
+    grant: async (grant) => {
       const error = this.#errors.get(grant.id);
       if (this.#errors.delete(grant.id)) throw new Error(error);
-      return await this.#listener.grant(grant, listen);
+      return this.#listener.grant(grant);
     },
+    take: (handover) => this.#listener.take(handover),
     seize: ({ id }) => this.#seize(id),
     remove: async ({ id }) => {
       if (this.#isInUse(id)) return;

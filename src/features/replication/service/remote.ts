@@ -8,7 +8,7 @@ import { LIMITS } from '../../../model/limits.ts';
 import { CLOSED, checker, Null, Whole } from '../../../model/record-schemas.ts';
 import { ReplicationPolicy } from '../../../model/task-replication.ts';
 import { VolumeStatus } from '../../../model/volume-status.ts';
-import { directListen } from '../../../storage/transfer/direct-server.ts';
+import { handOver } from '../../../services/fast/hand-over.ts';
 import { assignedTo, SetSchema } from '../core/commands.ts';
 import { missingForReplication } from '../requirements.ts';
 import { dataRootOf } from '../server/control.ts';
@@ -17,8 +17,6 @@ import { mountUnused } from './start.ts';
 
 // What agents ask each other about replicated volumes.
 
-/** The volume server listens on this port after the agent's. */
-const PORT_OFFSET = 3;
 /** A prepared conversion that is not carried out is given up after this time. */
 const PREPARED_MS = 3_600_000;
 
@@ -46,19 +44,18 @@ export const METHODS = {
     Type.Object({ set: SetSchema, id: RandomIdSchema, term: Whole(1) }, CLOSED),
     Type.Object({ port: Whole(1, 65535), key: Type.String({ pattern: '^[0-9a-f]{64}$' }) }, CLOSED),
     10_000,
-    async ({ mounter, driver, link, settings }, grant, from) => {
+    async ({ mounter, driver, link, fast }, grant, from) => {
       const isPrimary = (): boolean => {
         const volume = mounter.recordOf(grant.set);
         return volume?.id === grant.id && volume.term === grant.term && volume.primary === from;
       };
       if (!isPrimary()) await driver.readCurrent();
       if (!isPrimary()) throw refusal('it does not know this machine as the primary');
-      const listen = directListen(settings.listen, PORT_OFFSET);
-      const [missing] = listen === undefined ? ['an address to listen on'] : missingForReplication();
-      if (listen === undefined || missing !== undefined) throw refusal(`it lacks ${missing}`);
-      return await link
-        .call('grant', { ...grant, listen })
-        .catch(({ message }: Error) => Promise.reject(refusal(message)));
+      const [missing] = missingForReplication();
+      if (missing !== undefined) throw refusal(`it lacks ${missing}`);
+      const key = await link.call('grant', grant).catch(({ message }: Error) => Promise.reject(refusal(message)));
+      const { port } = await fast.expect('volumes', grant.id, (socket) => handOver(socket, link.take).catch(() => {}));
+      return { port, key };
     },
   ),
   'volumes.status': method(Nothing, Type.Array(VolumeStatus, { maxItems: LIMITS.dataSets }), 1000, async ({ link }) =>

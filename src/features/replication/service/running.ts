@@ -1,6 +1,7 @@
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
+import { routeFor } from '../../../services/fast/hand-over.ts';
 import { startRounds } from '../../../services/rounds.ts';
 import type { BackupService } from '../../backup/service.ts';
 import type { FeatureContext } from '../../context.ts';
@@ -22,7 +23,7 @@ const DEBOUNCE_MS = 5;
 const LEFTOVERS_MS = 10_000;
 
 export function startReplication(deps: FeatureContext, link: ServerLink, backup: BackupService) {
-  const { driver, clock, transport, log } = deps;
+  const { driver, clock, fast, log } = deps;
   const closing = new AbortController();
   const ctx: ReplicationContext = {
     ...deps,
@@ -73,9 +74,8 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
     },
     offer: async ({ node, ...grant }) => {
       const offer = await ask(ctx, node, 'volumes.offer', grant);
-      const host = transport.hostOf(node);
-      if (host === undefined) throw new Error('its address is not known');
-      return { ...offer, host };
+      const connection = (await fast.connect(node, offer)) ?? (await fast.openStream(node));
+      return { key: offer.key, route: await routeFor(connection, link.take) };
     },
   };
   const unsubscribe = deps.notices.subscribe(({ type }) => {

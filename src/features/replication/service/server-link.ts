@@ -9,6 +9,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { VERSION } from '../../../model/version.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
+import type { TakeConnection } from '../../../ports/fast-route.ts';
 import type { Log } from '../../../ports/log.ts';
 import { Channel } from '../server/channel.ts';
 import { type AgentCalls, controlSocket, type MountView, mountsDir, type ServerCalls } from '../server/control.ts';
@@ -75,6 +76,8 @@ export class ServerLink {
     const channel = this.#connected?.channel ?? (await this.#ensure());
     return (await channel.call(method, request)) as Awaited<ReturnType<ServerCalls[Method]>>;
   }
+
+  readonly take: TakeConnection = (handover) => this.call('take', handover);
 
   /** The server keeps running. */
   close(): void {
