@@ -14,8 +14,9 @@ interface Entry {
   learned: string[];
   /** Addresses through which a connection was admitted, newest first. */
   proven: string[];
-  /** IPs a connection of this peer came from or went to: 'connection refused' from these is about this peer's machine. */
+  /** IPs at which this peer itself was met: 'connection refused' from these is about its machine, and not from a router. */
   provenIps: string[];
+  wasConnected: boolean;
 }
 
 export class AddressBook {
@@ -55,13 +56,17 @@ export class AddressBook {
     return news;
   }
 
-  /** A connection with this peer was admitted over `remote`; only a dialled one shows an address to dial again. */
-  prove(peer: NodeId, remote: string, dialled: boolean): void {
+  /**
+   * This peer is connected over `remote`, which is empty if relayed. Only a dialled connection shows an address to dial again. Another
+   * proves its IP only if the peer listens there, because it may be that of a NAT router.
+   */
+  prove(peer: NodeId, remote: string, dialled: boolean, listening: readonly string[]): void {
     const entry = this.#entry(peer);
+    entry.wasConnected = true;
     const address = withoutPeerId(remote);
     if (address === null) return;
     const ip = ipOf(address);
-    if (ip !== null)
+    if (ip !== null && (dialled || listening.some((own) => ipOf(own) === ip)))
       entry.provenIps = [ip, ...entry.provenIps.filter((other) => other !== ip)].slice(0, PROVEN_PER_PEER);
     if (dialled)
       entry.proven = [address, ...entry.proven.filter((other) => other !== address)].slice(0, PROVEN_PER_PEER);
@@ -85,8 +90,8 @@ export class AddressBook {
     return ip !== null && (this.#known.get(peer)?.provenIps.includes(ip) ?? false);
   }
 
-  hasProof(peer: NodeId): boolean {
-    return (this.#known.get(peer)?.provenIps.length ?? 0) > 0;
+  wasConnected(peer: NodeId): boolean {
+    return this.#known.get(peer)?.wasConnected ?? false;
   }
 
   #entry(peer: NodeId): Entry {
@@ -102,7 +107,7 @@ export class AddressBook {
   }
 }
 
-const empty = (): Entry => ({ committed: [], learned: [], proven: [], provenIps: [] });
+const empty = (): Entry => ({ committed: [], learned: [], proven: [], provenIps: [], wasConnected: false });
 
 /** `/ip4/1.2.3.4/tcp/5`, without the trailing `/p2p/...`; null for what is no TCP multiaddr with a port. */
 export function withoutPeerId(text: string): string | null {

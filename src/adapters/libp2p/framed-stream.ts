@@ -21,6 +21,7 @@ import { receivedKind } from '../../model/released/error-texts.ts';
 // The one long-lived stream between two peers: messages by channel, requests with ids, any number in flight.
 
 const MAX_TEXT_BYTES = 255;
+const MAX_PINGS = 64;
 /** Their deadlines are some 100 ms: they pass everything else that waits. */
 const URGENT: ReadonlySet<Channel> = new Set<Channel>(['membership', 'lease']);
 
@@ -30,9 +31,19 @@ export interface FramedStreamLimits {
   readonly rpcInFlight: number;
 }
 
+/** The other end's first frame, unchecked. */
+export interface Hello {
+  /** Where it listens. */
+  readonly addresses: readonly string[];
+  /** The multiaddr that it sees this end at. Empty if the connection is relayed. */
+  readonly observed: string;
+  /** It relays, accepts circuits and takes a second connection. Earlier releases do not. */
+  readonly canRelay: boolean;
+}
+
 export interface FramedStreamEvents {
-  /** The other end's first frame: the stream is open both ways. `addresses` are its own, unchecked. */
-  onHello(addresses: readonly string[]): void;
+  /** The stream is open both ways. */
+  onHello(hello: Hello): void;
   /** Whether a frame is within the peer's budget; else it is dropped. */
   accepts(lane: Lane, bytes: number): boolean;
   onMessage(channel: Channel, payload: Uint8Array): void;
@@ -80,8 +91,8 @@ export class FramedStream {
     return this.#closed;
   }
 
-  hello(addresses: readonly string[]): void {
-    this.#enqueue(RPC_KIND.hello, 0, '', encode({ v: WIRE_VERSION, a: [...addresses] }), true);
+  hello(addresses: readonly string[], observed: string): void {
+    this.#enqueue(RPC_KIND.hello, 0, '', encode({ v: WIRE_VERSION, a: [...addresses], o: observed }), true);
   }
 
   /** False when dropped (counted): closed, too large, or the queue is full. */
@@ -150,7 +161,7 @@ export class FramedStream {
 
   /** True when the other end answers in time: tells a live stream from one whose machine is gone. */
   ping(timeoutMs: number): Promise<boolean> {
-    if (this.#closed || this.#pings.size >= 8) return Promise.resolve(false);
+    if (this.#closed || this.#pings.size >= MAX_PINGS) return Promise.resolve(false);
     const id = this.#nextId++;
     return new Promise((resolve) => {
       const done = (alive: boolean): void => {
@@ -262,13 +273,18 @@ export class FramedStream {
 
   #onHello(payload: Uint8Array): void {
     if (this.#helloSeen) throw new FrameError('unexpected', 'a second hello');
-    const hello = decode(payload) as { v?: unknown; a?: unknown } | null;
+    const hello = decode(payload) as { v?: unknown; a?: unknown; o?: unknown } | null;
     if (hello?.v !== WIRE_VERSION) throw new FrameError('wrong_version', `wire version ${String(hello?.v)}`);
     this.#helloSeen = true;
     const addresses = Array.isArray(hello.a)
       ? hello.a.filter((a): a is string => typeof a === 'string' && a.length <= 256)
       : [];
-    this.#events.onHello(addresses.slice(0, 16));
+    const observed = typeof hello.o === 'string' ? hello.o.slice(0, 256) : undefined;
+    this.#events.onHello({
+      addresses: addresses.slice(0, 16),
+      observed: observed ?? '',
+      canRelay: observed !== undefined,
+    });
   }
 
   #serve(id: number, method: string, payload: Uint8Array): void {

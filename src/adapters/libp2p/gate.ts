@@ -21,6 +21,7 @@ import {
 } from './admission.ts';
 import type { PreAuthLimits } from './pre-auth-limits.ts';
 import type { RateLimiter } from './rate-limiter.ts';
+import { isDirect } from './connection-path.ts';
 import { corkWrites } from './cork-writes.ts';
 import type { Counters, TransportLog } from './counters.ts';
 import { deadline } from './deadline.ts';
@@ -65,7 +66,9 @@ export interface GateHooks {
   /** Newest first. */
   keys(): readonly AdmissionKey[];
   isKnown(peer: NodeId): boolean;
-  onAdmitted(connection: Connection, peer: NodeId): void;
+  /** Whether this end dialled the connection for transfers. */
+  isBulk(connection: Connection): boolean;
+  onAdmitted(connection: Connection, peer: NodeId, isBulk: boolean): void;
   memberList(): MemberList | undefined;
   /** A peer in the allow-list says that this one was removed. */
   onStruck(by: NodeId): void;
@@ -155,7 +158,7 @@ export class AdmissionGate {
     }
     this.#allowance.opened(connection);
     countStreams(connection, () => this.#conduct.spend(peer, 'streams'));
-    corkWrites(connection);
+    if (isDirect(connection)) corkWrites(connection);
     if (this.#strangers >= this.#limits.pendingConnections) {
       // A flood of strangers must not keep members out: a member proves itself within milliseconds, so the oldest goes.
       const oldest = this.#unproven.values().next().value;
@@ -169,7 +172,7 @@ export class AdmissionGate {
       connection,
       peer,
       state: 'stranger',
-      cancelDeadline: deadline(this.#limits.admissionMs, () => this.#overdue(visitor)),
+      cancelDeadline: deadline(this.#admissionMs(connection), () => this.#overdue(visitor)),
       prolonged: false,
       heldBy: null,
       hold: Promise.withResolvers<void>(),
@@ -235,11 +238,17 @@ export class AdmissionGate {
     let channel: FrameChannel | null = null;
     try {
       const stream = await visitor.connection.newStream(admissionProtocol(this.#cluster), {
-        signal: AbortSignal.timeout(this.#limits.admissionMs),
+        signal: AbortSignal.timeout(this.#admissionMs(visitor.connection)),
       });
       channel = new FrameChannel(stream, HELLO_FRAME_BYTES);
-      const keys = this.#hooks.keys();
-      const { key, remote } = await proveAsDialler(channel, 'member', keys, this.#parties(visitor), this.#local());
+      const local = { ...this.#local(), isBulk: this.#hooks.isBulk(visitor.connection) };
+      const { key, remote } = await proveAsDialler(
+        channel,
+        'member',
+        this.#hooks.keys(),
+        this.#parties(visitor),
+        local,
+      );
       await this.#settle(visitor, channel, key, remote);
     } catch (cause) {
       if (cause instanceof TaskOrgError && cause.kind === 'not_listed' && this.#hooks.isKnown(visitor.peer))
@@ -278,7 +287,7 @@ export class AdmissionGate {
     this.#conduct.spend(visitor.peer, 'connections');
     if (this.#conduct.heldOff(visitor.peer)) return;
     channel.close().catch(() => {});
-    this.#hooks.onAdmitted(visitor.connection, visitor.peer);
+    this.#hooks.onAdmitted(visitor.connection, visitor.peer, remote.isBulk || this.#hooks.isBulk(visitor.connection));
   }
 
   #accept(visitor: Visitor): void {
@@ -361,6 +370,12 @@ export class AdmissionGate {
     }
     // Give the refusal a moment to arrive; the other end needs to know why.
     this.#deadline(visitor, 100);
+  }
+
+  /** Admission takes as many round trips as the encryption before it, so a distant peer gets longer, up to four times. */
+  #admissionMs({ timeline }: Connection): number {
+    const { admissionMs } = this.#limits;
+    return Math.min(4 * admissionMs, Math.max(admissionMs, 2 * (Date.now() - timeline.open)));
   }
 
   #overdue(visitor: Visitor): void {

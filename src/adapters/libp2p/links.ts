@@ -3,16 +3,19 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
 import type { Channel } from '../../model/wire.ts';
 import { abortConnection } from './abort-connection.ts';
+import { withoutPeerId } from './address-book.ts';
+import { isDirect } from './connection-path.ts';
 import type { RateLimiter } from './rate-limiter.ts';
 import type { Counters, TransportLog } from './counters.ts';
 import { deadline } from './deadline.ts';
 import type { FrameError } from './frame-reader.ts';
-import { FramedStream, type FramedStreamLimits } from './framed-stream.ts';
+import { FramedStream, type FramedStreamLimits, type Hello } from './framed-stream.ts';
 import { retransmitSteadily } from './steady-retransmission.ts';
 
 // One framed stream per pair of peers, whatever connections there are. The peer with the lower PeerId is the chair of the
 // pair: it alone opens the framed stream and closes surplus connections (both dialled at once, or one is a dead remainder
 // of a machine that lost its power). The other end accepts what the chair opens, and a newer stream replaces an older one.
+// A direct connection replaces a relayed one.
 
 export const rpcProtocol = (cluster: ClusterId): string => `/task-org/${cluster}/rpc/1`;
 
@@ -34,7 +37,7 @@ interface Pair {
   readonly peer: NodeId;
   /** Admitted connections, oldest first. */
   readonly connections: Set<Connection>;
-  link: { readonly rpc: FramedStream; readonly connection: Connection } | null;
+  link: { readonly rpc: FramedStream; readonly connection: Connection; readonly hello: Hello } | null;
   /** The chair is opening or probing. */
   busy: boolean;
   readonly waiters: Set<PromiseWithResolvers<void>>;
@@ -72,9 +75,13 @@ export class PeerLinks {
     return this.#pairs.get(peer)?.link?.rpc;
   }
 
-  /** The connection that carries the framed stream: bulk and gossip use the same. */
+  /** The connection that carries the framed stream and gossip. */
   connection(peer: NodeId): Connection | undefined {
     return this.#pairs.get(peer)?.link?.connection;
+  }
+
+  helloOf(peer: NodeId): Hello | undefined {
+    return this.#pairs.get(peer)?.link?.hello;
   }
 
   up(): NodeId[] {
@@ -126,9 +133,9 @@ export class PeerLinks {
     }
     const pair = this.#pair(peer);
     pair.connections.add(connection);
-    const rpc = this.#framed(pair, stream, connection, (addresses) => {
-      rpc.hello(this.#hooks.ownAddresses());
-      this.#raise(pair, rpc, connection, addresses);
+    const rpc = this.#framed(pair, stream, connection, (hello) => {
+      this.#greet(rpc, connection);
+      this.#raise(pair, rpc, connection, hello);
     });
     this.#after(HELLO_MS, () => {
       if (pair.link?.rpc !== rpc) rpc.close();
@@ -162,7 +169,10 @@ export class PeerLinks {
         if (pair.link) {
           const surplus = [...pair.connections].filter((connection) => connection !== pair.link?.connection);
           if (surplus.length === 0) return;
-          if (await pair.link.rpc.ping(PROBE_MS)) {
+          const direct = isDirect(pair.link.connection) ? undefined : surplus.findLast(isDirect);
+          if (direct) {
+            if (!(await this.#open(pair, direct))) this.#discard(pair, direct);
+          } else if (await pair.link.rpc.ping(PROBE_MS)) {
             this.#counters.add('surplus_closed', surplus.length);
             for (const connection of surplus) this.#discard(pair, connection);
           } else if (pair.link) {
@@ -171,7 +181,7 @@ export class PeerLinks {
           }
           continue;
         }
-        const newest = [...pair.connections].at(-1);
+        const newest = [...pair.connections].findLast(isDirect) ?? [...pair.connections].at(-1);
         if (!newest) return;
         if (!(await this.#open(pair, newest))) this.#discard(pair, newest);
       }
@@ -185,8 +195,8 @@ export class PeerLinks {
     try {
       const stream = await connection.newStream(this.#protocol, { signal: AbortSignal.timeout(HELLO_MS) });
       return await new Promise<boolean>((resolve) => {
-        const rpc = this.#framed(pair, stream, connection, (addresses) => {
-          this.#raise(pair, rpc, connection, addresses);
+        const rpc = this.#framed(pair, stream, connection, (hello) => {
+          this.#raise(pair, rpc, connection, hello);
           resolve(true);
         });
         stream.addEventListener('close', () => resolve(false), { once: true });
@@ -194,7 +204,7 @@ export class PeerLinks {
           if (pair.link?.rpc !== rpc) rpc.close();
           resolve(false);
         });
-        rpc.hello(this.#hooks.ownAddresses());
+        this.#greet(rpc, connection);
       });
     } catch (cause) {
       this.#log.debug({ peer: pair.peer, detail: String(cause) }, 'framed stream not opened');
@@ -202,12 +212,12 @@ export class PeerLinks {
     }
   }
 
-  #framed(
-    pair: Pair,
-    stream: Stream,
-    connection: Connection,
-    onHello: (addresses: readonly string[]) => void,
-  ): FramedStream {
+  #greet(rpc: FramedStream, connection: Connection): void {
+    const observed = isDirect(connection) ? withoutPeerId(connection.remoteAddr.toString()) : null;
+    rpc.hello(this.#hooks.ownAddresses(), observed ?? '');
+  }
+
+  #framed(pair: Pair, stream: Stream, connection: Connection, onHello: (hello: Hello) => void): FramedStream {
     let carriesLeases = false;
     const rpc: FramedStream = new FramedStream(
       stream,
@@ -221,7 +231,7 @@ export class PeerLinks {
         onMessage: (channel, payload) => {
           this.#hooks.onMessage(pair.peer, channel, payload);
           // Only now, so that a peer without leases does not load native code.
-          if (channel !== 'lease' || carriesLeases) return;
+          if (channel !== 'lease' || carriesLeases || !isDirect(connection)) return;
           carriesLeases = true;
           if (!retransmitSteadily(connection))
             this.#log.debug({ peer: pair.peer }, 'TCP keeps its exponential backoff');
@@ -234,16 +244,16 @@ export class PeerLinks {
     return rpc;
   }
 
-  #raise(pair: Pair, rpc: FramedStream, connection: Connection, addresses: readonly string[]): void {
+  #raise(pair: Pair, rpc: FramedStream, connection: Connection, hello: Hello): void {
     const old = pair.link;
     if (old && old.rpc !== rpc) {
       this.#counters.add('links_replaced');
       old.rpc.close();
     }
-    pair.link = { rpc, connection };
+    pair.link = { rpc, connection, hello };
     this.#pairs.set(pair.peer, pair);
     this.#counters.add('links_up');
-    this.#hooks.onUp(pair.peer, connection, addresses);
+    this.#hooks.onUp(pair.peer, connection, hello.addresses);
     for (const waiter of pair.waiters) waiter.resolve();
     for (const other of pair.connections) if (other !== connection) this.#closeIfSurplus(pair, other);
   }

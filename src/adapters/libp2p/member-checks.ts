@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { RejectedPeer } from '../../ports/transport.ts';
 import { abortConnection } from './abort-connection.ts';
-import { ipOf } from './address-book.ts';
+import { remoteHostOf } from './connection-path.ts';
 import type { TransportLog } from './counters.ts';
 import { isOtherProcess, localPeerInfo, type PeerInfo, startedLater } from './peer-info.ts';
 
@@ -13,7 +13,7 @@ import { isOtherProcess, localPeerInfo, type PeerInfo, startedLater } from './pe
 const MAX_REJECTED = 32;
 const REJECTED_SHOWN_MS = 3_600_000;
 
-const addressOf = (connection: Connection): string => ipOf(connection.remoteAddr.toString()) ?? 'an unknown address';
+const addressOf = (connection: Connection): string => remoteHostOf(connection) ?? 'an unknown address';
 
 export class MemberChecks {
   readonly local = localPeerInfo();

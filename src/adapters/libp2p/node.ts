@@ -1,5 +1,5 @@
 import type { GossipSubComponents } from '@chainsafe/libp2p-gossipsub';
-import type { ComponentLogger, Connection, Libp2p, Logger, PrivateKey } from '@libp2p/interface';
+import type { ComponentLogger, Connection, Libp2p, Logger, PrivateKey, Upgrader } from '@libp2p/interface';
 import { tcp } from '@libp2p/tcp';
 import { yamux } from '@libp2p/yamux';
 import type { Multiaddr } from '@multiformats/multiaddr';
@@ -7,6 +7,7 @@ import { createLibp2p } from 'libp2p';
 import { hasErrno, TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { RawConnection, PreAuthLimits } from './pre-auth-limits.ts';
+import { relayOf } from './connection-path.ts';
 import { encryption } from './encryption.ts';
 import { requireInternals } from './internals.ts';
 
@@ -16,6 +17,7 @@ import { requireInternals } from './internals.ts';
 
 /** The parts of a node that the public type hides. */
 export type NodeComponents = GossipSubComponents & {
+  readonly upgrader: Upgrader;
   readonly transportManager: {
     dial(address: Multiaddr, options: { signal: AbortSignal }): Promise<Connection>;
     getAddrs(): Multiaddr[];
@@ -30,7 +32,9 @@ export interface BuiltNode {
 /** Streams a peer may hold open per connection on one protocol; both ends must agree (libp2p resets the excess silently). */
 export const STREAMS_PER_PROTOCOL = 64;
 
-const MAX_CONNECTIONS = LIMITS.peers * 2;
+const MAX_CONNECTIONS = LIMITS.peers * 3;
+/** Well within the 30 s after which some NAT routers forget an idle connection. */
+const TCP_KEEPALIVE_MS = 15_000;
 
 export async function createNode(options: {
   readonly privateKey: PrivateKey;
@@ -47,7 +51,7 @@ export async function createNode(options: {
       tcp({
         inboundSocketInactivityTimeout: 10 * 60_000,
         outboundSocketInactivityTimeout: 10 * 60_000,
-        dialOpts: { noDelay: true, keepAlive: true },
+        dialOpts: { noDelay: true, keepAlive: true, keepAliveInitialDelay: TCP_KEEPALIVE_MS },
         listenOpts: { noDelay: true, keepAlive: true },
       }),
     ],
@@ -77,6 +81,8 @@ export async function createNode(options: {
     connectionGater: {
       denyDialMultiaddr: () => false,
       denyInboundConnection: (raw) => {
+        // Only members get through a relay.
+        if (relayOf(raw) !== undefined) return false;
         const connection = requireInternals<RawConnection>('@libp2p/tcp', raw, { onData: 'function' });
         if (options.allowance?.admits(connection) === false) return true;
         options.allowance?.watch(connection);

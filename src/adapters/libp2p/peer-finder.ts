@@ -1,22 +1,37 @@
+import type { Connection } from '@libp2p/interface';
+import { isPrivateIp } from '@libp2p/utils';
+import { setTimeout as delay } from 'node:timers/promises';
+import { backoffMs } from '../../model/backoff.ts';
 import type { KnownPeer } from '../../core/peer/topology.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
-import type { AddressBook } from './address-book.ts';
+import { type AddressBook, ipOf } from './address-book.ts';
+import { isDirect, remoteHostOf } from './connection-path.ts';
 import type { Counters, TransportLog } from './counters.ts';
-import { type AddressDialer, race } from './dialer.ts';
+import { type AddressDialer, type DialFailure, type DialOutcome, race } from './dialer.ts';
 import type { PeerLinks } from './links.ts';
 import { Mdns } from './mdns.ts';
 import { Redialer } from './redial.ts';
-import { resolvingNames } from './resolve-names.ts';
+import type { Relays } from './relays.ts';
 
-// The way to the other peers: hears of their addresses, dials them, and tries the wanted ones for ever.
+// The way to the other peers: hears of their addresses, dials them directly or through a relay, and tries the wanted ones
+// for ever.
 
 /** Time for the framed stream to open once a connection stands. */
 const UP_MS = 3_000;
+/** The head start of a direct connection, from either end, over a relayed one. */
+const RELAY_AFTER_MS = 800;
+/** While a peer is relayed, its addresses are dialled again at these intervals. */
+const DIRECT_RETRY = { firstMs: 1_000, mostMs: 20_000 } as const;
+/** A peer that finds no relay connects to this many members with public addresses. */
+const PUBLIC_MEMBERS = 3;
+
+const isPublic = (ip: string | null | undefined): boolean => !ip || isPrivateIp(ip) === false;
 
 export interface FinderHooks {
   /** Undefined while the transport does not run. */
   dialer(): AddressDialer | undefined;
+  readonly relays: Relays;
   ownAddresses(): readonly string[];
   heldOff(peer: NodeId): boolean;
   /** `refused`: nobody listens where the peer was, so its process is gone. */
@@ -32,6 +47,9 @@ export class PeerFinder {
   readonly #counters: Counters;
   readonly #log: TransportLog;
   readonly #redial: Redialer;
+  /** Peers whose latest link was relayed, with the timer of the next direct attempt. */
+  readonly #relayed = new Map<NodeId, NodeJS.Timeout>();
+  #publicTurn = 0;
   #mdns: Mdns | null = null;
 
   constructor(
@@ -85,8 +103,11 @@ export class PeerFinder {
     if (this.#hooks.heldOff(to))
       throw new TaskOrgError('unreachable', `${to} is held off for what it sent`, { retryable: true });
     this.#counters.add('dials');
-    const outcome = await race(resolvingNames(dialer), to, this.#book.addresses(to), signal);
-    if (outcome.ok) {
+    const direct = race(dialer, to, this.#book.addresses(to), signal);
+    const relayed = this.#dialRelayed(to, direct, signal);
+    const outcome = await Promise.race([direct, relayed.then((isOpen) => (isOpen ? undefined : direct))]);
+    // A refusal is reported at once, because it shortens a failover. The relay is still tried, in case a firewall has refused.
+    if (outcome === undefined || outcome.ok || (!this.#isRefused(to, outcome.failures) && (await relayed))) {
       try {
         return await this.#links.whenUp(to, AbortSignal.any([signal, AbortSignal.timeout(UP_MS)]));
       } catch (cause) {
@@ -97,11 +118,7 @@ export class PeerFinder {
     // It may have dialled us meanwhile.
     if (this.#links.get(to)) return;
     const { failures } = outcome;
-    // Refused by an address that was this peer's: its process is gone. A private address may be another machine's here,
-    // so without such proof all of them must refuse.
-    const refused = this.#book.hasProof(to)
-      ? failures.some((failure) => failure.refused && this.#book.provenIp(to, failure.address))
-      : failures.length > 0 && failures.every((failure) => failure.refused);
+    const refused = this.#isRefused(to, failures);
     if (failures.length > 0) this.#failed(to, refused);
     const detail = failures.map((failure) => `${failure.address}: ${failure.message}`).join('; ') || 'no address known';
     throw new TaskOrgError('unreachable', `cannot reach ${to}`, {
@@ -114,6 +131,7 @@ export class PeerFinder {
   setKnown(peers: readonly KnownPeer[]): void {
     const before = new Map(peers.map((peer) => [peer.id, this.#book.addresses(peer.id)]));
     this.#book.setKnown(peers);
+    for (const peer of this.#relayed.keys()) if (!this.#book.isKnown(peer)) this.#relayed.delete(peer);
     for (const peer of peers) {
       const known = before.get(peer.id) ?? [];
       if (this.#book.addresses(peer.id).some((address) => !known.includes(address))) this.#redial.announced(peer.id);
@@ -124,14 +142,85 @@ export class PeerFinder {
     this.#redial.setWanted(peers);
   }
 
+  /** A link is up. While it is relayed, both ends keep trying for a direct one. */
+  found(peer: NodeId, connection: Connection): void {
+    this.#relayed.delete(peer);
+    if (isDirect(connection)) return;
+    const schedule = (retries: number): void => {
+      if (this.#links.connection(peer) !== connection) return;
+      const attempt = (): void => void this.#dialDirectly(peer).then(() => schedule(retries + 1));
+      this.#relayed.set(
+        peer,
+        setTimeout(attempt, backoffMs(DIRECT_RETRY.firstMs, DIRECT_RETRY.mostMs, retries)).unref(),
+      );
+    };
+    schedule(0);
+  }
+
   /** The connection was lost: a wanted peer is dialled again. */
   lost(peer: NodeId): void {
+    clearTimeout(this.#relayed.get(peer));
     this.#redial.lost(peer);
   }
 
   stop(): Promise<void> {
     this.#redial.stop();
     return this.#mdns?.stop() ?? Promise.resolve();
+  }
+
+  async #dialDirectly(peer: NodeId): Promise<void> {
+    const dialer = this.#hooks.dialer();
+    if (dialer) await race(dialer, peer, this.#book.addresses(peer), AbortSignal.timeout(UP_MS * 2));
+  }
+
+  /** True if it has opened a connection. Never rejects. */
+  async #dialRelayed(to: NodeId, direct: Promise<DialOutcome>, signal: AbortSignal): Promise<boolean> {
+    let isNeeded = true;
+    void direct.then((outcome) => {
+      isNeeded = !outcome.ok;
+    });
+    const goesOn = (): boolean => isNeeded && !signal.aborted && !this.#links.get(to);
+    if (!this.#relayed.has(to)) await delay(RELAY_AFTER_MS, undefined, { ref: false });
+    if (!goesOn()) return false;
+    const relay = await this.#hooks.relays.find(to);
+    if (!goesOn()) return false;
+    if (relay === undefined) {
+      this.#dialPublicMember(to);
+      return false;
+    }
+    return this.#hooks.relays.dial(relay, to, 'link', signal).then(
+      () => true,
+      (cause: unknown) => {
+        this.#log.debug({ peer: to, relay, detail: String(cause) }, 'no circuit');
+        return false;
+      },
+    );
+  }
+
+  /** Beyond the full mesh, the members that could relay may be none of the wanted ones. Everybody tries them in the same order. */
+  #dialPublicMember(except: NodeId): void {
+    const dialled = this.#links.up().filter((peer) => {
+      const connection = this.#links.connection(peer);
+      return connection?.direction === 'outbound' && isDirect(connection) && isPublic(remoteHostOf(connection));
+    });
+    if (dialled.length >= PUBLIC_MEMBERS) return;
+    const candidates = this.#book
+      .known()
+      .filter((peer) => peer !== except && !this.#links.get(peer) && !this.#redial.wants(peer))
+      .filter((peer) => this.#book.addresses(peer).some((address) => isPublic(ipOf(address))))
+      .sort();
+    const next = candidates[this.#publicTurn++ % candidates.length];
+    if (next !== undefined) void this.#dialDirectly(next);
+  }
+
+  /**
+   * Refused by an address that was this peer's: its process is gone. A private address may be another machine's here, so of a peer
+   * that was never connected, all must refuse.
+   */
+  #isRefused(peer: NodeId, failures: readonly DialFailure[]): boolean {
+    return this.#book.wasConnected(peer)
+      ? failures.some((failure) => failure.refused && this.#book.provenIp(peer, failure.address))
+      : failures.length > 0 && failures.every((failure) => failure.refused);
   }
 
   #failed(peer: NodeId, refused: boolean): void {

@@ -14,6 +14,8 @@ export interface PeerInfo {
   readonly startedAt: number;
   /** Of its records, if they name it as a member. */
   readonly position?: RecordsPosition | undefined;
+  /** The dialler wants this connection for transfers, beside its link. */
+  readonly isBulk?: boolean;
 }
 
 /** Start times this close cannot be ordered by uptime: each member measures with another network delay. */
@@ -33,13 +35,15 @@ export const encodePeerInfo = (info: PeerInfo | undefined): object =>
         i: info.instance,
         u: Math.round(performance.now() - info.startedAt),
         ...(info.position && { e: info.position.epoch, a: info.position.index }),
+        ...(info.isBulk && { b: true }),
       };
 
-export const decodePeerInfo = ({ v, i, u, e, a }: Readonly<Record<string, unknown>>): PeerInfo => ({
+export const decodePeerInfo = ({ v, i, u, e, a, b }: Readonly<Record<string, unknown>>): PeerInfo => ({
   version: typeof v === 'number' && Number.isSafeInteger(v) ? v : FIRST_RELEASED_VERSION,
   instance: typeof i === 'string' ? i.slice(0, 64) : undefined,
   startedAt: performance.now() - (typeof u === 'number' ? u : 0),
   position: typeof e === 'string' && typeof a === 'number' ? { epoch: e, index: a } : undefined,
+  isBulk: b === true,
 });
 
 export const isOtherProcess = (a: PeerInfo, b: PeerInfo): boolean => a.instance !== b.instance;

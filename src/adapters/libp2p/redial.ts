@@ -61,6 +61,10 @@ export class Redialer {
     }
   }
 
+  wants(peer: NodeId): boolean {
+    return this.#targets.has(peer);
+  }
+
   /** The connection was lost: try soon, from the shortest delay. */
   lost(peer: NodeId): void {
     const target = this.#targets.get(peer);

@@ -13,7 +13,7 @@ import type {
   Transport,
   TransportHandlers,
 } from '../../ports/transport.ts';
-import { AddressBook, ipOf } from './address-book.ts';
+import { AddressBook } from './address-book.ts';
 import { type AdmissionKey, secretKey } from './admission.ts';
 import { PreAuthLimits } from './pre-auth-limits.ts';
 import { BulkServer, bulkProtocol, openBulk } from './bulk-server.ts';
@@ -33,7 +33,10 @@ import {
   type TransportLimits,
 } from './transport-options.ts';
 import { MemberChecks } from './member-checks.ts';
-import { requireInternals } from './internals.ts';
+import { isDirect, remoteHostOf } from './connection-path.ts';
+import type { AddressDialer } from './dialer.ts';
+import { MemberPaths } from './member-paths.ts';
+import { resolvingNames } from './resolve-names.ts';
 
 /** How long a connected peer has to answer when another process connects with its identity. */
 const DUPLICATE_PROBE_MS = 2_000;
@@ -70,6 +73,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
   readonly #checks: MemberChecks;
   readonly #gate: AdmissionGate;
   readonly #links: PeerLinks;
+  readonly #paths: MemberPaths;
   readonly #finder: PeerFinder;
   readonly #bulk: BulkServer;
   #keys: readonly AdmissionKey[];
@@ -101,7 +105,9 @@ class Libp2pTransportImpl implements Libp2pTransport {
         onRejected: (error) => this.#guard(() => this.#handlers?.onRejected?.(error)),
         keys: () => this.#keys,
         isKnown: (peer) => this.#book.isKnown(peer),
-        onAdmitted: (connection, peer) => this.#onAdmitted(connection, peer),
+        isBulk: (connection) => this.#paths.bulk.has(connection),
+        onAdmitted: (connection, peer, isBulk) =>
+          (isBulk ? this.#paths.bulk : this.#links).onAdmitted(connection, peer),
         memberList: () => this.#handlers?.memberList?.(),
         onStruck: (by) => this.#guard(() => this.#handlers?.onStruck?.(by)),
         onGone: (connection, peer) => this.#onGone(connection, peer),
@@ -124,9 +130,9 @@ class Libp2pTransportImpl implements Libp2pTransport {
         onMessage: (from, channel, payload) => this.#guard(() => this.#handlers?.onMessage(from, channel, payload)),
         onRequest: async (from, method, payload, signal) => {
           if (!this.#handlers) throw new TaskOrgError('busy', 'not started', { retryable: true });
-          return this.#handlers.onRequest(from, method, payload, signal);
+          return this.#paths.answer(from, method, payload) ?? this.#handlers.onRequest(from, method, payload, signal);
         },
-        ownAddresses: () => this.addresses(),
+        ownAddresses: () => this.#listening(),
       },
       this.#conduct,
       this.#counters,
@@ -140,11 +146,15 @@ class Libp2pTransportImpl implements Libp2pTransport {
       },
       this.#counters,
     );
+    const dialer = (): AddressDialer | undefined =>
+      this.#stopping || !this.#node ? undefined : resolvingNames(this.#node.components.transportManager);
+    this.#paths = new MemberPaths(this.#links, dialer, this.#counters);
     this.#finder = new PeerFinder(
       { self: this.self, clusterId: options.clusterId },
       {
-        dialer: () => (this.#stopping ? undefined : this.#node?.components.transportManager),
-        ownAddresses: () => this.addresses(),
+        dialer,
+        relays: this.#paths.relays,
+        ownAddresses: () => this.#listening(),
         heldOff: (peer) => this.#conduct.heldOff(peer),
         onDialFailed: (peer, refused) => this.#onDialFailed(peer, refused),
       },
@@ -182,6 +192,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
       (stream, connection) => this.#onBulkStream(stream, connection),
       streams(STREAMS_PER_PROTOCOL),
     );
+    await this.#paths.relays.start(node, (stream, connection) => this.#refuseStranger(stream, connection, 'relay'));
     this.#gossip = new GossipService(
       components,
       { clusterId, gossipFrameBytes: this.#limits.gossipFrameBytes },
@@ -202,6 +213,10 @@ class Libp2pTransportImpl implements Libp2pTransport {
   }
 
   addresses(): readonly string[] {
+    return this.#paths.withOutsideAddresses(this.#listening(), this.self);
+  }
+
+  #listening(): readonly string[] {
     return this.#node ? listenAddresses(this.#node, this.self) : [];
   }
 
@@ -226,7 +241,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
     signal.throwIfAborted();
     if (payload.length > this.#limits.rpcFrameBytes)
       throw new TaskOrgError('too_large', `the opening of ${method} is over ${this.#limits.rpcFrameBytes} bytes`);
-    const connection = this.#links.connection(to);
+    const connection = await this.#paths.bulk.forTransfer(to);
     if (!connection) throw new TaskOrgError('unreachable', `no connection to ${to}`, { retryable: true });
     return openBulk(
       connection,
@@ -296,18 +311,12 @@ class Libp2pTransportImpl implements Libp2pTransport {
   }
 
   hostOf(peer: NodeId): string | undefined {
-    return ipOf(this.#links.connection(peer)?.remoteAddr.toString() ?? '') ?? undefined;
+    const connection = this.#links.connection(peer);
+    return connection && remoteHostOf(connection);
   }
 
   pathOf(peer: NodeId): PeerPath | undefined {
-    const connection = this.#links.connection(peer);
-    const remoteHost = this.hostOf(peer);
-    if (!connection || remoteHost === undefined) return undefined;
-    const { socket } = requireInternals<{ maConn: { socket: { localAddress?: string } } }>('libp2p', connection, {
-      'maConn.socket.write': 'function',
-    }).maConn;
-    const localHost = socket.localAddress ?? '';
-    return { kind: 'direct', remoteHost, localHost, isOutbound: connection.direction === 'outbound' };
+    return this.#paths.pathOf(peer);
   }
 
   async roundTripMs(peer: NodeId): Promise<number | undefined> {
@@ -346,19 +355,19 @@ class Libp2pTransportImpl implements Libp2pTransport {
     return true;
   }
 
-  #onAdmitted(connection: Connection, peer: NodeId): void {
-    this.#book.prove(peer, connection.remoteAddr.toString(), connection.direction === 'outbound');
-    this.#links.onAdmitted(connection, peer);
-  }
-
   #onGone(connection: Connection, peer: NodeId): void {
     this.#links.onGone(connection, peer);
+    this.#paths.bulk.onGone(connection, peer);
     // libp2p remembers everybody it ever met; strangers are forgotten.
     if (!this.#book.isKnown(peer)) this.#node?.libp2p.peerStore.delete(peerIdFromString(peer)).catch(() => {});
   }
 
   #onUp(peer: NodeId, connection: Connection, addresses: readonly string[]): void {
+    const remote = isDirect(connection) ? connection.remoteAddr.toString() : '';
+    this.#book.prove(peer, remote, connection.direction === 'outbound', addresses);
     this.#book.learn(peer, addresses);
+    this.#finder.found(peer, connection);
+    this.#guard(() => this.#paths.onUp(peer, connection, this.#listening()));
     this.#guard(() => this.#gossip?.peerUp(peer, connection));
     this.#log.debug({ peer, via: connection.remoteAddr.toString() }, 'peer connected');
     this.#guard(() => this.#handlers?.onConnected(peer));
@@ -366,6 +375,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
 
   #onDown(peer: NodeId): void {
     this.#guard(() => this.#gossip?.peerDown(peer));
+    this.#paths.onDown(peer);
     if (this.#stopping) return;
     this.#log.debug({ peer }, 'peer disconnected');
     this.#finder.lost(peer);
