@@ -18,6 +18,7 @@ import { REACHES_METHOD, Relays } from './relays.ts';
  * broken between two members that are alive.
  */
 const KEEPALIVE_MS = 5_000;
+const PING_MS = 2_000;
 const MAX_OUTSIDE_ADDRESSES = 3;
 
 const portOf = (address: string): string | undefined => /\/tcp\/(\d+)/.exec(address)?.[1];
@@ -53,6 +54,11 @@ export class MemberPaths {
       isOutbound: connection.direction === 'outbound',
       ...(isIP(observedHost) === 0 ? {} : { observedHost }),
     };
+  }
+
+  async roundTripMs(peer: NodeId): Promise<number | undefined> {
+    const start = performance.now();
+    return (await this.#links.get(peer)?.ping(PING_MS)) ? performance.now() - start : undefined;
   }
 
   /** `own` with the addresses that members have seen this machine at, after its main one. */

@@ -5,6 +5,7 @@ import type { Budget, Lane } from './rate-limiter.ts';
 import type { TransportLog } from './counters.ts';
 import type { GateLimits } from './gate.ts';
 import { STREAMS_PER_PROTOCOL } from './node.ts';
+import { type AdmissionKey, secretKey } from './admission.ts';
 
 // What a transport is made with: its name, its cluster's secrets, where it listens, and its limits.
 
@@ -56,4 +57,11 @@ export interface Libp2pTransportDeps {
   readonly log?: TransportLog;
   /** Wall milliseconds, for the expiry of invitations. */
   readonly wallNow?: () => number;
+}
+
+export function deriveKeys(secrets: ClusterSecrets, cluster: ClusterId): AdmissionKey[] {
+  return [
+    secretKey(secrets.current, cluster, true),
+    ...secrets.previous.slice(0, 3).map((secret) => secretKey(secret, cluster, false)),
+  ];
 }

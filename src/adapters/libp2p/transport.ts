@@ -2,7 +2,7 @@ import type { Connection, Stream } from '@libp2p/interface';
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id';
 import type { KnownPeer } from '../../core/peer/topology.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
+import { type NodeId, nodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { Channel, Topic } from '../../model/wire.ts';
 import type {
@@ -14,7 +14,7 @@ import type {
   TransportHandlers,
 } from '../../ports/transport.ts';
 import { AddressBook } from './address-book.ts';
-import { type AdmissionKey, secretKey } from './admission.ts';
+import type { AdmissionKey } from './admission.ts';
 import { PreAuthLimits } from './pre-auth-limits.ts';
 import { BulkServer, bulkProtocol, openBulk } from './bulk-server.ts';
 import { RateLimiter } from './rate-limiter.ts';
@@ -27,6 +27,7 @@ import { type BuiltNode, createNode, STREAMS_PER_PROTOCOL, startNode } from './n
 import { PeerFinder } from './peer-finder.ts';
 import {
   type ClusterSecrets,
+  deriveKeys,
   type Libp2pTransportDeps,
   type Libp2pTransportOptions,
   TRANSPORT_LIMITS,
@@ -40,7 +41,6 @@ import { resolvingNames } from './resolve-names.ts';
 
 /** How long a connected peer has to answer when another process connects with its identity. */
 const DUPLICATE_PROBE_MS = 2_000;
-const PING_MS = 2_000;
 
 export interface Libp2pTransport extends Transport {
   /** Peers that do not support this records version are disconnected and refused. */
@@ -319,9 +319,8 @@ class Libp2pTransportImpl implements Libp2pTransport {
     return this.#paths.pathOf(peer);
   }
 
-  async roundTripMs(peer: NodeId): Promise<number | undefined> {
-    const start = performance.now();
-    return (await this.#links.get(peer)?.ping(PING_MS)) ? performance.now() - start : undefined;
+  roundTripMs(peer: NodeId): Promise<number | undefined> {
+    return this.#paths.roundTripMs(peer);
   }
 
   counters(): Readonly<Record<string, number>> {
@@ -401,11 +400,4 @@ class Libp2pTransportImpl implements Libp2pTransport {
       this.#log.error({ detail: cause instanceof Error ? cause.stack : String(cause) }, 'a transport handler threw');
     }
   }
-}
-
-function deriveKeys(secrets: ClusterSecrets, cluster: ClusterId): AdmissionKey[] {
-  return [
-    secretKey(secrets.current, cluster, true),
-    ...secrets.previous.slice(0, 3).map((secret) => secretKey(secret, cluster, false)),
-  ];
 }

@@ -1,21 +1,23 @@
 import { expect, it } from 'vitest';
 import { Counters } from '../../../src/adapters/libp2p/counters.ts';
 import { MemberPaths } from '../../../src/adapters/libp2p/member-paths.ts';
+import { nodeId } from '../../../src/model/ids.ts';
 
+const OTHER = nodeId('other');
 const OWN = ['/ip4/192.168.1.10/tcp/7420/p2p/me', '/ip4/127.0.0.1/tcp/7420/p2p/me'];
 
-function advertisedAfter(...hellos: [direction: string, observed: string][]): string[] {
+function advertisedAfter(...hellos: string[][]): string[] {
   let [connection, hello] = [{}, {}];
   const links = { connection: () => connection, helloOf: () => hello, get: () => undefined };
-  const paths = new MemberPaths(links, () => undefined, new Counters());
+  const paths = new MemberPaths(links as never, () => undefined, new Counters());
   for (const [direction, observed] of hellos) {
     const socket = { write() {}, localAddress: '192.168.1.10' };
     connection = { direction, remoteAddr: '/ip4/203.0.113.1/tcp/7420', maConn: { socket } };
     hello = { observed };
-    paths.onUp('other', connection, OWN);
-    paths.onDown('other');
+    paths.onUp(OTHER, connection as never, OWN);
+    paths.onDown(OTHER);
   }
-  return paths.withOutsideAddresses(OWN, 'me').filter((address) => !OWN.includes(address));
+  return paths.withOutsideAddresses(OWN, nodeId('me')).filter((address) => !OWN.includes(address));
 }
 
 it('advertises the outside IP with the listening port, or with the port that was dialled', () => {
