@@ -11,6 +11,7 @@ import type { FeatureContext } from '../context.ts';
 import { copiesDir, dataRootOf } from './server/control.ts';
 import { convertRoutes } from './routes/convert.ts';
 import { volumeRoutes } from './routes/volumes.ts';
+import { fsyncCostWarnings, METHOD_SLOWEST, slowestPath } from './service/fsync-cost.ts';
 import { inSyncTarget } from './service/move-target.ts';
 import type { RunningReplication } from './service/running.ts';
 import type { ServerLink } from './service/server-link.ts';
@@ -84,6 +85,7 @@ export function createReplicationService(
     statuses: () => volumes.link?.statuses() ?? [],
     statusesOn: async (nodes) => (await running()).statusesOn(nodes),
   };
+  const network = { peer: ctx.driver.peer, transport: ctx.transport };
   return {
     hooks: {
       ...backup.hooks,
@@ -97,14 +99,22 @@ export function createReplicationService(
     },
     preStart: async (replica) => (replica.spec.replication === undefined ? replica : withRoot(replica)),
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
-    views: replicationViews(ctx.driver.peer, statuses),
+    views: {
+      ...replicationViews(ctx.driver.peer, statuses),
+      creationWarnings: async (specs) => {
+        const replicated = specs.filter(({ replication }) => replication !== undefined);
+        return replicated.length === 0 ? [] : await fsyncCostWarnings(network, replicated);
+      },
+    },
     inSyncTarget: (...move) => inSyncTarget(ctx.driver, statuses, ...move),
     routes: (app, api) => {
       convertRoutes(app, api);
       volumeRoutes(app, api, running);
     },
-    onRequest: (method, ...rest) =>
-      method.startsWith('volumes.') ? running().then(({ answer }) => answer(method, ...rest)) : undefined,
+    onRequest: (method, ...rest) => {
+      if (method === METHOD_SLOWEST) return slowestPath(network);
+      return method.startsWith('volumes.') ? running().then(({ answer }) => answer(method, ...rest)) : undefined;
+    },
     problems: () => loaded?.problems() ?? [],
     start: async () => {
       const { peer } = ctx.driver;

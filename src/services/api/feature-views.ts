@@ -22,6 +22,8 @@ export interface ViewHook<Report = unknown> {
   problemFields?(): ProblemFields;
   /** About a spec that is submitted. `others`: the specs that are deployed with it. */
   warnings?(spec: TaskSpec, others: readonly TaskSpec[]): string[];
+  /** About tasks that are created together. It may ask other machines. */
+  creationWarnings?(specs: readonly TaskSpec[]): Promise<string[]>;
   /** Prometheus text. */
   metrics?(): Promise<string>;
 }
@@ -62,6 +64,10 @@ export class FeatureViews {
 
   warnings(spec: TaskSpec, others: readonly TaskSpec[] = []): string[] {
     return this.#hooks.flatMap((hook) => hook.warnings?.(spec, others) ?? []);
+  }
+
+  async creationWarnings(specs: readonly TaskSpec[]): Promise<string[]> {
+    return (await Promise.all(this.#hooks.map((hook) => hook.creationWarnings?.(specs) ?? []))).flat();
   }
 
   async metrics(): Promise<string> {

@@ -275,7 +275,10 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
       const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body, id)), id);
       const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
       const { peer } = ctx.driver;
-      const ofReplication = ctx.views.warnings(submission.spec);
+      const ofReplication = [
+        ...ctx.views.warnings(submission.spec),
+        ...(await ctx.views.creationWarnings([submission.spec])),
+      ];
       const warnings = [
         ...reusedVolumeWarnings(peer.state().tasks.values(), submission.spec),
         ...ofReplication,

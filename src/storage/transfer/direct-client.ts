@@ -66,7 +66,9 @@ class Connection {
 
   static async open(route: Route, offer: DirectKey, signal: AbortSignal): Promise<Connection> {
     let connection: Connection | undefined;
-    const socket = await dialPsk(route, offer, signal, (bytes) => connection && connection.#read(bytes));
+    const socket = await dialPsk(route, offer, signal, (bytes) => {
+      if (connection !== undefined) connection.#read(bytes);
+    });
     connection = new Connection(socket);
     return connection;
   }

@@ -49,7 +49,9 @@ async function cutInTurn(fault: Fault, waitsForResync: boolean): Promise<undefin
 /** Drops the host's replication traffic and nothing else. A power cut removes the rules. */
 async function filterReplication({ cluster }: Fault, action: '-I' | '-D', host: number): Promise<void> {
   const rule = (port: string) => `iptables -w -t raw ${action} PREROUTING -p tcp ${port} ${REPLICATION_PORT} -j DROP`;
-  await cluster.site.lab.run(host, ['sh', '-ec', `${rule('--dport')}; ${rule('--sport')}`]);
+  // The way through the agents begins with a loopback connection to an ephemeral port.
+  const viaAgent = `iptables -w -t raw ${action} PREROUTING -d 127.0.0.1 -p tcp --syn --dport 32768:60999 -j DROP`;
+  await cluster.site.lab.run(host, ['sh', '-ec', `${rule('--dport')}; ${rule('--sport')}; ${viaAgent}`]);
 }
 
 /** Afterwards the primary has acknowledged writes that no other host has. */

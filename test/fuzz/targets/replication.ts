@@ -14,6 +14,7 @@ import {
   encodeFromCopy,
   encodeToCopy,
 } from '../../../src/features/replication/server/wire.ts';
+import { readSlowest } from '../../../src/features/replication/service/fsync-cost.ts';
 import { METHODS } from '../../../src/features/replication/service/remote.ts';
 import { encodeCbor, readMessage } from '../../../src/model/cbor.ts';
 import { FuzzFailure, type FuzzTarget, LIMIT_MS, sameValue } from '../target.ts';
@@ -100,6 +101,14 @@ const requests: FuzzTarget = {
   },
 };
 
+const slowestPath: FuzzTarget = {
+  ...common,
+  name: 'volume-slowest-path',
+  grammar: 'cbor',
+  seeds: [encodeCbor([{ to: 'peer', ms: 24.5, isRelayed: true }])],
+  decode: (bytes) => (readSlowest(bytes).length <= 1 ? 'accepted' : 'refused'),
+};
+
 export const replicationTargets = (): FuzzTarget[] => [
   stream('volume-to-copy', TO_COPY, encodeToCopy, decodeToCopy),
   stream(
@@ -113,6 +122,7 @@ export const replicationTargets = (): FuzzTarget[] => [
     decodeFromCopy,
   ),
   header,
+  slowestPath,
   sideFiles,
   requests,
 ];

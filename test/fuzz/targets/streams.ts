@@ -35,6 +35,8 @@ import {
   FRAME,
   encodeError as streamError,
 } from '../../../src/services/remote/stream-frames.ts';
+import { readInvitation } from '../../../src/services/fast/fast-connections.ts';
+import { encodeTicket, MAX_GREETING_BYTES, readGreeting } from '../../../src/services/fast/greeting.ts';
 import { encodeChunk } from '../../fixtures/chunk-frame.ts';
 import { join } from '../mutate-bytes.ts';
 import { membershipMessages } from '../sample-messages.ts';
@@ -206,6 +208,34 @@ const directRequest: FuzzTarget = {
     for await (const { body } of splitFrames(source(bytes), limits)) readIds(body);
     return 'accepted' as Verdict;
   },
+};
+
+/** The smallest ClientHello with another extension before the identity `ab`. */
+const CLIENT_HELLO = `160301003f0100003b0303${'00'.repeat(32)}0000021301010000100016000000290008000600026162ffff`;
+
+const fastGreeting: FuzzTarget = {
+  name: 'fast-greeting',
+  grammar: 'bytes',
+  seeds: [encodeTicket('ab'.repeat(32)), Buffer.from(CLIENT_HELLO, 'hex')],
+  weight: 4,
+  maxBytes: 2 * MAX_GREETING_BYTES,
+  limitMs: LIMIT_MS,
+  decode: (bytes) => {
+    const greeting = readGreeting(Buffer.from(bytes));
+    if (greeting.kind === 'incomplete' && bytes.length >= MAX_GREETING_BYTES)
+      throw new FuzzFailure('it waits for too much');
+    return 'name' in greeting ? 'accepted' : 'refused';
+  },
+};
+
+const fastInvitation: FuzzTarget = {
+  name: 'fast-invitation',
+  grammar: 'cbor',
+  seeds: [encode({ port: 7421, ticket: 'ab'.repeat(32) })],
+  weight: 1,
+  maxBytes: 2048,
+  limitMs: LIMIT_MS,
+  decode: (bytes) => (readInvitation(bytes).port > 0 ? 'accepted' : 'refused'),
 };
 
 const directAnswer: FuzzTarget = {
@@ -380,6 +410,8 @@ export const streamTargets = (): FuzzTarget[] => [
   bulk,
   directRequest,
   directAnswer,
+  fastGreeting,
+  fastInvitation,
   replicaStream,
   wireError,
   admission,

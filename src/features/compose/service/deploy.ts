@@ -98,6 +98,8 @@ export async function deploy(
   }
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
   warnings.push(...deferred, ...hostPaths.warnings);
+  const created = plan.steps.flatMap(({ action, spec }) => (action === 'create' ? [spec] : []));
+  warnings.push(...(await api.views.creationWarnings(created)));
   const blocked = notAllowed ?? hostPaths.blocked;
   const reported = withConsequences(peer.state(), plan.steps, keepStopped);
   const changed = !request.dryRun && reported.some(({ action }) => action !== 'unchanged');

@@ -18,7 +18,7 @@ import {
   type LayerOutline,
   type PackedImage,
 } from '../../../ports/images.ts';
-import { type Log, SILENT_LOG } from '../../../ports/log.ts';
+import type { Log } from '../../../ports/log.ts';
 import type { ByteStream, StreamServer, Transport } from '../../../ports/transport.ts';
 import type { FastConnections } from '../../../services/fast/fast-connections.ts';
 import { framesIn, slices, writeStored } from '../../../storage/transfer/chunk-exchange.ts';
@@ -103,7 +103,7 @@ export function createImageExchange(deps: {
   /** Keeps the block cache from being cleared while `work` runs. */
   readonly using: <T>(work: () => Promise<T>) => Promise<T>;
 }): ImageExchange {
-  const { transport, imageStore, clock, log = SILENT_LOG } = deps;
+  const { transport, imageStore, clock } = deps;
   const direct = createDirectChannel({ ...deps, purpose: 'images', chunks: imageStore, method: METHOD_DIRECT });
   /** For each image reference, the peers that requested it and when, newest last. */
   const requesters = new Map<string, Map<NodeId, number>>();

@@ -1,16 +1,21 @@
 import { groupOwner } from '../../../core/state/groups.ts';
 import { writtenHostPaths } from '../../../model/host-access.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
+import type { NodeId } from '../../../model/ids.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 
 type Sight = Pick<Peer, 'state' | 'facts'>;
 
-/** How many machines can hold a copy of a replicated volume. */
-export const replicationMachines = (peer: Sight): number =>
-  [...peer.state().peers.values()].filter(
-    ({ nodeId, witness, availability }) =>
-      !witness && availability === 'active' && peer.facts().get(nodeId)?.resources.canReplicate === true,
-  ).length;
+/** The machines that can hold a copy of a replicated volume. */
+export const copyHolders = (peer: Sight): NodeId[] =>
+  [...peer.state().peers.values()]
+    .filter(
+      ({ nodeId, witness, availability }) =>
+        !witness && availability === 'active' && peer.facts().get(nodeId)?.resources.canReplicate === true,
+    )
+    .map(({ nodeId }) => nodeId);
+
+export const replicationMachines = (peer: Sight): number => copyHolders(peer).length;
 
 /** Where a task gets less than it asks for. `others`: the specs that are deployed with it. */
 export function replicationWarnings(peer: Sight, spec: TaskSpec, others: readonly TaskSpec[] = []): string[] {
