@@ -14,9 +14,10 @@ export function openProcessOutput(dir: string, from: OutputStart): OutputReader 
       const block = { chunks: [] as TimedOutput[], sizeBytes: 0, isCut: false, hasMore: false };
       // The stream that was written last comes last, so that an error message stays at the end.
       const inOrder = tails.map((one) => ({ ...one, at: one.tail.changedMs() })).sort((a, b) => a.at - b.at);
-      for (const { stream, tail, at } of inOrder) {
+      for (const { stream, tail } of inOrder) {
         const { data, isCut, hasMore } = tail.read(backlogBytes);
-        if (data.length > 0) block.chunks.push({ stream, at: Math.floor(at), data });
+        // Asked again, since a line that came meanwhile must not get the time of the one before it.
+        if (data.length > 0) block.chunks.push({ stream, at: Math.floor(tail.changedMs()), data });
         block.sizeBytes += data.length;
         block.isCut ||= isCut;
         block.hasMore = hasMore;

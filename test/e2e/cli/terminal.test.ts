@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
+import { statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, it } from 'vitest';
@@ -75,11 +75,12 @@ it('status names the data at risk, and version works without a peer', async () =
 });
 
 it('logs takes --since and --until, also with --tail and --follow', async () => {
-  // A process's line gets its time from a sample of the file, up to a second after it can be read.
-  let between = '';
-  await until('the first line has its time', WAIT_MS, async () => {
-    between = new Date().toISOString();
-    return (await ok('logs', '--until', between, 'database')) === 'early\n';
+  await until('the first line', WAIT_MS, async () => (await ok('logs', 'database')) === 'early\n');
+  const between = new Date().toISOString();
+  // A line's time is its file's, and the clock of file times is up to a kernel tick behind.
+  await until('file times have passed it', WAIT_MS, async () => {
+    writeFileSync(join(cluster.dir, 'clock'), 'now');
+    return statSync(join(cluster.dir, 'clock')).mtimeMs > Date.parse(between) + 1;
   });
   writeFileSync(join(cluster.dir, 'go'), '');
   await until(
