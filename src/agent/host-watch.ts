@@ -16,8 +16,9 @@ export function probeAddresses(port: number, loopback: boolean): string[] {
   if (port === 0) return [];
   const all = Object.entries(networkInterfaces())
     .flatMap(([name, list = []]) => (isServiceInterface(name) ? [] : list))
-    .filter((a) => a.family === 'IPv4');
-  const outside = all.filter((a) => !a.internal).map((a) => a.address);
+    .filter((a) => !a.internal);
+  const ipv6 = all.filter((a) => a.family === 'IPv6' && a.scopeid === 0).map((a) => `[${a.address}]`);
+  const outside = [...all.filter((a) => a.family === 'IPv4').map((a) => a.address), ...ipv6.slice(0, 2)];
   const chosen = loopback || outside.length === 0 ? ['127.0.0.1'] : outside;
   return chosen.map((a) => `${a}:${port}`);
 }

@@ -48,7 +48,7 @@ export class ProbeResponder {
     }
     this.#log.error(
       { port, error: String(last) },
-      'the probe port could not be bound: this machine looks dead whenever its agent is silent',
+      'the probe port could not be bound: this machine looks dead when its agent is silent for more than 2 s',
     );
   }
 

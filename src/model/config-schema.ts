@@ -141,7 +141,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
     0,
     -1000,
     1000,
-    'Bully rank: the highest-ranked healthy, caught-up voter becomes the master. Among equals, the master stays.',
+    'Bully rank: the highest-ranked healthy, caught-up voter that all members reach becomes the master. Among equals, the master stays.',
   ),
   witness: flag(false, 'Votes, runs nothing. Makes two machines as good as three.'),
   mdns: flag(true, 'Find members and new machines on the LAN.'),

@@ -170,6 +170,21 @@ const EpochFact = Type.Object(
 );
 export type EpochFact = TypeOf<typeof EpochFact>;
 
+export const MAX_LINKS = 32;
+const LinkPeers = Type.Array(NodeIdSchema, { maxItems: MAX_LINKS });
+const LinksFact = Type.Object(
+  {
+    /** Members that it is connected to through a relay, or was when it last had a connection. */
+    relayed: Type.Array(Type.Object({ peer: NodeIdSchema, relay: NodeIdSchema }, CLOSED), { maxItems: MAX_LINKS }),
+    /** Members that others hear and it does not. */
+    unreached: LinkPeers,
+    /** From the master: live voters that take none of its entries. */
+    behind: LinkPeers,
+  },
+  CLOSED,
+);
+export type LinksFact = TypeOf<typeof LinksFact>;
+
 const FACTS_HEAD = {
   nodeId: NodeIdSchema,
   incarnation: IncarnationSchema,
@@ -199,6 +214,8 @@ const FACTS_HEAD = {
   witness: Type.Boolean(),
   /** Absent in a cluster that was never recovered. */
   epoch: Type.Optional(EpochFact),
+  /** Absent while all its connections are direct and work. Since version 10. */
+  links: Type.Optional(LinksFact),
   /** Image references present in the local engine (bounded list); `*` first: any other can be pulled there. */
   images: Type.Array(Str(512), { maxItems: 4096 }),
 } as const;

@@ -19,6 +19,7 @@ const USAGE = `Usage: npm run simulate -- [options]
   --seed TEXT      first part of every seed (default: the date)
   --seconds N      simulated seconds under faults per seed (default 1800)
   --fault-every S  seconds between faults, on average (default 10)
+  --nat SHARE      share of the seeds that have machines behind NAT (default 0.3)
   --at-most S      begin no further seed after S real seconds, however few hours that makes
   --min-seeds N    fail if fewer seeds of the random campaign complete (default 1)
   --workers N      processes (default: one per core)
@@ -44,6 +45,7 @@ interface Settings {
   readonly seed: string;
   readonly seconds: number;
   readonly faultEveryMs: number;
+  readonly natShare: number;
 }
 
 interface Job {
@@ -62,6 +64,7 @@ function runSeed(settings: Settings, seed: string): CampaignResult {
     faultEveryMs: settings.faultEveryMs,
     tasks: 6,
     replicated: createRng(`${seed}/replicated`).next() < 0.5,
+    nat: createRng(`${seed}/topology`).next() < settings.natShare,
   });
 }
 
@@ -85,7 +88,7 @@ function work(): void {
 
 /** What a seed alone does not say. */
 const replayFlags = (s: Settings): string =>
-  `--machines ${s.machines ?? 'mixed'} --seconds ${s.seconds} --fault-every ${s.faultEveryMs / 1000}`;
+  `--machines ${s.machines ?? 'mixed'} --seconds ${s.seconds} --fault-every ${s.faultEveryMs / 1000} --nat ${s.natShare}`;
 
 /** One hash over the traces of all seeds, whatever the order in which they ended. */
 function traceOf(traces: ReadonlyMap<string, string>): string {
@@ -252,6 +255,7 @@ const { values, positionals } = parseArgs({
     seed: { type: 'string', default: new Date().toISOString().slice(0, 10) },
     seconds: { type: 'string' },
     'fault-every': { type: 'string', default: '10' },
+    nat: { type: 'string', default: '0.3' },
     workers: { type: 'string', default: String(availableParallelism()) },
     replay: { type: 'string' },
     'replay-check': { type: 'string' },
@@ -271,6 +275,7 @@ const settings: Settings = {
   seed: values.seed,
   seconds: Number(values.seconds ?? (values['replay-check'] === undefined ? 1800 : REPLAY_CHECK_SECONDS)),
   faultEveryMs: Number(values['fault-every']) * 1000,
+  natShare: Number(values.nat),
 };
 if (values.help) process.stdout.write(USAGE);
 else if (values.chunks) {

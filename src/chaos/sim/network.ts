@@ -88,12 +88,15 @@ export class Network implements Wires {
     if (this.arrives(from, to)) this.deliver(from, this.#world.machine(to), effect);
   }
   protected arrives(from: Machine, to: NodeId): boolean {
-    return this.#links.has(this.#name(from.id, to).link) && this.carries(from, this.#world.machine(to));
+    return this.isLinked(from.id, to) && this.carries(from, this.#world.machine(to));
+  }
+  protected transitMs(_from: Machine, _to: Machine): number {
+    return this.delayMs();
   }
   protected deliver(from: Machine, target: Machine, effect: Send): void {
     const event = { ...effect, from: from.id, type: 'message' } as PeerEvent;
     const { link } = this.#name(from.id, target.id);
-    this.#world.after(this.delayMs() + target.stallMs, () => {
+    this.#world.after(this.transitMs(from, target) + target.stallMs, () => {
       if (this.#links.has(link)) target.post(event);
     });
   }
@@ -124,9 +127,15 @@ export class Network implements Wires {
   wanted(machine: Machine, wanted: readonly NodeId[]): void {
     this.#wanted.set(machine.id, wanted);
     for (const id of wanted)
-      if (id !== machine.id && !this.#links.has(this.#name(machine.id, id).link))
-        this.#world.after(1, () => this.dial(machine, id));
+      if (id !== machine.id && !this.isLinked(machine.id, id)) this.#world.after(1, () => this.dial(machine, id));
   }
+  protected isLinked(a: NodeId, b: NodeId): boolean {
+    return this.#links.has(this.#name(a, b).link);
+  }
+  protected canDial(from: Machine, to: Machine): boolean {
+    return this.reaches(from.id, to.id) && this.reaches(to.id, from.id);
+  }
+  protected dialFailed(_from: Machine, _to: Machine): void {}
 
   dial(from: Machine, to: NodeId): void {
     const world = this.#world;
@@ -136,17 +145,18 @@ export class Network implements Wires {
     if (!target) return;
     world.after(2 * this.delayMs(), () => {
       if (!from.up || this.#links.has(link)) return;
-      const both = this.reaches(from.id, to) && this.reaches(to, from.id) && !target.frozen && !from.frozen;
-      if (both && target.up) {
-        this.#links.add(link);
-        this.mesh?.connected(from, target);
-        target.post({ type: 'connected', peer: from.id });
-        from.post({ type: 'connected', peer: to });
-      } else {
-        if (both && target.powered) from.post({ type: 'dial-failed', peer: to, refused: true });
-        this.#redial(from, to);
-      }
+      const both = this.canDial(from, target) && !target.frozen && !from.frozen;
+      if (both && target.up) return this.open(from, target);
+      if (both && target.powered) from.post({ type: 'dial-failed', peer: to, refused: true });
+      this.dialFailed(from, target);
+      this.#redial(from, to);
     });
+  }
+  protected open(from: Machine, to: Machine): void {
+    this.#links.add(this.#name(from.id, to.id).link);
+    this.mesh?.connected(from, to);
+    to.post({ type: 'connected', peer: from.id });
+    from.post({ type: 'connected', peer: to.id });
   }
   #redial(from: Machine, to: NodeId): void {
     const { way } = this.#name(from.id, to);
@@ -161,9 +171,9 @@ export class Network implements Wires {
   /** One end gives a silent connection up; the other hears of it, or finds out by its own probes. */
   hangUp(from: Machine, to: NodeId): void {
     const other = this.#world.find(to);
-    if (other) this.#close(from, other, 0, this.reaches(from.id, to) ? this.delayMs() : SILENT_MS);
+    if (other) this.close(from, other, 0, this.reaches(from.id, to) ? this.delayMs() : SILENT_MS);
   }
-  #close(near: Machine, far: Machine, nearMs: number, farMs: number): void {
+  protected close(near: Machine, far: Machine, nearMs: number, farMs: number): void {
     const { link } = this.#name(near.id, far.id);
     if (!this.#links.delete(link)) return;
     this.mesh?.disconnected(near, far);
@@ -179,7 +189,7 @@ export class Network implements Wires {
   /** All connections of a machine end: silently by a power cut (no FIN), or as a dying process closes them. */
   closeAll(machine: Machine, silent: boolean): void {
     for (const other of this.#world.machines)
-      if (other !== machine) this.#close(machine, other, 0, silent ? SILENT_MS : this.delayMs() + 2);
+      if (other !== machine) this.close(machine, other, 0, silent ? SILENT_MS : this.delayMs() + 2);
   }
 
   // ---- catching up -------------------------------------------------------------------------------------------------------

@@ -95,13 +95,14 @@ function describeData({ tasks, atRisk }: Status['data']): string {
   return `at risk in ${atRisk} of ${tasks} ${tasks === 1 ? 'task' : 'tasks'} with data`;
 }
 
-function printStatus({ hasQuorum, master, machines, tasks, data, problems }: Status): void {
+function printStatus({ hasQuorum, master, machines, tasks, data, problems }: Status, { quorum }: ClusterView): void {
   const width = (process.stdout.isTTY && process.stdout.columns) || Infinity;
   const list = (counts: Status['tasks']): string =>
     Object.entries(counts)
       .map(([word, count]) => `${count} ${word}`)
       .join(', ');
-  print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : 'NO QUORUM'}`);
+  const lack = quorum.alive < quorum.needed ? 'NO QUORUM' : 'NO MASTER';
+  print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : lack}`);
   print(`Tasks     ${list(tasks) || 'none'}${hasQuorum ? '' : ' (may be out of date)'}`);
   print(`Data      ${describeData(data)}\n`);
   for (const { kind, name, problem, next } of problems.slice(0, MAX_PROBLEMS)) {
@@ -130,6 +131,6 @@ export function statusCommand(program: Command): void {
     ]);
     const status = statusOf(cluster, nodes.items, tasks);
     if (format === 'json') print(JSON.stringify(status));
-    else printStatus(status);
+    else printStatus(status, cluster);
   });
 }

@@ -23,13 +23,15 @@ export interface VoterCandidate {
   readonly zone: string;
   /** Bully rank, higher is better. */
   readonly rank: number;
-  /** Alive, and not suspect. */
+  /** Alive, not suspect, and receiving the leader's records. */
   readonly healthy: boolean;
   /** Since when `healthy` has been as it is. */
   readonly since: MonoMs;
   /** Its log is at most CATCH_UP_ENTRIES behind the leader's. */
   readonly caughtUp: boolean;
   readonly availability: 'active' | 'drain';
+  /** Some live member has no connection to it. */
+  readonly isPartlyReached?: boolean;
   /** It has announced a restart or a shutdown. */
   readonly stopping?: boolean;
   /**
@@ -92,7 +94,9 @@ export function chooseVoters(q: VoterQuestion): NodeId[] | null {
   };
   const pool = admitted.flatMap((m) => {
     const s = standing(m);
-    return s === undefined ? [] : [{ m, s }];
+    if (s === undefined) return [];
+    // After a drained voter: the set needs one that all members reach, and voters that reach each other.
+    return [{ m, s: m.isPartlyReached === true && s > 0 && s < 6 ? 5 + s / 10 : s }];
   });
   const chosen = pick(pool, target);
   // Should the leader die before anybody has the change, the others have to elect one without those who cannot vote until then. Of

@@ -167,6 +167,7 @@ export function createFleet(): Fleet {
         facts.epoch?.id,
         facts.emulates,
         facts.faults,
+        facts.links,
         name,
         os,
         arch,

@@ -11,12 +11,13 @@ import {
   type VoterCandidate,
 } from '../consensus/voters.ts';
 import type { MasterConfig } from './config.ts';
+import { areApart, areRelayed, followsMaster } from './reach.ts';
 import { isOfEpoch } from './recovery.ts';
 import type { MasterContext, MasterEffect } from './types.ts';
 
 // Who votes, and who leads. Bully (Garcia-Molina 1982) gives the rank; it departs in that rank never overrides the log:
 // the highest-ranked voter takes over by Raft's leadership transfer (Ongaro's thesis 3.10), only when healthy, caught up
-// and so for `stableMs`, so that mastery does not flap.
+// and so for `stableMs`, so that mastery does not flap. A voter that all members reach comes before any rank.
 
 /** Bully rank as one number: configured priority, then cores, then memory. Among equals the master stays, and otherwise the PeerId decides. */
 export function bullyRank(priority: number, facts: NodeFacts | undefined): number {
@@ -38,14 +39,20 @@ export interface Leadership {
 }
 
 /** When a machine was last seen to fail. */
-function lastLossOf({ state, members }: MasterContext): number {
+function lastLossOf({ state, members, facts }: MasterContext, self: NodeId): number {
   let last = Number.NEGATIVE_INFINITY;
   for (const id of state.peers.keys()) {
     const member = members.get(id);
-    if (member !== undefined && member.status !== 'alive' && member.status !== 'left')
-      last = Math.max(last, member.since);
+    if (member === undefined || member.status === 'alive' || member.status === 'left') continue;
+    // One that only the others hear is suspected again and again, and has not failed.
+    if (member.status !== 'suspect' || !areApart(facts, self, id)) last = Math.max(last, member.since);
   }
   return last;
+}
+
+function isGone({ members }: MasterContext, id: NodeId): boolean {
+  const status = members.get(id)?.status;
+  return status !== 'alive' && status !== 'suspect';
 }
 
 export function createLeadership(config: MasterConfig): Leadership {
@@ -59,12 +66,17 @@ export function createLeadership(config: MasterConfig): Leadership {
     pauses.set(to, { until: now + backoffMs(config.transferPauseMs, config.transferPauseCapMs, retries), retries });
   };
   let lastTransfer: NodeId | undefined;
+  /** Members that have stopped following this master's log, or have resumed, and since when. */
+  const following = new Map<NodeId, { readonly follows: boolean; readonly since: MonoMs }>();
 
   const wake = (at: number): void => {
     if (wakeAt === undefined || at < wakeAt) wakeAt = at;
   };
   const alive = (ctx: MasterContext, self: NodeId, id: NodeId): boolean =>
     id === self || (ctx.members.get(id)?.status === 'alive' && isOfEpoch(ctx, id));
+  /** Who is absent may return, so its last report still keeps a voter from taking over. It does not unseat the master. */
+  const anyMember = (ctx: MasterContext, self: NodeId, id: NodeId, test: typeof areApart): boolean =>
+    [...ctx.state.peers.keys()].some((other) => test(ctx.facts, id, other) && (id !== self || !isGone(ctx, other)));
   const caughtUp = (ctx: MasterContext, self: NodeId, id: NodeId): boolean =>
     id === self || (ctx.consensus.match.get(id) ?? -1) >= ctx.consensus.commit - config.caughtUpEntries;
   const rankOf = (ctx: MasterContext, peer: PeerRecord): number => bullyRank(peer.priority, ctx.facts.get(peer.nodeId));
@@ -81,7 +93,12 @@ export function createLeadership(config: MasterConfig): Leadership {
     let soonest: number | undefined;
     for (const peer of ctx.state.peers.values()) {
       const member = ctx.members.get(peer.nodeId);
-      const since = peer.nodeId === self ? monoMs(0) : (member?.since ?? now);
+      const follows = followsMaster(ctx.facts, self, peer.nodeId);
+      if (follows !== (following.get(peer.nodeId)?.follows ?? true))
+        following.set(peer.nodeId, { follows, since: now });
+      // Membership may suspect and clear a member again and again while it does not follow.
+      const changedAt = following.get(peer.nodeId)?.since ?? monoMs(0);
+      const since = peer.nodeId === self || !follows ? changedAt : monoMs(Math.max(changedAt, member?.since ?? now));
       // What is not stable yet may become so: look again then.
       for (const after of [VOTER_GROW_MS, VOTER_STABLE_MS]) {
         const at = since + after;
@@ -93,7 +110,8 @@ export function createLeadership(config: MasterConfig): Leadership {
         witness: peer.witness,
         zone: peer.labels.zone ?? zone,
         rank: rankOf(ctx, peer),
-        healthy: alive(ctx, self, peer.nodeId),
+        healthy: alive(ctx, self, peer.nodeId) && follows,
+        isPartlyReached: ctx.facts.get(peer.nodeId)?.links?.unreached.some((id) => alive(ctx, self, id)) === true,
         since,
         caughtUp: caughtUp(ctx, self, peer.nodeId),
         availability: peer.availability,
@@ -102,6 +120,7 @@ export function createLeadership(config: MasterConfig): Leadership {
         otherEpoch: !isOfEpoch(ctx, peer.nodeId),
       });
     }
+    for (const id of following.keys()) if (!ctx.state.peers.has(id)) following.delete(id);
     if (soonest !== undefined) wake(soonest);
     if (admitted.some((m) => (m.healthy ? !m.caughtUp || m.logLost : !isOfEpoch(ctx, m.id)))) wake(now + RECHECK_MS);
     const shrink = shrinksVoters(ctx.state.settings);
@@ -118,7 +137,7 @@ export function createLeadership(config: MasterConfig): Leadership {
     ctx.facts.get(id)?.faults?.some(({ kind, recovering }) => isDelayFault(kind) && !(recovering && id === self)) ===
     true;
 
-  /** Voters that could lead now, best rank first; this peer among them, unless it is slow or its disk has a fault. */
+  /** Voters that could lead now, best first; this peer among them, unless it is slow or its disk has a fault. */
   const ranked = (ctx: MasterContext, self: NodeId): NodeId[] => {
     const able = ctx.consensus.membership.voters.filter(
       (id) =>
@@ -126,13 +145,27 @@ export function createLeadership(config: MasterConfig): Leadership {
         ctx.state.peers.get(id)?.maintenance === undefined &&
         alive(ctx, self, id) &&
         caughtUp(ctx, self, id) &&
+        followsMaster(ctx.facts, self, id) &&
         !isAffected(ctx.facts.get(id), 'storage') &&
         !isSlow(ctx, self, id) &&
         ctx.consensus.logLost?.has(id) !== true,
     );
-    const rank = new Map(able.map((id) => [id, rankOf(ctx, ctx.state.peers.get(id) as PeerRecord)]));
     const breakTie = (a: NodeId, b: NodeId): number => (a === self || (b !== self && a > b) ? -1 : 1);
-    return able.sort((a, b) => (rank.get(b) ?? 0) - (rank.get(a) ?? 0) || breakTie(a, b));
+    return able
+      .map((id) => {
+        const peer = ctx.state.peers.get(id) as PeerRecord;
+        const [apart, relayed] = [anyMember(ctx, self, id, areApart), anyMember(ctx, self, id, areRelayed)];
+        return { id, apart: Number(apart), priority: peer.priority, relayed: Number(relayed), rank: rankOf(ctx, peer) };
+      })
+      .sort(
+        (a, b) =>
+          a.apart - b.apart ||
+          b.priority - a.priority ||
+          a.relayed - b.relayed ||
+          b.rank - a.rank ||
+          breakTie(a.id, b.id),
+      )
+      .map(({ id }) => id);
   };
 
   const transfer = (ctx: MasterContext, self: NodeId, now: MonoMs): MasterEffect[] => {
@@ -148,8 +181,13 @@ export function createLeadership(config: MasterConfig): Leadership {
     }
     if (better?.id !== top) better = { id: top, since: now };
     const pause = pauses.get(top);
+    // A member that does not reach the master gets no leases, so that hand-over is not paused.
+    const isCutOff = anyMember(ctx, self, self, areApart) && !anyMember(ctx, self, top, areApart);
     // Whoever comes next waits for all leases anew: not while those of a lost machine run out, or its tasks would be back that much later.
-    const at = Math.max(Math.max(better.since, lastLossOf(ctx)) + config.stableMs, pause?.until ?? 0);
+    const at = Math.max(
+      Math.max(better.since, lastLossOf(ctx, self)) + config.stableMs,
+      isCutOff ? 0 : (pause?.until ?? 0),
+    );
     if (now < at) {
       wake(at);
       return [];
@@ -158,7 +196,8 @@ export function createLeadership(config: MasterConfig): Leadership {
     for (const id of pauses.keys()) if (!ctx.state.peers.has(id)) pauses.delete(id);
     lastTransfer = top;
     better = undefined;
-    wake(now + config.transferPauseMs);
+    wake(now + (isCutOff ? config.stableMs : config.transferPauseMs));
+    if (isCutOff) return [{ type: 'transfer', to: top, reason: 'all members reach it, and not this master' }];
     const reason = isSlow(ctx, self, self) ? 'this master is slow' : 'higher rank, healthy and caught up';
     return [{ type: 'transfer', to: top, reason }];
   };
@@ -168,6 +207,7 @@ export function createLeadership(config: MasterConfig): Leadership {
       wakeAt = now;
       changeFrom = '';
       changeUntil = 0;
+      following.clear();
       better = undefined;
       if (lastTransfer === undefined || lastTransfer === self) return;
       // Mastery came back from the peer it was given to: that one has to prove itself for longer.

@@ -13,6 +13,7 @@ import type { ClusterView } from './cluster-view.ts';
 import { type FailoverPlan, planFailover, requestOf } from './failover-plan.ts';
 import { createFleet } from './fleet.ts';
 import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
+import { separatedWithout } from './reach.ts';
 import { isRetriedByJob, type TaskSlot } from './preemption.ts';
 
 // What the master would do if a machine died now: the same placement, on the same facts, and nothing is done.
@@ -95,9 +96,16 @@ export function whatIf(now: WhatIfView, node: NodeId): WhatIf {
 /** The machine's slots that the master would place elsewhere, and a function that gives the answer for a plan of them. */
 export function lostSlots(now: WhatIfView, node: NodeId) {
   const { state, voters } = now;
-  const isLeft = (id: NodeId): boolean => id !== node && now.isAlive(id);
+  const groups = separatedWithout(
+    { facts: now.facts, alive: [...state.peers.keys()].filter(now.isAlive), voters },
+    node,
+  );
+  // If the others would be separated, the side with the majority decides.
+  const side = groups.find((group) => voters.filter((id) => group.includes(id)).length > voters.length / 2);
+  const isLeft = (id: NodeId): boolean => id !== node && now.isAlive(id) && (side?.includes(id) ?? true);
   const left = voters.filter(isLeft).length;
-  const hasMajority = now.hasMajorityWithout?.(node) ?? left >= Math.floor(voters.length / 2) + 1;
+  const hasMajority =
+    now.hasMajorityWithout?.(node) ?? (groups.length > 0 ? side !== undefined : left > voters.length / 2);
   const lost = runningOn(state, node);
   const held = lost.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
   const movable = held.filter((v) => v.task.spec.group === undefined && whyNot(state, v, hasMajority) === undefined);

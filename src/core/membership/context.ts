@@ -64,6 +64,10 @@ export interface Member {
   deathAt: number | undefined;
   bootAttempts: number;
   bootHeardAt: number;
+  /** Until its supervisor has answered once since the agent connected: the next test of the probe, and the pause after it. */
+  bootTest: { readonly at: number; readonly pauseMs: number } | undefined;
+  /** While `bootTest` is set: not declared dead before. */
+  unprobedUntil: number;
   reachedAt: number;
   waiters: Waiter[];
   waitersSince: number;
@@ -132,6 +136,12 @@ export const HEALTH_STEP_MS = 500;
 export const SYNC_EVERY_MS = 10_000;
 export const SYNC_PER_PEER_MS = 1_000;
 
+/** The pause doubles with each test that gets no answer, as behind NAT or a firewall. */
+export const FIRST_BOOT_TEST: Member['bootTest'] = { at: 0, pauseMs: 100 };
+export const MAX_BOOT_TEST_PAUSE_MS = 60_000;
+/** A silent agent whose supervisor cannot be probed may only be stalled: it has this long to answer again. */
+export const UNPROBED_SILENCE_MS = 2000;
+
 export function newMember(ctx: Context, id: NodeId): Member {
   return {
     id,
@@ -159,6 +169,8 @@ export function newMember(ctx: Context, id: NodeId): Member {
     deathAt: undefined,
     bootAttempts: 0,
     bootHeardAt: Number.NEGATIVE_INFINITY,
+    bootTest: FIRST_BOOT_TEST,
+    unprobedUntil: 0,
     reachedAt: Number.NEGATIVE_INFINITY,
     waiters: [],
     waitersSince: 0,

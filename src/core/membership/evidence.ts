@@ -13,7 +13,8 @@ export function ownEvidence(ctx: Context, m: Member): string[] {
   if (hint === 'closed') words.push('connection closed');
   if (hint === 'refused') words.push('port refused');
   const check = m.check;
-  if (check?.boot === 'silent')
+  if (check?.boot === 'silent' && m.bootTest !== undefined) words.push('supervisor cannot be probed from here');
+  else if (check?.boot === 'silent')
     words.push(`supervisor silent after ${count(ctx.config.bootProbeAttempts, 'probe', 'probes')}`);
   if (check?.boot === 'answered') words.push('supervisor answers');
   if (check !== undefined && check.asked.length > 0) {

@@ -5,6 +5,7 @@ import {
   ackTimeoutMs,
   bootTimeoutMs,
   type Context,
+  FIRST_BOOT_TEST,
   type Member,
   SYNC_EVERY_MS,
   SYNC_PER_PEER_MS,
@@ -207,6 +208,8 @@ class SwimMembership implements Membership {
     if (m === undefined || !ctx.connected.has(id)) return;
     const members = this.isInTouch(id) ? [m] : ctx.members.values();
     m.view.connected = true;
+    // It may have moved to another network.
+    m.bootTest = FIRST_BOOT_TEST;
     // An admitted connection is a proof of life; if it was held for dead, it learns so from the list and refutes.
     hear(ctx, m);
     pushPull(ctx, id, false, members);

@@ -11,6 +11,7 @@ import {
   healthy,
   INDIRECT_EVERY_MS,
   inTime,
+  MAX_BOOT_TEST_PAUSE_MS,
   MAX_WAITERS,
   type Member,
   meet,
@@ -18,6 +19,7 @@ import {
   setHealth,
   setStatus,
   settled,
+  UNPROBED_SILENCE_MS,
   windowMs,
 } from './context.ts';
 import { nextDelayMs, ownDelayMs } from './delay.ts';
@@ -42,9 +44,19 @@ export function hear(ctx: Context, m: Member): void {
   m.nextProbeAt = ctx.now + ctx.probeIntervalMs + m.slackMs;
   if (m.view.connected) m.view.hint = 'none';
   answerWaiters(ctx, m, true);
+  testBootProbe(ctx, m);
   if (m.check === undefined && m.view.status === 'alive') return;
   withdraw(ctx, m);
   if (!settled(m.view.status)) setStatus(ctx, m, 'alive', ['answers again']);
+}
+
+/** Finds out, while the member is known to run, whether a probe reaches its supervisor. */
+function testBootProbe(ctx: Context, m: Member): void {
+  if (m.bootTest === undefined || !m.monitored || ctx.now < m.bootTest.at) return;
+  const { pauseMs } = m.bootTest;
+  m.bootTest = { at: ctx.now + pauseMs, pauseMs: Math.min(2 * pauseMs, MAX_BOOT_TEST_PAUSE_MS) };
+  m.bootAttempts += 1;
+  ctx.out.push({ type: 'probe-boot', peer: m.id, attempt: m.bootAttempts });
 }
 
 /** A sign of life that carries no news: while there is news to tell, the ping that carries it still goes out in its time. */
@@ -161,6 +173,7 @@ function reachOut(ctx: Context, m: Member, check: Check): void {
 
 export function bootAnswered(ctx: Context, m: Member, attempt: number): void {
   m.bootHeardAt = ctx.now;
+  m.bootTest = undefined;
   const check = m.check;
   if (check === undefined || attempt < check.firstAttempt) return;
   check.boot = 'answered';
@@ -186,6 +199,8 @@ function claim(ctx: Context, m: Member, kind: Claim['kind']): void {
   setClaim(ctx, m, ctx.self, kind);
   ctx.accused.add(m);
   m.deathAt = undefined;
+  // A power cut closes no connection and refuses none. That was the agent or a relay, so allow for a restart.
+  m.unprobedUntil = ctx.now + (m.view.hint === 'none' ? UNPROBED_SILENCE_MS : ctx.config.agentDownMs);
   noticeIsolation(ctx, m);
   showClaims(ctx, m, () => ownEvidence(ctx, m));
   // An agent that is merely slow, under a living boot, is no news that cannot wait for the next pings: where a whole machine

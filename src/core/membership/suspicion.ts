@@ -64,7 +64,9 @@ export function verdictOn(ctx: Context, m: Member): Verdict {
     // Two machines: no other peer to ask. A closed connection is a second witness of its own.
     waitMs = m.view.hint === 'none' ? suspicionTimeoutMs(ctx.config, 1, CONFIRMATIONS) : ctx.config.suspicionMinMs;
   }
-  return { deathAt: Math.max(firstAt + waitMs, m.notBefore), agree, couldAccuse };
+  // The silence of a supervisor that has never answered is no evidence, so time takes its place.
+  const unprobedUntil = m.bootTest === undefined ? 0 : m.unprobedUntil;
+  return { deathAt: Math.max(firstAt + waitMs, unprobedUntil, m.notBefore), agree, couldAccuse };
 }
 
 /** The others that watch `m`: everybody in a full mesh. */

@@ -13,6 +13,7 @@ import type { FactsSync } from './facts-sync.ts';
 import { earlier, type PeerContext } from './context.ts';
 import { createMessageRouter } from './message-router.ts';
 import type { LeaderRole } from './leader.ts';
+import type { Links } from './links.ts';
 import type { Proposals } from './proposals.ts';
 import type { Reads } from './reads.ts';
 import { clientFailure, type Requests } from './requests.ts';
@@ -44,6 +45,7 @@ export function createEventRouter(
     readonly topology: Topology;
     readonly memberSync: MemberSync;
     readonly search: LeaderSearch;
+    readonly links: Links;
     readonly epochs: Epochs;
     readonly facts: FactsSync;
     readonly leaderRole: LeaderRole;
@@ -110,6 +112,10 @@ export function createEventRouter(
     if (due(membership.nextWake())) memberStep({ type: 'tick', lateMs: lateMs as never });
     if (due(consensus.nextWake())) ctx.stepConsensus({ type: 'tick' });
     if (due(localReplicas.nextWake())) dispatch.localReplicas(localReplicas.tick(now, ctx.wall()));
+    if (parts.links.check()) {
+      facts.restate();
+      leaderRole.mark({ facts: [ctx.self] });
+    }
     if (facts.tick()) {
       parts.controllers.invalidate();
       leaderRole.mark({ facts: [ctx.self] });
@@ -165,6 +171,8 @@ export function createEventRouter(
         memberSync.arrived(event.peer);
         return memberSync.tellHealth();
       }
+      case 'path':
+        return parts.links.setPath(event.peer, event.relay);
       case 'disconnected':
         memberStep({ type: 'disconnected', peer: event.peer });
         if (event.peer === ctx.leader()) ctx.stepConsensus({ type: 'leader-lost' });

@@ -1,5 +1,5 @@
 import { clusterSupports } from '../../model/cluster-version.ts';
-import type { ReplicaFact, EpochFact, NodeFacts } from '../../model/facts.ts';
+import type { ReplicaFact, EpochFact, LinksFact, NodeFacts } from '../../model/facts.ts';
 import type { Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
 import type { FactsDelta, FactsMessage } from '../../model/message-schemas.ts';
 import type { Rng } from '../../model/random.ts';
@@ -21,7 +21,7 @@ export interface FactsSync {
   heardAt(id: NodeId): MonoMs | undefined;
   setIncarnation(incarnation: Incarnation): void;
   head(head: HostFacts): void;
-  /** What this machine was last told to be, with an epoch that has changed. */
+  /** What this machine was last told to be, with an epoch or links that have changed. */
   restate(): void;
   replicasChanged(): void;
   /** Everything of this peer, and what it knows of the others by version. `isInTouch`: that peer has missed nothing. */
@@ -51,6 +51,7 @@ function sameMachine(before: NodeFacts | undefined, head: HostFacts): boolean {
     'images',
     'emulates',
     'epoch',
+    'links',
   ] as const;
   return keys.every((key) => before[key] === head[key] || JSON.stringify(before[key]) === JSON.stringify(head[key]));
 }
@@ -62,6 +63,7 @@ export function createFactsSync(
     readonly allowed: (id: NodeId) => boolean;
     readonly replicas: () => readonly ReplicaFact[];
     readonly epoch: () => EpochFact | undefined;
+    readonly links: () => LinksFact | undefined;
     /** Connected peers. */
     readonly neighbours: () => readonly NodeId[];
     readonly members: () => ReadonlyMap<NodeId, MemberView>;
@@ -139,7 +141,8 @@ export function createFactsSync(
   const sayHead = (said: HostFacts): void => {
     machine = said;
     const epoch = deps.epoch();
-    const head = epoch === undefined ? said : { ...said, epoch };
+    const links = deps.links();
+    const head = { ...said, ...(epoch && { epoch }), ...(links && { links }) };
     // Between two spreads the book stays as it is: a version others never heard of would make each of them ask for all.
     if (!sameMachine(book.own(), head)) urgent = true;
     const isFirst = book.own() === undefined;

@@ -24,6 +24,7 @@ import { createFactsSync } from './facts-sync.ts';
 import { createInOrder } from './in-order.ts';
 import { createLeaderRole, type LeaderRoleContext } from './leader.ts';
 import { createLeaderSearch } from './leader-search.ts';
+import { createLinks, type Links } from './links.ts';
 import { createLocalReplicas } from './local-replicas.ts';
 import { createLogApplier } from './log-applier.ts';
 import { publishCommitted } from './log-topic.ts';
@@ -133,11 +134,17 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     facts,
   }));
   const firstVersion = firstFactsVersion(options.seed);
+  const links: Links = createLinks(ctx, {
+    members: membership.members,
+    monitored: membership.monitored,
+    facts: () => facts.all,
+  });
   const facts = createFactsSync(ctx, options.incarnation, {
     firstVersion,
     allowed: topology.allowed,
     replicas: localReplicas.facts,
     epoch: epochs.own,
+    links: links.fact,
     neighbours,
     members: membership.members,
     rng,
@@ -295,6 +302,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     controllers.invalidate();
     caretaking.mark();
     if (change.id === leader && change.to !== 'alive') stepConsensus({ type: 'leader-lost' });
+    if (change.to === 'suspect') links.suspected(change.id);
     memberSync.tellHealth();
   }
 
@@ -338,6 +346,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     topology,
     memberSync,
     search,
+    links,
     epochs,
     facts,
     leaderRole,

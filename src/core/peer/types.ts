@@ -54,6 +54,8 @@ export type PeerEvent =
   | ({ readonly type: 'message'; readonly from: NodeId } & ChannelMessage)
   | ({ readonly type: 'gossip'; readonly from: NodeId } & GossipMessage)
   | { readonly type: 'connected'; readonly peer: NodeId }
+  /** How a connected peer is reached; `relay` is undefined for a direct connection. Repeating it changes nothing. */
+  | { readonly type: 'path'; readonly peer: NodeId; readonly relay: NodeId | undefined }
   | { readonly type: 'disconnected'; readonly peer: NodeId }
   | { readonly type: 'dial-failed'; readonly peer: NodeId; readonly refused: boolean }
   | { readonly type: 'boot-ack'; readonly peer: NodeId; readonly attempt: number }

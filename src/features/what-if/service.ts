@@ -7,6 +7,7 @@ import { findNode, nodeName } from '../../services/api/views.ts';
 import type { DataSetId } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { viewWhatIf } from '../../services/api/views-data.ts';
+import { viewSeparated } from '../../services/api/views-relays.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 
 export const createWhatIfService = (): FeatureService => ({
@@ -34,7 +35,11 @@ export const createWhatIfService = (): FeatureService => ({
         const work = whatIfPlanned({ ...driver.clusterView(), ...whatIfView(driver), ...ofPeer, standbyMs }, node);
         let step = work.next();
         for (; !step.done; step = work.next()) await nextTurn();
-        return viewWhatIf(peer, looks, nodeName(peer, node), step.value);
+        const separates = viewSeparated(peer, node);
+        return {
+          ...viewWhatIf(peer, looks, nodeName(peer, node), step.value),
+          ...(separates.length > 0 && { separates }),
+        };
       },
     );
   },

@@ -9,10 +9,11 @@ import { RECORDS_VERSION } from '../../model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { replicatesByDefault } from './default-replication.ts';
 import { fields, flag, NodeParam, route, type Routes } from './openapi.ts';
-import { hasMajorityWithout, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
+import { hasMajorityWithout, isCutOff, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
 import { recoveryRoutes } from './routes-recovery.ts';
 import { ChangeView, ClusterView, EventView, itemsOf, listOf, NodeView, SettingView, TokenView } from './schemas.ts';
 import { openLines } from './streaming.ts';
+import { viewSoleRelays } from './views-relays.ts';
 import { isThere } from './task-data.ts';
 import {
   findNode,
@@ -47,6 +48,8 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
     const views = await ctx.viewsOfPeers();
     const view = peer.consensus();
     const leader = peer.leader();
+    const cutOff = view.membership.voters.filter((v) => isCutOff(peer, v)).map((v) => nodeName(peer, v));
+    const soleRelays = viewSoleRelays(peer);
     const seenBy = (id: NodeId): string[] =>
       [...views].filter(([from, seen]) => from !== id && seen[id] === 'alive').map(([from]) => nodeName(peer, from));
     return {
@@ -63,8 +66,10 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
         hasMajority: hasMajorityWithout(peer, null),
         outgoing: view.membership.outgoing?.map((v) => nodeName(peer, v)) ?? null,
         catchingUp: view.membership.voters.filter((v) => !mayVote(peer, v)).map((v) => nodeName(peer, v)),
+        ...(cutOff.length > 0 && { cutOff }),
         shrink: shrinksVoters(state.settings),
       },
+      ...(soleRelays.length > 0 && { soleRelays }),
       ...(replicatesByDefault(state) && { defaultReplication: 'sync' }),
       commit: view.commit,
       applied: state.applied,

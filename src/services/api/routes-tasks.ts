@@ -19,6 +19,7 @@ import { withDefaultRetention } from './default-retention.ts';
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { ChangeView, SubmitView, TaskDetail, TaskList, type TaskView, VerdictView, WhyView } from './schemas.ts';
 import { stopInOrder, untilGone } from './stop-task.ts';
+import { explainNoMajority } from './views-relays.ts';
 import { isThere } from './task-data.ts';
 import { findTask, type Look, listing, look, viewDecisions, viewTask, viewWaiting } from './views.ts';
 import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts';
@@ -232,11 +233,13 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
           ),
         ),
       );
+      const noMajority = explainNoMajority(peer, task.spec);
       return {
         id: task.id,
         name: task.spec.name,
         now: cause ? `${view.state}: ${cause}` : view.state,
         rejections: (viewWaiting(l, task)?.rejections ?? []).map((r) => r.reason),
+        ...(noMajority !== undefined && { noMajority }),
         ...(faults.size > 0 && { faults: [...faults] }),
         ...(view.data?.error && { backup: view.data.error }),
         ...l.views.whyFields(task, l.waiting.get(task.id)?.rejections ?? []),

@@ -217,6 +217,9 @@ const OutcomeView = Type.Object({
 export const WhatIfView = Type.Object({
   node: Type.String(),
   majority: Type.Boolean({ description: 'a majority of the voters would be left' }),
+  separates: Type.Optional(
+    Type.Array(Type.Array(Type.String()), { description: 'groups of machines that only this one connects' }),
+  ),
   items: Type.Array(LossView),
   yields: Type.Optional(Type.Array(YieldView, { description: 'replicas on other machines that would be evicted' })),
   plans: Type.Optional(

@@ -152,8 +152,23 @@ export const ClusterView = Type.Object({
       hasMajority: Type.Boolean({ description: 'enough voters are in reach, with or without a master' }),
       outgoing: Nullable(Type.Array(Type.String(), { description: 'the previous voters, during a change' })),
       catchingUp: Type.Array(Type.String(), { description: 'voters whose log was lost or rolled back' }),
+      cutOff: Type.Optional(
+        Type.Array(Type.String(), {
+          description: 'live voters that receive no records; without a master, those that this peer does not reach',
+        }),
+      ),
       shrink: Type.Boolean({ description: 'the setting shrinkVoters' }),
     }),
+  ),
+  soleRelays: Type.Optional(
+    Type.Array(
+      Type.Object({
+        name: Type.String(),
+        separates: Type.Array(Type.Array(Type.String()), { description: 'the groups that its loss would leave' }),
+        majority: Type.Boolean({ description: 'one of them would have a majority of the voters' }),
+      }),
+      { description: 'machines that are the only connection between others' },
+    ),
   ),
   defaultReplication: Type.Optional(Type.String({ description: 'sync: new tasks with backups are replicated' })),
   commit: Type.Number(),
@@ -233,6 +248,9 @@ export const WhyView = Type.Object({
   rejections: Type.Array(Type.String({ description: 'machine: why it will not do' })),
   faults: Type.Optional(
     Type.Array(Type.String(), { description: 'machine: cause and remedy of a fault that affects it' }),
+  ),
+  noMajority: Type.Optional(
+    Type.String({ description: 'why this peer has no majority, and what follows for the task' }),
   ),
   backup: Type.Optional(Type.String({ description: 'why its last backup failed, or what that backup lacks' })),
   replication: Type.Optional(Type.Array(Type.String(), { description: 'the state of its replicated volumes' })),

@@ -16,7 +16,7 @@ import type { Misconduct } from '../../ports/transport.ts';
 import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
 import type { ApiContext } from './context.ts';
 import { nodeCondition } from './node-condition.ts';
-import { quorumOf } from './quorum.ts';
+import { isCutOff, quorumOf } from './quorum.ts';
 import { FeatureViews, type TaskFields } from './feature-views.ts';
 import { restoreField } from './restore-view.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
@@ -99,6 +99,13 @@ export function findNode(peer: Peer, text: string): NodeId {
 
 export { findTask } from './find-task.ts';
 
+function describeCutOff(peer: Peer, id: NodeId): string | undefined {
+  if (!isCutOff(peer, id)) return undefined;
+  const master = peer.leader();
+  if (master === null) return `no connection to ${nodeName(peer, peer.self)}`;
+  return `receives no records from the master ${nodeName(peer, master)}`;
+}
+
 export function viewNode(peer: Peer, id: NodeId, now: MonoMs): NodeView {
   const record = peer.state().peers.get(id);
   const facts = peer.facts().get(id);
@@ -108,7 +115,7 @@ export function viewNode(peer: Peer, id: NodeId, now: MonoMs): NodeView {
     id,
     name: nodeName(peer, id),
     status,
-    condition: nodeCondition(facts, status),
+    condition: nodeCondition(facts, status, describeCutOff(peer, id)),
     role: nodeRole(peer, id),
     availability: record?.availability ?? 'active',
     address: facts?.addresses[0] ?? record?.addresses[0] ?? '',

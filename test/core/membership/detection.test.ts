@@ -72,6 +72,8 @@ describe('detection on five machines', () => {
           ),
         );
       expect(net.until(whole, 5000), `seed ${seed}`).toBeDefined();
+      // One round trip, in which the returned machine tests its probes.
+      net.run(5);
       net.powerOff(net.at(1).id);
       expect(
         net.until(() => allSee(net, [0, 2, 3, 4], [1], 'dead'), 5000),
@@ -233,7 +235,7 @@ describe('cost and size', () => {
     const before = { ...net.sent };
     net.run(10_000);
     expect((net.sent.ping - before.ping) / 5 / 10).toBeLessThanOrEqual(20);
-    expect(net.sent.boot + net.sent.gossip + net.sent['ping-req'] + net.sent.updates).toBe(0);
+    expect(net.sent.boot - before.boot + net.sent.gossip + net.sent['ping-req'] + net.sent.updates).toBe(0);
   });
   it('beyond the full mesh probes per peer stay constant, and a cut is still seen within 2 s', () => {
     const rate: number[] = [];

@@ -30,7 +30,10 @@ class Bench {
       relay: () => this.relay,
     });
     this.step({ type: 'peers', peers, voters: peers });
-    for (const peer of connect) this.step({ type: 'connected', peer });
+    for (const peer of connect) {
+      this.step({ type: 'connected', peer });
+      this.step({ type: 'boot-ack', peer, attempt: 1 });
+    }
   }
   step(event: MembershipEvent): MembershipEffect[] {
     return this.core.step(event, monoMs(this.now));
@@ -140,7 +143,7 @@ describe('accusation', () => {
     const bench = new Bench();
     const effects = bench.step({ type: 'disconnected', peer: B });
     expect(effects).toContainEqual({ type: 'dial', peer: B });
-    expect(effects).toContainEqual({ type: 'probe-boot', peer: B, attempt: 1 });
+    expect(effects).toContainEqual({ type: 'probe-boot', peer: B, attempt: 2 });
     expect(
       sends(effects, 'ping-req')
         .map((e) => e.type === 'send' && e.to)
@@ -219,7 +222,7 @@ describe('accusation', () => {
     const bench = new Bench();
     bench.step({ type: 'disconnected', peer: B });
     bench.step({ type: 'dial-failed', peer: B, refused: true });
-    const effects = bench.step({ type: 'boot-ack', peer: B, attempt: 1 });
+    const effects = bench.step({ type: 'boot-ack', peer: B, attempt: 2 });
     expect(changes(effects)).toEqual(['b alive > agent-down']);
     bench.pass(20_000, [C, D], [B, C, D]);
     expect(bench.status(B)).toBe('agent-down');
@@ -262,6 +265,7 @@ describe('accusation', () => {
     expect(sends(bench.ack(B), 'ping-req-ack')).toMatchObject([
       { to: C, message: { seq: 77, target: B, agent: true } },
     ]);
+    bench.now += 1;
     bench.from(C, { type: 'ping-req', seq: 78, target: B });
     const later = bench.pass(100, []);
     expect(sends(later, 'ping-req-ack')).toMatchObject([{ message: { seq: 78, agent: false, boot: false } }]);

@@ -15,6 +15,7 @@ import type { Defect } from './defects.ts';
 import { Invariants } from './invariants.ts';
 import { Machine } from './machine.ts';
 import type { Meter } from './meter.ts';
+import { NatNetwork, type NatOptions } from './nat-network.ts';
 import { Network, type NetworkOptions } from './network.ts';
 import { Rollbacks } from './rollbacks.ts';
 import { createTrace, NO_TRACE, type Trace } from './trace.ts';
@@ -23,6 +24,8 @@ import { createTrace, NO_TRACE, type Trace } from './trace.ts';
 
 export interface WorldOptions extends ScenarioWorldOptions {
   readonly network: NetworkOptions;
+  /** Absent: every machine can dial every other. */
+  readonly nat?: NatOptions;
   /** Probability that a machine loses power between two effects of a step. */
   readonly crashBetweenEffects?: number;
   /** Each machine's clock runs at a rate within 1 +- this. */
@@ -65,7 +68,9 @@ export class World extends ScenarioWorld {
     this.trace = options.traced === false ? NO_TRACE : createTrace();
     this.defects = new Set(options.defects);
     this.backups = this.has('clings-to-data') ? new ClingingBackups(this) : new SimBackups(this);
-    this.network = new Network(this, options.network, options.machines > options.config.membership.fullMeshPeers);
+    this.network = options.nat
+      ? new NatNetwork(this, options.network, options.nat)
+      : new Network(this, options.network, options.machines > options.config.membership.fullMeshPeers);
     this.observers.add({
       onFence: (_machine, _replica, frozen) => {
         this.tally[frozen ? 'fences' : 'thaws'] += 1;

@@ -5,7 +5,7 @@ import type { ClusterView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { print, printTable } from '../../../terminal/output.ts';
 import { configureCommand } from './configure.ts';
-import { quorumText, voterNotes } from './quorum-text.ts';
+import { groupsText, quorumText, voterNotes } from './quorum-text.ts';
 import { rebalanceCommand } from './rebalance.ts';
 import { recoveryCommands } from './recover.ts';
 
@@ -28,6 +28,10 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
     print(`master    ${c.masterName ?? 'none known here'}, term ${c.term}`);
     print(`quorum    ${quorumText(c)}`);
     for (const line of voterNotes(c)) print(`voters    ${line}`);
+    for (const { name, separates, majority } of c.soleRelays ?? [])
+      print(
+        `relay     only ${name} connects the others: its loss would separate ${groupsText(separates)}${majority ? '' : ', and no side would have a majority'}`,
+      );
     printVersion(c);
     if (c.defaultReplication) print(`default   replication ${c.defaultReplication} for new tasks with backups`);
     // A peer of the first release has neither a version nor this route.

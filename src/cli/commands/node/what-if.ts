@@ -5,6 +5,7 @@ import type { NodeView } from '../../../services/api/schemas.ts';
 import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts';
 import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
+import { groupsText } from '../cluster/quorum-text.ts';
 import { whatIfSite } from './what-if-site.ts';
 
 const DATA: Readonly<Record<string, string>> = {
@@ -116,6 +117,10 @@ function printLosses(found: WhatIfView, { format, stack }: Options): void {
     print(`${name(y)} on ${y.node} would yield to ${y.yieldsTo}, and ${then}`);
   }
   for (const plan of found.plans ?? []) print(describePlan(plan));
+  if (found.separates !== undefined)
+    print(
+      `Only ${found.node} connects the others: its loss would separate ${groupsText(found.separates)}.${found.majority ? ' The side with the majority would treat the other machines as lost too.' : ''}`,
+    );
   if (!found.majority) print('No majority of the voters would be left: exclusive tasks would wait, everywhere.');
   if (found.onlyThere.length > 0)
     print(`No other machine in reach has the data of: ${found.onlyThere.join(', ')} (not running).`);

@@ -55,6 +55,7 @@ export function whyCommand(program: Command): void {
     const now = view && briefState(view) === 'frozen' ? 'frozen: it resumes when the master renews its lease' : why.now;
     if (!(out.isBrief && isOfJob && job?.now === why.now))
       out.headline(`${isOfJob ? 'task ' : ''}${why.name}`, now, view?.node);
+    if (why.noMajority) out.detail('', why.noMajority);
     for (const r of out.isBrief ? groupByReason(why.rejections) : why.rejections) out.detail('  - ', r);
     for (const line of why.faults ?? []) out.detail('fault of ', line);
     if (why.backup) out.detail('backup: ', why.backup);
