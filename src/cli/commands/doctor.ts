@@ -59,7 +59,7 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
         : (quorum.ok ? warning : error)(
             'ports',
             `cannot reach ${away.join(', ')}`,
-            "start those peers, and open 7420/tcp and the service network's UDP port; 7421/tcp is optional, but members of earlier releases need 7421-7424/tcp",
+            "start those peers, and open 7420/tcp and the service network's UDP port (7500) on those that others dial; 7421/tcp is optional, but members of earlier releases need 7421-7424/tcp",
           ),
       ...(await checkReachability(client)),
       ...faults.map(judgeFault),

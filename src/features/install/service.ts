@@ -93,15 +93,15 @@ async function bindError(host: string, port: number): Promise<string | undefined
   return code;
 }
 
-/** For a peer that is not running. */
+/** The peer port and the fast port, for a peer that is not running. */
 export async function checkPorts(listen: readonly string[], mdns: boolean): Promise<Finding[]> {
   const findings: Finding[] = [];
   const remedy = 'stop the program that uses it (ss -lntup), or choose another with --listen';
   for (const address of listen) {
     const [, , host = '', , text] = address.split('/');
     const port = Number(text);
-    if (!(port > 0 && port < 65_533) || (host === '::' && listen.length > 1)) continue;
-    for (const next of [port, port + 1, port + 2, port + 3]) {
+    if (!(port > 0 && port < 65_535) || (host === '::' && listen.length > 1)) continue;
+    for (const next of [port, port + 1]) {
       const code = await bindError(host, next);
       if (code === 'EADDRNOTAVAIL') {
         const advice = 'give it that address, or choose another with --listen; the peer waits for it';
@@ -125,7 +125,7 @@ export async function checkPorts(listen: readonly string[], mdns: boolean): Prom
     );
     socket.close();
   }
-  return findings.length > 0 ? findings : [ok('ports', 'free; firewalls between machines are not tested')];
+  return findings.length > 0 ? findings : [ok('ports', 'free; firewalls between machines are tested once the peer runs')];
 }
 
 export async function checkClock(): Promise<Finding> {

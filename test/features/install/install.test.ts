@@ -63,12 +63,12 @@ it('doctor finds a taken port, a missing tool and an unusable directory', async 
   expect(checkDisk(join(import.meta.filename, 'data')).status).toBe('error');
 });
 
-it('doctor checks the replication port, and only notes what replicated volumes lack', async () => {
+it('doctor checks the fast port, and only notes what replicated volumes lack', async () => {
   const server = createServer().listen(0, '127.0.0.1');
   onTestFinished(() => void server.close());
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
-  expect(await checkPorts([`/ip4/127.0.0.1/tcp/${port - 3}`], false)).toContainEqual(
+  expect(await checkPorts([`/ip4/127.0.0.1/tcp/${port - 1}`], false)).toContainEqual(
     expect.objectContaining({ status: 'warning', detail: expect.stringContaining(`:${port} `) }),
   );
   expect(judgeReplication([]).status).toBe('ok');

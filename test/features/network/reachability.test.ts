@@ -1,4 +1,6 @@
-import { describe, expect, it, vi } from 'vitest';
+import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { judgeReachability } from '../../../src/cli/commands/doctor-reachability.ts';
 import type { FeatureContext } from '../../../src/features/context.ts';
 import { addressesToDial, createDialBack } from '../../../src/features/network/reachability/dial-back.ts';
@@ -72,12 +74,26 @@ describe('dial-back', () => {
     let now = 0;
     const peer = { facts: () => ({ get: () => ({ addresses: [PUBLIC] }) }) };
     const ctx = { driver: { peer }, transport: { hostOf: () => undefined }, clock: { mono: () => now } };
-    const dialBack = createDialBack(ctx as unknown as FeatureContext);
+    const serve = createDialBack(ctx as unknown as FeatureContext);
+    const dialBack = (from: NodeId) => serve(from, Buffer.from('7420'));
     for (let i = 0; i < 16; i++) await dialBack(nodeId(`node${i % 8}`));
     await expect(dialBack(HOME)).rejects.toMatchObject({ code: 'busy' });
     expect(probePeer).toHaveBeenCalledTimes(8);
     now = 5000;
     expect(await dialBack(HOME)).toEqual({ addresses: [{ address: PUBLIC, result: 'no-answer' }], fastPort: null });
+  });
+
+  it('tests the fast port only beside the port that the member listens on', async () => {
+    const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
+    onTestFinished(() => void server.close());
+    await once(server, 'listening');
+    const { port } = server.address() as AddressInfo;
+    const peer = { facts: () => ({ get: () => ({ addresses: [`/ip4/127.0.0.1/tcp/${port - 1}`] }) }) };
+    const ctx = { driver: { peer }, transport: { hostOf: () => '127.0.0.1' }, clock: { mono: () => 0 } };
+    const serve = createDialBack(ctx as unknown as FeatureContext);
+    probePeer.mockResolvedValueOnce(['reached']).mockResolvedValueOnce(['reached']);
+    expect((await serve(HOME, Buffer.from(String(port - 1)))).fastPort).toEqual({ port, result: 'open' });
+    expect((await serve(VM, Buffer.from('7420'))).fastPort).toBeNull();
   });
 });
 

@@ -159,7 +159,7 @@ const reachability: FuzzTarget = {
     const ctx = {
       driver: { peer: { ...peer, state } },
       transport: { ...answering(bytes), pathOf: () => ({ kind: 'direct', ...hosts }) },
-      settings: { membership: { fullMeshPeers: 20 }, announce: ['/ip4/192.0.2.1/tcp/7420'] },
+      settings: { membership: { fullMeshPeers: 20 }, listen: [], announce: ['/ip4/192.0.2.1/tcp/7420'] },
     } as never;
     const paths = await gatherPaths(ctx, async () => ({ paths: [], omitted: 0 }));
     if (paths.pairs.length !== 1) throw new FuzzFailure('an answer changed the number of pairs');

@@ -11,8 +11,8 @@ import { tryAsk } from '../../../services/remote/ask-peer.ts';
 import type { FeatureContext } from '../../context.ts';
 import { DialBack, MAX_DIALLED_ADDRESSES, type Reachability } from './schemas.ts';
 
-// A member asks another to dial it. The request has no payload: the one that dials chooses the addresses, from those at which
-// its transport would dial that member anyway, and the address that the request came from.
+// A member asks another to dial it. The one that dials chooses the addresses: those at which its transport would dial that
+// member anyway, and the one that the request came from. The payload is the asker's peer port as decimal text, and is only compared.
 
 export const METHOD_DIAL_BACK = 'network.dial-back';
 
@@ -38,10 +38,11 @@ export function addressesToDial(listed: readonly string[], observedHost: string 
   return [...new Set([...observed, ...others])].slice(0, MAX_DIALLED_ADDRESSES);
 }
 
-async function testFastPort(peerAddress: string): Promise<DialBack['fastPort']> {
+/** Not behind a port that is forwarded under another number, where the next one may belong to anything. */
+async function testFastPort(peerAddress: string, listenPort: string): Promise<DialBack['fastPort']> {
   const [, , host = '', , peerPort] = peerAddress.split('/');
   const port = Number(peerPort) + 1;
-  if (port > 65_535) return null;
+  if (peerPort !== listenPort || port > 65_535) return null;
   const socket = connect({ host, port });
   try {
     await once(socket, 'connect', { signal: AbortSignal.timeout(FAST_PORT_TIMEOUT_MS) });
@@ -54,23 +55,23 @@ async function testFastPort(peerAddress: string): Promise<DialBack['fastPort']> 
 }
 
 /** Serves `network.dial-back`. The function rejects with `busy` over the rate limit. */
-export function createDialBack({ driver, transport, clock }: FeatureContext): (from: NodeId) => Promise<DialBack> {
+export function createDialBack({ driver, transport, clock }: FeatureContext): (from: NodeId, payload: Uint8Array) => Promise<DialBack> {
   const recent = new Map<NodeId, { readonly at: number; readonly answer: Promise<DialBack> }>();
 
-  async function dial(member: NodeId): Promise<DialBack> {
+  async function dial(member: NodeId, listenPort: string): Promise<DialBack> {
     const listed = (driver.peer.facts().get(member) ?? driver.peer.state().peers.get(member))?.addresses ?? [];
     const targets = addressesToDial(listed, transport.hostOf(member));
     const results = await probePeer(member, targets);
     const addresses = targets.map((address, i) => ({ address, result: results[i] ?? 'no-answer' }));
     const reached = addresses.find(({ result }) => result === 'reached');
-    return { addresses, fastPort: reached ? await testFastPort(reached.address) : null };
+    return { addresses, fastPort: reached ? await testFastPort(reached.address, listenPort) : null };
   }
 
-  return async (from) => {
+  return async (from, payload) => {
     const now = clock.mono();
     for (const [member, { at }] of recent) if (now - at >= REUSE_MS) recent.delete(member);
     if (!recent.has(from) && recent.size >= MAX_ASKERS) throw new TaskOrgError('busy', 'too many dial-backs');
-    const entry = recent.get(from) ?? { at: now, answer: dial(from) };
+    const entry = recent.get(from) ?? { at: now, answer: dial(from, new TextDecoder().decode(payload.subarray(0, 8))) };
     recent.set(from, entry);
     return await entry.answer;
   };
@@ -88,8 +89,9 @@ export async function testReachability({ driver, transport, settings }: FeatureC
     if (path?.kind === 'direct') (path.isOutbound ? outbound : inbound).push(node);
     else if (path) relayed.push({ member: peerName(state, node), relay: peerName(state, path.relay) });
   }
+  const options = { timeoutMs: ASK_TIMEOUT_MS, payload: Buffer.from(settings.listen[0]?.split('/')[4] ?? '') };
   const ask = async (node: NodeId): Promise<Reachability['tests']> => {
-    const answer = await tryAsk(transport, node, METHOD_DIAL_BACK, checkDialBack, { timeoutMs: ASK_TIMEOUT_MS });
+    const answer = await tryAsk(transport, node, METHOD_DIAL_BACK, checkDialBack, options);
     return answer?.addresses.length ? [{ ...answer, by: peerName(state, node) }] : [];
   };
   // First those that have not shown yet that they can dial this machine.

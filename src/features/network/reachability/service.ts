@@ -20,9 +20,9 @@ export function createReachabilityService(ctx: FeatureContext): FeatureService {
   const ownReport = shared(() => measurePaths(ctx.transport));
   const dialBack = createDialBack(ctx);
   return {
-    onRequest: (method, _payload, _signal, from) => {
+    onRequest: (method, payload, _signal, from) => {
       if (method === METHOD_PATHS) return ownReport().then(encodeCbor);
-      return method === METHOD_DIAL_BACK ? dialBack(from).then(encodeCbor) : undefined;
+      return method === METHOD_DIAL_BACK ? dialBack(from, payload).then(encodeCbor) : undefined;
     },
     routes: (app) => {
       app.get(
