@@ -99,7 +99,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       minItems: 1,
       maxItems: 32,
       description:
-        'Addresses to listen on, as multiaddrs; port 0 means a free one. Data and images travel faster where the next two ports are open, too. Replicated volumes need the third.',
+        'Addresses to listen on, as multiaddrs; port 0 means a free one. Data, images and replicated volumes travel faster where the next port is open, too.',
       expected: 'a list of addresses such as /ip4/0.0.0.0/tcp/7420',
     },
   ),

@@ -125,7 +125,9 @@ export async function checkPorts(listen: readonly string[], mdns: boolean): Prom
     );
     socket.close();
   }
-  return findings.length > 0 ? findings : [ok('ports', 'free; firewalls between machines are tested once the peer runs')];
+  return findings.length > 0
+    ? findings
+    : [ok('ports', 'free; firewalls between machines are tested once the peer runs')];
 }
 
 export async function checkClock(): Promise<Finding> {

@@ -55,7 +55,11 @@ async function testFastPort(peerAddress: string, listenPort: string): Promise<Di
 }
 
 /** Serves `network.dial-back`. The function rejects with `busy` over the rate limit. */
-export function createDialBack({ driver, transport, clock }: FeatureContext): (from: NodeId, payload: Uint8Array) => Promise<DialBack> {
+export function createDialBack({
+  driver,
+  transport,
+  clock,
+}: FeatureContext): (from: NodeId, payload: Uint8Array) => Promise<DialBack> {
   const recent = new Map<NodeId, { readonly at: number; readonly answer: Promise<DialBack> }>();
 
   async function dial(member: NodeId, listenPort: string): Promise<DialBack> {
