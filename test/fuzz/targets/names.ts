@@ -7,6 +7,7 @@ import { formatGeneration, parseGeneration } from '../../../src/model/generation
 import { formatBytes, formatDuration, parseBytes, parseDurationMs } from '../../../src/model/human-units.ts';
 import { clusterId, taskId, wallMs } from '../../../src/model/ids.ts';
 import { normalizeImage } from '../../../src/model/image-reference.ts';
+import { toMultiaddr } from '../../../src/model/peer-address.ts';
 import { checker, GenerationSchema } from '../../../src/model/record-schemas.ts';
 import { shellWords } from '../../../src/model/shell-words.ts';
 import { decodeToken, encodeToken, type JoinToken } from '../../../src/model/token.ts';
@@ -225,11 +226,15 @@ const addresses = textTarget(
     '/dns4/attic/tcp/7420',
     '10.0.0.1:7421',
     '[fe80::1]:7421',
+    '[2001:db8::1]:7420',
+    'vm.example.org:7420',
   ],
   ['/ip4/', '/ip6/', '/tcp/', '/udp/', '/p2p/', '/dns/', '::', '%', '/p2p-circuit', '65536', '0.0.0.0'],
   (text) => {
     parseUdpAddress(text);
     peerIdOf(text);
+    const written = text.startsWith('/') ? undefined : toMultiaddr(text);
+    must(written === undefined || withoutPeerId(written) !== null, `${written} is accepted but cannot be dialled`);
     const address = withoutPeerId(text);
     if (address === null) return 'refused';
     must(withoutPeerId(address) === address, `the address ${address} reads otherwise when it is written again`);

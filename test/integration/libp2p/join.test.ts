@@ -53,6 +53,36 @@ describe('joining', () => {
       (cause) => (cause instanceof TaskOrgError ? cause.code : String(cause)),
     );
 
+  test('a DNS name reaches a member, and stays its first address', async () => {
+    const member = await rig.peer();
+    const { self } = member.transport;
+    const byName = `/dns/localhost/tcp/${member.transport.addresses()[0]?.split('/')[4]}`;
+    const peers = [{ id: self, addresses: [] }];
+    member.recorder.join = async () => ({ clusterId: CLUSTER, secret: rig.secret, dataKeys: [], peers });
+    const grant = await join({ ...invite(member), addresses: [byName] });
+    expect(grant.peers).toEqual([{ id: self, addresses: [byName] }]);
+    const joined = await rig.peer();
+    member.transport.setPeers([{ id: joined.transport.self, addresses: [] }]);
+    joined.transport.setPeers(grant.peers);
+    await joined.transport.dial(self, AbortSignal.timeout(20_000));
+    expect(joined.transport.hostOf(self)).toBe('127.0.0.1');
+  });
+
+  test('a failed join names each address, what happened there, and the next step', async () => {
+    const [gone, other] = [await rig.peer(), await rig.peer()];
+    const [closed, taken] = [gone, other].map(({ transport }) => transport.addresses()[0]?.split('/')[4]);
+    const addresses = [closed, taken].map((port) => `/ip4/127.0.0.1/tcp/${port}/p2p/${gone.transport.self}`);
+    const token = { ...invite(gone), addresses };
+    await gone.transport.stop();
+    const stop = new AbortController();
+    const log: TransportLog = { ...silentLog, info: () => stop.abort() };
+    await expect(join(token, { signal: stop.signal, log })).rejects.toMatchObject({
+      code: 'unreachable',
+      message: `no member answered; tried 127.0.0.1:${closed} (connection refused), 127.0.0.1:${taken} (another peer or program answers)`,
+      hint: expect.stringContaining('--join-address'),
+    });
+  });
+
   test('a token gets the grant from a member; the joiner then connects as a member', async () => {
     const member = await rig.peer();
     const token = invite(member);

@@ -1,6 +1,7 @@
+import type { NetworkInterfaceInfo } from 'node:os';
 import { afterEach, describe, expect, test } from 'vitest';
 import { Counters, silentLog } from '../../../src/adapters/libp2p/counters.ts';
-import { Mdns, serviceTag } from '../../../src/adapters/libp2p/mdns.ts';
+import { interfaceAddresses, Mdns, serviceTag } from '../../../src/adapters/libp2p/mdns.ts';
 import { clusterId, type NodeId } from '../../../src/model/ids.ts';
 import { CLUSTER, Rig } from './harness.ts';
 
@@ -53,6 +54,15 @@ describe('mDNS', () => {
     } finally {
       await asker.stop();
     }
+  });
+
+  test('an interface gets an IPv6 socket only if the peer listens on a routable address there', () => {
+    const entry = (address: string): NetworkInterfaceInfo =>
+      ({ address, family: address.includes(':') ? 'IPv6' : 'IPv4', internal: false }) as NetworkInterfaceInfo;
+    const interfaces = { eth0: ['10.0.0.1', 'fe80::1'].map(entry), eth1: ['fe80::2', 'fd00::1', 'fd00::2'].map(entry) };
+    const own = ['/ip4/10.0.0.1/tcp/1', '/ip6/fd00::1/tcp/1', '/ip6/fd00::2/tcp/1'];
+    expect(interfaceAddresses(own, interfaces)).toEqual(['10.0.0.1', 'fd00::1']);
+    expect(interfaceAddresses(own.slice(0, 1), interfaces)).toEqual(['10.0.0.1']);
   });
 
   test('the service tag carries a hash of the cluster id, not the id', () => {

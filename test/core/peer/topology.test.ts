@@ -1,0 +1,12 @@
+import { expect, test } from 'vitest';
+import { createTopology } from '../../../src/core/peer/topology.ts';
+import type { ClusterState } from '../../../src/core/state/types.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+
+test('the address at which a peer joined outlasts the arrival of the records', () => {
+  const [self, vm] = [nodeId('self'), nodeId('vm')];
+  const topology = createTopology(self, [{ id: vm, addresses: ['outside', 'former'] }]);
+  const peers = new Map([self, vm].map((id) => [id, { nodeId: id, addresses: ['inside'] }]));
+  topology.refresh({ peers } as unknown as ClusterState, new Map());
+  expect(topology.peers()).toEqual([{ id: vm, addresses: ['inside', 'outside'] }]);
+});
