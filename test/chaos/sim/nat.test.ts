@@ -172,7 +172,7 @@ describe('the only relay', () => {
     expect(fenced).toEqual([true, true]);
     const task = peerOf(home).state().tasks.get(taskId('t-db1'));
     expect(task && explainNoMajority(peerOf(home), task.spec)).toMatch(
-      /^node2 reaches no majority of the voters since node1, which relayed its connection to node3, is unreachable\..* frozen /,
+      /^node2 reaches no majority of the voters since node1, which relayed its connection to node3, is unreachable .* frozen /,
     );
     vm.powerOn();
     wait(10_000);
