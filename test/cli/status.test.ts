@@ -26,9 +26,16 @@ describe('the quorum line', () => {
     [{ quorum: { alive: 1, needed: 2, ok: false } }, /^NO: 1 of 3 voters in reach, 2 needed/],
     [{}, /^not yet: 2 of 3 .* no master is elected yet/],
     [{ voting: { ...voting, hasMajority: false, outgoing: ['a', 'd', 'e'] } }, /^NO: .* previous ones .*a, d, e/],
+    [{ voting: { ...voting, cutOff: ['c'] } }, /^NO: .* no connection to c, which others reach/],
     [{ voters: [], quorum: { alive: 0, needed: 0, ok: false } }, /^unknown/],
   ])('agrees with its numbers: %j', (change, text) => {
     expect(quorumText({ ...base, ...change })).toMatch(text);
+  });
+
+  it('names a voter that receives no records', () => {
+    expect(voterNotes({ ...base, master: 'a', voting: { ...voting, cutOff: ['c'] } })).toEqual([
+      'c is not counted: it receives no records from the master',
+    ]);
   });
 
   it('warns of a single voter among three members', () => {

@@ -34,7 +34,10 @@ export function explainNoMajority(peer: Peer, spec: TaskSpec): string | undefine
   const lost = relayed.filter((link) => !isConnected(link.peer) && !isConnected(link.relay));
   const names = (ids: readonly NodeId[]): string => [...new Set(ids)].map((id) => nodeName(peer, id)).join(', ');
   const [relays, peers] = [names(lost.map((link) => link.relay)), names(lost.map((link) => link.peer))];
-  const cause = lost.length === 0 ? '' : ` since ${relays}, which relayed its connection to ${peers}, is unreachable (${peers} may still be up)`;
+  const cause =
+    lost.length === 0
+      ? ''
+      : ` since ${relays}, which relayed its connection to ${peers}, is unreachable (${peers} may still be up)`;
   const effect = isExclusive(spec)
     ? 'The task runs only where a majority is: on this side it is frozen and is not started, so it never runs twice'
     : 'The task keeps running, but each side may run its own replicas (onPartition: keep)';

@@ -43,14 +43,15 @@ describe('planted defects', () => {
   // Almost any seed finds these in a fraction of a second, so a change to the simulator does not hide them.
   test.each<[Defect, string]>([
     ['vote-before-fsync', 'entries durable before reply'],
-    ['commit-on-minority', 'committed is what a majority holds'],
+    // A forged acknowledgement also looks like a rollback, whichever shows first.
+    ['commit-on-minority', 'committed is what a majority holds|only a rollback is reported as one'],
     ['early-acceptance', 'accepted means committed'],
     ['lease-from-receipt', 'lease counts from sending'],
     ['boot-asleep', 'exclusive run inside its lease'],
     ['starts-twice', 'exclusive runs once'],
     ['clings-to-data', 'restored data descends from the newest backup'],
   ])('%s is found by the invariant "%s"', (defect, rule) => {
-    expect(findDefect(defect).rule).toBe(rule);
+    expect(rule.split('|')).toContain(findDefect(defect).rule);
   });
 
   test.skipIf(lacks('soak')).each(Object.entries(DEFECTS))(`%s: %s (found within ${HUNT_SEEDS} seeds)`, (name) => {
