@@ -19,8 +19,13 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads through power cuts', 
 
   const taskOrg = (...args: string[]): Promise<string> => app.taskOrg(client.host, ...args);
   const sql = (query: string): Promise<string> => app.sql(client.host, query);
-  const runningServices = (): Promise<string[]> => app.runningServices(HOSTS);
   const expectEveryUpload = (): Promise<void> => expectUploads(app, client);
+
+  async function runningServices(): Promise<string[]> {
+    const hosts = HOSTS.filter((host) => lab.isUp(host));
+    const names = await Promise.all(hosts.map((host) => lab.run(host, ['docker', 'ps', '--format', '{{.Names}}'])));
+    return (names.join('').match(/(?<=^taskorg-uploads-)[a-z]+/gm) ?? []).sort();
+  }
 
   it('takes writes', async () => {
     await cluster.form();
