@@ -24,7 +24,9 @@ export class Site {
   readonly #hasDocker: boolean;
 
   constructor(
-    options: Pick<HostLabOptions, 'dir' | 'prefix' | 'subnet' | 'disks' | 'engineArgs'> & { docker?: boolean },
+    options: Pick<HostLabOptions, 'dir' | 'prefix' | 'subnet' | 'disks' | 'engineArgs' | 'sites'> & {
+      docker?: boolean;
+    },
   ) {
     this.#hasDocker = options.docker ?? true;
     this.lab = createHostLab({ ...options, hosts: HOSTS.length, docker: this.#hasDocker });

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { createRng } from '../../../src/model/random.ts';
 import type { SlotView, TaskView } from '../../../src/services/api/schemas.ts';
+import { twoHomes } from '../../fixtures/lab-sites.ts';
 import { HOSTS, hostOf, Site } from '../power-cuts/site.ts';
 import { type Container, Writer } from '../power-cuts/writer.ts';
 import { TickFiles } from '../witness.ts';
@@ -17,6 +18,8 @@ export interface ClusterOptions {
   readonly dir: string;
   readonly prefix: string;
   readonly subnet: string;
+  /** Hosts 2 and 3 are behind NAT and hold all copies. Host 1 only relays and votes, and no fault may hit it. */
+  readonly hasTwoHomes?: boolean;
 }
 
 export interface Roles {
@@ -42,20 +45,24 @@ export class Cluster {
   readonly writers = new Map<TaskName, Writer>();
   readonly #modes = new Map<TaskName, Mode>();
   readonly #seed: string;
+  readonly #hasTwoHomes: boolean;
   readonly #signal: AbortSignal;
 
-  constructor({ seed, tasks, dir, prefix, subnet }: ClusterOptions, signal: AbortSignal) {
+  constructor({ seed, tasks, dir, prefix, subnet, hasTwoHomes = false }: ClusterOptions, signal: AbortSignal) {
     this.tasks = tasks;
     this.#seed = seed;
     this.#signal = signal;
     const hostnames = new Map(HOSTS.map((host) => [`${prefix}-${host}`, host]));
     new TickFiles(dir, hostnames).remove(); // of an earlier run
     this.ticks = new TickFiles(dir, hostnames);
-    this.site = new Site({ dir: join(dir, prefix), prefix, subnet, engineArgs: this.ticks.engineArgs });
+    this.#hasTwoHomes = hasTwoHomes;
+    const sites = hasTwoHomes ? twoHomes() : {};
+    this.site = new Site({ dir: join(dir, prefix), prefix, subnet, sites, engineArgs: this.ticks.engineArgs });
   }
 
   async up(): Promise<void> {
     await this.site.up(this.tasks.flatMap((task) => DATABASES[task].image?.() ?? []));
+    if (this.#hasTwoHomes) await this.site.fleet.request('POST', '/v1/nodes/node1/drain', {});
   }
 
   async startTasks(mode: Mode): Promise<void> {

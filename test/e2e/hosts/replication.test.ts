@@ -5,9 +5,10 @@ import { runReplication } from '../../campaign/replication/campaign.ts';
 import { formatReplication, replicationPassed } from '../../campaign/replication/report.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
-// One round of `npm run campaign -- replication`.
+// One round of `npm run campaign -- replication`, with the two copies behind NAT and a relay between them.
+// compose-failover.test.ts fails over on a LAN.
 
-describe.skipIf(lacks('lab', 'postgres', 'volumes'))('PostgreSQL on a replicated volume', () => {
+describe.skipIf(lacks('lab', 'postgres', 'volumes', 'program:nft'))('PostgreSQL replicated between two homes', () => {
   it('loses no acknowledged commit when its machine loses power', { timeout: 240_000 }, async () => {
     const lines: string[] = [];
     const report = await runReplication({
@@ -21,6 +22,7 @@ describe.skipIf(lacks('lab', 'postgres', 'volumes'))('PostgreSQL on a replicated
       dir: join(tmpdir(), 'task-org-campaign-toreplci'),
       prefix: 'toreplci',
       subnet: '10.76.0.0/24',
+      hasTwoHomes: true,
       keep: false,
       log: (line) => lines.push(line),
     });
