@@ -17,6 +17,9 @@ const PRIVATE =
 /** From how far an address can be dialled: 0 from anywhere, 1 from its network, 2 from its machine. */
 const scope = (address: string): number => (isLoopback(address) ? 2 : PRIVATE.test(address) ? 1 : 0);
 
+/** A name outlasts an IP address. */
+const isIp = (address: string): number => Number(ipOf(address) !== null);
+
 const dialable = (addresses: readonly string[]): string[] => [
   ...new Set(addresses.flatMap((address) => withoutPeerId(address) ?? [])),
 ];
@@ -34,7 +37,7 @@ export function tokenAddresses(
     .map(({ id, addresses }) => {
       const [first, ...rest] = dialable(addresses);
       // The first is the announced one, or else that of its LAN.
-      const best = first === undefined ? [] : [first, ...rest.sort((a, b) => scope(a) - scope(b))];
+      const best = first === undefined ? [] : [first, ...rest.sort((a, b) => scope(a) - scope(b) || isIp(a) - isIp(b))];
       const kept = best.slice(0, TOKEN.perMember).filter((address, i) => i === 0 || !isLoopback(address));
       const how = connection(id);
       const rank = (how === undefined ? 8 : 0) + 2 * Math.min(2, ...kept.map(scope)) + (how === 'dialled' ? 0 : 1);
