@@ -7,7 +7,7 @@ import type { NoticeBus } from '../services/api/context.ts';
 import type { FeatureService } from '../services/feature-service.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { type HostWatch, probeAddresses, watchHost } from './host-watch.ts';
-import { publishedAddresses } from './member-addresses.ts';
+import { isRecordOutdated, publishedAddresses } from './member-addresses.ts';
 import { createImageFacts } from './image-facts.ts';
 import type { AgentPeer } from './peer.ts';
 import { peerConfigOf } from './restore.ts';
@@ -62,22 +62,21 @@ export async function publishHostFacts(deps: {
     { clock, log, onChange: () => latest && post(latest) },
   );
   let isRecording = false;
-  /** Facts are not stored: a member that restarts finds this one by its record. */
-  function recordAnnounced(addresses: readonly string[]): void {
+  function recordAddresses(addresses: readonly string[]): void {
     const { self } = transport;
     const recorded = driver.peer.state().peers.get(self)?.addresses;
-    if (isRecording || !recorded || settings.announce.every((address) => recorded.includes(address))) return;
+    if (isRecording || !recorded || !isRecordOutdated(recorded, settings.announce, addresses)) return;
     isRecording = true;
     void driver
       .propose({ type: 'peer.update', by: self, at: clock.wall(), nodeId: self, patch: { addresses: [...addresses] } })
-      .catch((error: unknown) => log.debug({ error: String(error) }, 'announced addresses not recorded yet'))
+      .catch((error: unknown) => log.debug({ error: String(error) }, 'addresses not recorded yet'))
       .finally(() => {
         isRecording = false;
       });
   }
   function post(head: HostFacts): void {
     latest = head;
-    recordAnnounced(head.addresses);
+    recordAddresses(head.addresses);
     const isSupported = clusterSupports(driver.peer.state(), 8);
     const hostAccess = isSupported && deps.hostAccess();
     const onlyProcesses = isSupported && !head.canFence && boot?.facts.selfTest.processGroup;

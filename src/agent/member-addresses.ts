@@ -20,6 +20,16 @@ const scope = (address: string): number => (isLoopback(address) ? 2 : PRIVATE.te
 /** A name outlasts an IP address. */
 const isIp = (address: string): number => Number(ipOf(address) !== null);
 
+/** Facts are not stored, so a member that restarts finds this one by its record. That must have every announced or public address. */
+export const isRecordOutdated = (
+  recorded: readonly string[],
+  announce: readonly string[],
+  published: readonly string[],
+): boolean =>
+  dialable([...announce, ...published.filter((address) => scope(address) === 0)]).some(
+    (address) => !dialable(recorded).includes(address),
+  );
+
 const dialable = (addresses: readonly string[]): string[] => [
   ...new Set(addresses.flatMap((address) => withoutPeerId(address) ?? [])),
 ];

@@ -1,4 +1,3 @@
-import { watchPaths } from '../driver/path-watch.ts';
 import { clusterVersion, FIRST_RELEASED_VERSION } from '../model/cluster-version.ts';
 import type { Log } from '../ports/log.ts';
 import type { Transport } from '../ports/transport.ts';
@@ -60,12 +59,12 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
     const outdated = [...peer.facts().values()].filter((facts) => facts.wireVersion < FIRST_RELEASED_VERSION);
     transport.setOutdated(new Map(outdated.map((facts) => [facts.nodeId, facts.wireVersion])));
   });
-  const reportPath = watchPaths(transport, clock, driver.post);
   await transport.start(
     {
       onConnected: (id) => {
         driver.post({ type: 'connected', peer: id });
-        reportPath(id);
+        const path = transport.pathOf(id);
+        driver.post({ type: 'path', peer: id, relay: path?.kind === 'relayed' ? path.relay : undefined });
       },
       onDisconnected: (id) => driver.post({ type: 'disconnected', peer: id }),
       onDialFailed: (id, refused) => driver.post({ type: 'dial-failed', peer: id, refused }),

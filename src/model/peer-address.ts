@@ -1,3 +1,5 @@
+import { formatEndpoint } from './endpoint.ts';
+
 // A peer's address as people write it, and as the multiaddr that is stored and sent.
 
 export const PEER_PORT = 7420;
@@ -29,11 +31,8 @@ export function toMultiaddr(given: string, defaultPort: number = PEER_PORT): str
   return prefix && Number(port) >= 1 && Number(port) <= 65_535 ? `${prefix}/tcp/${Number(port)}` : undefined;
 }
 
-export const hostAndPort = (host: string, port: number | string): string =>
-  `${host.includes(':') ? `[${host}]` : host}:${port}`;
-
 /** A TCP multiaddr as `HOST:PORT`. */
 export function formatAddress(multiaddr: string): string {
   const [, , host = '', protocol, port = ''] = multiaddr.split('/');
-  return protocol === 'tcp' ? hostAndPort(host, port) : multiaddr;
+  return protocol === 'tcp' ? formatEndpoint({ host, port: Number(port) }) : multiaddr;
 }

@@ -35,7 +35,7 @@ export interface Transport {
   connected(): readonly NodeId[];
   /** The IP address over which a peer is connected directly. Undefined if it is relayed. */
   hostOf(peer: NodeId): string | undefined;
-  /** How a peer is connected; undefined while it is not. */
+  /** How a peer is connected; undefined while it is not. It changes only with a disconnection. */
   pathOf(peer: NodeId): PeerPath | undefined;
   /** Pings a connected peer. Resolves with the round-trip time in milliseconds, or undefined without an answer. */
   roundTripMs(peer: NodeId): Promise<number | undefined>;

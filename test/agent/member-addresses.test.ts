@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { publishedAddresses, tokenAddresses } from '../../src/agent/member-addresses.ts';
+import { isRecordOutdated, publishedAddresses, tokenAddresses } from '../../src/agent/member-addresses.ts';
 import type { KnownPeer } from '../../src/core/peer/topology.ts';
 import { nodeId } from '../../src/model/ids.ts';
 
@@ -21,4 +21,12 @@ test('a token made behind NAT names the public member before the others, within 
 test('an announced IP address replaces those listened on, and a name precedes them', () => {
   expect(publishedAddresses([ip('203.0.113.7')], [ip('10.0.0.2')])).toEqual([ip('203.0.113.7')]);
   expect(publishedAddresses(['/dns/vm/tcp/1'], [ip('10.0.0.2')])).toEqual(['/dns/vm/tcp/1', ip('10.0.0.2')]);
+});
+
+test('the record follows announced and public addresses, and no others', () => {
+  const [lan, outside] = [ip('192.168.1.10'), ip('203.0.113.7')];
+  expect(isRecordOutdated([lan], [], [lan, ip('172.17.0.1'), ip('127.0.0.1')])).toBe(false);
+  expect(isRecordOutdated([lan], [], [lan, outside])).toBe(true);
+  expect(isRecordOutdated([lan, outside], [], [lan])).toBe(false);
+  expect(isRecordOutdated([lan], [ip('10.0.0.9')], [ip('10.0.0.9')])).toBe(true);
 });

@@ -15,15 +15,18 @@ export function relayOf(connection: { readonly remoteAddr: { toString(): string 
 
 export const isDirect = (connection: Connection): boolean => relayOf(connection) === undefined;
 
+/** A socket that listens on both IP versions writes IPv4 addresses with a prefix. */
+const unmapped = (host: string | null | undefined): string | undefined => host?.replace(/^::ffff:(?=\d+\.)/, '');
+
 export const remoteHostOf = (connection: Connection): string | undefined =>
-  isDirect(connection) ? (ipOf(connection.remoteAddr.toString()) ?? undefined) : undefined;
+  isDirect(connection) ? unmapped(ipOf(connection.remoteAddr.toString())) : undefined;
 
 /** Of a direct connection. Empty once it is closed. */
 export function localHostOf(connection: Connection): string {
   const { socket } = requireInternals<{ maConn: { socket: { localAddress?: string } } }>('libp2p', connection, {
     'maConn.socket.write': 'function',
   }).maConn;
-  return socket.localAddress?.replace(/^::ffff:(?=\d+\.)/, '') ?? '';
+  return unmapped(socket.localAddress) ?? '';
 }
 
 /** Tunnels have none. */

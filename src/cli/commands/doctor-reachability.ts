@@ -1,6 +1,6 @@
 import { type Finding, ok, warning } from '../../features/install/model.ts';
 import type { Reachability } from '../../features/network/schemas.ts';
-import { formatEndpoint } from '../../model/endpoint.ts';
+import { formatAddress } from '../../model/peer-address.ts';
 
 const CHECK = 'reach';
 const MAX_NAMES = 5;
@@ -19,11 +19,6 @@ function list(all: readonly string[]): string {
   );
 }
 
-function endpointOf(address: string): string {
-  const [, , host = '', , port] = address.split('/');
-  return formatEndpoint({ host, port: Number(port) });
-}
-
 function judgeDialling({ tests, dialledBy, outbound }: Reachability): Finding {
   const reached = tests.flatMap(({ by, addresses }) =>
     addresses.filter(({ result }) => result === 'reached').map(({ address }) => ({ by, address })),
@@ -35,7 +30,7 @@ function judgeDialling({ tests, dialledBy, outbound }: Reachability): Finding {
       `not tested: no directly connected member answered${diallers.length > 0 ? `; ${list(diallers)} dialled this machine earlier` : ''}`,
       'try again in a few seconds; members of earlier releases cannot run the test',
     );
-  const at = reached.length > 0 ? ` at ${list(reached.map(({ address }) => endpointOf(address)))}` : '';
+  const at = reached.length > 0 ? ` at ${list(reached.map(({ address }) => formatAddress(address)))}` : '';
   const can = diallers.length > 0 ? [`${list(diallers)} can dial this machine${at}`] : [];
   if (failed.length === 0) return ok(CHECK, can.join());
   const cannot = [...can, `${list(failed)} cannot dial this machine`].join('; ');
@@ -56,7 +51,7 @@ function judgeAnnounced({ announced, tests }: Reachability): Finding[] {
     if (result === undefined || result === 'reached') return [];
     return warning(
       CHECK,
-      `the announced address ${endpointOf(address)} ${FAILURES[result]} (tested by ${list(tried.map(({ by }) => by))})`,
+      `the announced address ${formatAddress(address)} ${FAILURES[result]} (tested by ${list(tried.map(({ by }) => by))})`,
       'open or forward that port to this machine, or correct the setting announce',
     );
   });

@@ -4,7 +4,7 @@ import { connect, createServer, type TLSSocket } from 'node:tls';
 import * as lp from 'it-length-prefixed';
 import { pipe } from 'it-pipe';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
-import { hostAndPort } from '../../model/peer-address.ts';
+import { formatEndpoint } from '../../model/endpoint.ts';
 
 // One request and one reply over TLS with a pre-shared key (RFC 5489, RFC 7905).
 
@@ -91,7 +91,7 @@ export async function exchange(
     const { code, message } = cause as NodeJS.ErrnoException;
     if (code?.startsWith('ERR_SSL'))
       throw new TaskOrgError('not_admitted', `wrong ${identity} for ${name} (${address})`, { cause });
-    throw new TaskOrgError('unreachable', `cannot reach ${name} at ${hostAndPort(address, port)}: ${code ?? message}`, {
+    throw new TaskOrgError('unreachable', `cannot reach ${name} at ${formatEndpoint({ host: address, port })}: ${code ?? message}`, {
       cause,
       hint: `allow TCP port ${port} in its firewall, or join with a token`,
     });

@@ -1,4 +1,5 @@
 import type { NodeId } from '../../../model/ids.ts';
+import { PEER_PORT } from '../../../model/peer-address.ts';
 import type { CompleteConfig, Transport } from '../model.ts';
 import { addressAt, contains, ipv6Bits, isIpv6, overlaps, parseCidr, subnetAt } from './addresses.ts';
 
@@ -8,7 +9,6 @@ import { addressAt, contains, ipv6Bits, isIpv6, overlaps, parseCidr, subnetAt } 
 const ROUTE_PROTOCOL = '174';
 const BRIDGE_PREFIX = 'torg-';
 const MAX_OVERLAPS = 32;
-export const PEER_PORT = 7420;
 const FIRST_PORT = 7500;
 const PORTS = 400;
 /** Bytes that a transport adds to an IPv4 packet. */

@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command } from '../../../model/commands.ts';
+import { PEER_PORT } from '../../../model/peer-address.ts';
 import { expectOk } from '../../../services/api/context.ts';
 import type { FeatureContext } from '../../context.ts';
 import { chooseRange, contains, gatewayOf, subnetAt } from '../core/addresses.ts';
@@ -13,7 +14,6 @@ import {
   type Names,
   namesFor,
   overlappingRoutes,
-  PEER_PORT,
   routeCommands,
   type Topology,
   tunnelPorts,

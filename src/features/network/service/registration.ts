@@ -20,16 +20,11 @@ export interface Host {
 export const hostsOf = (multiaddrs: readonly string[]): string[] =>
   multiaddrs.flatMap((one) => /^\/ip[46]\/(?!127\.|::1\/)([\da-f.:]+)\//.exec(one)?.[1] ?? []);
 
-/** A socket that listens on both IP versions writes IPv4 addresses with a prefix. */
-const unmapped = (host: string): string => host.replace(/^::ffff:(?=\d+\.)/, '');
-
 function connectionsOf({ transport }: FeatureContext): Map<NodeId, Connection> {
   const connections = new Map<NodeId, Connection>();
   for (const node of transport.connected()) {
     const path = transport.pathOf(node);
-    if (path?.kind === 'relayed') connections.set(node, path);
-    else if (path !== undefined)
-      connections.set(node, { ...path, remoteHost: unmapped(path.remoteHost), localHost: unmapped(path.localHost) });
+    if (path !== undefined) connections.set(node, path);
   }
   return connections;
 }

@@ -7,7 +7,7 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { machines } from '../../network/core.ts';
-import { hostAndPort } from '../../../model/peer-address.ts';
+import { formatEndpoint } from '../../../model/endpoint.ts';
 import { configurations, type Instance, instances, isUp, type Reference } from '../model/records.ts';
 import { referenceKey } from '../model/template.ts';
 import { readyReplicas } from './health.ts';
@@ -43,7 +43,7 @@ function resolve(clusterView: ClusterView, { instance, entity, port }: Reference
   if (target === undefined) return undefined;
   const addresses = readyReplicas(clusterView, target).flatMap(({ node, fact }) => {
     const [host, bound] = [machineAddress(clusterView, node), machinePort(target.spec, fact.ports, port)];
-    return host && bound ? hostAndPort(host, bound) : [];
+    return host && bound ? formatEndpoint({ host, port: bound }) : [];
   });
   return addresses.find((address) => address === before) ?? addresses[0];
 }
