@@ -11,7 +11,7 @@ describe('a peer that missed rotations', () => {
     rig = new Rig();
   });
   const secrets = Array.from({ length: 13 }, () => randomBytes(32));
-  const after = (rotations: number): Promise<TestPeer> => {
+  const rotated = (rotations: number): Promise<TestPeer> => {
     const [current = randomBytes(32), ...previous] = secrets.slice(0, rotations + 1).reverse();
     return rig.peer({ secrets: { current, previous: previous.slice(0, 3) } });
   };
@@ -39,7 +39,7 @@ describe('a peer that missed rotations', () => {
   }
 
   test.each(['dials', 'is dialled'])('comes back after 12 when it %s', async (direction) => {
-    const [stale, member] = [await after(0), await after(12)];
+    const [stale, member] = [await rotated(0), await rotated(12)];
     records(stale, 10, [member]);
     records(member, 500, [stale]);
     await (direction === 'dials' ? dial(stale, member) : dial(member, stale));
@@ -47,7 +47,7 @@ describe('a peer that missed rotations', () => {
   });
 
   test.each([0, 8, 11, 12])('is told that it was removed, with the secret of rotation %i', async (rotations) => {
-    const [removed, member] = [await after(rotations), await after(12)];
+    const [removed, member] = [await rotated(rotations), await rotated(12)];
     const struckBy = records(removed, 10, [member]);
     records(member, 500, []);
     await expectRefused(removed, member);
@@ -55,14 +55,14 @@ describe('a peer that missed rotations', () => {
   });
 
   test('stays out after its removal, whatever position it claims', async () => {
-    const [removed, member] = [await after(0), await after(12)];
+    const [removed, member] = [await rotated(0), await rotated(12)];
     records(removed, 9999, [member]);
     records(member, 500, []);
     await expectRefused(removed, member);
   });
 
   test.each(['dials', 'is dialled'])('stays out when it %s and a stale member vouched for it', async (direction) => {
-    const [removed, member] = [await after(0), await after(12)];
+    const [removed, member] = [await rotated(0), await rotated(12)];
     records(removed, 10, [member]);
     records(member, 500, []);
     introduce(removed, member);
@@ -73,7 +73,7 @@ describe('a peer that missed rotations', () => {
     ['later records', 500, 'e'],
     ['records of another epoch', 5, 'f'],
   ])('never tells a newer member with %s that it was removed', async (_what, index, epoch) => {
-    const [stale, newer] = [await after(0), await after(12)];
+    const [stale, newer] = [await rotated(0), await rotated(12)];
     records(stale, 10, []);
     const struckBy = records(newer, index, [stale], epoch);
     await expectRefused(newer, stale);
@@ -84,7 +84,7 @@ describe('a peer that missed rotations', () => {
   });
 
   test('of an earlier release needs a common secret, and gets the refusal that it knows', async () => {
-    const [member, raw] = [await after(12), await rig.raw()];
+    const [member, raw] = [await rotated(12), await rig.raw()];
     member.transport.setPeers([{ id: raw.id, addresses: [] }]);
     const admit = async (rotation: number): Promise<void> =>
       admitRaw(raw, await dialRaw(raw, member), secrets[rotation] as Uint8Array);
