@@ -102,9 +102,8 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('examples/uploads in two homes 
     expect(await exclusive()).toEqual([]);
     for (const home of HOMES) {
       const why = await app.taskOrg(home, 'why', 'uploads-db');
-      report(why);
-      expect(why).toMatch(/majority/);
-      expect(why).toContain(nodeName(VM));
+      report(why.split('\n').slice(0, 2).join('\n'));
+      expect(why).toContain(`${nodeName(home)} reaches no majority of the voters since ${nodeName(VM)}, which relayed`);
     }
 
     const bootedAt = Date.now();
