@@ -1,6 +1,8 @@
-import { ipOf, isLoopback, withoutPeerId } from '../adapters/libp2p/address-book.ts';
+import { ipOf, isLoopback, peerIdOf, withoutPeerId } from '../adapters/libp2p/address-book.ts';
 import type { KnownPeer } from '../core/peer/topology.ts';
-import type { NodeId } from '../model/ids.ts';
+import type { PeerSettings } from '../model/config-schema.ts';
+import { type ClusterId, type NodeId, nodeId } from '../model/ids.ts';
+import { decodeToken } from '../model/token.ts';
 
 // Which addresses a member gives to others.
 
@@ -57,5 +59,18 @@ export function tokenAddresses(
     .slice(0, TOKEN.members);
   return [{ id: self.id, addresses: dialable(self.addresses).slice(0, TOKEN.own) }, ...ranked].flatMap(
     ({ id, addresses }) => addresses.map((address) => `${address}/p2p/${id}`),
+  );
+}
+
+/** For a member that is started with a token again. An expired one, as in a service's old command line, may name removed machines. */
+export function membersInToken(
+  { join, joinAddress }: Pick<PeerSettings, 'join' | 'joinAddress'>,
+  clusterId: ClusterId,
+  nowMs: number,
+): KnownPeer[] {
+  const token = join === '' ? undefined : decodeToken(join);
+  if (token?.clusterId !== clusterId || token.expiresAt <= nowMs) return [];
+  return [...Map.groupBy(token.addresses, peerIdOf)].flatMap(([id, addresses], i) =>
+    id === null ? [] : { id: nodeId(id), addresses: dialable([...(i === 0 ? joinAddress : []), ...addresses]) },
   );
 }

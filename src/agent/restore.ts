@@ -13,6 +13,7 @@ import { parseJson } from '../model/json.ts';
 import { LIMITS } from '../model/limits.ts';
 import type { Store, StoreContents } from '../ports/store.ts';
 import { FEATURE_CORES } from '../features/cores.ts';
+import { membersInToken } from './member-addresses.ts';
 
 /** Priorities lie within +- this (config schema). */
 const PRIORITY_SPAN = 1000;
@@ -109,6 +110,7 @@ export function restoredPeer(o: {
       id: nodeId(p.id),
       addresses: p.addresses,
     })),
+    introduced: membersInToken(o.settings, credentials.clusterId, o.wall),
     adoptedLeases,
     ...(o.epoch === undefined ? {} : { epoch: o.epoch.id }),
     // Consensus wants it between 0 and 1: who campaigns first when the master is lost.

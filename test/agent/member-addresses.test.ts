@@ -1,7 +1,13 @@
 import { expect, test } from 'vitest';
-import { isRecordOutdated, publishedAddresses, tokenAddresses } from '../../src/agent/member-addresses.ts';
+import {
+  isRecordOutdated,
+  membersInToken,
+  publishedAddresses,
+  tokenAddresses,
+} from '../../src/agent/member-addresses.ts';
 import type { KnownPeer } from '../../src/core/peer/topology.ts';
-import { nodeId } from '../../src/model/ids.ts';
+import { clusterId, nodeId, wallMs } from '../../src/model/ids.ts';
+import { encodeToken } from '../../src/model/token.ts';
 
 const ip = (host: string): string => `/ip4/${host}/tcp/7420`;
 const peer = (id: string, ...addresses: string[]): KnownPeer => ({ id: nodeId(id), addresses });
@@ -29,4 +35,21 @@ test('the record follows announced and public addresses, and no others', () => {
   expect(isRecordOutdated([lan], [], [lan, outside])).toBe(true);
   expect(isRecordOutdated([lan, outside], [], [lan])).toBe(false);
   expect(isRecordOutdated([lan], [ip('10.0.0.9')], [ip('10.0.0.9')])).toBe(true);
+});
+
+test('only a valid token of its own cluster introduces members', () => {
+  const id = '12D3KooWNns3fjq6RQ4RSgpvwqdLKNMoRS7NkGhX55FKbZvhiid6';
+  const cluster = clusterId('a'.repeat(24));
+  const addresses = [`${ip('10.0.0.2')}/p2p/${id}`];
+  const join = encodeToken({
+    clusterId: cluster,
+    invitationId: 'i',
+    key: new Uint8Array(32),
+    expiresAt: wallMs(9),
+    addresses,
+  });
+  const settings = { join, joinAddress: [ip('203.0.113.7')] };
+  expect(membersInToken(settings, cluster, 8)).toEqual([peer(id, ip('203.0.113.7'), ip('10.0.0.2'))]);
+  expect(membersInToken(settings, cluster, 9)).toEqual([]);
+  expect(membersInToken(settings, clusterId('b'.repeat(24)), 8)).toEqual([]);
 });

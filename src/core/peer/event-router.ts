@@ -71,7 +71,7 @@ export function createEventRouter(
 
   /** Facts of a peer that the records here do not name: without a master, it may be the one that leads. */
   function meetNewcomer(from: NodeId, newcomer: NodeFacts): void {
-    if (!search.lost() || !memberSync.voting().includes(from)) return;
+    if (!search.lost() || !(memberSync.voting().includes(from) || topology.isIntroduced(from))) return;
     if (topology.vouch({ id: newcomer.nodeId, addresses: newcomer.addresses })) memberSync.tellAll();
   }
 

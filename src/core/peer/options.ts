@@ -18,6 +18,8 @@ export interface PeerOptions {
   readonly pending: readonly Submission[];
   /** Peers named at admission or remembered from the last run. */
   readonly seeds: readonly KnownPeer[];
+  /** Members that a valid join token names. They may have joined, or moved, while this peer was off. */
+  readonly introduced?: readonly KnownPeer[];
   /** Deadlines of exclusive replicas that boot kept over a restart of the agent. */
   readonly adoptedLeases: readonly { readonly key: LeaseKey; readonly deadline: MonoMs }[];
   /** The epoch this peer was recovered into, or told to join; undefined: whatever its records say. */

@@ -75,7 +75,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     startedAt,
   );
   let state: ClusterState = restoreState(options.state, options.consensus.applied, createCatalog(features));
-  const topology = createTopology(self, options.seeds);
+  const topology = createTopology(self, options.seeds, options.introduced);
   const ctx: PeerContext = {
     self,
     config,

@@ -27,6 +27,8 @@ export interface Topology {
   listed(): boolean;
   /** Lets in a peer that the records do not name yet, on the word of one that has a vote. False: known already, or too many. */
   vouch(peer: KnownPeer): boolean;
+  /** Named by the join token that this peer was started with. Its word counts like a voter's. */
+  isIntroduced(id: NodeId): boolean;
   /** The records are current: who is not in them is not let in. True when there was anybody. */
   forgetVouched(): boolean;
 }
@@ -37,18 +39,23 @@ const MAX_VOUCHED = 16;
 const hasAddresses = (peer: KnownPeer | undefined, addresses: readonly string[]): peer is KnownPeer =>
   peer?.addresses.length === addresses.length && peer.addresses.every((a, i) => a === addresses[i]);
 
-export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topology {
+export function createTopology(
+  self: NodeId,
+  seeds: readonly KnownPeer[],
+  introduced: readonly KnownPeer[] = [],
+): Topology {
   let peers = new Map<NodeId, KnownPeer>(seeds.filter((p) => p.id !== self).map((p) => [p.id, p]));
   let ids: NodeId[] = [self, ...peers.keys()];
   let listed = false;
-  const vouched = new Map<NodeId, KnownPeer>();
+  const vouched = new Map(introduced.slice(0, MAX_VOUCHED).flatMap((p) => (p.id === self ? [] : [[p.id, p] as const])));
 
-  /** Behind NAT, the member that admitted this peer may not know the address at which it was reached. */
-  const [sponsor] = seeds;
+  // Behind NAT, the member that admitted this peer may not know the address at which it was reached.
+  const sponsor = seeds.slice(0, 1).map(({ id, addresses }) => ({ id, addresses: addresses.slice(0, 1) }));
+  const hints = [...introduced, ...sponsor];
 
   /** Newest first: what the peer says of itself now, then what it was admitted with. */
   const addressesOf = (said: readonly string[] = [], { nodeId, addresses }: PeerRecord): string[] => [
-    ...new Set([...said, ...addresses, ...(nodeId === sponsor?.id ? sponsor.addresses.slice(0, 1) : [])]),
+    ...new Set([...said, ...addresses, ...hints.flatMap((p) => (p.id === nodeId ? p.addresses : []))]),
   ];
 
   const put = (next: Map<NodeId, KnownPeer>): void => {
@@ -71,6 +78,7 @@ export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topol
       next.set(record.nodeId, same ? before : { id: record.nodeId, addresses });
     }
     for (const id of peers.keys()) if (!next.has(id) && !vouched.has(id)) changed = true;
+    for (const id of vouched.keys()) if (!peers.has(id)) changed = true;
     if (changed) put(next);
     return changed;
   };
@@ -90,6 +98,7 @@ export function createTopology(self: NodeId, seeds: readonly KnownPeer[]): Topol
       return [...new Set([...monitored, ...voters])].filter((id) => id !== self && peers.has(id));
     },
     listed: () => listed,
+    isIntroduced: (id) => peers.has(id) && introduced.some((p) => p.id === id),
     vouch: (peer) => {
       if (peer.id === self || peers.has(peer.id) || vouched.size >= MAX_VOUCHED) return false;
       vouched.set(peer.id, peer);

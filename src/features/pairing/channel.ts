@@ -91,10 +91,14 @@ export async function exchange(
     const { code, message } = cause as NodeJS.ErrnoException;
     if (code?.startsWith('ERR_SSL'))
       throw new TaskOrgError('not_admitted', `wrong ${identity} for ${name} (${address})`, { cause });
-    throw new TaskOrgError('unreachable', `cannot reach ${name} at ${formatEndpoint({ host: address, port })}: ${code ?? message}`, {
-      cause,
-      hint: `allow TCP port ${port} in its firewall, or join with a token`,
-    });
+    throw new TaskOrgError(
+      'unreachable',
+      `cannot reach ${name} at ${formatEndpoint({ host: address, port })}: ${code ?? message}`,
+      {
+        cause,
+        hint: `allow TCP port ${port} in its firewall, or join with a token`,
+      },
+    );
   } finally {
     socket.destroy();
   }
