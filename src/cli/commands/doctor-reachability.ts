@@ -69,7 +69,7 @@ function judgeRelayed({ relayed }: Reachability): Finding[] {
   return [...Map.groupBy(relayed, ({ relay }) => relay)].map(([relay, paths]) =>
     note(
       `traffic to ${list(paths.map(({ member }) => member))} is relayed by ${relay}, which is slower`,
-      'for a direct path, open or forward the peer port (7420/tcp) at either end',
+      'for a direct path, open or forward both 7420/tcp and the tunnel port (7500/udp) at either end',
     ),
   );
 }

@@ -45,10 +45,11 @@ function clusterProblems(cluster: ClusterView): Problem[] {
   ].map((problem) => ({ kind: 'cluster', name: '', problem, next: 'task-org cluster status' }));
 }
 
-function machineProblems({ name, status, condition, faults = [] }: NodeView): Problem[] {
+function machineProblems({ name, status, condition, faults = [] }: NodeView, hasQuorum: boolean): Problem[] {
   const about = { kind: 'machine', name, next: `task-org node inspect ${name}` } as const;
   if (status === 'left') return [];
-  if (status !== 'alive') return [{ ...about, problem: status, next: `on ${name}: task-org doctor` }];
+  const problem = hasQuorum ? status : `${status} as seen from here; it may only be cut off from this machine`;
+  if (status !== 'alive') return [{ ...about, problem, next: `on ${name}: task-org doctor` }];
   if (faults.length > 0) return faults.map((fault) => ({ ...about, problem: describeFault(fault) }));
   return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
 }
@@ -79,7 +80,7 @@ export function statusOf(
     data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? risks.length : null },
     problems: [
       ...clusterProblems(cluster),
-      ...nodes.flatMap(machineProblems),
+      ...nodes.flatMap((node) => machineProblems(node, cluster.quorum.ok)),
       ...items.flatMap(taskProblems),
       ...risks,
       ...(offsiteProblems ?? []).map(

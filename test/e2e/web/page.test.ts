@@ -267,7 +267,10 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
     await legend('Memory')
       .getByText(new RegExp(`On ${node} [\\d.]+ [KM]iB`))
       .waitFor();
-    expect(await legend('Memory').textContent()).toMatch(new RegExp(`On node${victim} .*Limit 64 MiB`));
+    // The limit comes with a request of its own.
+    await expect
+      .poll(() => legend('Memory').textContent(), { timeout: WAIT_MS })
+      .toMatch(new RegExp(`On node${victim} .*Limit 64 MiB`));
     expect(await legend('CPU').textContent()).toContain('No limit');
     await checkView('usage');
     await until('the machine has a new sample', WAIT_MS, async () => {

@@ -1,11 +1,10 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
-import { generateKeyPair } from '@libp2p/crypto/keys';
 import { afterEach, expect, it, vi } from 'vitest';
 import { createCircuits } from '../../../src/adapters/libp2p/circuits.ts';
 import { HOP_PROTOCOL, MAX_CIRCUITS, STOP_PROTOCOL } from '../../../src/adapters/libp2p/relays.ts';
-import { admitRaw, dialRaw, introduce, never, Rig, type TestPeer } from './harness.ts';
+import { admitRaw, dialRaw, introduce, keyOrdered, never, Rig, type TestPeer } from './harness.ts';
 
 const rig = new Rig();
 const closers: (() => void)[] = [];
@@ -41,6 +40,8 @@ async function router(target: TestPeer, from = '127.0.0.1') {
     const upstream = connect({ host: '127.0.0.1', port, localAddress: from });
     for (const socket of [client, upstream]) sockets.push(socket.on('error', () => {}));
     client.pipe(upstream).pipe(client);
+    client.on('close', () => upstream.destroy());
+    upstream.on('close', () => client.destroy());
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   closers.push(() => {
@@ -172,7 +173,8 @@ it('a stranger gets no circuit from a relay, and cannot offer one', async () => 
 
 it('a member is relayed only to members, and holds a limited number of circuits', async () => {
   const relay = await rig.peer({ limits: { admissionMs: 20_000 } });
-  const [member, stranger] = [await rig.raw(await generateKeyPair('Ed25519')), await rig.raw()];
+  // With the lower id, it is not expected to accept a framed stream.
+  const [member, stranger] = [await rig.raw(await keyOrdered('below', idOf(relay))), await rig.raw()];
   relay.transport.setPeers([{ id: member.id, addresses: [] }]);
   await dialRaw(stranger, relay);
   const connection = await dialRaw(member, relay);

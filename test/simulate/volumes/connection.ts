@@ -4,6 +4,7 @@ import { BLOCK_BYTES, GEOMETRY } from './disk.ts';
 import type { Machine } from './machine.ts';
 import { MAX_WRITE_BLOCKS } from './mount.ts';
 import { check } from './oracle.ts';
+import { SPARSE_FACTOR } from '../../../src/features/replication/core/scan.ts';
 
 export interface ConnectionListener {
   connected(): void;
@@ -51,7 +52,7 @@ export class Connection {
   send(message: ToCopy): void {
     const { windowBytes, piecesInFlight } = this.#from.world.config;
     if (message.type === 'write') this.#queuedBytes += message.data?.length ?? 0;
-    const limit = windowBytes + MAX_WRITE_BLOCKS * BLOCK_BYTES + piecesInFlight * GEOMETRY.pieceBytes;
+    const limit = windowBytes + MAX_WRITE_BLOCKS * BLOCK_BYTES + SPARSE_FACTOR * piecesInFlight * GEOMETRY.pieceBytes;
     check(this.#queuedBytes <= limit, 'bounded-queue', () => `${this.#queuedBytes} bytes wait for ${this.#to.id}`);
     this.#carry('out', () => this.#copy?.receive(message));
   }

@@ -58,7 +58,7 @@ function remedyFor({ transport, port, overlaps = [] }: Settings, { obstacle, for
   if (obstacle === 'relayed')
     return 'neither can dial the other, so add a machine that both reach to forward for them; it must run Docker and not be a witness';
   if (obstacle === 'nat')
-    return `NAT lies between the machines: let UDP port ${port} reach the one that accepts connections, through its firewall and router`;
+    return `NAT lies between the machines: let UDP port ${port} reach the one whose peer port is dialled (ADDRESS in task-org network status), through its firewall and router`;
   return transport === 'routes'
     ? `let the network between the machines carry their container subnets, or use ${USE_WIREGUARD}`
     : `open UDP port ${port} between the machines, in both directions`;

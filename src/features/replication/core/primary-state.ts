@@ -81,6 +81,8 @@ export interface Scan {
   readonly extents: readonly number[];
   /** Counts pieces of `extents`. */
   asked: number;
+  /** How many pieces may be in flight beyond `piecesInFlight`, because recent ones were empty. */
+  extra: number;
   /** By piece: whether it was written after its digest was requested. */
   readonly inFlight: Map<number, boolean>;
   /** Those of `inFlight` that are compared a second time, after the primary has fetched them to repair its own. */

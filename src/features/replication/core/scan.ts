@@ -10,6 +10,8 @@ import { fetchPiece, onChecked } from './repair.ts';
 
 /** Limit on the differing pieces that are remembered for one copy. */
 const MAX_DIFFERING = 4096;
+/** Most pieces of a new volume are empty, and cost only round trips. Among those, a resync asks for up to this many times as many at once. */
+export const SPARSE_FACTOR = 8;
 
 const piecesPerExtent = ({ extentBytes, pieceBytes }: PrimaryConfig): number => extentBytes / pieceBytes;
 
@@ -17,7 +19,7 @@ export const piecesOf = (config: PrimaryConfig, scan: Scan): number => scan.exte
 
 function scanOf(kind: Scan['kind'], extents: Iterable<number>, resumeAt: number | undefined): Scan {
   const sorted = [...new Set(extents)].sort((a, b) => a - b);
-  return { kind, extents: sorted, asked: 0, inFlight: new Map(), fetched: new Set(), resumeAt };
+  return { kind, extents: sorted, asked: 0, extra: 0, inFlight: new Map(), fetched: new Set(), resumeAt };
 }
 
 const staysMember = ({ record, proposal }: PrimaryState, { node }: Link): boolean =>
@@ -95,7 +97,7 @@ export function advanceScan(step: Step, link: Link): void {
     scan.resumeAt = now + config.scrubPauseMs;
   }
   const perExtent = piecesPerExtent(config);
-  while (scan.asked < total && scan.inFlight.size < config.piecesInFlight && hasRoom(state, link)) {
+  while (scan.asked < total && scan.inFlight.size < config.piecesInFlight + scan.extra && hasRoom(state, link)) {
     const piece = (scan.extents[Math.floor(scan.asked / perExtent)] ?? 0) * perExtent + (scan.asked % perExtent);
     if (scan.inFlight.has(piece)) return;
     scan.asked++;
@@ -140,7 +142,9 @@ export function onCompared(step: Step, link: Link, { piece, ours, theirs }: Comp
   scan.inFlight.delete(piece);
   scan.fetched.delete(piece);
   onChecked(step, { piece, isDamaged: ours.isDamaged });
-  const { pieceBytes } = state.config;
+  const { pieceBytes, piecesInFlight } = state.config;
+  const extra = scan.extra + (scan.kind === 'resync' && isEqual && ours.hash === '' ? 1 : -piecesInFlight);
+  scan.extra = Math.max(0, Math.min(extra, (SPARSE_FACTOR - 1) * piecesInFlight));
   if (scan.kind === 'scrub') state.counts.comparedBytes += pieceBytes;
   if (isEqual && !ours.isDamaged && !theirs.isDamaged) return;
   if (scan.kind === 'resync') {

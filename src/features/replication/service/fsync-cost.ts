@@ -15,8 +15,8 @@ const SLOW_MS = 5;
 /** Machines that are asked, and that each of them pings. */
 const MAX_MACHINES = 16;
 /** The best of several pings counts, so that a busy agent is not taken for a slow network. */
-const PINGS = { count: 8, withinMs: 500 };
-const ASK_MS = 1500;
+const PINGS = { count: 8, withinMs: 1500 };
+const ASK_MS = 4000;
 
 interface Dependencies {
   readonly peer: Pick<Peer, 'self' | 'state' | 'facts'>;

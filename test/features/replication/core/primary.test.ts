@@ -137,6 +137,16 @@ test('a resync pauses when it has filled half of the window', () => {
   expect(sent(differs(1), 'digest')).toEqual([]);
 });
 
+test('a resync asks for more pieces at once while they are empty', () => {
+  const { post, connect, advance } = openPrimary();
+  post({ type: 'disconnected', node: REPLICA, error: 'reset' });
+  advance(100);
+  connect(0);
+  const asksAfter = (hash: string, piece: number) =>
+    sent(post({ type: 'compared', node: REPLICA, piece, ours: good(hash), theirs: good(hash) }), 'digest').length;
+  expect(['', '', 'a', 'a', 'a'].map(asksAfter)).toEqual([2, 2, 0, 0, 1]);
+});
+
 test.each([
   { when: 'on a busy machine', isBusy: true, minCopies: 1, inSync: [SELF], rests: true },
   { when: 'on a quiet machine', isBusy: false, minCopies: 1, inSync: [SELF], rests: false },
