@@ -68,8 +68,9 @@ export function membersInToken(
   clusterId: ClusterId,
   nowMs: number,
 ): KnownPeer[] {
-  const token = join === '' ? undefined : decodeToken(join);
-  if (token?.clusterId !== clusterId || token.expiresAt <= nowMs) return [];
+  if (join === '') return [];
+  const token = decodeToken(join);
+  if (token.clusterId !== clusterId || token.expiresAt <= nowMs) return [];
   return [...Map.groupBy(token.addresses, peerIdOf)].flatMap(([id, addresses], i) =>
     id === null ? [] : { id: nodeId(id), addresses: dialable([...(i === 0 ? joinAddress : []), ...addresses]) },
   );
