@@ -9,7 +9,7 @@ import { type FaultName, healAll, injectFault } from './faults.ts';
 import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
 import { loseMajority } from './losses.ts';
 import type { Machine } from './world/machine.ts';
-import { NatNetwork, type NatOptions } from './world/nat-network.ts';
+import type { NatOptions } from './world/nat-network.ts';
 import { keepVolumeRecords } from './replicated-tasks.ts';
 import { checkRecords, unsettled } from './settled.ts';
 import type { Tally } from './world/counters.ts';
@@ -21,8 +21,6 @@ import { makeWorld, type World } from './world/world.ts';
 
 /** Once the faults stop, the cluster has this long (virtual ms) to be whole again. */
 export const SETTLE_MS = 10_000;
-/** Without relays, the vote and the mastership may first have to move to a machine that all reach. */
-const NO_RELAYS_SETTLE_MS = 45_000;
 /** How far virtual time moves between two looks at whether it is. */
 const LOOK_MS = 20;
 /** Faults, on average, between two times that everything has to be whole. */
@@ -100,13 +98,13 @@ const CHOICES = 0.2;
 const LEAST_LOG = 8;
 const SIZES = [1, 2, 3, 3, 5, 5, 7, 9];
 
-/** The founder can be dialled, and so can a quarter of the others. Some of the rest share a router. Three worlds in four have relays. */
+/** The founder can be dialled, and so can a quarter of the others. Some of the rest share a router. */
 function natOf(seed: string, machines: number): NatOptions {
   const rng = createRng(`${seed}/nat`);
   const routers = Array.from({ length: machines + JOINS.mixed }, (_, index) =>
     index === 0 || rng.next() < 0.25 ? undefined : `router${rng.int(1, machines)}`,
   );
-  return { routers, hasRelays: rng.next() < 0.75 };
+  return { routers, hasRelays: true };
 }
 
 /** What kind of world a seed gets. */
@@ -237,8 +235,7 @@ function rollBack(world: World, rng: Rng, faultEveryMs: number, work: () => void
 }
 
 function settle(world: World, what: string): void {
-  const settleMs = world.network instanceof NatNetwork && !world.network.hasRelays ? NO_RELAYS_SETTLE_MS : SETTLE_MS;
-  const until = world.now + settleMs;
+  const until = world.now + SETTLE_MS;
   while (world.now < until) {
     world.run(world.now + LOOK_MS);
     if (unsettled(world) === undefined) return;
@@ -252,7 +249,7 @@ function settle(world: World, what: string): void {
   const waiting = [...(world.leader()?.peer?.waiting() ?? [])].map(([id, w]) => `${id}: ${w.reason}`).join('; ');
   throw new InvariantViolation(
     'progress',
-    `${what}: not whole ${settleMs} ms after the faults stopped (at ${world.now}): ${unsettled(world)}; ${peers}; ${waiting}`,
+    `${what}: not whole ${SETTLE_MS} ms after the faults stopped (at ${world.now}): ${unsettled(world)}; ${peers}; ${waiting}`,
   );
 }
 

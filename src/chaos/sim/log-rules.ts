@@ -283,7 +283,8 @@ export class LogRules {
         `${node} votes for ${to} in term ${message.term}; on its disk: term ${term}, ${votedFor}`,
       );
     }
-    if (message.type === 'append-reply' && message.ok && message.index > durable.lastIndex) {
+    // The write that it waited for may also hold a later leader's truncation. It is then like any delayed reply.
+    if (message.type === 'append-reply' && message.ok && message.index > durable.lastIndex && term <= message.term) {
       throw new InvariantViolation(
         'entries durable before reply',
         `${node} says it holds ${message.index}; on its disk: ${durable.lastIndex}`,
