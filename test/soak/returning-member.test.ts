@@ -20,7 +20,10 @@ it.skipIf(lacks('soak'))(
       await cluster.launch(node, (await succeeds(1, 'token')).stdout);
       await until(`node${node} joins`, WAIT_MS, async () => (await cluster.node(1, node))?.status === 'alive');
     }
-    await until('five vote', 2 * WAIT_MS, async () => (await cluster.cluster(1)).voters.length === 5);
+    await until('the five that run vote, with no change under way', 2 * WAIT_MS, async () => {
+      const { voters, voting } = await cluster.cluster(4);
+      return voters.length === 5 && !voters.includes('node3') && voting?.outgoing === null;
+    });
     for (const node of [1, 2]) {
       await cluster.kill(node);
       await succeeds(4, 'node', 'rm', `node${node}`);
