@@ -82,6 +82,11 @@ export class ApiClient {
     this.#hosts = [target.host, ...(target.fallbacks ?? [])];
   }
 
+  /** Whether the peer is reached through its Unix socket. */
+  get isLocal(): boolean {
+    return /^(unix:|\/)/.test(this.#target.host);
+  }
+
   #options(host: string): RequestOptions {
     if (host.startsWith('unix:')) return { socketPath: host.slice('unix:'.length).replace(/^\/\/(?=\/)/, '') };
     if (host.startsWith('/')) return { socketPath: host };

@@ -59,6 +59,8 @@ export interface ImageStore extends DirectChunks {
    * are confirmed only when this resolves, so whoever uses them earlier must check each layer's digest. Throws image_missing.
    */
   pack(reference: string, signal: AbortSignal, watcher?: PackingWatcher): Promise<PackedImage>;
+  /** Reads the first image of a `docker save` archive into blocks. Throws invalid_input or disk_full. */
+  packArchive(archive: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<PackedImage>;
   /**
    * Returns how many of the lowest layers the engine already has. If the engine needs them all anyway, layers shared with a local
    * image are turned into blocks so that they need not be transferred. Throws disk_full if the other layers do not fit.

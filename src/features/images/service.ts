@@ -3,6 +3,7 @@ import { freeShareForImages } from '../../adapters/docker/images/engine-disk.ts'
 import { imagesOfContainers, imageUsers } from '../../adapters/docker/images/image-users.ts';
 import { EngineApi } from '../../adapters/docker/engine-api.ts';
 import { removalRoute, replicaImageRoute } from './routes-stacks.ts';
+import { uploadRoute } from './routes-upload.ts';
 import { createImageRemoval } from './service/image-removal.ts';
 import { createImageTags } from './service/image-tags.ts';
 import { ImagePulls, METHOD_PULL } from './service/image-pulls.ts';
@@ -141,6 +142,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     fetch: bring,
     routes: (app, api) => {
       imageRoutes(app, { ...api, images: operations });
+      uploadRoute(app, api, fetcher, tags);
       replicaImageRoute(app, api, remote);
       removalRoute(app, api, remote, removal);
     },

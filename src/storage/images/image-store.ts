@@ -103,6 +103,17 @@ class ImageStoreOnWorker implements ImageStore {
     return { ...outline, layers: outline.layers.map((layer) => ({ ...layer, blocks: next(layer.sizeBytes) })) };
   }
 
+  async packArchive(archive: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<PackedImage> {
+    const key = ++this.#loads;
+    const over = new AbortController();
+    const until = AbortSignal.any([signal, over.signal]);
+    const feed = async (): Promise<void> => {
+      for await (const bytes of archive) await this.#worker.call('addBytes', { key, bytes }, until);
+      await this.#worker.call('addBytes', { key }, until);
+    };
+    return (await Promise.all([this.#worker.call('readArchive', key, until), feed()]).finally(() => over.abort()))[0];
+  }
+
   prepare(image: ImageOutline, signal: AbortSignal): Promise<number> {
     return this.#worker.call('prepare', image, signal);
   }

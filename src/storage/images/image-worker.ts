@@ -1,8 +1,9 @@
-import type { Readable } from 'node:stream';
+import { once } from 'node:events';
+import { addAbortSignal, PassThrough, type Readable } from 'node:stream';
 import { rmSync, statfsSync } from 'node:fs';
 import type { MessagePort } from 'node:worker_threads';
 import type { ChunkId } from '../../model/backups.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { GrowingList } from '../../model/growing-list.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 import type { ArrivedChunk, DirectKey, WantedChunks } from '../../ports/direct-chunks.ts';
@@ -88,6 +89,7 @@ export class ImageWorkerMethods {
   #files: OpenChunkFiles;
   readonly #direct: DirectEnd;
   readonly #blockLists = new Map<number, GrowingList<ChunkId>>();
+  readonly #archives = new Map<number, PassThrough>();
   /** The engine's storage driver, set by `prepare`. */
   #driver: string | undefined;
   #leftoversRemoved: Promise<void> | undefined;
@@ -152,6 +154,28 @@ export class ImageWorkerMethods {
     } finally {
       archive.destroy();
     }
+  }
+
+  /** Its bytes arrive through `addBytes`, under the same key. */
+  async readArchive(key: number, signal: AbortSignal): Promise<PackedImage> {
+    const archive = addAbortSignal(signal, new PassThrough());
+    this.#archives.set(key, archive);
+    try {
+      return await this.#intoBlocks((sink) => readSavedImage(archive, sink));
+    } catch (cause) {
+      if (hasCode(cause, 'disk_full')) throw cause;
+      throw new TaskOrgError('invalid_input', `expected the output of docker save: ${(cause as Error).message}`);
+    } finally {
+      this.#archives.delete(key);
+      archive.destroy();
+    }
+  }
+
+  /** Resolves when the reader takes more. No bytes end the archive. */
+  async addBytes({ key, bytes }: { readonly key: number; readonly bytes?: Uint8Array }, signal: AbortSignal) {
+    const archive = this.#archives.get(key);
+    if (bytes === undefined) archive?.end();
+    else if (archive?.write(bytes) === false) await once(archive, 'drain', { signal });
   }
 
   async #intoBlocks(read: (sink: BlockSink) => Promise<PackedImage>): Promise<PackedImage> {

@@ -20,6 +20,7 @@ const idOf = (stored: Uint8Array): ChunkId => chunkIdOf(hash('sha256', stored, '
 
 /** An engine with one image or none, whose blocks are a few bytes each. */
 class FakeDepot implements ImageStore {
+  packArchive = (): Promise<never> => Promise.reject(new Error('not used'));
   readonly engine = new Map<string, PackedImage>();
   readonly blocks = new Map<ChunkId, Uint8Array<ArrayBuffer>>();
   packs = 0;

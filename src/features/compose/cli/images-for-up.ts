@@ -3,10 +3,10 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import type { Project } from '../loader/load-project.ts';
 import { imageOf } from '../translate/names.ts';
-import { buildImages } from './build.ts';
 import { pullServices } from './pull.ts';
 import { refreshIntervalMs } from './pull-policy.ts';
 import type { UpFlags } from './up-flags.ts';
+import { buildForPeer } from './upload-images.ts';
 
 // Which images `up` and `run` pull or build first. One that is only missing is pulled by the machine that needs it.
 
@@ -61,6 +61,6 @@ export async function provideImages(
     printWarnings([`${service}: ${error.message}`]);
     if (needs.some((need) => need.service === service && !need.hasImage)) built.push(service);
   }
-  await buildImages(project, built);
+  await buildForPeer(client, project, built);
   return { built, mayHaveChanged: built.length + pulls.size > 0 };
 }

@@ -43,6 +43,8 @@ export interface ImageFetcher {
   readonly exchange: ImageExchange;
   /** Callers share one transfer, which is cancelled when the last of them aborts. Throws image_missing. */
   bring(reference: string, signal: AbortSignal, onProgress?: OnProgress): Promise<void>;
+  /** Loads the first image of a `docker save` archive under this tag, and under no other. */
+  receive(reference: string, archive: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void>;
   stop(): Promise<void>;
 }
 
@@ -316,6 +318,13 @@ export function createImageFetcher(deps: {
   return {
     exchange,
     bring,
+    receive: (reference, archive, signal) =>
+      using(async () => {
+        const image = await imageStore.packArchive(archive, signal);
+        const present = await imageStore.prepare(image, signal);
+        await imageStore.load(reference, image, present, [blocksOf(image, present)], signal);
+        deps.onArrived();
+      }),
     stop: async () => {
       closing.abort();
       cancelClear?.();
