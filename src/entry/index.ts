@@ -256,7 +256,7 @@ export class TaskOrgClient extends ApiClient {
 
   readonly tokens = {
     list: (): Promise<ApiTokenView[]> => this.#list('/v1/api-tokens'),
-    create: (token: { name: string; role: Role; expiresMs?: number }): Promise<IssuedToken> =>
+    create: (token: { name: string; role: Role; expiresMs?: number; stacks?: string[] }): Promise<IssuedToken> =>
       this.json('POST', '/v1/api-tokens', token),
     revoke: (name: string): Promise<{ changed: boolean }> => this.json('DELETE', path`/api-tokens/${name}`),
   };

@@ -11,15 +11,16 @@ import { createDiskService } from './disk/service.ts';
 import { createExportService } from './export/service.ts';
 import { createImageService, type ImageService } from './images/service.ts';
 import { SidecarService } from './sidecar/service.ts';
+import { seedPrefix } from './mounts/document.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
 import { createReplicationService, openMountedVolumes, type ReplicationService } from './replication/service.ts';
 import { createRolloutService } from './rollout/service.ts';
-import { dataOwnersOf, movedVolumes } from './compose/model.ts';
+import { dataOwnersOf, movedVolumes, stacks } from './compose/model.ts';
 import { createComposeService, createOneOffService } from './compose/service.ts';
 import { withSlotHostname } from './containers/core.ts';
 import { createContainerService } from './containers/service.ts';
 import { createHostAccessService, enforceAllowList, type HostAccessService } from './host-access/service.ts';
-import { hasSecret } from './secrets/model.ts';
+import { hasSecret, SECRET_TABLES } from './secrets/model.ts';
 import { createSecretService } from './secrets/service.ts';
 import { createJobFilesService } from './job-files/service.ts';
 import { createJobService } from './jobs/service.ts';
@@ -85,7 +86,11 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const chains = createChainService(ctx, telemetry);
   const all: FeatureService[] = [
     ctx.fast,
-    createAccessService(ctx),
+    createAccessService(ctx, {
+      stacks: (state) => stacks.all(state),
+      secret: (state, kind, name) => SECRET_TABLES[kind].get(state, name),
+      seedPrefix,
+    }),
     createDiskService(ctx),
     telemetry,
     logs,

@@ -7,12 +7,13 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { buffer, text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
-import { afterAll, beforeAll, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { type EndpointView, type IssuedToken, ROLES, type SignInLink } from '../../src/features/access/model.ts';
 import { type LogChunk, TaskOrgClient } from '../../src/entry/index.ts';
 import { cli, TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
+import { limitedTokenTests } from './limited-token-checks.ts';
 
 // One cluster for all tests, in order: the last ones kill its peers.
 
@@ -312,6 +313,8 @@ it.skipIf(lacks('program:promtool'))('serves metrics that promtool accepts', asy
     stderr: '',
   });
 });
+
+describe('a token that is limited to stacks', () => limitedTokenTests({ cluster, local, remote, status }));
 
 it('fails over, keeps telemetry, alerts and signs in while machines die', async () => {
   await until('the refused alert is retried', WAIT_MS, () => alerts.includes('firing task.failing/broken'));

@@ -94,13 +94,14 @@ export class Credentials {
     return link.principal;
   }
 
-  async openSession({ id, name, role, expiresAt }: Principal): Promise<IssuedToken> {
+  async openSession({ id, name, role, expiresAt, stacks }: Principal): Promise<IssuedToken> {
     const { driver, clock } = this.#ctx;
     const generate = () =>
       this.#generate({
         kind: 'session',
         name,
         role,
+        ...(stacks && { stacks }),
         createdBy: name,
         expiresAt: Math.min(clock.wall() + ACCESS_LIMITS.sessionMs, expiresAt ?? Number.POSITIVE_INFINITY),
         ...(id !== undefined && { parent: id }),

@@ -6,6 +6,8 @@ import { type Credentials, type Principal, unauthorized } from './credentials.ts
 import { includesRole, LOCAL_USER, type Role } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
 import { withoutEnvValues } from './redact.ts';
+import type { Scope } from './scope.ts';
+import { ruleOf } from './scope-routes.ts';
 
 declare module 'fastify' {
   /** Set by `route` of services/api/openapi.ts. */
@@ -60,12 +62,13 @@ interface GuardDependencies {
   readonly credentials: Credentials;
   readonly audit: AuditLog;
   readonly isOwnHost: (name: string) => boolean;
+  readonly scopeOf: (stacks: readonly string[]) => Scope;
 }
 
 /** Adds access control to every route of `app`. Returns the only handler that a TCP server may use. */
 export function installGuard(
   app: FastifyInstance,
-  { credentials, audit, isOwnHost }: GuardDependencies,
+  { credentials, audit, isOwnHost, scopeOf }: GuardDependencies,
 ): RequestListener {
   const countFailure = createAttemptLimit(() => performance.now());
 
@@ -93,17 +96,28 @@ export function installGuard(
     networkRequests.set(request.raw, principal);
     const isAudited = config.audit ?? !['GET', 'HEAD'].includes(request.method);
     if (isAudited && !request.is404) audit.track(request, reply, principal);
+    if (principal.stacks && !request.is404) ruleOf(request);
     // Streams end with their token. A DELETE is no stream, and may be revoking that very token.
     if (request.method === 'DELETE') return;
     const timer = setInterval(() => credentials.active(principal.id) ?? reply.raw.destroy(), RECHECK_MS).unref();
     reply.raw.once('close', () => clearInterval(timer));
   });
 
+  app.addHook('preHandler', async (request) => {
+    const stacks = networkRequests.get(request.raw)?.stacks;
+    if (stacks === undefined || request.is404) return;
+    // Outdated records could show another's name as free.
+    if (request.method !== 'GET') await credentials.catchUp();
+    ruleOf(request).check?.(scopeOf(stacks), request as never);
+  });
+
   app.addHook('preSerialization', (request, reply, payload, done) => {
     if (reply.statusCode === 401) void reply.header('www-authenticate', 'Bearer');
     if (reply.statusCode === 429) void reply.header('retry-after', '60');
     const principal = networkRequests.get(request.raw);
-    done(null, principal && !includesRole(principal.role, 'operator') ? withoutEnvValues(payload) : payload);
+    const stacks = reply.statusCode < 400 ? principal?.stacks : undefined;
+    const shown = (stacks && ruleOf(request).filter?.(scopeOf(stacks), payload as never)) ?? payload;
+    done(null, principal && !includesRole(principal.role, 'operator') ? withoutEnvValues(shown) : shown);
   });
 
   return (request, response) => {

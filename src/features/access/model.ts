@@ -24,10 +24,19 @@ export const LOCAL_USER = '(local)';
 export const Name = Type.String({ pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,62}$' });
 const text = (maxLength: number) => Type.String({ maxLength });
 
+export const LIMITED_TOKENS_SINCE = 10;
+/** Short enough to stay whole in the names of a project's tasks and volumes. */
+export const Stacks = Type.Array(Type.String({ pattern: '^[a-z0-9][a-z0-9_-]{0,39}$' }), {
+  minItems: 1,
+  maxItems: 64,
+  description: 'the only stacks that it may use; absent: it is not limited',
+});
+
 export const Identity = Type.Object({
   name: text(64),
   role: Role,
   expiresAt: Type.Union([Type.Number(), Type.Null()]),
+  stacks: Type.Optional(Stacks),
 });
 export type Identity = Static<typeof Identity>;
 

@@ -1,5 +1,6 @@
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
+import { type ApiContext, expectVersion } from '../../services/api/context.ts';
 import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { itemsOf } from '../../services/api/schemas.ts';
 import type { FeatureContext } from '../context.ts';
@@ -15,15 +16,18 @@ import {
   Identity,
   IssuedToken,
   includesRole,
+  LIMITED_TOKENS_SINCE,
   Name,
   Role,
   SignInLink,
+  Stacks,
 } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
 
 const NewToken = fields({
   name: Name,
   role: Role,
+  stacks: Type.Optional(Stacks),
   expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 3650 * 86_400_000 })),
 });
 const Changed = Type.Object({ changed: Type.Boolean() });
@@ -36,14 +40,17 @@ function expectNoSession(principal: Principal): Principal {
   return principal;
 }
 
-export function tokenRoutes(app: Routes, { clock }: FeatureContext, credentials: Credentials): void {
+export function tokenRoutes(app: Routes, api: ApiContext, credentials: Credentials): void {
   app.get('/api-tokens', route('admin', 'API tokens and sessions', itemsOf(ApiTokenView)), () => ({
     items: credentials.list(),
   }));
   app.post('/api-tokens', route('admin', 'Create an API token', IssuedToken, { body: NewToken }), (request) => {
-    const { name, role, expiresMs } = request.body;
-    const expiresAt = expiresMs === undefined ? null : clock.wall() + expiresMs;
-    return credentials.issue({ name, role, expiresAt }, principalOf(request).name);
+    const { name, role, expiresMs, stacks } = request.body;
+    if (stacks && role !== 'viewer' && role !== 'operator')
+      throw new TaskOrgError('invalid_input', 'role: a token that is limited to stacks is a viewer or an operator');
+    if (stacks) expectVersion(api, LIMITED_TOKENS_SINCE, 'a token that is limited to stacks');
+    const expiresAt = expiresMs === undefined ? null : api.clock.wall() + expiresMs;
+    return credentials.issue({ name, role, expiresAt, ...(stacks && { stacks }) }, principalOf(request).name);
   });
   app.delete(
     '/api-tokens/:name',

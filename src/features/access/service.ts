@@ -8,23 +8,25 @@ import { METHOD_ENDPOINTS } from './endpoints.ts';
 import { installGuard } from './guard.ts';
 import { Listeners } from './listeners.ts';
 import { infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
+import type { Scope, StackLookups } from './scope.ts';
 import { swaggerUiRoutes } from './swagger-ui.ts';
 
 export { principalOf } from './guard.ts';
 
-export function createAccessService(ctx: FeatureContext): FeatureService {
+export function createAccessService(ctx: FeatureContext, lookups: StackLookups): FeatureService {
   const credentials = new Credentials(ctx);
   const audit = new AuditLog(ctx);
   const listeners = new Listeners(ctx);
+  const scopeOf = (stacks: readonly string[]): Scope => ({ stacks, state: ctx.driver.peer.state(), lookups });
   let handler: RequestListener;
   return {
     rootRoutes: (app) => {
-      handler = installGuard(app, { credentials, audit, isOwnHost: (name) => listeners.isOwnHost(name) });
+      handler = installGuard(app, { credentials, audit, isOwnHost: (name) => listeners.isOwnHost(name), scopeOf });
       app.addHook('preClose', () => listeners.stop());
       swaggerUiRoutes(app);
     },
-    routes: (app) => {
-      tokenRoutes(app, ctx, credentials);
+    routes: (app, api) => {
+      tokenRoutes(app, api, credentials);
       sessionRoutes(app, credentials, listeners);
       infoRoutes(app, ctx, listeners);
     },

@@ -63,10 +63,13 @@ export function projectRoutes(app: Routes, ctx: MountContext, isCurrent: () => P
       Missing,
       { params: Project, body: Wanted },
     ),
-    async ({ params, body: { seeds, volumes } }, reply) => {
+    async ({ params, body: { seeds, volumes }, permit }, reply) => {
       await expectCurrent();
       return {
-        volumes: await arrangeVolumes(ctx, params.project, volumes, whileWaited(reply)),
+        // This would also take data that no stack has left. For a limited token, only the deployment moves volumes.
+        volumes: permit
+          ? volumes.map(({ volume }) => volume)
+          : await arrangeVolumes(ctx, params.project, volumes, whileWaited(reply)),
         seeds: seeds.filter((seed) => newestOf(ctx, seed) === undefined),
       };
     },

@@ -66,6 +66,7 @@ export async function rollBack(
       `task ${name} has no ${to === undefined ? 'earlier revision' : `revision ${to}`}`,
       { hint },
     );
+  ctx.permit?.([spec]);
   if (!withData && sameReplicas(task.spec, revertedSpec(task.spec, spec)))
     return { revision: target.revision, changed: false };
   if (haveVolumesMoved(state, task.spec, spec))

@@ -43,9 +43,9 @@ export function rolloutRoutes(app: Routes, ctx: ApiContext, hasSecret: HasSecret
       params: TaskParam,
       body: fields({ to: Type.Optional(Whole(1)), withData: Type.Optional(Type.Boolean()) }),
     }),
-    async ({ params, body }) => {
+    async ({ params, body, permit }) => {
       expectOk(await ctx.driver.readCurrent(), 'rollback');
-      return await rollBack(ctx, findTask(peer, params.task), body, hasSecret);
+      return await rollBack({ ...ctx, permit }, findTask(peer, params.task), body, hasSecret);
     },
   );
 

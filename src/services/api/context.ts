@@ -18,6 +18,16 @@ import type { FeatureViews } from './feature-views.ts';
 import type { RemoteReplicas } from '../remote/remote-replicas.ts';
 import type { ChangeView } from './schemas.ts';
 
+/** Throws forbidden unless the caller may store these specs, and move the data of the tasks `dataFrom` to them. */
+type Permit = (specs: readonly TaskSpec[], dataFrom?: readonly string[]) => void;
+
+declare module 'fastify' {
+  interface FastifyRequest {
+    /** Set by features/access for a token that is limited to stacks. */
+    permit?: Permit;
+  }
+}
+
 /** What the routes need of the agent. */
 export interface ApiContext {
   readonly version: string;
@@ -41,6 +51,8 @@ export interface ApiContext {
   readonly images: { resolve(spec: TaskSpec, before?: TaskSpec): Promise<TaskSpec> };
   /** Checks a submitted spec against allow-lists and secrets, and encrypts a stack's env. */
   readonly admit: (spec: TaskSpec) => TaskSpec;
+  /** That of the request, in routes that store specs. */
+  readonly permit?: Permit | undefined;
   /** Newest first. */
   readonly dataKeys: readonly Uint8Array[];
   /** As the transport's, also to this peer itself. */

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import { queryString } from '../../../client/query-string.ts';
-import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
+import { clientAction, collect, examples, listOptions } from '../../../terminal/command.ts';
 import { age, type Column, type ListOptions, note, print, printList, time } from '../../../terminal/output.ts';
 import { AGE_OR_DATE, lifetimeMs, pastTime } from '../../../terminal/time-options.ts';
 import { type ApiTokenView, type AuditEntry, type IssuedToken, ROLES } from '../model.ts';
@@ -10,6 +10,7 @@ const TOKEN_COLUMNS: Column<ApiTokenView>[] = [
     title: key.toUpperCase(),
     value: (row: ApiTokenView) => row[key],
   })),
+  { title: 'STACKS', value: ({ stacks }) => stacks?.join(',') ?? '(all)' },
   { title: 'CREATED', priority: 'low', value: ({ createdAt, createdBy }) => `${age(createdAt)} by ${createdBy}` },
   { title: 'EXPIRES', value: ({ expiresAt }) => (expiresAt === null ? 'never' : time(expiresAt)) },
 ];
@@ -26,6 +27,12 @@ const AUDIT_COLUMNS: Column<AuditEntry>[] = [
   { title: 'STATUS', priority: 'high', value: ({ status }) => String(status) },
 ];
 
+interface CreateOptions {
+  readonly role: string;
+  readonly expires?: number;
+  readonly stack: string[];
+}
+
 export function apiTokenCommands(program: Command): void {
   const group = program.command('api-token').description('manage tokens for the network API');
   const create = group
@@ -33,9 +40,11 @@ export function apiTokenCommands(program: Command): void {
     .description('create a token and print it')
     .addOption(new Option('--role <role>', 'what it may do').choices(ROLES).default('viewer'))
     .option('--expires <duration>', 'its lifetime (default: until it is revoked)', lifetimeMs)
+    .option('--stack <name>', 'limit it to this stack; repeatable', collect, [])
     .addHelpText('after', examples('task-org api-token create ci --role operator --expires 90d'));
-  clientAction(create, async (client, name: string, { role, expires }: { role: string; expires?: number }) => {
-    print((await client.json<IssuedToken>('POST', '/v1/api-tokens', { name, role, expiresMs: expires })).token);
+  clientAction(create, async (client, name: string, { role, expires, stack }: CreateOptions) => {
+    const body = { name, role, expiresMs: expires, ...(stack.length > 0 && { stacks: stack }) };
+    print((await client.json<IssuedToken>('POST', '/v1/api-tokens', body)).token);
     if (process.stdout.isTTY) note('Save it now: it cannot be shown again.');
   });
   const ls = listOptions(group.command('ls').description('list tokens and sessions')).addHelpText(

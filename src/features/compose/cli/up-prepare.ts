@@ -20,8 +20,8 @@ export const readBytes = (path: string): Uint8Array | undefined =>
 async function checkExternalNetworks(client: ApiClient, project: Project): Promise<void> {
   if (!Object.values(project.model.networks ?? {}).some(({ external }) => external)) return;
   const listing = await client.get<Listing<{ name: string }>>('/v1/networks').catch((error: unknown) => {
-    // A dry run works without a peer.
-    if (!hasCode(error, 'unreachable')) throw error;
+    // A dry run works without a peer, and a limited token cannot list networks.
+    if (!hasCode(error, 'unreachable', 'forbidden')) throw error;
   });
   if (listing) warnAboutMissingNetworks(project, (name) => listing.items.some((one) => one.name === name));
 }

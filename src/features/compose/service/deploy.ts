@@ -68,6 +68,7 @@ export async function deploy(
     request.tasks,
   );
   const { specs = requested, holders } = regrouping ?? {};
+  api.permit?.(specs, holders);
   const keepStopped = request.noStart ? notToStart(peer.state(), specs) : regrouping?.keepStopped;
   const remove = [...new Set([...leftovers(deployed, specs, request).remove, ...(regrouping?.formerOwners ?? [])])];
   const deployment = {

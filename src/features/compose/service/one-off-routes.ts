@@ -26,7 +26,8 @@ export function oneOffRoutes(app: Routes, api: ApiContext, volumes: VolumeTransf
       params: StackParams,
       body: RunRequest,
     }),
-    async ({ params: { name }, body }) => (await import('./one-offs.ts')).runOneOff(api, volumes, name, body),
+    async ({ params: { name }, body, permit }) =>
+      (await import('./one-offs.ts')).runOneOff({ ...api, permit }, volumes, name, body),
   );
   app.get(
     '/stacks/:name/runs/:id',

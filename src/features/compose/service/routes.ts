@@ -76,7 +76,7 @@ function deployRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): v
       querystring,
       body: DeployRequest,
     }),
-    (request) => deploy(api, request.params.name, { ...request.body, ...request.query }, volumes),
+    ({ params, body, query, permit }) => deploy({ ...api, permit }, params.name, { ...body, ...query }, volumes),
   );
   app.post(
     '/stacks',

@@ -42,5 +42,6 @@ export async function resolveSpecs(api: ApiContext, stack: string, request: Depl
     return sealSpec(api, versioned);
   };
   const specs = request.tasks.map((document) => parseTask({ ...api, admit }, document));
+  api.permit?.(specs);
   return Promise.all(specs.map((spec) => api.images.resolve(spec, taskNamed(state, spec.name)?.spec)));
 }

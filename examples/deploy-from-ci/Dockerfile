@@ -1,0 +1,4 @@
+FROM busybox
+COPY index.html /www/
+CMD ["httpd", "-f", "-v", "-h", "/www"]
+STOPSIGNAL SIGKILL

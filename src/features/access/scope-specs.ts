@@ -1,0 +1,173 @@
+import { sameValue } from '../../core/state/stable.ts';
+import { taskNamed } from '../../core/state/task-named.ts';
+import { isTimeZoneBind } from '../../model/host-access.ts';
+import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
+import { capabilityName } from '../../model/task-container.ts';
+import { isAddedOwner, SEED_CONTENT } from '../../model/task-mounts.ts';
+import { networksOf } from '../../model/task-network.ts';
+import { referencesOf } from '../../model/task-secrets.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import { forbidden, isOwn, type Scope, specsOf, stackOfName, taskNameProblem } from './scope.ts';
+
+// What a limited token may put into a task. FIELDS has a rule for every field of a spec: add new rules there.
+
+interface Subject {
+  readonly scope: Scope;
+  readonly stack: string;
+  readonly spec: TaskSpec;
+  /** The value that is deployed is this one. */
+  readonly isUnchanged: boolean;
+}
+
+/** Returns why the field is refused. It is called only for fields that are present. */
+type Rule = (subject: Subject) => string | false | undefined;
+
+const free: Rule = () => undefined;
+const hostAccess: Rule = () => 'it gives access to the machine';
+/** For what affects others but gives no access: once an unlimited token has deployed a value, a limited one may keep it. */
+const unlessDeployed =
+  (rule: Rule): Rule =>
+  (subject) =>
+    !subject.isUnchanged && rule(subject);
+const first = <T>(items: readonly T[] | undefined, problem: (item: T) => ReturnType<Rule>) =>
+  items?.map(problem).find(Boolean);
+const ownTasks =
+  (names: (spec: TaskSpec) => readonly string[] | undefined): Rule =>
+  ({ scope, stack, spec }) =>
+    first(names(spec), (name) => taskNameProblem(scope, stack, name));
+
+const DOCKER_DEFAULT_CAPABILITIES =
+  /^(AUDIT_WRITE|CHOWN|DAC_OVERRIDE|FOWNER|FSETID|KILL|MKNOD|NET_BIND_SERVICE|NET_RAW|SETFCAP|SETGID|SETPCAP|SETUID|SYS_CHROOT)$/;
+
+// biome-ignore format: the fields without a rule are listed compactly
+const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
+  name: ownTasks(({ name }) => [name]),
+  group: ownTasks(({ group }) => [group ?? '']),
+  namespaces: ownTasks(({ namespaces }) => Object.values(namespaces ?? {})),
+  dependsOn: unlessDeployed(ownTasks(({ dependsOn }) => dependsOn?.map(({ task }) => task))),
+  runtime: ({ spec }) => spec.runtime === 'process' && !isVolumeOwner(spec) && 'a process runs on the machine itself',
+  volumes: (subject) => first(subject.spec.volumes, (volume) => volumeProblem(subject, volume)),
+  secrets: (subject) => referenceProblem(subject, 'secret'),
+  configs: (subject) => referenceProblem(subject, 'config'),
+  networks: (subject) =>
+    subject.spec.networks?.[0]?.name === 'host' ? hostAccess(subject) : unlessDeployed(networkProblem)(subject),
+  hostname: unlessDeployed(networkProblem),
+  address: unlessDeployed(() => 'a floating address could be that of another task or host'),
+  ports: unlessDeployed(({ scope, spec }) =>
+    first(spec.ports, ({ hostIp }) =>
+      hostIp !== undefined && specsOf(scope).some(({ address }) => address === hostIp) && `${hostIp} is a floating address`)),
+  priority: unlessDeployed(({ spec }) => spec.priority > 0 && 'above 0 it evicts other tasks'),
+  oomScoreAdj: unlessDeployed(({ spec }) => (spec.oomScoreAdj ?? 0) < 0 && 'below 0 other tasks are killed first'),
+  labels: ({ spec }) => first(Object.keys(spec.labels), (key) => /^(org\.)?task-org\./.test(key) && `${key} is reserved`),
+  job: () => 'jobs are outside the stack',
+  binds: ({ spec }) => first(spec.binds, (bind) => !isTimeZoneBind(bind) && `${bind.source} is a path of the machine`),
+  capAdd: ({ spec }) =>
+    first(spec.capAdd, (name) => !DOCKER_DEFAULT_CAPABILITIES.test(capabilityName(name)) && `${name} is not in Docker's default set`),
+  securityOpt: ({ spec }) => spec.securityOpt?.some((one) => !one.startsWith('no-new-privileges')) && 'only no-new-privileges is allowed',
+  logging: ({ spec }) =>
+    !['json-file', 'local', 'none'].includes(spec.logging?.driver ?? 'local') && 'only the drivers json-file, local and none are allowed',
+  devices: (subject) => subject.spec.devices.length > 0 && hostAccess(subject),
+  socketView: () => "it shows other tasks through the engine's socket",
+  privileged: hostAccess, pid: hostAccess, ipc: hostAccess, uts: hostAccess, usernsMode: hostAccess, cgroup: hostAccess,
+  // `checkSpecs` checks it first.
+  stack: free,
+  // A sealed value opens only in the stack that it was sealed for.
+  env: free,
+  image: free, imagePins: free, command: free, args: free, workdir: free, user: free, service: free, oneOff: free, volumesOnly: free,
+  cpus: free, cpuset: free, memoryBytes: free, reservations: free, gpus: free, allGpus: free, shmSize: free, ulimits: free, pidsLimit: free,
+  replicas: free, mode: free, maxReplicasPerNode: free, constraints: free, restart: free, update: free, autoRemove: free,
+  stopSignal: free, stopSignalExplicit: free, stopGraceMs: free, healthCheck: free, imageHealthCheck: free,
+  onPartition: free, onNodeLoss: free, backup: free, replication: free,
+  domainname: free, tmpfs: free, init: free, readOnly: free, tty: free, stdinOpen: free, expose: free, extraHosts: free,
+  dns: free, dnsSearch: free, dnsOpt: free, sysctls: free, capDrop: free, groupAdd: free, ipcShareable: free,
+};
+
+/** All others must be empty, since the owner of a group is a process of the machine. */
+const OWNER_FIELDS =
+  /^(name|stack|runtime|command|volumes|volumesOnly|backup|replication|replicas|restart|stopSignal|stopGraceMs|onPartition|onNodeLoss|priority)$/;
+const isEmpty = (value: unknown): boolean => !value || (typeof value === 'object' && Object.keys(value).length === 0);
+
+/** Exactly the process that Compose adds to hold shared volumes. */
+const isVolumeOwner = (spec: TaskSpec): boolean =>
+  isAddedOwner(spec) &&
+  spec.command.length === 2 &&
+  /\.(volumes|group)$/.test(spec.name) &&
+  Object.entries(spec).every(([field, value]) => OWNER_FIELDS.test(field) || isEmpty(value)) &&
+  [spec.backup?.before, spec.backup?.after, spec.backup?.what].every(isEmpty) &&
+  spec.volumes.every(({ name, path }) => path === `/${name}`);
+
+function volumeProblem({ scope, stack, spec }: Subject, volume: TaskSpec['volumes'][number]): ReturnType<Rule> {
+  const { name, seed, subPath, importedFrom } = volume;
+  const isBind = name.startsWith(`${stack}-`);
+  if (!isBind && !name.startsWith(`${stack}_`) && (name !== MEMBER_VOLUMES || spec.runtime !== 'process'))
+    return `${name} is not a volume of the stack`;
+  if (importedFrom !== undefined) return `${importedFrom} is a path of the machine`;
+  if (seed !== undefined && !(isBind && seed.startsWith(scope.lookups.seedPrefix(stack))))
+    return `${name} has files that are not the project's`;
+  // A running container could replace such a part with a link to the machine's files, between its check and its mount.
+  const whole = isBind && spec.runtime === 'docker' ? SEED_CONTENT : undefined;
+  return subPath !== whole && `${volume.path} is a part of another volume or bind`;
+}
+
+/** One that is not stored yet comes with the deployment. */
+const referenceProblem = ({ scope, stack, spec }: Subject, kind: string): ReturnType<Rule> =>
+  first(referencesOf(spec), (one) => {
+    const stored = one.kind === kind ? scope.lookups.secret(scope.state, one.kind, one.source) : undefined;
+    return stored !== undefined && stored.stack !== stack && `${one.source} is not a ${kind} of the stack`;
+  });
+
+const namesIn = (spec: TaskSpec, network: string): string[] =>
+  networksOf(spec)
+    .flatMap(({ name, aliases }) => (name === network ? [spec.name, ...aliases, spec.hostname ?? spec.name] : []))
+    .map((name) => name.toLowerCase());
+
+/** A container looks a name up in each of its networks, before machines and the internet. */
+function networkProblem({ scope, stack, spec }: Subject): ReturnType<Rule> {
+  const outside = specsOf(scope).filter((other) => other.runtime === 'docker' && !isOwn(scope, other.stack));
+  return first(networksOf(spec), ({ name: network }) => {
+    const owner = stackOfName(scope, network, '_');
+    if (owner !== undefined && !isOwn(scope, owner)) return `${network} is a network of another stack`;
+    const neighbours = outside.filter((other) => namesIn(other, network).length > 0);
+    if (network === 'none' || (owner === stack && neighbours.length === 0)) return undefined;
+    const theirNetworks = new Set(neighbours.flatMap(networksOf).map(({ name }) => name));
+    const taken = new Set([
+      ...[...theirNetworks].flatMap((one) => outside.flatMap((other) => namesIn(other, one))),
+      ...['master', ...[...scope.state.peers.values()].map(({ name }) => name.toLowerCase())],
+    ]);
+    const name = namesIn(spec, network).find((one) => one.includes('.') || taken.has(one));
+    return name !== undefined && `the name ${name} could capture traffic of others in the shared network ${network}`;
+  });
+}
+
+function problemOf(scope: Scope, stack: string, spec: TaskSpec, deployed: TaskSpec | undefined): string | undefined {
+  // Without the field, a container is in the shared default network.
+  const networks = (one: TaskSpec) => (one.runtime === 'docker' ? { ...one, networks: [...networksOf(one)] } : one);
+  const [now, before] = [networks(spec), deployed && networks(deployed)];
+  for (const field of Object.keys(now) as (keyof TaskSpec)[]) {
+    const problem =
+      now[field] !== undefined &&
+      FIELDS[field]({ scope, stack, spec: now, isUnchanged: sameValue(now[field], before?.[field]) });
+    if (problem) return `${field} of ${spec.name}: ${problem}`;
+  }
+  return undefined;
+}
+
+/** Throws forbidden. `specs`: as they would be stored. `dataFrom`: the tasks whose data would move to them. */
+export function checkSpecs(scope: Scope, stack: string, specs: readonly TaskSpec[], dataFrom: readonly string[]): void {
+  const problem =
+    first(specs, (spec) => {
+      if (spec.stack !== stack) return `stack of ${spec.name}: expected ${stack}`;
+      const deployed = taskNamed(scope.state, spec.name)?.spec;
+      const ofService = specsOf(scope).find(
+        (one) => one.stack === stack && one.service && one.service === spec.service,
+      );
+      // A one-off task has a new name, and the settings of its service.
+      const mayBeOneOff = spec.restart.policy === 'no' && !spec.name.includes('.');
+      return problemOf(scope, stack, spec, deployed ?? (mayBeOneOff ? ofService : undefined));
+    }) ?? first(dataFrom, (name) => taskNameProblem(scope, stack, name)?.replace(/^/, 'volumes: '));
+  if (problem) throw forbidden(`refused for a limited token: ${problem}`, 'change that in the Compose file');
+}
+
+/** What an unlimited token has deployed in the stack beyond these rules. Any change, even of another service, could reach it. */
+export const privilegeIn = (scope: Scope, stack: string): ReturnType<Rule> =>
+  first(specsOf(scope), (spec) => spec.stack === stack && problemOf(scope, stack, spec, spec));
