@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { RELEASE } from '../adapters/host/own-release.ts';
+import { taskNamed } from '../core/state/task-named.ts';
 import { showConfig } from '../model/config.ts';
 import { VERSION } from '../model/version.ts';
 import type { Log } from '../ports/log.ts';
@@ -50,6 +51,9 @@ export async function openApi(deps: {
     images: images.operations,
     dataKeys,
     admit: (spec) => admitSpec({ driver, dataKeys }, spec),
+    verify: async (spec) => {
+      for (const feature of all) await feature.verifySpec?.(spec, taskNamed(driver.peer.state(), spec.name)?.spec);
+    },
     openStream,
     clock,
     random,

@@ -4,6 +4,7 @@ import { backupCore } from './backup/core.ts';
 import { codeCore } from './code/core.ts';
 import { bindImportsCore, composeCore, oneOffCore, stackSecretsCore } from './compose/core.ts';
 import { containersCore } from './containers/core.ts';
+import { domainsCore } from './domains/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
 import { offsiteCore } from './offsite/core.ts';
@@ -44,4 +45,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   offsiteCore,
   containersCore,
   upgradeCore,
+  domainsCore,
 ];

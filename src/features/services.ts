@@ -8,6 +8,7 @@ import { createChainService } from './chains/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createDiskService } from './disk/service.ts';
+import { createDomainService } from './domains/service.ts';
 import { createExportService } from './export/service.ts';
 import { createImageService, type ImageService } from './images/service.ts';
 import { SidecarService } from './sidecar/service.ts';
@@ -84,6 +85,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const jobFiles = createJobFilesService(ctx, blobs, replication.withActiveRoot);
   const telemetry = createTelemetryService(ctx);
   const chains = createChainService(ctx, telemetry);
+  const sidecar = new SidecarService(ctx, (chain) => chains.localEntry(chain), network.closedPorts);
+  const domains = createDomainService(ctx, { images, directory: network.directory, dns: () => sidecar.localServer() });
   const all: FeatureService[] = [
     ctx.fast,
     createAccessService(ctx, {
@@ -112,7 +115,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     network,
     createReachabilityService(ctx),
     createPairingService(ctx),
-    new SidecarService(ctx, (chain) => chains.localEntry(chain), network.closedPorts),
+    sidecar,
+    domains,
     createSocketViewService(ctx),
     createWhatIfService(),
     createWebService(ownersOf),

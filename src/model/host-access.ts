@@ -48,7 +48,7 @@ export function bindGrants({ source, readOnly }: Pick<Bind, 'source' | 'readOnly
 }
 
 export function requiredGrants(spec: TaskSpec): string[] {
-  if (spec.runtime !== 'docker') return [];
+  if (spec.runtime !== 'docker' || spec.managed) return [];
   const grants = [
     spec.privileged && 'privileged',
     spec.networks?.some(({ name }) => name === 'host') && 'host-network',

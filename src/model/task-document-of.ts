@@ -33,6 +33,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     cpuset,
     oneOff: _oneOff,
     volumesOnly: _volumesOnly,
+    managed: _managed,
     ...same
   } = withoutPins(spec);
   const { backoffMs, backoffCapMs, ...attempts } = restart;

@@ -3,6 +3,7 @@ import { closed, Duration, OneOf, Size, Text, Whole, Words } from './document-fi
 import { LIMITS } from './limits.ts';
 import { BACKED_UP, ENV_NAME_PATTERN, MOUNT_OPTIONS, NAME_PATTERN } from './task-spec.ts';
 import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
+import { DOMAIN_DOCUMENT_FIELDS } from './task-domains.ts';
 import { NETWORK_DOCUMENT_FIELDS } from './task-network.ts';
 import { CONTAINER_DOCUMENT_FIELDS } from './task-container.ts';
 import { SECRET_DOCUMENT_FIELDS } from './task-secrets.ts';
@@ -319,6 +320,7 @@ export const TaskDocument = Type.Object(
       ),
     ),
     ...NETWORK_DOCUMENT_FIELDS,
+    ...DOMAIN_DOCUMENT_FIELDS,
     ports: Type.Optional(Type.Array(Port, { maxItems: 64, description: 'Ports to publish.' })),
     volumes: Type.Optional(
       Type.Array(Volume, {

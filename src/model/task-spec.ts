@@ -7,6 +7,7 @@ import { Cpuset } from './cpuset.ts';
 import { ONE_OFF_SPEC_FIELDS } from './task-one-off.ts';
 import { AbsolutePath, CONTAINER_SPEC_FIELDS } from './task-container.ts';
 import { SECRET_SPEC_FIELDS } from './task-secrets.ts';
+import { DOMAIN_SPEC_FIELDS } from './task-domains.ts';
 import { ReplicationPolicy } from './task-replication.ts';
 import { UpdatePolicy } from './update-policy.ts';
 
@@ -201,6 +202,7 @@ export const TaskSpec = Type.Object(
     /** Where the container gets the view of the engine's socket. `false`: it needs the real socket. Since version 9. */
     socketView: Type.Optional(Type.Union([Type.Literal(false), MountPaths])),
     ...SECRET_SPEC_FIELDS,
+    ...DOMAIN_SPEC_FIELDS,
     /** Free words of the user, shown and filterable. */
     labels: Type.Record(Type.String({ maxLength: 128 }), Str(1024)),
   },

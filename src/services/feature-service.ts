@@ -1,5 +1,6 @@
 import type { ReconcileEvent } from '../core/reconcile/types.ts';
 import type { NodeId } from '../model/ids.ts';
+import type { TaskSpec } from '../model/task-spec.ts';
 import type { MachineCheck } from '../ports/machine-check.ts';
 import type { BeforeEndHook, PreStartHook } from '../ports/replica-hooks.ts';
 import type { StreamServer } from '../ports/transport.ts';
@@ -22,6 +23,8 @@ export interface FeatureService extends RpcHandler {
   readonly views?: ViewHook;
   /** Called once all routes can answer. */
   onApiReady?(): Promise<void>;
+  /** Throws if a submitted spec cannot work. For checks that take time; `before` is the spec that it replaces. */
+  verifySpec?(spec: TaskSpec, before: TaskSpec | undefined): Promise<void>;
   readonly preStart?: PreStartHook;
   readonly beforeEnd?: BeforeEndHook;
   /** What the runtimes report about this machine's replicas, just before reconciliation hears it. Must not throw. */

@@ -60,3 +60,9 @@ export function createHash(): Hash {
 }
 
 const rotate = (n: number, by: number): number => (n << by) | (n >>> (32 - by)) | 0;
+
+export function digestOf(value: unknown): string {
+  const hash = createHash();
+  hash.add(stableText(value));
+  return hash.digest();
+}

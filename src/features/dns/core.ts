@@ -40,6 +40,8 @@ export interface TaskEntry {
   readonly networks: readonly { readonly name: string; readonly aliases: readonly string[] }[];
   readonly ingress: readonly Port[];
   readonly replicas: readonly ReplicaEntry[];
+  /** Of a task with domains: the name at which their proxy finds its replicas. */
+  readonly upstream?: { readonly name: string; readonly addresses: readonly string[] };
 }
 
 /** What this peer knows of where everything is. */
@@ -70,6 +72,7 @@ export function buildZone({ domain, master, machines, tasks, stableNames = [], c
   for (const task of tasks) {
     const records = externalRecords(task);
     external.push(...records);
+    if (task.upstream) external.push(address(task.upstream.name, task.upstream.addresses));
     if (local.size === 0) continue;
     if (task.networks.length === 0) networks.get(HOST_NETWORK)?.push(...records);
     for (const { name, aliases } of task.networks) {

@@ -11,7 +11,7 @@ import { configOf } from './core/records.ts';
 import { initialConfig, METHOD_IS_CONNECTED, METHOD_ROUTES } from './model.ts';
 import { networkRoutes } from './routes.ts';
 import type { ClosedPort } from './schemas.ts';
-import { coalesce } from './service/coalesce.ts';
+import { coalesce } from '../../driver/coalesce.ts';
 import { NETWORK_PROBLEM_PREFIX } from '../../model/released/error-texts.ts';
 
 export { createReachabilityService } from './reachability/service.ts';

@@ -76,6 +76,7 @@ const replicaFields = (spec: TaskSpec): object => ({
   ...spec,
   backup: undefined,
   replication: spec.replication !== undefined,
+  domains: undefined,
   expose: undefined,
   job: undefined,
   imagePins: undefined,

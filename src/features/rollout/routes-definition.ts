@@ -27,6 +27,7 @@ async function editTask(api: ApiContext, name: string, { text, version, dryRun }
   const [edited] = await readEdit(api, text, [task.spec]);
   if (!edited?.fields.length) return { changed: false, steps: [], warnings: [] };
   const spec = await keepingImageVersion(api).resolve(api.admit(edited.spec), task.spec);
+  await api.verify(spec);
   if (spec.name !== task.spec.name && (spec.backup ?? task.spec.backup))
     throw new TaskOrgError('refused', `name: the data of ${what} is kept by its name, which cannot change`);
   const warnings = [

@@ -10,6 +10,7 @@ import type { Clock } from '../../ports/clock.ts';
 import { ClusterChanges, hasCaughtUp } from '../../services/cluster-changes.ts';
 import type { Directory, MachineEntry, TaskEntry } from '../dns/core.ts';
 import { DNS_PORT, type DnsConfig } from '../dns/model.ts';
+import { upstreamName, upstreamsOf } from '../domains/core.ts';
 import { configOf, domainOf, machines, type Service, serviceDirectory, subnetOf } from '../network/core.ts';
 import type { ProxyRoute } from '../proxy/model.ts';
 import { hasStableNames, stableNames, type Target } from '../strategies/core.ts';
@@ -196,6 +197,12 @@ function taskEntry(state: ClusterState, service: Service, nodes: ReadonlyMap<Nod
     floatingAddress: spec.address,
     networks: networkMode(spec) === 'host' ? [] : networks,
     ingress: spec.ports.filter(isIngress),
+    ...(spec.domains && {
+      upstream: {
+        name: upstreamName(service.id),
+        addresses: upstreamsOf(service).flatMap(({ address, node }) => address ?? nodes.get(node)?.addresses[0] ?? []),
+      },
+    }),
     replicas: replicas.flatMap((replica) => {
       const machine = nodes.get(replica.node);
       const hostname = slotHostname(state, spec, replica.slot);

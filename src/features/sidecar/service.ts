@@ -71,7 +71,7 @@ export class SidecarService implements FeatureService {
   };
 
   readonly routes: NonNullable<FeatureService['routes']> = (app) => {
-    dnsRoutes(app, () => this.#localServer());
+    dnsRoutes(app, () => this.localServer());
     this.#portCheck.routes(app);
   };
 
@@ -144,7 +144,8 @@ export class SidecarService implements FeatureService {
     this.#link.configure(this.#config, this.#supervisorPid);
   }
 
-  async #localServer(): Promise<{ domain: string; server: Endpoint }> {
+  /** Starts the DNS server if necessary. */
+  async localServer(): Promise<{ domain: string; server: Endpoint }> {
     this.#isWanted = true;
     this.#update();
     const [server] = (await this.#link.applied()).dns;

@@ -53,6 +53,8 @@ export interface ApiContext {
   readonly admit: (spec: TaskSpec) => TaskSpec;
   /** That of the request, in routes that store specs. */
   readonly permit?: Permit | undefined;
+  /** Throws if a feature finds that a submitted spec cannot work. It may take a while. */
+  readonly verify: (spec: TaskSpec) => Promise<void>;
   /** Newest first. */
   readonly dataKeys: readonly Uint8Array[];
   /** As the transport's, also to this peer itself. */

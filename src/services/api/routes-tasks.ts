@@ -145,6 +145,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
       const spec = await ctx.images.resolve(parseTask(ctx, request.body, undefined, task.spec), task.spec);
       if (isDeepStrictEqual(stored(spec), stored(task.spec)))
         return { index: peer.state().applied, copies: 0, changed: false };
+      await ctx.verify(spec);
       const warnings = [...hiddenVolumeWarnings(task, spec), ...ctx.views.warnings(spec), ...socketWarnings(spec)];
       const change = await proposeOrThrow(ctx, `task ${task.spec.name}`, {
         type: 'task.update',
@@ -276,6 +277,7 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
     async (request) => {
       const { id } = request.query;
       const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body, id)), id);
+      await ctx.verify(submission.spec);
       const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
       const { peer } = ctx.driver;
       const ofReplication = [
@@ -314,6 +316,7 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
     async (request) => {
       const { id } = request.query;
       const submission = makeSubmission(ctx, parseTask(ctx, request.body, id), id);
+      await ctx.verify(submission.spec);
       // Kept durably here, spread on the topic; the verdict comes with the log, whenever there is a master.
       void ctx.driver.submit(submission);
       return { id: submission.id, name: submission.spec.name, status: 'published', index: 0 };

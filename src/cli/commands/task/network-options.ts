@@ -6,6 +6,7 @@ export interface NetworkOptions {
   network?: string[];
   networkAlias?: string[];
   address?: string;
+  domain?: string[];
 }
 
 const PORT_FIELDS = new Map([
@@ -17,7 +18,8 @@ export function addNetworkOptions(command: Command): void {
   command
     .option('--network <name>', 'network to join, or host or none; may be repeated', collect, [])
     .option('--network-alias <name>', 'another name for the task in its networks', collect, [])
-    .option('--address <ip>', 'floating LAN address that moves with the task');
+    .option('--address <ip>', 'floating LAN address that moves with the task')
+    .option('--domain <name>', 'serve it over HTTPS at NAME[:PORT][/PATH]; may be repeated', collect, []);
 }
 
 /** The long form of `docker service create`, `published=8080,target=80`, has ingress as its default mode. */
@@ -37,11 +39,13 @@ export function networkDocument({
   network = [],
   networkAlias: aliases = [],
   address,
+  domain = [],
 }: NetworkOptions): Record<string, unknown> {
   const names = network.length === 0 && aliases.length > 0 ? ['default'] : network;
   return {
     ports: publish.map(portDocument),
     networks: names.map((name) => (aliases.length > 0 ? { name, aliases } : name)),
     address,
+    ...(domain.length > 0 && { domains: domain }),
   };
 }

@@ -36,7 +36,7 @@ const STEP_MS = 20_000;
 const OWN_MOUNT = /^((run\/)?mounts\/[^/]+|(previous-cluster-\d+\/)?replicated\/[^/]+\/mount)$/;
 /** Named one by one, because users keep files of their own in the data directory. */
 const PEER_FILES =
-  `view mounts upgrade reserve fetched-images.json join-request join-error duplicate-identity peer.log peer.log.1
+  `caddy view mounts upgrade reserve fetched-images.json join-request join-error duplicate-identity peer.log peer.log.1
   api.port api.sock net.sock view.sock volumes.sock upgrade run`.split(/\s+/);
 
 /** Removes what the finders find, in their order, and looks again. Returns what is still there, or could not be checked. */

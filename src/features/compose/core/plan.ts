@@ -46,7 +46,9 @@ export function planDeployment(
   const refusal = checkNames(state, deployment) ?? checkLimits(state, deployment);
   if (refusal !== undefined) return refusal;
   const direct = deployment.specs.map((spec) => planService(state, spec, deployment));
-  const isReplaced = ({ action, changed }: PlanStep): boolean => action !== 'unchanged' && changed.join() !== 'expose';
+  const isReplaced = ({ action, changed }: PlanStep): boolean =>
+    action !== 'unchanged' &&
+    !(changed.length > 0 && changed.every((field) => field === 'expose' || field === 'domains'));
   const replaced = new Set(direct.filter(isReplaced).map(({ spec }) => spec.name));
   const steps = direct.map(
     (step): PlanStep =>

@@ -184,6 +184,7 @@ const hooks = list(struct({ command, user: text, privileged: flag, working_dir: 
 const settings = struct({
   address: anything,
   backup: anything,
+  domains: anything,
   group: anything,
   healthCheck: anything,
   onNodeLoss: anything,

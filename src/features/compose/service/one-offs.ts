@@ -103,7 +103,8 @@ async function oneOffSpec(
   attached: boolean,
 ): Promise<TaskSpec> {
   const state = api.driver.peer.state();
-  const { service: _, group: _group, backup: _backup, replication: _replication, imagePins: _pins, ...rest } = given;
+  const { service: _, group: _group, backup: _backup, replication: _replication, imagePins: _pins, ...own } = given;
+  const { domains: _domains, ...rest } = own;
   const deployed = stackTasks(state, given.stack ?? '')
     .map((task) => ownSpec(state, task))
     .find((one) => one.service === service);

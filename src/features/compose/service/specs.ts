@@ -43,5 +43,6 @@ export async function resolveSpecs(api: ApiContext, stack: string, request: Depl
   };
   const specs = request.tasks.map((document) => parseTask({ ...api, admit }, document));
   api.permit?.(specs);
+  for (const spec of specs) await api.verify(spec);
   return Promise.all(specs.map((spec) => api.images.resolve(spec, taskNamed(state, spec.name)?.spec)));
 }

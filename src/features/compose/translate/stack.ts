@@ -55,6 +55,11 @@ export function serviceMounts(project: Project): ServiceMounts[] {
       diagnostics.locate(model, 'services'),
       `expected 1 to ${STACK_LIMITS.services} enabled services, found ${services.size}`,
     );
+  if (model['x-task-org']?.domains !== undefined)
+    diagnostics.error(
+      diagnostics.locate(model, 'x-task-org'),
+      'domains belong to one service; move them to the x-task-org of that service',
+    );
   checkSupport(project);
   const sorted = sortMounts(project);
   const all = [...services].map(([name, service]) => ({

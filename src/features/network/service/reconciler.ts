@@ -17,7 +17,7 @@ import { configOf, vipOf } from '../core/records.ts';
 import { addressesOf, buildRules } from '../core/rules.ts';
 import type { ClosedPort } from '../schemas.ts';
 import { networkChecks } from './checks.ts';
-import { coalesce } from './coalesce.ts';
+import { coalesce } from '../../../driver/coalesce.ts';
 import { rebalanceUdp, resetConnections } from './connections.ts';
 import { DnsRedirect } from './dns-redirect.ts';
 import { EngineResolver } from './engine-resolver.ts';

@@ -197,7 +197,9 @@ function nextBatch(view: View): Step | undefined {
     .sort((a, b) => Number(serving.has(a)) - Number(serving.has(b)) || a - b)
     .slice(0, policy.parallelism || undefined);
   const leaving = slots.filter((slot) => serving.has(slot)).length;
-  return { action: leaving > 0 && leaving < serving.size ? 'drain' : 'replace', slots };
+  // The proxy of a domain holds requests while there is no replica, so even the last one is drained.
+  const canDrain = leaving < serving.size || task.spec.domains !== undefined;
+  return { action: leaving > 0 && canDrain ? 'drain' : 'replace', slots };
 }
 
 export const rolloutController: LeaderController = {

@@ -1,0 +1,6 @@
+import { decrypt } from '../../secrets/service.ts';
+import type { Certificate } from './model.ts';
+
+/** In PEM. */
+export const privateKeyOf = (dataKeys: readonly Uint8Array[], { sealedKey }: Certificate): string =>
+  decrypt(dataKeys, 'a private key', sealedKey).toString();

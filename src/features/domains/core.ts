@@ -1,0 +1,20 @@
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import { certificates } from './certificates/model.ts';
+import { checkTask, configureDomains, indexDomains } from './core/commands.ts';
+import { managedTaskController, setManagedTask } from './core/managed-tasks.ts';
+import { DOMAINS_VERSION, domainSettings, domainTasks, hasDomains, managedSpecs, PROXY_PORTS } from './model.ts';
+
+export { upstreamName, upstreamsOf } from './core/upstreams.ts';
+
+export const domainsCore: FeatureCore = {
+  records: [domainSettings, domainTasks, managedSpecs, certificates],
+  commands: [configureDomains, setManagedTask],
+  controllers: [managedTaskController],
+  afterApply: {
+    since: DOMAINS_VERSION,
+    run: indexDomains,
+    checkTask,
+    portOwner: (state, port) =>
+      PROXY_PORTS.includes(port) && hasDomains(state) ? 'the proxy of the domains' : undefined,
+  },
+};

@@ -1,0 +1,113 @@
+import { Type } from 'typebox';
+import { addEvent } from '../../../core/state/change.ts';
+import { defineCommand, portOwners } from '../../../core/state/descriptors.ts';
+import { OK, type Refusal, refused } from '../../../core/state/results.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { CLOSED } from '../../../model/record-schemas.ts';
+import { domainKey } from '../../../model/task-domains.ts';
+import { networkMode } from '../../../model/task-network.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import {
+  DOMAINS_VERSION,
+  DomainSettings,
+  domainSettings,
+  domainTasks,
+  hasDomains,
+  MAX_DOMAINS,
+  PROXY_PORTS,
+  PROXY_TASK,
+  SETTINGS_ID,
+  settingsOf,
+} from '../model.ts';
+
+export const SettingsChange = Type.Object(
+  {
+    set: DomainSettings,
+    reset: Type.Array(Type.KeyOf(DomainSettings), {
+      maxItems: 16,
+      description: 'settings that return to their default',
+    }),
+  },
+  CLOSED,
+);
+
+export const configureDomains = defineCommand({
+  name: 'domain.configure',
+  since: DOMAINS_VERSION,
+  schema: SettingsChange,
+  apply: (change, { set, reset }) => {
+    const after = { ...settingsOf(change.state), ...set };
+    for (const key of reset) delete after[key];
+    domainSettings.put(change, SETTINGS_ID, after);
+    addEvent(
+      change,
+      'domain.configured',
+      'domains',
+      `domain settings changed: ${[...Object.keys(set), ...reset].sort().join(', ')}`,
+    );
+    return OK;
+  },
+});
+
+export function indexDomains(change: Change): void {
+  for (const id of change.tasks) {
+    if (change.state.tasks.get(id)?.spec.domains === undefined) domainTasks.delete(change, id);
+    else if (domainTasks.get(change.state, id) === undefined) domainTasks.put(change, id, true);
+  }
+}
+
+const proxyPortOf = ({ ports }: TaskSpec): number | undefined =>
+  ports.find(({ host, protocol }) => protocol === 'tcp' && PROXY_PORTS.includes(host))?.host;
+
+/** Reads the tasks and not the index: a stack's deployment is checked against the tasks as they will be. */
+export function checkTask(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined {
+  if (state.tasks.get(id)?.spec.managed && !spec.managed)
+    return refused('refused', 'the cluster manages this task; change it with task-org domain configure');
+  const port = proxyPortOf(spec);
+  if (spec.domains === undefined && port === undefined) return undefined;
+  // Sorted, so that every peer words a refusal alike.
+  const others = [...state.tasks.values()]
+    .flatMap((task) => (task.id === id ? [] : task.spec))
+    .sort((a, b) => (a.name < b.name ? -1 : 1));
+  if (port === undefined) return checkDomains(spec, others) ?? checkProxyCanStart(state, others);
+  const owner = [spec, ...others].find(({ domains }) => domains);
+  const problem = `port ${port} serves the domains of task ${owner?.name}; use a domain instead, or choose another port`;
+  return owner && refused('refused', problem);
+}
+
+function checkDomains(spec: TaskSpec, others: readonly TaskSpec[]): Refusal | undefined {
+  if (networkMode(spec) === 'none') return refused('refused', 'domains: a task in the network none cannot be reached');
+  const own = spec.domains ?? [];
+  const all = [spec, ...others].flatMap(({ name: task, domains = [] }) => domains.map((one) => ({ ...one, task })));
+  if (all.length > MAX_DOMAINS) return refused('limit', `domains: a cluster has at most ${MAX_DOMAINS}`);
+  for (const domain of own)
+    for (const other of all.filter(({ name }) => name === domain.name)) {
+      if (other.task !== spec.name && domainKey(other) === domainKey(domain))
+        return refused(
+          'refused',
+          `domain ${domainKey(domain)} is taken by task ${other.task}; choose another name or path`,
+        );
+      if (other.issuer && domain.issuer && other.issuer !== domain.issuer)
+        return refused(
+          'refused',
+          `domain ${domain.name} has the issuer ${other.issuer} in task ${other.task}; give it only one`,
+        );
+    }
+  return undefined;
+}
+
+function checkProxyCanStart(state: ClusterState, others: readonly TaskSpec[]): Refusal | undefined {
+  if (others.some(({ name, managed }) => name === PROXY_TASK && !managed))
+    return refused('refused', `domains: their proxy needs the name ${PROXY_TASK}; rename or remove that task`);
+  const [owner] = [
+    ...others.flatMap((other) => (proxyPortOf(other) ? `task ${other.name}` : [])),
+    ...(hasDomains(state) ? [] : PROXY_PORTS.flatMap((port) => portOwners(state, port))),
+  ];
+  return owner === undefined
+    ? undefined
+    : refused(
+        'refused',
+        `domains need ports 80 and 443, and ${owner} publishes one of them; give it a domain or another port`,
+      );
+}

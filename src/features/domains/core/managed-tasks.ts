@@ -1,0 +1,117 @@
+import { Type } from 'typebox';
+import type { LeaderController } from '../../../core/peer/controllers.ts';
+import { taskRemove, taskSubmit, taskUpdate } from '../../../core/state/apply-tasks.ts';
+import { defineCommand } from '../../../core/state/descriptors.ts';
+import { OK } from '../../../core/state/results.ts';
+import { digestOf } from '../../../core/state/stable.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { monoMs, wallMs } from '../../../model/ids.ts';
+import { CLOSED, Str } from '../../../model/record-schemas.ts';
+import { submissionId } from '../../../model/submission-id.ts';
+import { parseTaskDocument } from '../../../model/task-document.ts';
+import type { TaskDocument } from '../../../model/task-document-schema.ts';
+import { TaskSpec } from '../../../model/task-spec.ts';
+import {
+  CONTROL_DIRECTORY,
+  DEFAULT_IMAGE,
+  DOMAINS_VERSION,
+  HEALTH_PATH,
+  hasDomains,
+  managedSpecs,
+  PROXY_TASK,
+  settingsOf,
+} from '../model.ts';
+
+// The tasks that the cluster runs while it has a domain.
+
+const RETRY_MS = 5000;
+
+/** The host's network gives it the client's address over IPv4 and IPv6, and a route to every task. */
+export const proxyDocument = (image: string): TaskDocument => ({
+  name: PROXY_TASK,
+  image,
+  command: ['caddy', 'run', '--config', `${CONTROL_DIRECTORY}/start.json`],
+  env: { XDG_CONFIG_HOME: '/tmp', XDG_DATA_HOME: '/tmp' },
+  user: '0',
+  mode: 'global',
+  networks: ['host'],
+  priority: 1000,
+  backup: 'off',
+  readOnly: true,
+  tmpfs: ['/tmp:size=64m'],
+  capDrop: ['ALL'],
+  capAdd: ['NET_BIND_SERVICE'],
+  securityOpt: ['no-new-privileges'],
+  healthCheck: {
+    http: { port: 80, path: HEALTH_PATH },
+    interval: '2s',
+    startInterval: '250ms',
+    startPeriod: '30s',
+    retries: 5,
+  },
+});
+
+/** Throws for an invalid document. The API checks the settings that go into one. */
+export function managedSpec(document: TaskDocument): TaskSpec {
+  const parsed = parseTaskDocument(document);
+  if (!parsed.ok) throw new TaskOrgError('invalid_input', `${document.name} is not valid`, { details: parsed.issues });
+  return { ...parsed.spec, managed: true };
+}
+
+function wantedDocuments(state: ClusterState): TaskDocument[] {
+  const { image = DEFAULT_IMAGE } = settingsOf(state);
+  return hasDomains(state) ? [proxyDocument(image)] : [];
+}
+
+/** Without `spec`, removes the task. The spec travels in the command, since another release would build a different one. */
+export const setManagedTask = defineCommand({
+  name: 'domain.set-task',
+  since: DOMAINS_VERSION,
+  leaderOnly: true,
+  schema: Type.Object({ name: TaskSpec.properties.name, spec: Type.Optional(TaskSpec), digest: Str(128) }, CLOSED),
+  apply: (change, { name, spec, digest }) => {
+    const { by, at } = change;
+    const task = taskNamed(change.state, name);
+    const taskId = task?.spec.managed ? task.id : undefined;
+    if (spec === undefined) {
+      managedSpecs.delete(change, name);
+      return taskId ? taskRemove(change, { type: 'task.remove', by, at, taskId }) : OK;
+    }
+    const [nonce, expiresAt] = [`domain.${change.index}`, wallMs(at + 1)];
+    const submission = { id: submissionId(spec, nonce, expiresAt), spec, nonce, expiresAt, from: by };
+    const result = taskId
+      ? taskUpdate(change, { type: 'task.update', by, at, taskId, spec })
+      : taskSubmit(change, { type: 'task.submit', by, at, submission });
+    if (result.ok) managedSpecs.put(change, name, digest);
+    return result;
+  },
+});
+
+function changes(state: ClusterState): { name: string; spec?: TaskSpec; digest: string }[] {
+  const wanted = wantedDocuments(state);
+  const unwanted = [...managedSpecs.all(state).keys()].filter((name) => !wanted.some((one) => one.name === name));
+  const outdated = wanted.flatMap((document) => {
+    const { name } = document;
+    const digest = digestOf(document);
+    if (managedSpecs.get(state, name) === digest && taskNamed(state, name)?.spec.managed) return [];
+    return { name, digest, spec: managedSpec(document) };
+  });
+  return [...unwanted.sort().map((name) => ({ name, digest: '' })), ...outdated];
+}
+
+export const managedTaskController: LeaderController = {
+  name: 'domains',
+  isActive: (state) => hasDomains(state) || managedSpecs.all(state).size > 0,
+  create: () => {
+    let last = { digest: '', retryAt: monoMs(0) };
+    return ({ state, self, wall }, now) => {
+      const bodies = changes(state);
+      const digest = digestOf(bodies);
+      if (bodies.length > 0 && digest === last.digest && now < last.retryAt) return { wakeAt: last.retryAt };
+      last = { digest, retryAt: monoMs(now + RETRY_MS) };
+      return { commands: bodies.map((body) => setManagedTask.create({ by: self, at: wall }, body)) };
+    };
+  },
+};

@@ -1,0 +1,74 @@
+import { type Static, Type } from 'typebox';
+import { defineRecord } from '../../core/state/descriptors.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import { taskId } from '../../model/ids.ts';
+import { CLOSED, Str } from '../../model/record-schemas.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { domainKey, type TaskDomain } from '../../model/task-domains.ts';
+
+export const DOMAINS_VERSION = 10;
+export const MAX_DOMAINS = 500;
+export const PROXY_TASK = 'task-org-proxy';
+export const DEFAULT_IMAGE = 'caddy:2.11';
+export const DEFAULT_ACME_URL = 'https://acme-v02.api.letsencrypt.org/directory';
+export const PROXY_PORTS: readonly number[] = [80, 443];
+/** Where the proxy finds its start configuration and opens its admin socket. */
+export const CONTROL_DIRECTORY = '/run/task-org';
+/** In the peer's data directory. */
+export const DATA_DIRECTORY = 'caddy';
+export const METHOD_CHECK = 'domains.check';
+/** Every proxy answers it on port 80, for any name, with the cluster's id. */
+export const HEALTH_PATH = '/.well-known/task-org';
+
+/** Cluster-wide. An absent field has its default. */
+export const DomainSettings = Type.Object(
+  {
+    image: Type.Optional(Type.String({ pattern: '^\\S{1,512}$', description: 'the image of Caddy' })),
+    acmeUrl: Type.Optional(Type.String({ pattern: '^https://\\S{1,512}$', description: "the ACME CA's directory" })),
+    acmeRoot: Type.Optional(
+      Type.String({ maxLength: 16_384, description: "PEM with which the CA's own address is trusted" }),
+    ),
+    email: Type.Optional(
+      Type.String({ pattern: '^[^\\s@,]{1,64}@[^\\s@,]{1,190}$', description: 'the contact for the CA' }),
+    ),
+  },
+  CLOSED,
+);
+export type DomainSettings = Static<typeof DomainSettings>;
+
+export const SETTINGS_ID = 'cluster';
+export const domainSettings = defineRecord({
+  prefix: 'domain-settings',
+  schema: DomainSettings,
+  since: DOMAINS_VERSION,
+  exported: true,
+});
+export const settingsOf = (state: ClusterState): DomainSettings => domainSettings.get(state, SETTINGS_ID) ?? {};
+
+/** By task name: the digest of the spec that the cluster last gave a managed task. A rollback leaves it, so nothing is tried twice. */
+export const managedSpecs = defineRecord({ prefix: 'domain-task', schema: Str(128), since: DOMAINS_VERSION });
+
+export interface Route extends TaskDomain {
+  /** `NAME` or `NAME/PATH`. */
+  readonly key: string;
+  readonly task: TaskRecord;
+}
+
+/** The ids of the tasks that have domains. */
+export const domainTasks = defineRecord({ prefix: 'domain-owner', schema: Type.Literal(true), since: DOMAINS_VERSION });
+
+export const hasDomains = (state: ClusterState): boolean => domainTasks.all(state).size > 0;
+
+/** All domains, by key. Should a rollback have returned a task to a domain that another has taken, the older task has it. */
+export const routesOf = (state: ClusterState): Route[] =>
+  [...domainTasks.all(state).keys()]
+    .sort()
+    .flatMap((id) => state.tasks.get(taskId(id)) ?? [])
+    .sort((a, b) => a.acceptedIndex - b.acceptedIndex)
+    .flatMap((task) => (task.spec.domains ?? []).map((domain) => ({ ...domain, key: domainKey(domain), task })))
+    .sort((a, b) => (a.key === b.key ? 0 : a.key < b.key ? -1 : 1))
+    .filter((route, i, all) => all[i - 1]?.key !== route.key);
+
+/** Whether its task is meant to run. */
+export const isActive = ({ task }: Route): boolean =>
+  task.desired === 'running' && !task.spec.volumesOnly && task.slots.some(({ state }) => !('exitCode' in state));

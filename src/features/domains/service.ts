@@ -1,0 +1,79 @@
+import { sameValue } from '../../core/state/stable.ts';
+import { encodeCbor } from '../../model/cbor.ts';
+import type { TaskDomain } from '../../model/task-domains.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import type { ImageService } from '../images/service.ts';
+import type { Service } from '../network/core.ts';
+import { DEFAULT_IMAGE, hasDomains, METHOD_CHECK, PROXY_TASK, routesOf, settingsOf } from './model.ts';
+import type { CheckDirectives } from './service/directive-check.ts';
+import type { DnsServer, LocalProxy } from './service/local-proxy.ts';
+import { type AskProxies, askProxies, METHOD_REPORT } from './service/reports.ts';
+import { domainRoutes } from './service/routes.ts';
+import { viewDomains } from './service/views.ts';
+
+interface Dependencies {
+  readonly images: Pick<ImageService, 'fetch'>;
+  readonly directory: () => Service[];
+  readonly dns: DnsServer;
+}
+
+/** Serves tasks over HTTPS, through a Caddy on every machine. See README.md. */
+export function createDomainService(ctx: FeatureContext, { images, directory, dns }: Dependencies): FeatureService {
+  const { peer } = ctx.driver;
+  let checker: Promise<CheckDirectives> | undefined;
+  let opening: Promise<LocalProxy> | undefined;
+  let proxy: LocalProxy | undefined;
+
+  const check: CheckDirectives = async (image, domain) => {
+    checker ??= import('./service/directive-check.ts').then((module) => module.createDirectiveCheck(ctx, images));
+    return await (await checker)(image, domain);
+  };
+  const localProxy = (): Promise<LocalProxy> =>
+    (opening ??= import('./service/local-proxy.ts').then((module) => (proxy = new module.LocalProxy(ctx, dns, check))));
+  const ownReport = async () => (await localProxy()).report();
+  const reports: AskProxies = () => askProxies(ctx, ownReport);
+
+  async function verify(image: string, domains: readonly TaskDomain[]): Promise<void> {
+    const withDirectives = domains.filter(({ directives }) => directives !== undefined);
+    if (withDirectives.length > 0)
+      await (await import('./service/verify.ts')).verifyDirectives(ctx, check, image, withDirectives);
+  }
+
+  function follow(): void {
+    if (proxy !== undefined || hasDomains(peer.state())) void localProxy().then(({ sync }) => sync());
+  }
+
+  return {
+    routes: (app, api) =>
+      domainRoutes(
+        app,
+        api,
+        async () => viewDomains({ reports: await reports(), peer, services: directory(), now: ctx.clock.wall() }),
+        (image) =>
+          verify(
+            image,
+            routesOf(peer.state()).map(({ key: _key, task: _task, ...domain }) => domain),
+          ),
+      ),
+    verifySpec: ({ domains = [] }, before) =>
+      verify(
+        settingsOf(peer.state()).image ?? DEFAULT_IMAGE,
+        domains.filter((domain) => !before?.domains?.some((old) => sameValue(old, domain))),
+      ),
+    preStart: async (replica) =>
+      replica.spec.managed && replica.spec.name === PROXY_TASK ? (await localProxy()).prepare(replica) : replica,
+    onRequest: (method, payload) => {
+      if (method === METHOD_REPORT) return ownReport().then(encodeCbor);
+      return method === METHOD_CHECK
+        ? import('./service/verify.ts').then(({ answerCheck }) => answerCheck(check, payload))
+        : undefined;
+    },
+    problems: () => proxy?.problems() ?? [],
+    start: () => {
+      ctx.notices.subscribe(({ type }) => type === 'records-changed' && follow());
+      follow();
+    },
+    stop: () => proxy?.stop(),
+  };
+}

@@ -1,0 +1,152 @@
+import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { digestOf } from '../../../core/state/stable.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import { coalesce } from '../../../driver/coalesce.ts';
+import type { Endpoint } from '../../../model/endpoint.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import type { FeatureContext } from '../../context.ts';
+import { privateKeyOf } from '../certificates/keys.ts';
+import { accountThumbprint, certificateFor } from '../certificates/model.ts';
+import { ADMIN_ADDRESS, caddyfile, type Site } from '../core/caddyfile.ts';
+import { upstreamName } from '../core/upstreams.ts';
+import { CONTROL_DIRECTORY, DATA_DIRECTORY, isActive, PROXY_TASK, type Route, routesOf } from '../model.ts';
+import { loadConfiguration } from './caddy-admin.ts';
+import type { CheckDirectives } from './directive-check.ts';
+import type { ProxyReport } from './reports.ts';
+
+/** For a new Caddy's socket, and after that for what changes without a notice. */
+const POLL_MS = { starting: 100, running: 2000 } as const;
+const MAX_PROBLEM = 1000;
+
+export type DnsServer = () => Promise<{ readonly domain: string; readonly server: Endpoint }>;
+
+/** Keeps this machine's Caddy in step with the records. Caddy keeps its configuration while the agent is away. */
+export class LocalProxy {
+  readonly sync = coalesce(() => this.#sync());
+  readonly #ctx: FeatureContext;
+  readonly #dns: DnsServer;
+  readonly #check: CheckDirectives;
+  readonly #directory: string;
+  /** Of the running Caddy, by the digest of a domain's definition. */
+  readonly #objections = new Map<string, string | null>();
+  #loaded: (ProxyReport & { readonly digest: string }) | undefined;
+  #process: string | undefined;
+  #problem: string | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  #isStopped = false;
+
+  constructor(ctx: FeatureContext, dns: DnsServer, check: CheckDirectives) {
+    this.#ctx = ctx;
+    this.#dns = dns;
+    this.#check = check;
+    this.#directory = join(ctx.dataDir, DATA_DIRECTORY, 'control');
+  }
+
+  /** Caddy starts without a listener, so it never serves an outdated configuration. */
+  async prepare(replica: DesiredReplica): Promise<DesiredReplica> {
+    if (process.getuid?.() !== 0)
+      throw new TaskOrgError('runtime_failed', 'the proxy needs the service network, and so a peer that runs as root');
+    await mkdir(this.#directory, { recursive: true, mode: 0o700 });
+    await rm(join(this.#directory, 'admin.sock'), { force: true });
+    const start = { admin: { listen: ADMIN_ADDRESS, config: { persist: false } } };
+    await writeFile(join(this.#directory, 'start.json'), JSON.stringify(start));
+    void this.sync();
+    const binds = [{ source: this.#directory, target: CONTROL_DIRECTORY, readOnly: false }];
+    return { ...replica, spec: { ...replica.spec, binds } };
+  }
+
+  problems(): string[] {
+    return this.#problem === undefined ? [] : [this.#problem];
+  }
+
+  async report(): Promise<ProxyReport> {
+    await this.sync();
+    const isRunning = this.#replica()?.state === 'running';
+    const { digest: _, ...loaded } = (isRunning && this.#loaded) || { digest: '', served: [], refused: {} };
+    const problem = this.#problem ?? this.#replica()?.error;
+    return { ...loaded, ...(problem && { problem: problem.slice(0, MAX_PROBLEM) }) };
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+  }
+
+  #replica() {
+    const { peer } = this.#ctx.driver;
+    const id = taskNamed(peer.state(), PROXY_TASK)?.id;
+    return peer
+      .facts()
+      .get(peer.self)
+      ?.copies.findLast(({ taskId }) => taskId === id);
+  }
+
+  async #sync(): Promise<void> {
+    const proxy = taskNamed(this.#ctx.driver.peer.state(), PROXY_TASK);
+    const before = this.#problem;
+    try {
+      const socket =
+        proxy && (await stat(join(this.#directory, 'admin.sock'), { bigint: true }).catch(() => undefined));
+      if (socket?.ctimeNs.toString() !== this.#process) {
+        this.#process = socket?.ctimeNs.toString();
+        this.#loaded = undefined;
+        this.#objections.clear();
+      }
+      if (proxy && socket) await this.#load(proxy.spec.image);
+      this.#problem = undefined;
+    } catch (error) {
+      // A Caddy that has ended leaves its socket, and its task says why.
+      const hasEnded = (error as NodeJS.ErrnoException).code === 'ECONNREFUSED';
+      const problem = `the proxy cannot load its configuration: ${toTaskOrgError(error).message}`;
+      this.#problem = hasEnded ? undefined : problem.slice(0, MAX_PROBLEM);
+    }
+    if (this.#problem !== before) this.#ctx.onHostChanged();
+    clearTimeout(this.#timer);
+    const isStarting = this.#process === undefined && this.#replica() !== undefined;
+    if (proxy && !this.#isStopped)
+      this.#timer = setTimeout(this.sync, POLL_MS[isStarting ? 'starting' : 'running']).unref();
+  }
+
+  async #load(image: string): Promise<void> {
+    const { clusterId, dataKeys, driver } = this.#ctx;
+    const { domain, server: resolver } = await this.#dns();
+    const state = driver.peer.state();
+    const routes = routesOf(state);
+    const objection = (route: Route) => this.#objections.get(definitionOf(route));
+    // The directives may be all that protects a domain, so it is closed instead of being served without them.
+    const isClosed = (route: Route): boolean =>
+      routes.some((one) => one.name === route.name && (one === route || !one.path) && objection(one));
+    const closed = new Set(this.#objections.size > 0 ? routes.filter(isClosed) : []);
+    const sites = routes.map((route): Site => {
+      const { name, port, path } = route;
+      if (closed.has(route)) return { name, port, ...(path && { path }) };
+      return { ...route, ...(isActive(route) && { upstream: `${upstreamName(route.task.id)}.${domain}` }) };
+    });
+    const thumbprint = accountThumbprint(state);
+    const text = caddyfile({ clusterId, sites, resolver, thumbprint });
+    const certificates = new Map(routes.map((route) => [route, certificateFor(state, route.name)]));
+    const inUse = [...new Set(certificates.values())].filter((one) => one !== undefined);
+    const digest = digestOf([text, inUse.map(({ chain }) => chain)]);
+    if (digest === this.#loaded?.digest) return;
+    const pairs = inUse.map((one) => ({ certificate: one.chain, key: privateKeyOf(dataKeys, one) }));
+    try {
+      await loadConfiguration(join(this.#directory, 'admin.sock'), text, pairs);
+    } catch (error) {
+      // Directives are checked when they are submitted, but perhaps with another image.
+      const unchecked = routes.filter((route) => route.directives && objection(route) === undefined);
+      if (toTaskOrgError(error).code !== 'refused' || unchecked.length === 0) throw error;
+      for (const route of unchecked) this.#objections.set(definitionOf(route), await this.#check(image, route));
+      return await this.#load(image);
+    }
+    this.#loaded = {
+      digest,
+      served: routes.filter((route) => certificates.get(route) && !closed.has(route)).map(({ key }) => key),
+      refused: Object.fromEntries([...closed].map((route) => [route.key, objection(route) ?? `see ${route.name}`])),
+      ...(thumbprint && { thumbprint }),
+    };
+  }
+}
+
+const definitionOf = ({ key, directives }: Route): string => digestOf([key, directives]);

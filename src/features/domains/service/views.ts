@@ -1,0 +1,86 @@
+import type { Peer } from '../../../core/peer/peer.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { nodeName } from '../../../services/api/views.ts';
+import type { Service } from '../../network/core.ts';
+import { certificateFor, failureOf } from '../certificates/model.ts';
+import { upstreamsOf } from '../core/upstreams.ts';
+import { isActive, PROXY_TASK, type Route, routesOf } from '../model.ts';
+import type { DomainView } from '../schemas.ts';
+import type { ProxyReport } from './reports.ts';
+
+export interface Observed {
+  readonly peer: Peer;
+  readonly services: readonly Service[];
+  readonly reports: ReadonlyMap<NodeId, ProxyReport>;
+  readonly now: number;
+}
+
+function proxyProblems({ peer, reports }: Observed, { key }: Route): string[] {
+  if (taskNamed(peer.state(), PROXY_TASK)?.desired === 'stopped')
+    return [`the proxy is stopped; run task-org start ${PROXY_TASK}`];
+  if (reports.size === 0) return [`no machine runs the proxy; task-org why ${PROXY_TASK} says why`];
+  const objection = [...reports.values()].map(({ refused }) => refused[key]).find((one) => typeof one === 'string');
+  const byProblem = Map.groupBy(reports, ([, { problem }]) => problem);
+  return [
+    ...(objection === undefined ? [] : [`Caddy refuses its directives: ${objection}`]),
+    ...[...byProblem].flatMap(([problem, machines]) =>
+      problem === undefined
+        ? []
+        : `on ${machines
+            .map(([id]) => nodeName(peer, id))
+            .sort()
+            .join(', ')}: ${problem}`,
+    ),
+  ];
+}
+
+function targetProblems(route: Route, service: Service | undefined): string[] {
+  const task = route.task.spec.name;
+  if (service === undefined || !isActive(route) || upstreamsOf(service).length > 0) return [];
+  return service.targets.some(({ draining, stopping }) => !draining && !stopping)
+    ? [`task ${task} is not on the service network; task-org network status says why`]
+    : [`task ${task} has no healthy replica; task-org why ${task} says why`];
+}
+
+export function viewDomains(observed: Observed): DomainView[] {
+  const { peer, services, reports, now } = observed;
+  const state = peer.state();
+  return routesOf(state).map((route) => {
+    const { key, name, path, port, task } = route;
+    const service = services.find(({ id }) => id === task.id);
+    const replicas = service ? upstreamsOf(service).length : 0;
+    const machines = [...reports].flatMap(([id, { served }]) => (served.includes(key) ? nodeName(peer, id) : []));
+    const certificate = certificateFor(state, name);
+    const failure = failureOf(state, name);
+    const hasExpired = certificate !== undefined && certificate.notAfter <= now;
+    const problems = [
+      ...(hasExpired ? ['its certificate has expired'] : []),
+      ...(failure ? [failure.message] : []),
+      ...proxyProblems(observed, route),
+      ...targetProblems(route, service),
+    ];
+    const isServing = machines.length > 0 && replicas > 0 && !hasExpired;
+    return {
+      domain: key,
+      name,
+      ...(path && { path }),
+      task: task.spec.name,
+      ...(task.spec.stack && { stack: task.spec.stack }),
+      port,
+      replicas,
+      machines: machines.sort(),
+      state: !isActive(route) ? 'stopped' : isServing ? 'serving' : problems.length > 0 ? 'failing' : 'pending',
+      ...(certificate && {
+        certificate: {
+          source: certificate.source,
+          issuer: certificate.issuer,
+          notBefore: certificate.notBefore,
+          notAfter: certificate.notAfter,
+        },
+      }),
+      ...(failure && { failure }),
+      problems,
+    };
+  });
+}
