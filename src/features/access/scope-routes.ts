@@ -126,6 +126,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   },
   'POST /v1/stacks/:name/runs/:id/signal': CHANGE_STACK,
 
+  'GET /v1/domains': ownItems('stack'),
   'GET /v1/tasks': ownItems('stack'),
   'GET /v1/tasks/:task': READ_TASK,
   'GET /v1/tasks/:task/logs': READ_TASK,

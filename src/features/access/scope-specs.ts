@@ -3,6 +3,7 @@ import { taskNamed } from '../../core/state/task-named.ts';
 import { isTimeZoneBind } from '../../model/host-access.ts';
 import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
 import { capabilityName } from '../../model/task-container.ts';
+import { coversName } from '../../model/task-domains.ts';
 import { isAddedOwner, SEED_CONTENT } from '../../model/task-mounts.ts';
 import { networksOf } from '../../model/task-network.ts';
 import { referencesOf } from '../../model/task-secrets.ts';
@@ -52,6 +53,8 @@ const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   networks: (subject) =>
     subject.spec.networks?.[0]?.name === 'host' ? hostAccess(subject) : unlessDeployed(networkProblem)(subject),
   hostname: unlessDeployed(networkProblem),
+  domains: unlessDeployed(domainProblem),
+  managed: hostAccess,
   address: unlessDeployed(() => 'a floating address could be that of another task or host'),
   ports: unlessDeployed(({ scope, spec }) =>
     first(spec.ports, ({ hostIp }) =>
@@ -115,6 +118,16 @@ const referenceProblem = ({ scope, stack, spec }: Subject, kind: string): Return
     const stored = one.kind === kind ? scope.lookups.secret(scope.state, one.kind, one.source) : undefined;
     return stored !== undefined && stored.stack !== stack && `${one.source} is not a ${kind} of the stack`;
   });
+
+/** A path below another's name, or a name under its wildcard, would get that one's requests and cookies. */
+function domainProblem({ scope, spec }: Subject): ReturnType<Rule> {
+  const taken = specsOf(scope).flatMap(({ stack, domains = [] }) => (isOwn(scope, stack) ? [] : domains));
+  return first(spec.domains, ({ name, directives }) => {
+    if (directives !== undefined) return `the directives of ${name} could reach other tasks and the machine`;
+    const other = taken.find((one) => coversName(one.name, name) || coversName(name, one.name));
+    return other !== undefined && `${name} overlaps a domain outside the token's stacks`;
+  });
+}
 
 const namesIn = (spec: TaskSpec, network: string): string[] =>
   networksOf(spec)

@@ -1,5 +1,5 @@
 import type { FeatureCore } from '../../core/peer/feature.ts';
-import { certificates } from './certificates/model.ts';
+import { certificates } from './core/certificates.ts';
 import { checkTask, configureDomains, indexDomains } from './core/commands.ts';
 import { managedTaskController, setManagedTask } from './core/managed-tasks.ts';
 import { DOMAINS_VERSION, domainSettings, domainTasks, hasDomains, managedSpecs, PROXY_PORTS } from './model.ts';

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { CertificateSource, Failure } from './certificates/model.ts';
+import { CertificateSource, Failure } from './core/certificates.ts';
 
 export const DomainView = Type.Object({
   domain: Type.String({ description: 'NAME or NAME/PATH' }),

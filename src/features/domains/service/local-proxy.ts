@@ -8,7 +8,7 @@ import type { Endpoint } from '../../../model/endpoint.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { FeatureContext } from '../../context.ts';
 import { privateKeyOf } from '../certificates/keys.ts';
-import { accountThumbprint, certificateFor } from '../certificates/model.ts';
+import { accountThumbprint, certificateFor } from '../core/certificates.ts';
 import { ADMIN_ADDRESS, caddyfile, type Site } from '../core/caddyfile.ts';
 import { upstreamName } from '../core/upstreams.ts';
 import { CONTROL_DIRECTORY, DATA_DIRECTORY, isActive, PROXY_TASK, type Route, routesOf } from '../model.ts';

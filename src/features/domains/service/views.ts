@@ -3,7 +3,7 @@ import { taskNamed } from '../../../core/state/task-named.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import type { Service } from '../../network/core.ts';
-import { certificateFor, failureOf } from '../certificates/model.ts';
+import { certificateFor, failureOf } from '../core/certificates.ts';
 import { upstreamsOf } from '../core/upstreams.ts';
 import { isActive, PROXY_TASK, type Route, routesOf } from '../model.ts';
 import type { DomainView } from '../schemas.ts';
