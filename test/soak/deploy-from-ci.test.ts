@@ -65,9 +65,10 @@ describe.skipIf(lacks('soak', 'lab'))('deploying from CI with a limited token', 
       recursive: true,
     });
     write('task-org', `#!/bin/sh\nexec ${process.execPath} ${CLI} "$@"\n`);
-    secrets.DEPLOY_TOKEN = await until('a limited token', WAIT_MS, () =>
+    const token = await until('a limited token', WAIT_MS, () =>
       admin('api-token', 'create', 'ci', '--role', 'operator', '--stack', 'shop').catch(() => undefined),
     );
+    secrets.DEPLOY_TOKEN = token.trim();
     secrets.DEPLOY_CA = await admin('ca');
   }, 240_000);
   afterAll(async () => {
