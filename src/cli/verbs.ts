@@ -170,6 +170,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'manage networks between tasks',
       async () => (await import('../features/network/cli.ts')).networkCommands,
     ],
+    [
+      'domain',
+      'manage domains and their certificates',
+      async () => (await import('../features/domains/cli.ts')).domainCommands,
+    ],
     ['token', 'create a join token', async () => (await import('./commands/cluster/token.ts')).tokenCommand],
     ['events', 'show cluster events', async () => (await import('./commands/cluster/events.ts')).eventsCommand],
     [

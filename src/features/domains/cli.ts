@@ -1,0 +1,41 @@
+import type { Command } from 'commander';
+import { clientAction, examples, listOptions } from '../../terminal/command.ts';
+import { applyFilters, type Listing, type ListOptions, note, printList, utcTime } from '../../terminal/output.ts';
+import { configureCommand } from './cli/configure.ts';
+import type { DomainView } from './schemas.ts';
+import { certificateText, targetText } from './text.ts';
+
+export function domainCommands(program: Command): void {
+  const domain = program.command('domain').description('manage domains and their certificates');
+  for (const add of [lsCommand, configureCommand]) add(domain);
+}
+
+function lsCommand(domain: Command): void {
+  const command = listOptions(domain.command('ls').description('list domains, and what keeps any from being served'));
+  command.addHelpText('after', examples('task-org domain ls'));
+  clientAction(command, async (client, options: ListOptions) => {
+    const listing = await client.get<Listing<DomainView>>('/v1/domains');
+    printList(
+      listing,
+      [
+        { title: 'DOMAIN', value: (one) => one.domain, width: 64 },
+        { title: 'TARGET', value: targetText },
+        { title: 'STATE', value: (one) => one.state },
+        { title: 'MACHINES', value: (one) => String(one.machines.length) },
+        { title: 'CERTIFICATE', value: certificateText },
+        {
+          title: 'EXPIRES',
+          value: ({ certificate }) => (certificate ? utcTime(certificate.notAfter).slice(0, 10) : ''),
+        },
+      ],
+      (one) => one.domain,
+      options,
+    );
+    if (options.quiet || options.format === 'json') return;
+    const problems = applyFilters(listing.items, options.filter).flatMap(({ domain, problems }) =>
+      problems.map((problem) => ({ domain, problem })),
+    );
+    for (const [problem, affected] of Map.groupBy(problems, (one) => one.problem))
+      note(`${affected.map((one) => one.domain).join(', ')}: ${problem}`);
+  });
+}

@@ -1,0 +1,38 @@
+import { readFile } from 'node:fs/promises';
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
+import { print } from '../../../terminal/output.ts';
+import type { DomainSettings } from '../model.ts';
+
+const PATH = '/v1/domains/settings';
+
+const readRoot = (file: string): Promise<string> =>
+  readFile(file, 'utf8').catch(({ code }: NodeJS.ErrnoException) => {
+    throw new TaskOrgError('invalid_input', `--acme-root: cannot read ${file} (${code})`);
+  });
+
+export function configureCommand(domain: Command): void {
+  const command = domain
+    .command('configure')
+    .description("show or change the settings of all domains; '' restores a default")
+    .option('--image <image>', 'image of Caddy')
+    .option('--acme-url <url>', 'directory of the ACME CA')
+    .option('--acme-root <file>', "PEM with which that CA's own address is trusted")
+    .option('--email <address>', 'contact for the CA')
+    .addOption(formatOption('table, or json'));
+  command.addHelpText('after', examples('task-org domain configure --email admin@example.org'));
+  clientAction(command, async (client, { format, ...given }: DomainSettings & { format: string }) => {
+    if (given.acmeRoot) given.acmeRoot = await readRoot(given.acmeRoot);
+    const entries = Object.entries(given);
+    const change = {
+      set: Object.fromEntries(entries.filter(([, value]) => value !== '')),
+      reset: entries.flatMap(([key, value]) => (value === '' ? key : [])),
+    };
+    const settings = await (entries.length > 0
+      ? client.json<DomainSettings>('POST', PATH, change)
+      : client.get<DomainSettings>(PATH));
+    if (format === 'json') return print(JSON.stringify(settings));
+    for (const [key, value] of Object.entries(settings)) print(`${key}: ${key === 'acmeRoot' ? 'set' : value}`);
+  });
+}

@@ -1,0 +1,9 @@
+import type { DomainView } from './schemas.ts';
+
+export const targetText = ({ task, port }: DomainView): string => `${task}:${port}`;
+
+export function certificateText({ certificate }: DomainView): string {
+  if (certificate === undefined) return 'none';
+  const { source, issuer } = certificate;
+  return source === 'cluster' ? "the cluster's CA" : source === 'own' ? `own (${issuer})` : issuer;
+}
