@@ -31,6 +31,8 @@ export const DomainSettings = Type.Object(
     email: Type.Optional(
       Type.String({ pattern: '^[^\\s@,]{1,64}@[^\\s@,]{1,190}$', description: 'the contact for the CA' }),
     ),
+    address: Type.Optional(Type.String({ maxLength: 64, description: 'a floating IPv4 address of the LAN' })),
+    hook: Type.Optional(Type.String({ maxLength: 64, description: 'the task that updates DNS' })),
   },
   CLOSED,
 );
