@@ -193,6 +193,16 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
     expect(await deploy(moving)).toEqual(refusal('volumes: shop-old has data'));
   });
 
+  it("gives no directives, takes no name of others' domains, and lists only its own", async () => {
+    const served = (...domains: unknown[]) => web({ 'x-task-org': { domains } });
+    await asAdmin('news', served('news.test', '*.news.test'));
+    for (const domain of [{ name: 'shop.test', directives: 'encode gzip' }, 'news.test/api', 'a.news.test'])
+      expect(await deploy(project('shop', served(domain)))).toEqual(refusal('domains of shop-web'));
+    expect(await deploy(project('shop', served('shop.test')))).toBe('accepted');
+    expect(await remote(token, 2).get('/v1/domains')).toMatchObject({ items: [{ name: 'shop.test' }] });
+    for (const stack of ['shop', 'news']) await local().stacks.remove(stack);
+  });
+
   it('moves only image tags of its own', async () => {
     for (const image of ['postgres:17', 'shop-db-x', 'shop-x/y'])
       expect(await upload(`/images/archive?image=${image}`)).toEqual(refusal('not reserved'));
