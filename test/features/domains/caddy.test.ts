@@ -1,0 +1,169 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import * as http from 'node:http';
+import * as https from 'node:https';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import dnsPacket from 'dns-packet';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { until } from '../../../src/chaos/scenario/until.ts';
+import { caCertificate, serverCertificate } from '../../../src/features/access/certificates.ts';
+import { ADMIN_ADDRESS, caddyfile, type Site } from '../../../src/features/domains/core/caddyfile.ts';
+import { loadConfiguration } from '../../../src/features/domains/service/caddy-admin.ts';
+import { clusterId } from '../../../src/model/ids.ts';
+import { freePort } from '../../fixtures/free-port.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+
+// The generated configuration in a real Caddy, on loopback ports. Each upstream name is one address of 127.0.0.0/8.
+
+describe.skipIf(lacks('caddy'))('the proxy', () => {
+  const cluster = { clusterId: clusterId('c1'), dataKeys: [new Uint8Array(32)] };
+  const zone = new Map([1, 2, 3, 4].map((n) => [`app${n}.test`, `127.0.0.${n}`]));
+  const asked: string[] = [];
+  const dns = createSocket('udp4').on('message', (bytes, { address, port }) => {
+    const { id, questions = [] } = dnsPacket.decode(bytes);
+    const answers = questions.flatMap(({ name, type }) => {
+      asked.push(name);
+      const data = zone.get(name);
+      return data && type === 'A' ? { name, type, data } : [];
+    });
+    dns.send(
+      dnsPacket.encode({ id, type: 'response', flags: dnsPacket.AUTHORITATIVE_ANSWER, questions, answers }),
+      port,
+      address,
+    );
+  });
+  const apps: http.Server[] = [];
+  let dir: string;
+  let caddy: ChildProcess;
+  let ca: string;
+  let ports: { http: number; https: number; app: number };
+  let load: (sites: readonly Site[]) => Promise<void>;
+
+  async function listen(n: number): Promise<void> {
+    const app = http.createServer(async (request, response) => {
+      const { url, headers, socket } = request;
+      response.setHeader('x-seen', JSON.stringify({ ...headers, port: socket.remotePort }));
+      response.end(`app${n} ${url} ${await text(request)}`.trim());
+    });
+    apps.push(app);
+    await once(app.listen(ports.app, `127.0.0.${n}`), 'listening');
+  }
+
+  async function ask(url: string, body?: string, headers = {}) {
+    const { protocol, hostname, pathname, search } = new URL(url);
+    const isSecure = protocol === 'https:';
+    const request = (isSecure ? https : http).request({
+      ...{ host: '127.0.0.1', port: isSecure ? ports.https : ports.http, servername: hostname, ca, agent: false },
+      ...{
+        method: body === undefined ? 'GET' : 'POST',
+        path: pathname + search,
+        headers: { host: hostname, ...headers },
+      },
+    });
+    const [response] = (await once(request.end(body), 'response')) as [http.IncomingMessage];
+    const seen = JSON.parse(String(response.headers['x-seen'] ?? '{}'));
+    return { status: response.statusCode, body: await text(response), headers: response.headers, seen };
+  }
+
+  beforeAll(async () => {
+    dir = mkdtempSync(join(tmpdir(), 'caddy-'));
+    ports = { http: await freePort(), https: await freePort(), app: await freePort() };
+    const socket = join(dir, 'admin.sock');
+    await once(dns.bind(0, '127.0.0.1'), 'listening');
+    for (const n of [1, 2, 3]) await listen(n);
+    writeFileSync(join(dir, 'start.json'), JSON.stringify({ admin: { listen: `unix/${socket}` } }));
+    const env = { PATH: process.env.PATH, XDG_CONFIG_HOME: dir, XDG_DATA_HOME: dir };
+    caddy = spawn('caddy', ['run', '--config', join(dir, 'start.json')], { env, stdio: 'ignore' });
+    ca = await caCertificate(cluster);
+    const { cert, key } = await serverCertificate(cluster, ['a.example', '*.a.example', 'b.example']);
+    const own = `unix/${socket}\nhttp_port ${ports.http}\nhttps_port ${ports.https}\ndefault_bind 127.0.0.1`;
+    const resolver = { host: '127.0.0.1', port: dns.address().port };
+    load = (sites) => {
+      const file = caddyfile({ clusterId: 'c1', sites, resolver, thumbprint: 'THUMB' }).replace(ADMIN_ADDRESS, own);
+      return loadConfiguration(socket, file, [{ certificate: cert, key }]);
+    };
+    const site = (name: string, n: number, fields = {}) => ({
+      name,
+      port: ports.app,
+      upstream: `app${n}.test`,
+      ...fields,
+    });
+    await until('Caddy listens', 30_000, () => existsSync(socket));
+    await load([
+      site('a.example', 1, { directives: 'header X-Site a\nhandle_errors {\nrespond closed 503\n}' }),
+      site('a.example', 2, { path: '/api' }),
+      site('a.example', 3, { path: '/api/v2', directives: 'uri strip_prefix /api/v2' }),
+      { name: 'a.example', port: 80, path: '/stopped' },
+      site('*.a.example', 2),
+      site('www.a.example', 3),
+      site('b.example', 4, { path: '/late' }),
+    ]);
+  });
+
+  afterAll(async () => {
+    caddy.kill('SIGKILL');
+    await once(caddy, 'exit');
+    for (const server of [dns, ...apps]) server.close();
+    rmSync(dir, { recursive: true });
+  });
+
+  it.each([
+    ['https://a.example/', 200, 'app1 /'],
+    ['https://a.example/apiary', 200, 'app1 /apiary'],
+    ['https://a.example/api', 200, 'app2 /api'],
+    ['https://a.example/api/v1?q=1', 200, 'app2 /api/v1?q=1'],
+    ['https://a.example/api/v2/users', 200, 'app3 /users'],
+    ['https://a.example/stopped', 503, 'closed'],
+    ['https://any.a.example/', 200, 'app2 /'],
+    ['https://www.a.example/', 200, 'app3 /'],
+    ['https://b.example/other', 404, ''],
+    ['http://unknown.example/', 404, ''],
+    ['http://unknown.example/.well-known/task-org', 200, 'c1'],
+    ['http://a.example/.well-known/acme-challenge/t0K_e-n', 200, 't0K_e-n.THUMB'],
+    ['http://a.example/.well-known/acme-challenge/%3Cb%3E', 308, ''],
+  ])('answers %s with %d', async (url, status, body) => {
+    expect(await ask(url)).toMatchObject({ status, body });
+  });
+
+  it('redirects to HTTPS, and applies the directives of a name to its paths', async () => {
+    expect((await ask('http://x.a.example/a?b=c')).headers.location).toBe('https://x.a.example/a?b=c');
+    expect((await ask('https://a.example/api')).headers['x-site']).toBe('a');
+  });
+
+  it("passes on the client's address, and not its claim", async () => {
+    const { seen } = await ask('https://a.example/', undefined, { 'x-forwarded-for': '192.0.2.1' });
+    expect(seen).toMatchObject({ host: 'a.example', 'x-forwarded-for': '127.0.0.1', 'x-forwarded-proto': 'https' });
+  });
+
+  it('reuses a connection only for GET', async () => {
+    const portOf = async (body?: string) => (await ask('https://a.example/', body)).seen.port;
+    expect(new Set([await portOf(), await portOf(), await portOf('x'), await portOf('x')]).size).toBe(3);
+  });
+
+  it('holds an upload while there is no replica and while that refuses, and then delivers all of it', async () => {
+    const tries = (count: number) => {
+      asked.length = 0;
+      return until('Caddy tries again', 20_000, () => asked.length >= count);
+    };
+    zone.delete('app4.test');
+    const body = 'x'.repeat(1_000_000);
+    const answer = ask('https://b.example/late', body);
+    await tries(4);
+    zone.set('app4.test', '127.0.0.4');
+    await tries(6);
+    await listen(4);
+    expect((await answer).body === `app4 /late ${body}`).toBe(true);
+  });
+
+  it('keeps its configuration when Caddy refuses another', async () => {
+    await expect(load([{ name: 'a.example', port: 80, directives: 'nonsense' }])).rejects.toMatchObject({
+      code: 'refused',
+      message: expect.stringContaining('nonsense'),
+    });
+    expect((await ask('https://a.example/')).body).toBe('app1 /');
+  });
+});
