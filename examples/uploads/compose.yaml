@@ -30,6 +30,7 @@ services:
     restart: unless-stopped
     ports:
       - 8080:80
+    # For HTTPS on every machine: x-task-org: { domains: [files.example.org] }
     volumes:
       - ./nginx.conf:/etc/nginx/nginx.conf:ro
     depends_on:

@@ -56,6 +56,7 @@ export const DOCUMENTS: readonly Readonly<Record<string, unknown>>[] = [
     onNodeLoss: 'wait',
     constraints: ['node.labels.zone==eu', 'node.name!=node3'],
     priority: 10,
+    domains: ['shop.example.org:3000', { name: '*.example.org', path: '/api', directives: 'header {\n X "y"\n}' }],
     labels: { team: 'a', 'app.kubernetes.io/name': 'web' },
   },
   { name: 'tick', command: 'sh -c "while :; do date; sleep 1; done"', env: ['A=1', 'B='], restart: 'on-failure:3' },

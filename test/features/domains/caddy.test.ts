@@ -84,7 +84,7 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
     const resolver = { host: '127.0.0.1', port: dns.address().port };
     load = (sites) => {
       const file = caddyfile({ clusterId: 'c1', sites, resolver, thumbprint: 'THUMB' }).replace(ADMIN_ADDRESS, own);
-      return loadConfiguration(socket, file, [{ certificate: cert, key }]);
+      return loadConfiguration(dir, file, [{ certificate: cert, key }]);
     };
     const site = (name: string, n: number, fields = {}) => ({
       name,

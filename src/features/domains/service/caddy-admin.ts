@@ -1,4 +1,5 @@
 import { once } from 'node:events';
+import { open } from 'node:fs/promises';
 import { type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -28,12 +29,19 @@ async function post(socketPath: string, path: string, type: string, body: string
 
 /** Throws refused if Caddy keeps its old configuration. The keys are added to the adapted form, so they reach no file. */
 export async function loadConfiguration(
-  socketPath: string,
+  directory: string,
   caddyfile: string,
   pairs: readonly KeyPair[],
 ): Promise<void> {
-  const adapted = await post(socketPath, '/adapt', 'text/caddyfile', caddyfile);
-  const { result } = JSON.parse(adapted) as { result: { apps: { tls?: object } } };
-  result.apps.tls = { ...result.apps.tls, certificates: { load_pem: pairs }, disable_storage_clean: true };
-  await post(socketPath, '/load', 'application/json', JSON.stringify(result));
+  const handle = await open(directory);
+  try {
+    // The full path may be too long for a socket.
+    const socketPath = `/proc/self/fd/${handle.fd}/admin.sock`;
+    const adapted = await post(socketPath, '/adapt', 'text/caddyfile', caddyfile);
+    const { result } = JSON.parse(adapted) as { result: { apps: { tls?: object } } };
+    result.apps.tls = { ...result.apps.tls, certificates: { load_pem: pairs }, disable_storage_clean: true };
+    await post(socketPath, '/load', 'application/json', JSON.stringify(result));
+  } finally {
+    await handle.close();
+  }
 }

@@ -132,7 +132,7 @@ export class LocalProxy {
     if (digest === this.#loaded?.digest) return;
     const pairs = inUse.map((one) => ({ certificate: one.chain, key: privateKeyOf(dataKeys, one) }));
     try {
-      await loadConfiguration(join(this.#directory, 'admin.sock'), text, pairs);
+      await loadConfiguration(this.#directory, text, pairs);
     } catch (error) {
       // Directives are checked when they are submitted, but perhaps with another image.
       const unchecked = routes.filter((route) => route.directives && objection(route) === undefined);
