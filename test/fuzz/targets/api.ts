@@ -67,6 +67,7 @@ function context(): ApiContext {
     misconduct: () => [],
     rejectedPeers: () => [],
     admit: (spec: unknown) => spec,
+    verify: async () => {},
     images: { resolve: async (spec: unknown) => spec },
   } as unknown as ApiContext;
 }
