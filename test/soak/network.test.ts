@@ -293,23 +293,6 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
       expect(await net.sh(1, 'ip address')).not.toContain(`${LAN}.4/`);
       await remove('clash');
     });
-
-    it.skipIf(lacks('program:caddy'))('moves the Caddy example with its certificate', async () => {
-      const example = parse(readFileSync(new URL('../../config/tasks/caddy.yaml', import.meta.url), 'utf8'));
-      const image = programImage(example.image, 'caddy');
-      await Promise.all([2, 3].map((host) => lab.loadImage(host, image)));
-      await net.run({ ...example, address: `${LAN}.52`, ...NOT_ON_FIRST });
-      const site = `-k --resolve app.home.arpa:443:${LAN}.52 https://app.home.arpa`;
-      const certificate = async (): Promise<string> => {
-        await eventually(() => fromOutside(site)).toMatch(/^web\.\d/);
-        return fromOutside(`-o /dev/null -w '%{certs}' ${site}`);
-      };
-      const before = await certificate();
-      expect(before).toContain('BEGIN CERTIFICATE');
-      await taskOrg('migrate', 'caddy');
-      expect(await certificate()).toBe(before);
-      await remove('caddy');
-    });
   });
 
   describe('repair', () => {

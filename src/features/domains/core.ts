@@ -1,15 +1,18 @@
 import type { FeatureCore } from '../../core/peer/feature.ts';
+import { addressController, moveAddress } from './core/address.ts';
 import { certificates } from './core/certificates.ts';
 import { checkTask, configureDomains, indexDomains } from './core/commands.ts';
+import { hookInputs, runHook } from './core/hook.ts';
+import { hookController } from './core/hook-controller.ts';
 import { managedTaskController, setManagedTask } from './core/managed-tasks.ts';
 import { DOMAINS_VERSION, domainSettings, domainTasks, hasDomains, managedSpecs, PROXY_PORTS } from './model.ts';
 
 export { upstreamName, upstreamsOf } from './core/upstreams.ts';
 
 export const domainsCore: FeatureCore = {
-  records: [domainSettings, domainTasks, managedSpecs, certificates],
-  commands: [configureDomains, setManagedTask],
-  controllers: [managedTaskController],
+  records: [domainSettings, domainTasks, managedSpecs, hookInputs, certificates],
+  commands: [configureDomains, setManagedTask, moveAddress, runHook],
+  controllers: [managedTaskController, addressController, hookController],
   afterApply: {
     since: DOMAINS_VERSION,
     run: indexDomains,

@@ -9,6 +9,7 @@ import { domainKey, type TaskDomain } from '../../model/task-domains.ts';
 export const DOMAINS_VERSION = 10;
 export const MAX_DOMAINS = 500;
 export const PROXY_TASK = 'task-org-proxy';
+export const ADDRESS_TASK = 'task-org-address';
 export const DEFAULT_IMAGE = 'caddy:2.11';
 export const DEFAULT_ACME_URL = 'https://acme-v02.api.letsencrypt.org/directory';
 export const PROXY_PORTS: readonly number[] = [80, 443];

@@ -5,6 +5,7 @@ import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { ImageService } from '../images/service.ts';
 import type { Service } from '../network/core.ts';
+import { hookEnvironment } from './core/hook.ts';
 import { DEFAULT_IMAGE, hasDomains, METHOD_CHECK, PROXY_TASK, routesOf, settingsOf } from './model.ts';
 import type { CheckDirectives } from './service/directive-check.ts';
 import type { DnsServer, LocalProxy } from './service/local-proxy.ts';
@@ -61,8 +62,12 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
         settingsOf(peer.state()).image ?? DEFAULT_IMAGE,
         domains.filter((domain) => !before?.domains?.some((old) => sameValue(old, domain))),
       ),
-    preStart: async (replica) =>
-      replica.spec.managed && replica.spec.name === PROXY_TASK ? (await localProxy()).prepare(replica) : replica,
+    preStart: async (replica) => {
+      const { spec, taskId } = replica;
+      if (spec.managed && spec.name === PROXY_TASK) return (await localProxy()).prepare(replica);
+      const input = hookEnvironment(peer.state(), taskId);
+      return input ? { ...replica, spec: { ...spec, env: { ...spec.env, ...input } } } : replica;
+    },
     onRequest: (method, payload) => {
       if (method === METHOD_REPORT) return ownReport().then(encodeCbor);
       return method === METHOD_CHECK

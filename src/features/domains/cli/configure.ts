@@ -20,6 +20,8 @@ export function configureCommand(domain: Command): void {
     .option('--acme-url <url>', 'directory of the ACME CA')
     .option('--acme-root <file>', "PEM with which that CA's own address is trusted")
     .option('--email <address>', 'contact for the CA')
+    .option('--address <ip>', 'free IPv4 address of the LAN, kept on a machine whose proxy is healthy')
+    .option('--hook <task>', 'task that updates DNS when the healthy public machines change')
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org domain configure --email admin@example.org'));
   clientAction(command, async (client, { format, ...given }: DomainSettings & { format: string }) => {

@@ -52,3 +52,5 @@ export const failureOf = (_state: ClusterState, _name: string): Failure | undefi
 
 /** Of the ACME account's key. With it, any proxy can answer any HTTP challenge (RFC 8555, section 8.3). */
 export const accountThumbprint = (_state: ClusterState): string | undefined => undefined;
+
+export const dnsChallenges = (_state: ClusterState): { name: string; value: string }[] => [];

@@ -20,6 +20,7 @@ import {
   SETTINGS_ID,
   settingsOf,
 } from '../model.ts';
+import { hookInputs, unfitAsHook } from './hook.ts';
 
 export const SettingsChange = Type.Object(
   {
@@ -39,6 +40,7 @@ export const configureDomains = defineCommand({
   apply: (change, { set, reset }) => {
     const after = { ...settingsOf(change.state), ...set };
     for (const key of reset) delete after[key];
+    if (after.hook !== settingsOf(change.state).hook) hookInputs.delete(change, SETTINGS_ID);
     domainSettings.put(change, SETTINGS_ID, after);
     addEvent(
       change,
@@ -64,6 +66,12 @@ const proxyPortOf = ({ ports }: TaskSpec): number | undefined =>
 export function checkTask(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined {
   if (state.tasks.get(id)?.spec.managed && !spec.managed)
     return refused('refused', 'the cluster manages this task; change it with task-org domain configure');
+  const { address, hook } = settingsOf(state);
+  if (address !== undefined && spec.address === address && !spec.managed)
+    return refused('refused', `address ${address} is that of the domains; choose another`);
+  // A restore creates every task without replicas.
+  const unfit = spec.name === hook && unfitAsHook(state, { ...spec, replicas: spec.replicas || 1 });
+  if (unfit) return refused('refused', `task ${hook} is the hook of the domains, and ${unfit}`);
   const port = proxyPortOf(spec);
   if (spec.domains === undefined && port === undefined) return undefined;
   // Sorted, so that every peer words a refusal alike.

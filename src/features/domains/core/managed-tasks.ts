@@ -14,6 +14,7 @@ import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskDocument } from '../../../model/task-document-schema.ts';
 import { TaskSpec } from '../../../model/task-spec.ts';
 import {
+  ADDRESS_TASK,
   CONTROL_DIRECTORY,
   DEFAULT_IMAGE,
   DOMAINS_VERSION,
@@ -53,6 +54,13 @@ export const proxyDocument = (image: string): TaskDocument => ({
   },
 });
 
+/** Holds the floating address, at which its machine's proxy answers. A Caddy without a configuration opens only its admin socket. */
+export const addressDocument = (image: string, address: string): TaskDocument => {
+  const { mode: _mode, healthCheck: _check, ...proxy } = proxyDocument(image);
+  const env = { XDG_CONFIG_HOME: '/tmp', XDG_DATA_HOME: '/tmp', CADDY_ADMIN: 'unix//tmp/admin.sock' };
+  return { ...proxy, name: ADDRESS_TASK, address, command: ['caddy', 'run'], env, workdir: '/tmp' };
+};
+
 /** Throws for an invalid document. The API checks the settings that go into one. */
 export function managedSpec(document: TaskDocument): TaskSpec {
   const parsed = parseTaskDocument(document);
@@ -61,8 +69,9 @@ export function managedSpec(document: TaskDocument): TaskSpec {
 }
 
 function wantedDocuments(state: ClusterState): TaskDocument[] {
-  const { image = DEFAULT_IMAGE } = settingsOf(state);
-  return hasDomains(state) ? [proxyDocument(image)] : [];
+  const { image = DEFAULT_IMAGE, address } = settingsOf(state);
+  if (!hasDomains(state)) return [];
+  return [proxyDocument(image), ...(address === undefined ? [] : [addressDocument(image, address)])];
 }
 
 /** Without `spec`, removes the task. The spec travels in the command, since another release would build a different one. */

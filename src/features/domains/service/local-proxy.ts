@@ -1,4 +1,5 @@
 import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
+import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { digestOf } from '../../../core/state/stable.ts';
@@ -11,7 +12,7 @@ import { privateKeyOf } from '../certificates/keys.ts';
 import { accountThumbprint, certificateFor } from '../core/certificates.ts';
 import { ADMIN_ADDRESS, caddyfile, type Site } from '../core/caddyfile.ts';
 import { upstreamName } from '../core/upstreams.ts';
-import { CONTROL_DIRECTORY, DATA_DIRECTORY, isActive, PROXY_TASK, type Route, routesOf } from '../model.ts';
+import { CONTROL_DIRECTORY, DATA_DIRECTORY, isActive, PROXY_TASK, type Route, routesOf, settingsOf } from '../model.ts';
 import { loadConfiguration } from './caddy-admin.ts';
 import type { CheckDirectives } from './directive-check.ts';
 import type { ProxyReport } from './reports.ts';
@@ -66,7 +67,10 @@ export class LocalProxy {
     const isRunning = this.#replica()?.state === 'running';
     const { digest: _, ...loaded } = (isRunning && this.#loaded) || { digest: '', served: [], refused: {} };
     const problem = this.#problem ?? this.#replica()?.error;
-    return { ...loaded, ...(problem && { problem: problem.slice(0, MAX_PROBLEM) }) };
+    const { address } = settingsOf(this.#ctx.driver.peer.state());
+    const hasAddress =
+      isRunning && Object.values(networkInterfaces()).some((all) => all?.some((one) => one.address === address));
+    return { ...loaded, ...(hasAddress && { hasAddress }), ...(problem && { problem: problem.slice(0, MAX_PROBLEM) }) };
   }
 
   stop(): void {

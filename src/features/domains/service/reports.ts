@@ -16,6 +16,8 @@ const ProxyReport = Type.Object({
   thumbprint: Type.Optional(Str(64)),
   /** By key: Caddy's objection to a domain's directives. */
   refused: Type.Record(Type.String(), Str(1024)),
+  /** It runs, and its machine has the floating address. */
+  hasAddress: Type.Optional(Type.Boolean()),
   /** Why it does not serve the current configuration. */
   problem: Type.Optional(Str(1024)),
 });

@@ -9,6 +9,7 @@ import { configureDomains, SettingsChange } from '../core/commands.ts';
 import { proxyDocument } from '../core/managed-tasks.ts';
 import { DEFAULT_ACME_URL, DEFAULT_IMAGE, DOMAINS_VERSION, DomainSettings, settingsOf } from '../model.ts';
 import { DomainView } from '../schemas.ts';
+import { checkReach } from './reach.ts';
 
 function checkSettings({ image, acmeUrl, acmeRoot }: DomainSettings): void {
   const invalid = (message: string) => new TaskOrgError('invalid_input', message, { hint: 'nothing was changed' });
@@ -46,6 +47,7 @@ export function domainRoutes(
     async ({ body }) => {
       expectVersion(api, DOMAINS_VERSION, 'a domain');
       checkSettings(body.set);
+      checkReach(api.driver.peer.state(), body.set);
       const image = body.reset.includes('image') ? DEFAULT_IMAGE : body.set.image;
       if (image !== undefined) await verifyImage(image);
       await commitAndApply(api, 'domain settings', configureDomains.create(metaOf(api), body));

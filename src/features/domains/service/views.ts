@@ -7,6 +7,7 @@ import { certificateFor, failureOf } from '../core/certificates.ts';
 import { upstreamsOf } from '../core/upstreams.ts';
 import { isActive, PROXY_TASK, type Route, routesOf } from '../model.ts';
 import type { DomainView } from '../schemas.ts';
+import { reachProblems } from './reach.ts';
 import type { ProxyReport } from './reports.ts';
 
 export interface Observed {
@@ -46,6 +47,7 @@ function targetProblems(route: Route, service: Service | undefined): string[] {
 export function viewDomains(observed: Observed): DomainView[] {
   const { peer, services, reports, now } = observed;
   const state = peer.state();
+  const ofAll = reachProblems(peer, reports, now);
   return routesOf(state).map((route) => {
     const { key, name, path, port, task } = route;
     const service = services.find(({ id }) => id === task.id);
@@ -59,6 +61,7 @@ export function viewDomains(observed: Observed): DomainView[] {
       ...(failure ? [failure.message] : []),
       ...proxyProblems(observed, route),
       ...targetProblems(route, service),
+      ...ofAll,
     ];
     const isServing = machines.length > 0 && replicas > 0 && !hasExpired;
     return {

@@ -1,0 +1,236 @@
+import { randomBytes } from 'node:crypto';
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { parse } from 'yaml';
+import { nodeName } from '../../src/chaos/scenario/fleet.ts';
+import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
+import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
+import type { DomainView } from '../../src/features/domains/schemas.ts';
+import { OurCluster } from '../bench/ours.ts';
+import { CADDY_IMAGE } from '../fixtures/caddy-image.ts';
+import { HOSTS, report } from '../fixtures/example-cluster.ts';
+import { type ImageRecipes, install, loadImages } from '../fixtures/example-images.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
+import { DOMAIN_NEEDS, Pebble } from '../fixtures/pebble.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
+
+// The floating address of the domains, and examples/dns-update against Knot on a host outside the cluster. The tests build on each other.
+
+const OUTSIDE = 4;
+const WAIT = { timeout: 90_000, interval: 200 };
+const LAN = '10.231.0';
+const FLOATING = `${LAN}.50`;
+const [SHOP, PRIVATE, WILDCARD] = ['shop.example.org', 'app.home.arpa', '*.apps.example.org'];
+const EXAMPLE = join(import.meta.dirname, '../../examples/dns-update');
+const KEY = randomBytes(32).toString('base64');
+
+/** A stand-in for the example's image, which serves as the application too. */
+const IMAGE: ImageRecipes = {
+  'dns-update:1': (root) => {
+    install(root, [requireTool('nsupdate', 'bind9-dnsutils')]);
+    symlinkSync('busybox', join(root, 'bin/tr'));
+    cpSync(join(EXAMPLE, 'update.sh'), join(root, 'update.sh'));
+    writeFileSync(join(root, 'data/index.html'), 'shop');
+    return [];
+  },
+};
+
+const knotConfig = (dir: string): string => `server:
+  rundir: ${dir}
+  listen: ${LAN}.${OUTSIDE}@53
+database:
+  storage: ${dir}
+key:
+  - id: task-org
+    algorithm: hmac-sha256
+    secret: ${KEY}
+acl:
+  - id: hook
+    key: task-org
+    action: update
+zone:
+  - domain: example.org
+    file: ${dir}/zone
+    acl: hook
+`;
+const ZONE = `$TTL 30\n@ SOA ns1 admin 1 60 60 600 1\n@ NS ns1\nns1 A ${LAN}.${OUTSIDE}\nshop A 192.0.2.1\n`;
+
+const NEEDS = ['soak', 'lab', 'program:knotd', 'program:nsupdate', 'program:dig', 'program:arping'] as const;
+
+describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { timeout: 300_000 }, () => {
+  const prefix = 'toreach';
+  const lab = createHostLab({ hosts: 4, dir: join(tmpdir(), prefix), prefix, subnet: `${LAN}.0/24`, docker: true });
+  const flags = (host: number) => ['--label', `public-address=${lab.address(host)},2001:db8::${host}`];
+  let cluster = new OurCluster(lab, HOSTS, flags);
+  const dir = lab.paths(OUTSIDE).log;
+  const example = parse(readFileSync(join(EXAMPLE, 'task.yaml'), 'utf8'));
+  const hook = { ...example, env: { ...example.env, SERVER: lab.address(OUTSIDE) } };
+  let ca: Pebble;
+
+  const alive = (): number[] => HOSTS.filter((host) => lab.isUp(host));
+  const others = (host: number): number[] => HOSTS.filter((one) => one !== host);
+  async function taskOrg(line: string, input = ''): Promise<string> {
+    const program = [process.execPath, join(dirname(peerProgram()), 'task-org.js')];
+    const command = [...program, '--data-dir', `${lab.homeInside}/task-org`, ...line.split(' ')];
+    const { code, stdout, stderr } = await lab.exec(alive()[0] ?? 1, command, { input, timeoutMs: 200_000 });
+    if (code !== 0) throw new Error(`${line}: ${stdout}${stderr}`);
+    return stdout;
+  }
+  const apply = (document: object) => taskOrg('apply -f -', JSON.stringify(document));
+  const serve = (...domains: string[]) =>
+    apply({
+      name: 'shop',
+      image: hook.image,
+      command: 'busybox httpd -f -h /data',
+      mode: 'global',
+      stopSignal: 'SIGKILL',
+      domains,
+    });
+  async function problems(): Promise<string> {
+    const api = cluster.fleet.client(alive()[0] ?? 1);
+    const { items } = await api.request<{ items: DomainView[] }>('GET', '/v1/domains');
+    return items.flatMap((one) => one.problems).join('\n');
+  }
+  const slotOf = async (name: string) => (await cluster.fleet.tasks()).find((task) => task.name === name)?.slots[0];
+  const dig = async (...query: string[]): Promise<string[]> =>
+    (await lab.run(OUTSIDE, ['dig', '+short', `@${lab.address(OUTSIDE)}`, ...query]))
+      .split('\n')
+      .filter(Boolean)
+      .sort();
+  const expectRecords = (hosts: readonly number[]) =>
+    expect
+      .poll(() => dig(SHOP, 'A', SHOP, 'AAAA'), WAIT)
+      .toEqual([...hosts.map((host) => lab.address(host)), ...hosts.map((host) => `2001:db8::${host}`)]);
+  const curl = async (...args: string[]): Promise<string> =>
+    (await lab.exec(OUTSIDE, ['curl', '-fs', '--noproxy', '*', '-m', '1', ...args])).stdout;
+  const expectHttps = () =>
+    expect
+      .poll(() => curl('--cacert', ca.rootFile, '--resolve', `${SHOP}:443:${FLOATING}`, `https://${SHOP}`), WAIT)
+      .toBe('shop');
+  async function holders(): Promise<number[]> {
+    const addresses = await Promise.all(alive().map((host) => lab.run(host, ['ip', 'address'])));
+    return alive().filter((_, i) => addresses[i]?.includes(`${FLOATING}/`));
+  }
+  async function holder(): Promise<number> {
+    await expect.poll(holders, WAIT).toHaveLength(1);
+    return (await holders())[0] ?? 0;
+  }
+
+  beforeAll(async () => {
+    await lab.up();
+    const knot = join(dir, 'knot');
+    mkdirSync(knot, { recursive: true });
+    writeFileSync(join(knot, 'knot.conf'), knotConfig('/run'));
+    await lab.run(OUTSIDE, ['sh', '-c', 'cat >/run/zone'], { input: ZONE });
+    await lab.spawn(OUTSIDE, 'knotd', [requireTool('knotd', 'knot'), '-c', join(knot, 'knot.conf')]);
+    ca = await Pebble.start(lab, OUTSIDE, HOSTS, undefined, true);
+    await loadImages(lab, HOSTS, { ...CADDY_IMAGE, ...IMAGE });
+    await cluster.form();
+    await taskOrg(`domain configure ${ca.configureFlags.join(' ')}`);
+  }, 300_000);
+  afterEach(async ({ task }) => {
+    if (task.result?.state !== 'fail') return;
+    for (const line of ['domain ls', 'ps -a --no-trunc', 'why dns-update', 'logs dns-update', 'why task-org-address'])
+      report(await taskOrg(line).catch(String));
+    report(await problems());
+  });
+  afterAll(async () => {
+    cluster.close();
+    await lab.down();
+  });
+
+  it('changes nothing before it is the hook, and shows a failure until a run succeeds', async () => {
+    await expect(taskOrg('domain configure --hook dns-update')).rejects.toThrow('there is no task dns-update');
+    await taskOrg('secret create dns-key -', `key "task-org" { algorithm hmac-sha256; secret "${KEY}"; };`);
+    await apply({ ...hook, env: { ...hook.env, ZONE: 'org' } });
+    await expect.poll(async () => (await slotOf(hook.name))?.state, WAIT).toBe('finished');
+    await taskOrg('domain configure --hook dns-update');
+    await serve(SHOP, PRIVATE);
+    await expect.poll(problems, WAIT).toContain('the hook has failed');
+    expect(await dig(SHOP)).toEqual(['192.0.2.1']);
+    await apply(hook);
+    await expectRecords(HOSTS);
+    await expect.poll(problems, WAIT).not.toContain('hook');
+  });
+
+  it('takes a free address only', async () => {
+    await expect(taskOrg(`domain configure --address ${lab.address(2)}`)).rejects.toThrow('belongs to a machine');
+    await taskOrg(`domain configure --address ${lab.address(OUTSIDE)}`);
+    await expect.poll(() => taskOrg('network status').catch(String), WAIT).toContain('is taken by the host');
+    expect(await problems()).toContain('no proxy has the address');
+    await taskOrg(`domain configure --address ${FLOATING}`);
+    await expectHttps();
+    await expect.poll(problems, WAIT).toBe('');
+  });
+
+  it.each([
+    ['the holder of the address', holder],
+    ['the master', () => cluster.master()],
+    ["the hook's last machine", async () => (await slotOf(hook.name))?.node ?? 0],
+  ])('follows a power cut of %s, and its return', async (role, find) => {
+    const victim = await find();
+    const isMaster = victim === (await cluster.master());
+    cluster.fleet.setReachable([victim], false);
+    const cutAt = await lab.kill(victim);
+    const timed = (done: Promise<void>) => done.then(() => Date.now() - cutAt);
+    const [https, dns] = await Promise.all([timed(expectHttps()), timed(expectRecords(others(victim)))]);
+    report(`${role} (master: ${isMaster}) lost power: HTTPS at the address after ${https} ms, DNS after ${dns} ms`);
+    await lab.start(victim);
+    await ca.serveDns([victim]);
+    await cluster.fleet.restart(victim);
+    await expectRecords(HOSTS);
+    expect(await holders()).toHaveLength(1);
+  });
+
+  const takePort = async (host: number) => {
+    const script = 'while :; do docker kill $(docker ps -qf name=task-org-proxy); busybox httpd -f -p 80 -h /run; done';
+    await lab.spawn(host, 'squatter', ['sh', '-c', `echo $$ >/run/squatter; ${script}`]);
+  };
+  const freePort = (host: number) =>
+    lab.run(host, ['sh', '-c', 'p=$(cat /run/squatter); kill -STOP $p; c=$(pgrep -P $p); kill -KILL $p $c']);
+  it.each<[string, (host: number) => Promise<unknown>, (host: number) => Promise<unknown>]>([
+    [
+      'is drained',
+      (host) => taskOrg(`node drain ${nodeName(host)}`),
+      (host) => taskOrg(`node undrain ${nodeName(host)}`),
+    ],
+    ['has no engine', (host) => lab.dockerd(host, 'stop'), (host) => lab.dockerd(host, 'start')],
+    ['has another program on port 80', takePort, freePort],
+  ])('leaves a machine that %s', async (what, begin, end) => {
+    const victim = await holder();
+    const beganAt = Date.now();
+    await begin(victim);
+    await expect.poll(async () => (await holders()).filter((host) => host !== victim), WAIT).toHaveLength(1);
+    expect(await holders()).not.toContain(victim);
+    await expectHttps();
+    report(`the holder ${what}: HTTPS from another machine after ${Date.now() - beganAt} ms`);
+    await expectRecords(others(victim));
+    await end(victim);
+    await expectRecords(HOSTS);
+  });
+
+  it('gets a wildcard its certificate, and removes the challenge', async () => {
+    await serve(SHOP, PRIVATE, WILDCARD);
+    await expect.poll(() => curl('--cacert', ca.rootFile, 'https://any.apps.example.org', '-4'), WAIT).toBe('shop');
+    await expect.poll(() => dig('_acme-challenge.apps.example.org', 'TXT'), WAIT).toEqual([]);
+  });
+
+  it('has both again after a restore on two other machines', async () => {
+    const files = `${join(dir, 'export')} --key-file ${join(dir, 'key')}`;
+    await taskOrg(`backup export --all --to ${files}`);
+    cluster.close();
+    await lab.kill(...HOSTS);
+    const hosts = [1, 2];
+    for (const host of hosts) await lab.wipe(host);
+    await Promise.all(hosts.map((host) => lab.start(host)));
+    await ca.serveDns(hosts);
+    await loadImages(lab, hosts, { ...CADDY_IMAGE, ...IMAGE });
+    cluster = new OurCluster(lab, hosts, flags);
+    await cluster.form();
+    await taskOrg(`cluster restore --from ${files}`);
+    await expectRecords(hosts);
+    await expectHttps();
+  });
+});
