@@ -1,0 +1,297 @@
+import { describe, expect, it, vi } from 'vitest';
+import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
+import { createCatalog } from '../../../src/core/state/catalog.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { applyEntry } from '../../../src/core/state/state.ts';
+import { taskNamed } from '../../../src/core/state/task-named.ts';
+import { FEATURE_CORES } from '../../../src/features/cores.ts';
+import { addressController } from '../../../src/features/domains/core/address.ts';
+import { hookEnvironment, hookOutcome } from '../../../src/features/domains/core/hook.ts';
+import { hookController } from '../../../src/features/domains/core/hook-controller.ts';
+import { managedTaskController } from '../../../src/features/domains/core/managed-tasks.ts';
+import { ADDRESS_TASK, type DomainSettings, PROXY_TASK } from '../../../src/features/domains/model.ts';
+import { checkReach, reachProblems } from '../../../src/features/domains/service/reach.ts';
+import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
+import { encodeCommand } from '../../../src/model/command-codec.ts';
+import type { Command } from '../../../src/model/commands.ts';
+import { logIndex, monoMs, nodeId, taskId } from '../../../src/model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../../src/model/records.ts';
+import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { admit, assign, type Draft, end, init, peer, remove, START, submit } from '../../core/state/fixtures.ts';
+
+const challenges = vi.hoisted((): { name: string; value: string }[] => []);
+vi.mock(import('../../../src/features/domains/core/certificates.ts'), async (original) => ({
+  ...(await original()),
+  dnsChallenges: () => challenges,
+}));
+
+const NODES = ['n1', 'n2', 'n3'] as const;
+const HOOK = {
+  onPartition: 'stop',
+  restart: { policy: 'no', maxAttempts: 0, backoffMs: 100, backoffCapMs: 100 },
+} as const;
+const ALL = '203.0.113.1 203.0.113.2 203.0.113.3';
+
+/** Three machines with healthy proxies, a domain, and the task `dns`, which has run once. */
+function cluster(settings: DomainSettings = { hook: 'dns' }) {
+  challenges.length = 0;
+  const state = createState(createCatalog(FEATURE_CORES));
+  let now = 0;
+  const run = (draft: Draft) => {
+    const bytes = encodeCommand({ by: 'n1', at: START + now, ...draft } as Command);
+    return applyEntry(state, logIndex(state.applied + 1), bytes).result;
+  };
+  const machine = (id: string) => ({
+    ...peer(id, { labels: { 'public-address': `203.0.113.${id[1]}` } }),
+    condition: 'ok',
+    health: 'healthy',
+    runtimes: ['docker'],
+  });
+  const machines = { n1: machine('n1'), n2: machine('n2'), n3: machine('n3') };
+  const task = (name = 'dns') => taskNamed(state, name) as TaskRecord;
+  const slot = (name = 'dns') => task(name).slots[0] as SlotRecord;
+  const facts = () =>
+    new Map(
+      Object.entries(machines).map(([id, one]) => {
+        const proxy = { taskId: task(PROXY_TASK)?.id, state: 'running', health: one.health };
+        return [id, { ...one, copies: [proxy] }];
+      }),
+    );
+  const newMaster = () => [managedTaskController, addressController, hookController].map((one) => one.create());
+  let steps = newMaster();
+  const condition = (id: 'n1') => ({ kind: machines[id].condition });
+  function wait(seconds: number): void {
+    const view = { state, self: 'n1', condition, isAlive: (id: 'n1') => condition(id).kind === 'ok' };
+    for (const until = now + seconds * 1000; now < until; now += 500)
+      for (const step of steps) {
+        const ctx = { ...view, facts: facts(), wall: START + now } as unknown as ControllerContext;
+        for (const command of step(ctx, monoMs(now)).commands ?? []) expect(run(command)).toEqual({ ok: true });
+      }
+  }
+  /** Returns the environment of the run. */
+  function start(name = 'dns', node = 'n1') {
+    expect(run(assign(task(name).id, 0, slot(name).generation.g + 1, node))).toEqual({ ok: true });
+    return hookEnvironment(state, task(name).id);
+  }
+  const exit = (outcome?: 'failed') => run(end(task().id, 0, slot().generation.g, outcome));
+  /** Completes the run that is due, if any, and returns its addresses. */
+  function addressesAfter(seconds: number): string | undefined {
+    wait(seconds);
+    if (slot().state.kind !== 'pending') return undefined;
+    const environment = start();
+    exit();
+    return environment?.TASKORG_ADDRESSES;
+  }
+  const problems = () => reachProblems({ state: () => state, facts } as never, new Map(), START + now).join('\n');
+
+  for (const draft of [init, admit('n2'), admit('n3')]) run(draft);
+  run({ type: 'setting.set', key: VERSION_SETTING, value: '10' });
+  run(submit('dns', HOOK));
+  const firstEnvironment = start();
+  exit();
+  run(submit('shop', { domains: [{ name: 'shop.example.org', port: 80 }] }));
+  run({ type: 'feature', name: 'domain.configure', body: { set: settings, reset: [] } });
+  const changeMaster = () => {
+    steps = newMaster();
+  };
+  return {
+    state,
+    run,
+    machines,
+    task,
+    slot,
+    wait,
+    start,
+    exit,
+    addressesAfter,
+    problems,
+    changeMaster,
+    firstEnvironment,
+  };
+}
+
+function settled() {
+  const c = cluster();
+  expect(c.addressesAfter(10)).toBe(ALL);
+  return c;
+}
+const drain = (id: string): Draft => ({ type: 'peer.update', nodeId: nodeId(id), patch: { availability: 'drain' } });
+
+describe('the hook', () => {
+  it('gets the whole state once it is named, and is not run again by a new master', () => {
+    const c = cluster();
+    expect(c.firstEnvironment).toBeUndefined();
+    expect(hookOutcome(c.state)).toBe('running');
+    c.wait(1);
+    expect(c.start()).toEqual({ TASKORG_ADDRESSES: ALL, TASKORG_DOMAINS: 'shop.example.org', TASKORG_CHALLENGES: '' });
+    expect(hookEnvironment(c.state, taskId('shop'))).toBeUndefined();
+    c.exit();
+    c.changeMaster();
+    expect(c.addressesAfter(60)).toBeUndefined();
+    expect([hookOutcome(c.state), c.problems()]).toEqual(['applied', '']);
+  });
+
+  it('drops a dead machine at once, and takes it back when it has settled', () => {
+    const c = settled();
+    c.machines.n2.condition = 'unsure';
+    expect(c.addressesAfter(20)).toBeUndefined();
+    c.machines.n2.condition = 'lost';
+    expect(c.addressesAfter(0.5)).toBe('203.0.113.1 203.0.113.3');
+    c.machines.n2.condition = 'ok';
+    expect(c.addressesAfter(4)).toBeUndefined();
+    expect(c.addressesAfter(2)).toBe(ALL);
+  });
+
+  it('drops a drained machine, and one whose proxy stays unhealthy', () => {
+    const c = settled();
+    c.run(drain('n3'));
+    expect(c.addressesAfter(0.5)).toBe('203.0.113.1 203.0.113.2');
+    c.machines.n2.health = 'starting';
+    expect(c.addressesAfter(2)).toBeUndefined();
+    expect(c.addressesAfter(2)).toBe('203.0.113.1');
+  });
+
+  it('never gets an empty set because everything is down', () => {
+    const c = cluster();
+    for (const id of NODES) c.machines[id].health = 'unhealthy';
+    expect(c.addressesAfter(5)).toBe(ALL);
+    c.machines.n2.health = 'healthy';
+    expect(c.addressesAfter(0.5)).toBe('203.0.113.2');
+    c.machines.n2.condition = 'lost';
+    expect(c.addressesAfter(60)).toBeUndefined();
+  });
+
+  it('does not count a run that started with older input, also under a new master', () => {
+    const c = cluster();
+    c.wait(1);
+    c.start();
+    challenges.push({ name: '_acme-challenge.example.org', value: 'abc' });
+    c.wait(1);
+    expect(c.slot().state.kind).toBe('assigned');
+    c.changeMaster();
+    c.exit();
+    expect(hookOutcome(c.state)).toBe('running');
+    c.wait(0.5);
+    expect(c.start()?.TASKORG_CHALLENGES).toBe('_acme-challenge.example.org=abc');
+    c.exit();
+    expect(hookOutcome(c.state)).toBe('applied');
+    challenges.push({ name: '_acme-challenge.example.net', value: 'def' });
+    expect(hookOutcome(c.state)).toBe('running');
+  });
+
+  it('is retried with back-off, and is a problem until it succeeds', () => {
+    const c = cluster();
+    c.wait(1);
+    for (const seconds of [2, 4, 8]) {
+      c.start();
+      c.exit('failed');
+      c.wait(seconds);
+      expect(c.slot().state.kind).toBe('failed');
+      c.wait(0.5);
+      expect(hookOutcome(c.state)).toBe('failed');
+      expect(c.problems()).toContain('the hook has failed (exit code 1)');
+    }
+    expect([c.addressesAfter(0), c.problems()]).toEqual([ALL, '']);
+  });
+
+  it('is stopped and repeated when it hangs', () => {
+    const c = cluster();
+    c.wait(1);
+    c.start();
+    c.wait(40);
+    expect(c.problems()).toContain('has not finished');
+    c.wait(270);
+    expect(c.problems()).toContain('did not finish within 5 minutes');
+    expect(c.addressesAfter(0)).toBe(ALL);
+  });
+
+  it('is a problem while it is stopped or missing, and a successor of its name runs', () => {
+    const c = settled();
+    c.run({ type: 'task.desire', taskId: taskId('dns'), desired: 'stopped', restart: false });
+    c.run(drain('n3'));
+    expect(c.addressesAfter(5)).toBeUndefined();
+    expect(c.problems()).toContain('task-org start dns');
+    c.run(remove('dns'));
+    expect(c.problems()).toContain('there is no task dns');
+    c.run(submit('other', { ...HOOK, name: 'dns' }));
+    expect(c.addressesAfter(1)).toBe('203.0.113.1 203.0.113.2');
+  });
+
+  it('gets only IP addresses from labels, and none from a machine without one', () => {
+    const c = cluster();
+    c.machines.n1.labels = { 'public-address': '2001:DB8::1, 10.0.0.1 $(reboot) fe80::1%eth0 10.0.0.256' };
+    c.machines.n2.labels = {};
+    c.machines.n2.addresses = ['/ip4/11.0.0.2/tcp/7420'];
+    expect(c.addressesAfter(1)).toBe('10.0.0.1 2001:db8::1 203.0.113.3');
+    expect(c.problems()).toContain('public-address of n1');
+  });
+
+  it('gets the global addresses of the machines if none has the label', () => {
+    const c = cluster();
+    for (const id of NODES) c.machines[id].labels = {};
+    expect(c.addressesAfter(1)).toBe('');
+    expect(c.problems()).toContain('no machine is public');
+    const ips = ['ip4/11.0.0.2', 'ip4/100.64.0.1', 'ip4/127.0.0.1', 'ip6/2a00::2', 'ip6/fd00::2', 'dns/example.org'];
+    c.machines.n2.addresses = [...ips.map((ip) => `/${ip}/tcp/7420`), '/ip4/11.0.0.9/tcp/7420/p2p/n3/p2p-circuit'];
+    expect(c.addressesAfter(1)).toBe('11.0.0.2 2a00::2');
+  });
+
+  it.each<[Partial<TaskSpec>, string]>([
+    [{ replicas: 2 }, 'set replicas: 1'],
+    [{ restart: { ...HOOK.restart, policy: 'always' } }, 'set restart: no'],
+    [{ onPartition: 'keep' }, 'set onPartition: stop'],
+    [{ autoRemove: true }, 'leave out autoRemove'],
+    [{ stack: 'ci' }, 'a limited token may change'],
+  ])('cannot be or become %j', (fields, step) => {
+    const c = cluster();
+    const token = { id: 't', name: 'ci', role: 'operator', kind: 'token', stacks: ['ci'], hash: '0'.repeat(64) };
+    const body = { ...token, expiresAt: null, createdAt: START, createdBy: 'admin' };
+    c.run({ type: 'feature', name: 'api-token.create', body });
+    c.run(submit('other', { ...HOOK, ...fields }));
+    expect(() => checkReach(c.state, { hook: 'other' })).toThrow(step);
+    const update = c.run({ type: 'task.update', taskId: taskId('dns'), spec: { ...c.task().spec, ...fields } });
+    expect(update).toMatchObject({ reason: expect.stringContaining(step) });
+  });
+});
+
+describe('the floating address', () => {
+  const address = '192.168.1.50';
+
+  it('is held while there is a domain, and by no other task', () => {
+    const c = cluster({ address });
+    expect(
+      c.run(submit('thief', { address, onPartition: 'stop', networks: [{ name: 'host', aliases: [] }] })),
+    ).toMatchObject({
+      reason: expect.stringContaining('is that of the domains'),
+    });
+    c.wait(1);
+    expect(c.task(ADDRESS_TASK).spec).toMatchObject({ address, onPartition: 'stop', replicas: 1 });
+    expect(c.problems()).toContain('no proxy has the address');
+    expect(() => checkReach(c.state, { address })).not.toThrow();
+    c.run(remove('shop'));
+    c.wait(1);
+    expect(c.task(ADDRESS_TASK)).toBeUndefined();
+  });
+
+  it('is refused if it is invalid or taken', () => {
+    const c = cluster({});
+    c.run(submit('owner', { address, onPartition: 'stop', networks: [{ name: 'host', aliases: [] }] }));
+    expect(() => checkReach(c.state, { address })).toThrow('is taken by task owner');
+    for (const bad of ['127.0.0.1', '2001:db8::1', '192.168.1.50/24'])
+      expect(() => checkReach(c.state, { address: bad })).toThrow('expected an IPv4 address');
+  });
+
+  it('leaves a machine without a healthy proxy, and tries each that has one', () => {
+    const c = cluster({ address });
+    c.wait(1);
+    c.start(ADDRESS_TASK, 'n1');
+    for (const id of NODES) c.machines[id].runtimes = [];
+    c.wait(10);
+    expect(c.slot(ADDRESS_TASK).state).not.toHaveProperty('move');
+    c.machines.n2.runtimes = c.machines.n3.runtimes = ['docker'];
+    c.wait(1);
+    expect(c.slot(ADDRESS_TASK).state).toMatchObject({ move: { to: 'n2' } });
+    c.wait(5);
+    expect(c.slot(ADDRESS_TASK).state).toMatchObject({ move: { to: 'n3' } });
+  });
+});
