@@ -184,12 +184,15 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
     expect(await holders()).toHaveLength(1);
   });
 
-  const takePort = async (host: number) => {
-    const script = 'while :; do docker kill $(docker ps -qf name=task-org-proxy); busybox httpd -f -p 80 -h /run; done';
-    await lab.spawn(host, 'squatter', ['sh', '-c', `echo $$ >/run/squatter; ${script}`]);
+  /** `httpd` goes into the background once it has the port. The proxy may have restarted first. */
+  const takePort = (host: number) => {
+    const kill = 'docker kill $(docker ps -qf name=task-org-proxy)';
+    return lab.run(host, ['sh', '-c', `${kill}; until busybox httpd -p 80 -h /run; do ${kill}; done >/dev/null 2>&1`]);
   };
-  const freePort = (host: number) =>
-    lab.run(host, ['sh', '-c', 'p=$(cat /run/squatter); kill -STOP $p; c=$(pgrep -P $p); kill -KILL $p $c']);
+  const freePort = async (host: number) => {
+    const listener = await lab.run(host, ['ss', '-Hltnp', 'sport = :80']);
+    await lab.run(host, ['sh', '-c', `kill ${/pid=(\d+)/.exec(listener)?.[1]}`]);
+  };
   it.each<[string, (host: number) => Promise<unknown>, (host: number) => Promise<unknown>]>([
     [
       'is drained',
