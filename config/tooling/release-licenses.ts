@@ -22,7 +22,10 @@ function bundledFiles(): string[] {
 export function packageNotice(dir: string): string {
   const { name, version, license, licenses, author } = readJson(join(dir, 'package.json'));
   const declared = String(license ?? licenses?.[0]?.type);
-  if (!declared.split(/[() ]+/).every((word) => [...KNOWN, 'AND', 'OR', ''].includes(word)))
+  const isKnown = (word: string): boolean => KNOWN.includes(word);
+  const words = declared.split(/[() ]+/).filter((word) => !['AND', 'OR', ''].includes(word));
+  // Of alternatives, we take a known one.
+  if (!(/ AND | WITH /.test(declared) || !declared.includes(' OR ') ? words.every(isKnown) : words.some(isKnown)))
     throw new Error(`${name} ${version} has no known licence: it declares ${declared}`);
   const texts = filesBelow(dir, '')
     .filter(([path]) => NOTICE_FILE.test(basename(path)))

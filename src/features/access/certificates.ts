@@ -1,4 +1,4 @@
-import { createECDH, hkdfSync, KeyObject, webcrypto } from 'node:crypto';
+import { createECDH, createPrivateKey, hkdfSync, KeyObject, webcrypto } from 'node:crypto';
 import { isIP } from 'node:net';
 import * as x509 from '@peculiar/x509';
 import type { FeatureContext } from '../context.ts';
@@ -12,6 +12,15 @@ const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 const DAY_MS = 86_400_000;
 const { subtle } = webcrypto;
 
+const pemOf = (key: webcrypto.CryptoKey): string =>
+  KeyObject.from(key).export({ type: 'pkcs8', format: 'pem' }).toString();
+
+/** In PEM. */
+interface KeyPair {
+  readonly cert: string;
+  readonly key: string;
+}
+
 async function authority({ clusterId, dataKeys }: Cluster) {
   const scalar = Buffer.from(hkdfSync('sha256', dataKeys.at(-1) as Uint8Array, clusterId, 'task-org api ca v1', 32));
   // Keeps it below the order of the curve.
@@ -23,7 +32,7 @@ async function authority({ clusterId, dataKeys }: Cluster) {
   return {
     name: [{ CN: [`task-org ${clusterId}`.slice(0, 64)] }],
     publicKey: await subtle.importKey('jwk', jwk, ALGORITHM, true, ['verify']),
-    privateKey: await subtle.importKey('jwk', { ...jwk, d: scalar.toString('base64url') }, ALGORITHM, false, ['sign']),
+    privateKey: await subtle.importKey('jwk', { ...jwk, d: scalar.toString('base64url') }, ALGORITHM, true, ['sign']),
   };
 }
 
@@ -45,18 +54,24 @@ export async function caCertificate(cluster: Cluster): Promise<string> {
   return certificate.toString('pem');
 }
 
-/** A new key and a 90-day certificate for these names and IP addresses, in PEM. */
-export async function serverCertificate(
-  cluster: Cluster,
-  hosts: readonly string[],
-): Promise<{ cert: string; key: string }> {
-  const ca = await authority(cluster);
+export const caKeyPair = async (cluster: Cluster): Promise<KeyPair> => ({
+  cert: await caCertificate(cluster),
+  key: pemOf((await authority(cluster)).privateKey),
+});
+
+export const serverCertificate = async (cluster: Cluster, hosts: readonly string[]): Promise<KeyPair> =>
+  issueCertificate(await caKeyPair(cluster), 'task-org peer', hosts);
+
+/** A new key and a 90-day certificate for these names and IP addresses. */
+export async function issueCertificate(issuer: KeyPair, subject: string, hosts: readonly string[]): Promise<KeyPair> {
+  const ca = new x509.X509Certificate(issuer.cert);
+  const caKey = createPrivateKey(issuer.key).export({ type: 'pkcs8', format: 'der' });
   const keys = await subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
   const certificate = await x509.X509CertificateGenerator.create({
-    subject: 'CN=task-org peer',
-    issuer: ca.name,
+    subject: [{ CN: [subject.slice(0, 64)] }],
+    issuer: ca.subjectName,
     publicKey: keys.publicKey,
-    signingKey: ca.privateKey,
+    signingKey: await subtle.importKey('pkcs8', caKey, ALGORITHM, false, ['sign']),
     signingAlgorithm: ALGORITHM,
     notBefore: new Date(Date.now() - DAY_MS),
     notAfter: new Date(Date.now() + 90 * DAY_MS),
@@ -68,6 +83,5 @@ export async function serverCertificate(
       await x509.AuthorityKeyIdentifierExtension.create(ca.publicKey),
     ],
   });
-  const key = KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString();
-  return { cert: certificate.toString('pem'), key };
+  return { cert: certificate.toString('pem'), key: pemOf(keys.privateKey) };
 }

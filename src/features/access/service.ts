@@ -13,6 +13,8 @@ import { swaggerUiRoutes } from './swagger-ui.ts';
 
 export { principalOf } from './guard.ts';
 
+export const loadClusterCa = () => import('./certificates.ts');
+
 export function createAccessService(ctx: FeatureContext, lookups: StackLookups): FeatureService {
   const credentials = new Credentials(ctx);
   const audit = new AuditLog(ctx);

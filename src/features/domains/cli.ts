@@ -1,13 +1,14 @@
 import type { Command } from 'commander';
 import { clientAction, examples, listOptions } from '../../terminal/command.ts';
 import { applyFilters, type Listing, type ListOptions, note, printList, utcTime } from '../../terminal/output.ts';
+import { certificateCommands } from './cli/certificates.ts';
 import { configureCommand } from './cli/configure.ts';
 import type { DomainView } from './schemas.ts';
 import { certificateText, targetText } from './text.ts';
 
 export function domainCommands(program: Command): void {
   const domain = program.command('domain').description('manage domains and their certificates');
-  for (const add of [lsCommand, configureCommand]) add(domain);
+  for (const add of [lsCommand, configureCommand, certificateCommands]) add(domain);
 }
 
 function lsCommand(domain: Command): void {

@@ -1,6 +1,7 @@
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { addressController, moveAddress } from './core/address.ts';
-import { certificates } from './core/certificates.ts';
+import { CERTIFICATE_COMMANDS } from './core/certificate-commands.ts';
+import { certificates, issuerKeys, orders, ownCertificates } from './core/certificates.ts';
 import { checkTask, configureDomains, indexDomains } from './core/commands.ts';
 import { hookInputs, runHook } from './core/hook.ts';
 import { hookController } from './core/hook-controller.ts';
@@ -10,8 +11,8 @@ import { DOMAINS_VERSION, domainSettings, domainTasks, hasDomains, managedSpecs,
 export { upstreamName, upstreamsOf } from './core/upstreams.ts';
 
 export const domainsCore: FeatureCore = {
-  records: [domainSettings, domainTasks, managedSpecs, hookInputs, certificates],
-  commands: [configureDomains, setManagedTask, moveAddress, runHook],
+  records: [domainSettings, domainTasks, managedSpecs, hookInputs, certificates, ownCertificates, issuerKeys, orders],
+  commands: [configureDomains, setManagedTask, moveAddress, runHook, ...CERTIFICATE_COMMANDS],
   controllers: [managedTaskController, addressController, hookController],
   afterApply: {
     since: DOMAINS_VERSION,

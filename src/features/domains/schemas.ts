@@ -30,3 +30,14 @@ export const DomainView = Type.Object({
   problems: Type.Array(Type.String(), { description: 'what keeps it from being served, or soon will' }),
 });
 export type DomainView = Static<typeof DomainView>;
+
+export const CertificateView = Type.Object({
+  id: Type.String({ description: "the start of its SHA-256 fingerprint for a user's own, and otherwise its name" }),
+  names: Type.Array(Type.String()),
+  source: CertificateSource,
+  issuer: Type.String(),
+  notBefore: Type.Number(),
+  notAfter: Type.Number(),
+  domains: Type.Array(Type.String(), { description: 'the names for which it is served' }),
+});
+export type CertificateView = Static<typeof CertificateView>;

@@ -5,6 +5,8 @@ import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { ImageService } from '../images/service.ts';
 import type { Service } from '../network/core.ts';
+import { certificateRoutes } from './certificates/routes.ts';
+import { startIssuer } from './certificates/service.ts';
 import { hookEnvironment } from './core/hook.ts';
 import { DEFAULT_IMAGE, hasDomains, METHOD_CHECK, PROXY_TASK, routesOf, settingsOf } from './model.ts';
 import type { CheckDirectives } from './service/directive-check.ts';
@@ -22,6 +24,7 @@ interface Dependencies {
 /** Serves tasks over HTTPS, through a Caddy on every machine. See README.md. */
 export function createDomainService(ctx: FeatureContext, { images, directory, dns }: Dependencies): FeatureService {
   const { peer } = ctx.driver;
+  const stopped = new AbortController();
   let checker: Promise<CheckDirectives> | undefined;
   let opening: Promise<LocalProxy> | undefined;
   let proxy: LocalProxy | undefined;
@@ -46,7 +49,8 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
   }
 
   return {
-    routes: (app, api) =>
+    routes: (app, api) => {
+      certificateRoutes(app, api);
       domainRoutes(
         app,
         api,
@@ -56,7 +60,8 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
             image,
             routesOf(peer.state()).map(({ key: _key, task: _task, ...domain }) => domain),
           ),
-      ),
+      );
+    },
     verifySpec: ({ domains = [] }, before) =>
       verify(
         settingsOf(peer.state()).image ?? DEFAULT_IMAGE,
@@ -75,10 +80,14 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
         : undefined;
     },
     problems: () => proxy?.problems() ?? [],
-    start: () => {
+    start: (api) => {
+      startIssuer(api, reports, stopped.signal);
       ctx.notices.subscribe(({ type }) => type === 'records-changed' && follow());
       follow();
     },
-    stop: () => proxy?.stop(),
+    stop: () => {
+      stopped.abort();
+      proxy?.stop();
+    },
   };
 }

@@ -1,6 +1,10 @@
-import { decrypt } from '../../secrets/service.ts';
-import type { Certificate } from '../core/certificates.ts';
+import { decrypt, encrypt } from '../../secrets/restore.ts';
+
+const CONTEXT = 'a private key';
+
+export const sealKey = (dataKeys: readonly Uint8Array[], pem: string): Uint8Array =>
+  encrypt(dataKeys, CONTEXT, Buffer.from(pem));
 
 /** In PEM. */
-export const privateKeyOf = (dataKeys: readonly Uint8Array[], { sealedKey }: Certificate): string =>
-  decrypt(dataKeys, 'a private key', sealedKey).toString();
+export const privateKeyOf = (dataKeys: readonly Uint8Array[], { sealedKey }: { sealedKey: Uint8Array }): string =>
+  decrypt(dataKeys, CONTEXT, sealedKey).toString();

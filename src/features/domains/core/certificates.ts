@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { defineRecord } from '../../../core/state/descriptors.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { Bytes, CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
-import { coversName, DomainName } from '../../../model/task-domains.ts';
+import { DomainName } from '../../../model/task-domains.ts';
 import { DOMAINS_VERSION } from '../model.ts';
 
 export const CertificateSource = Type.Union([Type.Literal('acme'), Type.Literal('cluster'), Type.Literal('own')]);
@@ -19,17 +19,34 @@ export const Certificate = Type.Object(
     sealedKey: Bytes,
     notBefore: Whole(),
     notAfter: Whole(),
+    /** Absent for a user's own. */
+    renewAt: Type.Optional(Whole()),
+    /** The ACME CA that issued it. */
+    acmeUrl: Type.Optional(Str(1024)),
   },
   CLOSED,
 );
 export type Certificate = Static<typeof Certificate>;
 
-export const certificates = defineRecord({
-  prefix: 'certificate',
-  schema: Certificate,
-  since: DOMAINS_VERSION,
-  exported: true,
-});
+const EXPORTED = { since: DOMAINS_VERSION, exported: true };
+/** Those that the cluster has obtained, by domain name. */
+export const certificates = defineRecord({ prefix: 'certificate', schema: Certificate, ...EXPORTED });
+/** By the start of the SHA-256 fingerprint. */
+export const ownCertificates = defineRecord({ prefix: 'own-certificate', schema: Certificate, ...EXPORTED });
+
+export const IssuerKey = Type.Object(
+  {
+    sealedKey: Bytes,
+    /** The account's thumbprint, or the CA's certificate in PEM. */
+    public: Str(4096),
+    /** The account's `contactOf` when a CA last accepted it. */
+    contact: Type.Optional(Str(1024)),
+  },
+  CLOSED,
+);
+export type IssuerKey = Static<typeof IssuerKey>;
+/** `account` is the ACME account, and `ca` the CA of private names. */
+export const issuerKeys = defineRecord({ prefix: 'issuer-key', schema: IssuerKey, ...EXPORTED });
 
 /** Why the last order failed. */
 export const FailureKind = Type.Union([
@@ -44,13 +61,46 @@ export const FailureKind = Type.Union([
 export const Failure = Type.Object({ kind: FailureKind, message: Str(1024), at: Whole(), retryAt: Whole() }, CLOSED);
 export type Failure = Static<typeof Failure>;
 
-/** The certificate to serve for a domain's name, which may have expired. */
-export const certificateFor = (state: ClusterState, name: string): Certificate | undefined =>
-  [...certificates.all(state).values()].find(({ names }) => names.some((one) => coversName(one, name)));
+export const Order = Type.Object(
+  {
+    at: Whole(),
+    /** Committed before the CA may issue, so that any master can finish it. `txt` answers its DNS challenge. */
+    placed: Type.Optional(
+      Type.Object({ acmeUrl: Str(1024), url: Str(2048), sealedKey: Bytes, txt: Type.Optional(Str(64)) }, CLOSED),
+    ),
+    /** How many attempts the CA has rejected. */
+    rejections: Whole(),
+    failure: Type.Optional(Failure),
+  },
+  CLOSED,
+);
+export type Order = Static<typeof Order>;
+/** By domain name, from the first attempt until the certificate is stored. */
+export const orders = defineRecord({ prefix: 'certificate-order', schema: Order, since: DOMAINS_VERSION });
 
-export const failureOf = (_state: ClusterState, _name: string): Failure | undefined => undefined;
+/** Of the user's own certificates that cover the name, the last to expire. */
+export function ownCertificateFor(state: ClusterState, name: string): Certificate | undefined {
+  const wildcard = name.replace(/^[^.]+/, '*');
+  return [...ownCertificates.all(state).values()]
+    .filter(({ names }) => names.includes(name) || names.includes(wildcard))
+    .sort((a, b) => b.notAfter - a.notAfter || (a.chain < b.chain ? -1 : 1))[0];
+}
+
+/** The certificate to serve for a domain's name. It has expired only if all have. */
+export function certificateFor(state: ClusterState, name: string, now: number): Certificate | undefined {
+  const [own, obtained] = [ownCertificateFor(state, name), certificates.get(state, name)];
+  return own && (own.notAfter > now || own.notAfter > (obtained?.notAfter ?? 0)) ? own : obtained;
+}
+
+export const failureOf = (state: ClusterState, name: string): Failure | undefined => orders.get(state, name)?.failure;
 
 /** Of the ACME account's key. With it, any proxy can answer any HTTP challenge (RFC 8555, section 8.3). */
-export const accountThumbprint = (_state: ClusterState): string | undefined => undefined;
+export const accountThumbprint = (state: ClusterState): string | undefined => issuerKeys.get(state, 'account')?.public;
 
-export const dnsChallenges = (_state: ClusterState): { name: string; value: string }[] => [];
+/** The TXT records that pending orders need, sorted. */
+export const dnsChallenges = (state: ClusterState): { name: string; value: string }[] =>
+  [...orders.all(state)]
+    .flatMap(([name, { placed }]) =>
+      placed?.txt ? { name: name.replace('*', '_acme-challenge'), value: placed.txt } : [],
+    )
+    .sort((a, b) => (a.name < b.name ? -1 : 1));

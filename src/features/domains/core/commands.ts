@@ -20,6 +20,7 @@ import {
   SETTINGS_ID,
   settingsOf,
 } from '../model.ts';
+import { clearFailures } from './certificate-commands.ts';
 import { hookInputs, unfitAsHook } from './hook.ts';
 
 export const SettingsChange = Type.Object(
@@ -42,6 +43,7 @@ export const configureDomains = defineCommand({
     for (const key of reset) delete after[key];
     if (after.hook !== settingsOf(change.state).hook) hookInputs.delete(change, SETTINGS_ID);
     domainSettings.put(change, SETTINGS_ID, after);
+    clearFailures(change);
     addEvent(
       change,
       'domain.configured',

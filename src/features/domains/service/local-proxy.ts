@@ -114,7 +114,7 @@ export class LocalProxy {
   }
 
   async #load(image: string): Promise<void> {
-    const { clusterId, dataKeys, driver } = this.#ctx;
+    const { clock, clusterId, dataKeys, driver } = this.#ctx;
     const { domain, server: resolver } = await this.#dns();
     const state = driver.peer.state();
     const routes = routesOf(state);
@@ -130,7 +130,7 @@ export class LocalProxy {
     });
     const thumbprint = accountThumbprint(state);
     const text = caddyfile({ clusterId, sites, resolver, thumbprint });
-    const certificates = new Map(routes.map((route) => [route, certificateFor(state, route.name)]));
+    const certificates = new Map(routes.map((route) => [route, certificateFor(state, route.name, clock.wall())]));
     const inUse = [...new Set(certificates.values())].filter((one) => one !== undefined);
     const digest = digestOf([text, inUse.map(({ chain }) => chain)]);
     if (digest === this.#loaded?.digest) return;

@@ -53,7 +53,7 @@ export function viewDomains(observed: Observed): DomainView[] {
     const service = services.find(({ id }) => id === task.id);
     const replicas = service ? upstreamsOf(service).length : 0;
     const machines = [...reports].flatMap(([id, { served }]) => (served.includes(key) ? nodeName(peer, id) : []));
-    const certificate = certificateFor(state, name);
+    const certificate = certificateFor(state, name, now);
     const failure = failureOf(state, name);
     const hasExpired = certificate !== undefined && certificate.notAfter <= now;
     const problems = [

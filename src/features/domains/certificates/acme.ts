@@ -1,0 +1,105 @@
+import { Agent } from 'node:https';
+import { setTimeout as delay } from 'node:timers/promises';
+import { getCACertificates } from 'node:tls';
+import acme, { type Client, type Order as AcmeOrder } from 'acme-client';
+import { acmeUrlOf } from '../core/certificate-plan.ts';
+import type { Order } from '../core/certificates.ts';
+import type { DomainSettings } from '../model.ts';
+import { isProblem, OrderFailure, type Problem, refusal, unreachable } from './causes.ts';
+
+const REQUEST_TIMEOUT_MS = 30_000;
+const ORDER_TIMEOUT_MS = 120_000;
+const MAX_ANSWER_BYTES = 256 * 1024;
+
+/** Registers the account, or finds it and updates its contact. */
+export async function connect(settings: DomainSettings, accountKey: string): Promise<Client> {
+  const { acmeRoot, email } = settings;
+  const directoryUrl = acmeUrlOf(settings);
+  const httpsAgent = new Agent(acmeRoot ? { ca: [...getCACertificates(), acmeRoot] } : {});
+  // The library's own interceptors sleep as long as a CA asks, and its errors lose the problem's type.
+  const { request, response } = acme.axios.interceptors;
+  request.clear();
+  response.clear();
+  request.use((config) => {
+    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+    return Object.assign(config, { httpsAgent, signal, maxContentLength: MAX_ANSWER_BYTES, maxRedirects: 0 });
+  });
+  response.use(
+    (answer) => {
+      const { status, data } = answer;
+      if (status < 300 || isProblem(data, 'badNonce')) return answer;
+      if (status >= 500 || data?.type === undefined) throw unreachable(directoryUrl, { message: `HTTP ${status}` });
+      throw Object.assign(refusal(data), { status });
+    },
+    (error) =>
+      Promise.reject(unreachable(directoryUrl, error.code === 'ERR_CANCELED' ? { message: 'timeout' } : error)),
+  );
+  const client = new acme.Client({ directoryUrl, accountKey });
+  await client.createAccount({ termsOfServiceAgreed: true, contact: email ? [`mailto:${email}`] : [] });
+  return client;
+}
+
+export async function placeOrder(client: Client, name: string): Promise<string> {
+  return (await client.createOrder({ identifiers: [{ type: 'dns', value: name }] })).url;
+}
+
+export interface OrderSteps {
+  /** Throws if this attempt must end. */
+  check(): void;
+  /** Resolves once DNS has the value. */
+  publish(txt: string): Promise<void>;
+  explain(problem: Problem): Promise<OrderFailure>;
+}
+
+/** Takes the order from any state to its chain. The CA issues once for an order, however many masters finalize it. */
+export async function finishOrder(
+  client: Client,
+  { name, key, url, acmeUrl }: NonNullable<Order['placed']> & { name: string; key: string },
+  steps: OrderSteps,
+): Promise<string> {
+  const type = name.startsWith('*') ? 'dns-01' : 'http-01';
+  let isAnswered = false;
+  let refusals = 0;
+  // An earlier master's request may have arrived since the order was read, so one refusal only leads to another look.
+  const lookAgain = (error: OrderFailure): undefined => {
+    if (error.kind !== 'ca-refused' || refusals++ > 0) throw error;
+  };
+  const challengeOf = async (order: AcmeOrder) =>
+    (await client.getAuthorizations(order))[0]?.challenges.find((one) => one.type === type);
+
+  for (let waitedMs = 0, pauseMs = 100; waitedMs < ORDER_TIMEOUT_MS; pauseMs = Math.min(2 * pauseMs, 3000)) {
+    steps.check();
+    const order = await client.getOrder({ url } as AcmeOrder).catch((error: OrderFailure) => {
+      throw Object.assign(error, { endsOrder: error.status !== undefined && error.status !== 429 });
+    });
+    if (order.status === 'valid') return await client.getCertificate(order);
+    if (order.status === 'invalid') {
+      const problem = (await challengeOf(order).catch(() => undefined))?.error;
+      const failure = problem
+        ? await steps.explain(problem)
+        : refusal(order.error ?? { detail: 'the order has expired' });
+      throw Object.assign(failure, { endsOrder: true });
+    }
+    if (order.status === 'ready') {
+      const [, csr] = await acme.crypto.createCsr(
+        { altNames: [name], ...(name.length <= 64 && { commonName: name }) },
+        key,
+      );
+      await client.finalizeOrder(order, csr).catch(lookAgain);
+    } else if (order.status === 'pending' && !isAnswered) {
+      const challenge = await challengeOf(order);
+      if (challenge === undefined)
+        throw Object.assign(refusal({ detail: `it offers no ${type} challenge` }), { endsOrder: true });
+      if (challenge.status === 'pending') {
+        if (type === 'dns-01') await steps.publish(await client.getChallengeKeyAuthorization(challenge));
+        isAnswered = (await client.completeChallenge(challenge).catch(lookAgain)) !== undefined;
+      }
+    }
+    await delay(pauseMs, undefined, { ref: false });
+    waitedMs += pauseMs;
+  }
+  throw new OrderFailure(
+    'ca-unreachable',
+    `the CA at ${acmeUrl} has not finished the order; wait for the next attempt`,
+  );
+}

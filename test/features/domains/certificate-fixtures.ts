@@ -1,0 +1,163 @@
+import { execFileSync, spawn } from 'node:child_process';
+import { Resolver } from 'node:dns/promises';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished } from 'vitest';
+import { lookUp } from '../../../src/features/domains/certificates/causes.ts';
+import { CertificateIssuer } from '../../../src/features/domains/certificates/issuer.ts';
+import { certificateRoutes } from '../../../src/features/domains/certificates/routes.ts';
+import { accountThumbprint, certificateFor, failureOf } from '../../../src/features/domains/core/certificates.ts';
+import { configureDomains } from '../../../src/features/domains/core/commands.ts';
+import { DOMAINS_VERSION, type DomainSettings, settingsOf } from '../../../src/features/domains/model.ts';
+import type { AskProxies } from '../../../src/features/domains/service/reports.ts';
+import { domainRoutes } from '../../../src/features/domains/service/routes.ts';
+import { exportRoutes } from '../../../src/features/export/routes.ts';
+import type { Command } from '../../../src/model/commands.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { type ApiContext, metaOf } from '../../../src/services/api/context.ts';
+import { createApi } from '../../../src/services/api/server.ts';
+import { freePort } from '../../fixtures/free-port.ts';
+import { recordsApi } from '../../fixtures/records-api.ts';
+
+export function scratch(): string {
+  const dir = mkdtempSync(join(tmpdir(), 'task-org-certificates-'));
+  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+  return dir;
+}
+
+export const EC_KEY = '-newkey ec -pkeyopt ec_paramgen_curve:P-256';
+
+export function selfSigned(altNames: string, options = `${EC_KEY} -days 30`) {
+  const cwd = scratch();
+  const words = `req -x509 -nodes -subj /CN=Example -keyout key -out chain -addext subjectAltName=${altNames} ${options}`;
+  execFileSync('openssl', words.split(' '), { cwd, stdio: 'pipe' });
+  const read = (file: string) => readFileSync(join(cwd, file), 'utf8');
+  return { chain: read('chain'), key: read('key') };
+}
+
+/** The real records, routes and issuer, with a clock that a test can advance. */
+export async function certificateCluster(seed = 1) {
+  const { ctx, state, run, task } = await recordsApi(DOMAINS_VERSION);
+  const time = { aheadMs: 0 };
+  const warnings: unknown[] = [];
+  const clock = { wall: () => Date.now() + time.aheadMs, mono: () => performance.now() + time.aheadMs };
+  const api = {
+    ...ctx,
+    clock,
+    verify: async () => {},
+    clusterId: `cluster-${seed}`,
+    dataKeys: [new Uint8Array(32).fill(seed)],
+    log: { warn: (fields: unknown) => warnings.push(fields) },
+    driver: { ...ctx.driver, peer: { ...ctx.driver.peer, leader: () => ctx.self } },
+  } as unknown as ApiContext;
+  const needs = async () => ({ images: [], seeds: [], dataOwners: [] });
+  const app = await createApi(api, [
+    { routes: certificateRoutes },
+    {
+      routes: (routes) =>
+        domainRoutes(
+          routes,
+          api,
+          async () => [],
+          async () => {},
+        ),
+    },
+    { routes: (routes) => exportRoutes(routes, { ...api, needs } as never) },
+  ]);
+  onTestFinished(() => app.close());
+  const call = async (method: string, url: string, payload?: object) => {
+    const answer = await app.inject({ method: method as 'GET', url, ...(payload && { payload }) });
+    if (answer.statusCode >= 400) throw new Error(answer.body);
+    return answer.json();
+  };
+  const resolver = new Resolver({ timeout: 500, tries: 1 });
+  resolver.setServers([`127.0.0.1:${await freePort()}`]);
+  const report = () => ({ served: [], refused: {}, thumbprint: accountThumbprint(state) ?? '' });
+  const proxies: AskProxies = async () => new Map([[nodeId('n1'), report()]]);
+
+  /** `propose` replaces the way into the log. */
+  function master(options: { propose?: (command: Command) => Promise<unknown>; proxies?: AskProxies } = {}) {
+    expect(settingsOf(state).acmeUrl, 'no test may reach a real CA').toMatch('https://127.0.0.1:');
+    const driver = { ...api.driver, ...(options.propose && { propose: options.propose }) };
+    const issuer = new CertificateIssuer({ ...api, driver } as ApiContext, options.proxies ?? proxies, (name) =>
+      lookUp(name, resolver),
+    );
+    onTestFinished(() => issuer.stop());
+    const until = (holds: () => unknown) =>
+      expect
+        .poll(async () => holds() || issuer.step().then(() => false), {
+          interval: 20,
+          timeout: 20_000,
+          message: 'the issuer',
+        })
+        .toBeTruthy();
+    return { issuer, until };
+  }
+
+  return {
+    api,
+    state,
+    time,
+    warnings,
+    resolver,
+    report,
+    call,
+    master,
+    configure: (set: DomainSettings) => run(configureDomains.create(metaOf(api), { set, reset: [] })),
+    serve: (name: string, ...domains: unknown[]) => call('POST', '/v1/tasks', { name, image: 'shop', domains }),
+    remove: (name: string) => run({ type: 'task.remove', taskId: task(name).id }),
+    certificate: (name: string) => certificateFor(state, name, clock.wall()),
+    failure: (name: string) => failureOf(state, name),
+    events: () => state.events.flatMap(({ type }) => (type.startsWith('certificate.') ? type : [])),
+  };
+}
+export type CertificateCluster = Awaited<ReturnType<typeof certificateCluster>>;
+
+/** Pebble and its DNS server on loopback, and a responder that answers challenges as the proxy does. */
+export async function startCa(cluster: CertificateCluster, certificateValidityPeriod = 3600) {
+  const dir = scratch();
+  const endpoint = selfSigned('IP:127.0.0.1');
+  const [acmePort, dnsPort, managementPort, httpPort] = [
+    await freePort(),
+    await freePort(),
+    await freePort(),
+    await freePort(),
+  ];
+  const responder = createServer(({ url = '' }, response) =>
+    response.end(`${url.split('/').at(-1)}.${accountThumbprint(cluster.state)}`),
+  );
+  await once(responder.listen(httpPort, '127.0.0.1'), 'listening');
+  onTestFinished(() => void responder.close().closeAllConnections());
+  const pebble = {
+    listenAddress: `127.0.0.1:${acmePort}`,
+    certificate: 'chain',
+    privateKey: 'key',
+    httpPort,
+    certificateValidityPeriod,
+    domainBlocklist: ['blocked.example.org'],
+  };
+  for (const [file, text] of Object.entries({ ...endpoint, config: JSON.stringify({ pebble }) }))
+    writeFileSync(join(dir, file), text);
+  let output = '';
+  function start(program: string, args: string[]): void {
+    const env = { PATH: process.env.PATH, PEBBLE_VA_NOSLEEP: '1', PEBBLE_AUTHZREUSE: '0' };
+    const child = spawn(program, args, { cwd: dir, env });
+    for (const stream of [child.stdout, child.stderr]) stream.on('data', (data) => (output += data));
+    onTestFinished(async () => void (child.kill('SIGKILL') && (await once(child, 'exit'))));
+  }
+  const off = ['defaultIPv4', 'defaultIPv6', 'http01', 'https01', 'tlsalpn01'].map((flag) => `-${flag}=`);
+  start('pebble-challtestsrv', [...off, `-dns01=127.0.0.1:${dnsPort}`, `-management=127.0.0.1:${managementPort}`]);
+  start('pebble', ['-config', 'config', '-dnsserver', `127.0.0.1:${dnsPort}`]);
+  const dns = async (path: string, body: object) =>
+    (await fetch(`http://127.0.0.1:${managementPort}/${path}`, { method: 'POST', body: JSON.stringify(body) })).ok;
+  await expect.poll(() => dns('add-a', { host: 'shop.example.org', addresses: ['127.0.0.1'] })).toBe(true);
+  await expect.poll(() => output).toContain('ACME directory available');
+  cluster.resolver.setServers([`127.0.0.1:${dnsPort}`]);
+  const settings = { acmeUrl: `https://127.0.0.1:${acmePort}/dir`, acmeRoot: endpoint.chain };
+  cluster.configure(settings);
+  const count = (text: string): number => output.split(text).length - 1;
+  return { settings, responder, dns, count, issued: () => count('Issued certificate serial') };
+}

@@ -1,0 +1,171 @@
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { describe, expect, it, vi } from 'vitest';
+import { privateKeyOf } from '../../../src/features/domains/certificates/keys.ts';
+import { planCertificates } from '../../../src/features/domains/core/certificate-plan.ts';
+import { dnsChallenges, issuerKeys, orders } from '../../../src/features/domains/core/certificates.ts';
+import { hookOutcome } from '../../../src/features/domains/core/hook.ts';
+import type { Command } from '../../../src/model/commands.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { freePort } from '../../fixtures/free-port.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+import { certificateCluster, startCa } from './certificate-fixtures.ts';
+
+vi.mock('../../../src/features/domains/core/hook.ts', async (original) => ({
+  ...(await original<object>()),
+  hookOutcome: vi.fn(() => 'none'),
+}));
+
+const SHOP = 'shop.example.org';
+
+async function shop(validitySeconds?: number) {
+  const cluster = await certificateCluster();
+  const ca = await startCa(cluster, validitySeconds);
+  await cluster.serve('shop', SHOP, `${SHOP}/api`);
+  return { ...cluster, cluster, ca };
+}
+
+describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:openssl'))('the issuer', () => {
+  it('orders one certificate for a name, and none after down and up', async () => {
+    const { api, ca, certificate, events, master, remove, serve, state, warnings } = await shop();
+    await master().until(() => certificate(SHOP));
+    const issued = certificate(SHOP) as NonNullable<ReturnType<typeof certificate>>;
+    const key = createPrivateKey(privateKeyOf(api.dataKeys, issued));
+    expect(key.asymmetricKeyDetails?.namedCurve).toBe('prime256v1');
+    expect(new X509Certificate(issued.chain).checkPrivateKey(key)).toBe(true);
+    expect(issued).toMatchObject({ names: [SHOP], source: 'acme', issuer: expect.stringContaining('Pebble') });
+    remove('shop');
+    await master().issuer.step();
+    await serve('shop', SHOP);
+    expect(planCertificates(state, Date.now())).toEqual({ due: new Map(), obsolete: [] });
+    expect([ca.issued(), events(), warnings]).toEqual([1, ['certificate.issued'], []]);
+  });
+
+  it('gets one certificate whenever the master is replaced, and refuses what the old master sends late', async () => {
+    const { api, ca, certificate, master, serve, state, remove } = await shop();
+    remove('shop');
+    // In the first case the step stores the account's key. In the others, step 1 stores the order and step 2 the certificate.
+    const cases = [
+      [1, false],
+      [1, false],
+      [1, true],
+      [2, false],
+      [2, true],
+    ] as const;
+    for (const [i, [step, isCommitted]] of cases.entries()) {
+      const name = `shop${i}.example.org`;
+      await ca.dns('add-a', { host: name, addresses: ['127.0.0.1'] });
+      await serve(`shop${i}`, name);
+      const sent: Command[] = [];
+      const old = master({
+        propose: async (command) => {
+          if (sent.push(command) < step) return await api.driver.propose(command);
+          if (isCommitted) await api.driver.propose(command);
+          old.issuer.stop();
+          return { ok: false, reason: 'timeout', message: 'no answer' };
+        },
+      });
+      await old.until(() => sent.length === step);
+      await master().until(() => certificate(name));
+      const [stored, account] = [certificate(name), issuerKeys.get(state, 'account')?.public];
+      for (const command of sent) await api.driver.propose(command);
+      expect([certificate(name), issuerKeys.get(state, 'account')?.public]).toEqual([stored, account]);
+      expect([orders.all(state).size, ca.issued()]).toEqual([0, i + 1]);
+    }
+  });
+
+  it('gets one certificate while two peers act as master', async () => {
+    const { ca, certificate, events, master } = await shop();
+    const [one, other] = [master(), master()];
+    await one.until(() => ca.count('POST /order-plz') > 0);
+    await Promise.all([one.until(() => certificate(SHOP)), other.until(() => certificate(SHOP))]);
+    expect([ca.issued(), events()]).toEqual([1, ['certificate.issued']]);
+  });
+
+  it('renews once at two thirds of the lifetime, and keeps the old certificate through a failure', async () => {
+    const { ca, call, certificate, events, failure, master } = await shop(6);
+    const { until } = master();
+    await until(() => certificate(SHOP));
+    const first = certificate(SHOP);
+    await ca.dns('clear-a', { host: SHOP });
+    await until(() => failure(SHOP));
+    expect(failure(SHOP)?.at).toBeGreaterThan((first?.notBefore ?? 0) + 3300);
+    expect(certificate(SHOP)).toBe(first);
+    await ca.dns('add-a', { host: SHOP, addresses: ['127.0.0.1'] });
+    expect(await call('POST', '/v1/domains/retry', {})).toEqual({ names: [SHOP] });
+    await until(() => certificate(SHOP) !== first);
+    expect([ca.issued(), failure(SHOP)]).toEqual([2, undefined]);
+    expect(events()).toEqual(['certificate.issued', 'certificate.failed', 'certificate.renewed']);
+  });
+
+  it('updates the account for a new email, and replaces the certificate for a new CA', async () => {
+    const { ca, certificate, cluster, configure, master, state } = await shop();
+    const { until } = master();
+    await until(() => certificate(SHOP));
+    configure({ email: 'admin@example.org' });
+    await until(() => issuerKeys.get(state, 'account')?.contact?.endsWith('admin@example.org'));
+    expect(ca.count('POST /my-account/')).toBeGreaterThan(0);
+    const other = await startCa(cluster);
+    await until(() => certificate(SHOP)?.acmeUrl === other.settings.acmeUrl);
+    expect([ca.issued(), other.issued()]).toEqual([1, 1]);
+  });
+
+  it('contacts no CA without a proxy, and waits 30 s for a broken machine', async () => {
+    const { ca, certificate, master, report, time } = await shop();
+    const reports = new Map([[nodeId('n2'), { served: [], refused: {} }]]);
+    const { issuer, until } = master({ proxies: async () => reports });
+    for (const aheadMs of [0, 60_000, 61_000, 80_000]) {
+      time.aheadMs = aheadMs;
+      if (aheadMs === 61_000) reports.set(nodeId('n1'), report());
+      await issuer.step();
+      await ca.dns('clear-txt', { host: SHOP });
+    }
+    expect(ca.count('GET /dir')).toBe(0);
+    time.aheadMs = 92_000;
+    await until(() => certificate(SHOP));
+  });
+
+  it('names the cause of each failure', async () => {
+    const { ca, configure, failure, master, serve } = await shop();
+    const expected = {
+      'nowhere.example.org': ['no-address', 'add an A or AAAA record'],
+      'elsewhere.example.org': ['points-elsewhere', 'points to 127.0.0.9, which is no machine'],
+      'closed.example.org': ['port-closed', 'open that port'],
+      'blocked.example.org': ['ca-refused', 'forbidden by policy'],
+      '*.example.org': ['needs-hook', 'issuer: cluster'],
+    };
+    configure({ address: '127.0.0.8' });
+    await ca.dns('add-a', { host: 'elsewhere.example.org', addresses: ['127.0.0.9'] });
+    await ca.dns('add-a', { host: 'closed.example.org', addresses: ['127.0.0.8'] });
+    await serve('others', ...Object.keys(expected));
+    await master().until(() => Object.keys(expected).every(failure));
+    for (const [name, [kind, text = '']] of Object.entries(expected))
+      expect(failure(name), name).toMatchObject({ kind, message: expect.stringContaining(text) });
+  });
+
+  it('tells a CA that cannot be reached from one with an unknown root', async () => {
+    const cluster = await certificateCluster();
+    const { settings } = await startCa(await certificateCluster());
+    await cluster.serve('shop', SHOP);
+    for (const [acmeUrl, text] of [
+      [`https://127.0.0.1:${await freePort()}/dir`, 'ECONNREFUSED'],
+      [settings.acmeUrl, '--acme-root'],
+    ] as const) {
+      cluster.configure({ acmeUrl });
+      await cluster.master().until(() => cluster.failure(SHOP));
+      expect(cluster.failure(SHOP)).toMatchObject({ kind: 'ca-unreachable', message: expect.stringContaining(text) });
+    }
+  });
+
+  it('answers the DNS challenge of a wildcard once the hook has published it', async () => {
+    const { ca, certificate, master, serve, state } = await shop();
+    vi.mocked(hookOutcome).mockReturnValue('running');
+    await serve('all', '*.example.org');
+    const { until } = master();
+    await until(() => dnsChallenges(state).length > 0);
+    expect(dnsChallenges(state)).toEqual([{ name: '_acme-challenge.example.org', value: expect.any(String) }]);
+    for (const { name, value } of dnsChallenges(state)) await ca.dns('set-txt', { host: `${name}.`, value });
+    vi.mocked(hookOutcome).mockReturnValue('applied');
+    await until(() => certificate('*.example.org'));
+    expect(dnsChallenges(state)).toEqual([]);
+  });
+});
