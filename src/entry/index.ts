@@ -11,6 +11,7 @@ import { architectureClient, strategyClient } from '../features/strategies/clien
 import type { FileName } from '../features/code/model.ts';
 import type { RunPage, RunRequest, RunView, SearchQuery } from '../features/code/schemas.ts';
 import type { ComposeText, DeployView, StackChange, StackDetail, StackView } from '../features/compose/schemas.ts';
+import type { DomainView } from '../features/domains/schemas.ts';
 import type {
   JobAccepted,
   JobDetail,
@@ -63,7 +64,7 @@ export type * from '../services/api/schemas.ts';
 export type * from '../services/api/schemas-data.ts';
 export type { ApiTokenView, AuditEntry, ProcInfo, Role, RunRequest, RunView, SysInfo, TaskDocument };
 export type { DeployView, JobDetail, JobDocument, JobView, RevisionView, SecretView, StackDetail, StackView };
-export type { DownloadOptions, JobFileList, JobRerun, JobWhy };
+export type { DomainView, DownloadOptions, JobFileList, JobRerun, JobWhy };
 export type { CommandOptions, CommandResult, LogChunk, TaskWaitOptions, WaitOptions };
 
 /** What is left out is found as the command line finds it. */
@@ -179,6 +180,10 @@ export class TaskOrgClient extends ApiClient {
     deploy: (request: ComposeText): Promise<DeployView> => this.json('POST', '/v1/stacks', request),
     remove: (stack: string, query: { volumes?: boolean } = {}): Promise<StackChange> =>
       this.json('DELETE', path`/stacks/${stack}` + queryString(query)),
+  };
+
+  readonly domains = {
+    list: (): Promise<DomainView[]> => this.#list('/v1/domains'),
   };
 
   readonly secrets = this.#values('/v1/secrets');

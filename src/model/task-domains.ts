@@ -69,6 +69,13 @@ export const DOMAIN_DOCUMENT_FIELDS = {
   ),
 };
 
+export const CertificateProblem = Type.Object({
+  name: Type.String({ description: 'of a domain' }),
+  kind: Type.Enum(['expiring', 'failed']),
+  message: Type.String(),
+});
+export type CertificateProblem = Static<typeof CertificateProblem>;
+
 /** What a domain is known by. Caddy matches paths without regard to case. */
 export const domainKey = ({ name, path = '' }: Pick<TaskDomain, 'name' | 'path'>): string => name + path.toLowerCase();
 

@@ -32,6 +32,7 @@ const PAGES = new Map<string, [index: FunctionComponent, detail?: FunctionCompon
     ['machines', [Machines, Machine]],
     ['tasks', [Tasks, Task]],
     ['stacks', [Stacks, Stack]],
+    ['domains', [lazy(() => import('./pages/domains.tsx'), 'Domains')]],
     ['volumes', [lazy(() => import('./pages/volumes.tsx'), 'Volumes')]],
     ['offsite', [lazy(() => import('./pages/offsite.tsx'), 'Offsite')]],
     ['images', [lazy(() => import('./pages/images.tsx'), 'Images')]],

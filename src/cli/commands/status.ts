@@ -9,7 +9,7 @@ import { quorumText } from './cluster/quorum-text.ts';
 import { briefState, dataRiskOf, hasData } from './task/summaries.ts';
 
 interface Problem {
-  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'offsite';
+  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'offsite' | 'domain';
   readonly name: string;
   readonly problem: string;
   readonly next: string;
@@ -54,8 +54,10 @@ function machineProblems({ name, status, condition, faults = [] }: NodeView, has
   return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
 }
 
-function taskProblems({ name, state, error, update }: TaskView): Problem[] {
+function taskProblems({ name, state, error, update, managed }: TaskView): Problem[] {
   const about = { kind: 'task', name, next: `task-org why ${name}` } as const;
+  if (managed && state === 'stopped')
+    return [{ ...about, problem: 'stopped, although the domains need it', next: `task-org start ${name}` }];
   if (state === 'stopped' || state === 'finished') return [];
   if (state !== 'running' || error)
     return [{ ...about, problem: state === 'running' ? error : `${state}${error && `: ${error}`}` }];
@@ -66,7 +68,7 @@ function taskProblems({ name, state, error, update }: TaskView): Problem[] {
 export function statusOf(
   cluster: ClusterView,
   nodes: readonly NodeView[],
-  { items, offsiteProblems }: TaskList,
+  { items, offsiteProblems, certificateProblems = [] }: TaskList,
 ): Status {
   const risks = items.flatMap((task): Problem[] => {
     const risk = dataRiskOf(task);
@@ -85,6 +87,9 @@ export function statusOf(
       ...risks,
       ...(offsiteProblems ?? []).map(
         ({ cause, remedy }): Problem => ({ kind: 'offsite', name: '', problem: cause, next: remedy }),
+      ),
+      ...certificateProblems.map(
+        ({ name, message }): Problem => ({ kind: 'domain', name, problem: message, next: 'task-org domain ls' }),
       ),
     ],
   };

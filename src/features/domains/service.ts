@@ -9,6 +9,7 @@ import { certificateRoutes } from './certificates/routes.ts';
 import { startIssuer } from './certificates/service.ts';
 import { hookEnvironment } from './core/hook.ts';
 import { DEFAULT_IMAGE, hasDomains, METHOD_CHECK, PROXY_TASK, routesOf, settingsOf } from './model.ts';
+import { certificateViews } from './service/certificate-views.ts';
 import type { CheckDirectives } from './service/directive-check.ts';
 import type { DnsServer, LocalProxy } from './service/local-proxy.ts';
 import { type AskProxies, askProxies, METHOD_REPORT } from './service/reports.ts';
@@ -62,6 +63,10 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
           ),
       );
     },
+    views: certificateViews(
+      () => peer.state(),
+      () => ctx.clock.wall(),
+    ),
     verifySpec: ({ domains = [] }, before) =>
       verify(
         settingsOf(peer.state()).image ?? DEFAULT_IMAGE,

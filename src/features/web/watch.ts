@@ -1,5 +1,6 @@
 import type { Writable } from 'node:stream';
 import type { OffsiteProblemView } from '../../model/offsite-views.ts';
+import type { CertificateProblem } from '../../model/task-domains.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import type { ClusterView, NodeView, TaskView } from '../../services/api/schemas.ts';
 import type { LastLooks } from '../../services/api/task-data.ts';
@@ -30,6 +31,7 @@ export interface WatchUpdate {
   readonly events: readonly PageEvent[];
   readonly failover: Failover | null;
   readonly offsiteProblems?: readonly OffsiteProblemView[];
+  readonly certificateProblems?: readonly CertificateProblem[];
 }
 
 /** Computes each update once for all watchers, and nothing while there are none. */

@@ -1,6 +1,7 @@
 import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetRecord, dataSetOf } from '../../model/backups.ts';
 import type { OffsiteProblemView } from '../../model/offsite-views.ts';
+import type { CertificateProblem } from '../../model/task-domains.ts';
 import { describeDifference } from '../replication/text.ts';
 import { describeProgress } from '../../services/api/copies-text.ts';
 import type { NodeView, TaskView } from '../../services/api/schemas.ts';
@@ -90,6 +91,10 @@ export function backupAlerts({ id, backups, compared, verified }: DataSetRecord)
 /** Failures do not alert by themselves: retries cure most, and the rest make the target stale. */
 export const offsiteAlerts = ({ target, kind, cause, remedy }: OffsiteProblemView): Alert[] =>
   kind === 'stale' || kind === 'damaged' ? [alert(`offsite.${kind}`, target, `${cause}; ${remedy}`)] : [];
+
+/** A name can be longer than an alert's subject. */
+export const certificateAlert = ({ name, kind, message }: CertificateProblem): Alert =>
+  alert(`certificate.${kind}`, name.slice(0, WEBHOOK_LIMITS.subjectLength), `domain ${name}: ${message}`);
 
 export const branchAlerts = ({ id, branches }: DataSetRecord, sinceIndex: number): Alert[] =>
   branches

@@ -12,6 +12,9 @@ const FIRE_AFTER_MS: Partial<Record<Alert['type'], number>> = {
   'replication.degraded': 60_000,
   // Writes wait for about a second whenever a replica is dropped.
   'replication.stalled': 10_000,
+  // A retry may succeed, and a task that starts again may first have to renew its certificate.
+  'certificate.expiring': 60_000,
+  'certificate.failed': 60_000,
 };
 
 export interface Delivery {

@@ -3,10 +3,12 @@ import type { FeatureCore } from '../../core/peer/feature.ts';
 import { addEvent } from '../../core/state/change.ts';
 import { defineCommand, defineRecord } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
+import type { ClusterState } from '../../core/state/types.ts';
 import { BACKUP_CHECKS_VERSION } from '../../model/backup-checks.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { Name } from '../access/model.ts';
+import { DOMAINS_VERSION } from '../domains/model.ts';
 import { ALERT_TYPES, Alert, FIRST_ALERT_TYPES, WEBHOOK_LIMITS, Webhook } from './model.ts';
 
 export const webhooks = defineRecord({ prefix: 'webhook', schema: Webhook, since: 8 });
@@ -46,6 +48,14 @@ export const removeWebhook = defineCommand({
   },
 });
 
+/** Of the cluster's records version, so that peers of different releases keep the same alerts. */
+function countTypes(state: ClusterState): number {
+  if (clusterSupports(state, DOMAINS_VERSION)) return ALERT_TYPES.length;
+  return clusterSupports(state, BACKUP_CHECKS_VERSION)
+    ? ALERT_TYPES.indexOf('certificate.expiring')
+    : FIRST_ALERT_TYPES.length;
+}
+
 export const recordDelivery = defineCommand({
   name: 'webhook.delivered',
   since: 8,
@@ -54,8 +64,7 @@ export const recordDelivery = defineCommand({
     if (!webhooks.get(change.state, name)) return OK;
     const alerts = (openAlerts.get(change.state, name)?.alerts ?? []).filter(({ key }) => key !== alert.key);
     if (status === 'firing') alerts.push(alert);
-    const types = clusterSupports(change.state, BACKUP_CHECKS_VERSION) ? ALERT_TYPES : FIRST_ALERT_TYPES;
-    openAlerts.put(change, name, { alerts: alerts.slice(-types.length * WEBHOOK_LIMITS.openAlerts) });
+    openAlerts.put(change, name, { alerts: alerts.slice(-countTypes(change.state) * WEBHOOK_LIMITS.openAlerts) });
     return OK;
   },
 });

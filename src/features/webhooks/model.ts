@@ -16,18 +16,20 @@ export const ALERT_TYPES = [
   'task.waiting',
   'offsite.stale',
   'offsite.damaged',
+  'certificate.expiring',
+  'certificate.failed',
 ] as const;
 /** Services with a body of their own. A webhook without a format gets the alert's fields as JSON. */
 export const CHAT_FORMATS = ['slack', 'discord', 'mattermost', 'ntfy'] as const;
 export type ChatFormat = (typeof CHAT_FORMATS)[number];
-export const WEBHOOK_LIMITS = { webhooks: 16, openAlerts: 256, messageLength: 512 } as const;
+export const WEBHOOK_LIMITS = { webhooks: 16, openAlerts: 256, subjectLength: 160, messageLength: 512 } as const;
 
 /** `key` identifies the condition. */
 export const Alert = Type.Object(
   {
     key: Type.String({ maxLength: 256 }),
     type: Type.Enum(ALERT_TYPES),
-    subject: Type.String({ maxLength: 160 }),
+    subject: Type.String({ maxLength: WEBHOOK_LIMITS.subjectLength }),
     message: Type.String({ maxLength: WEBHOOK_LIMITS.messageLength }),
   },
   CLOSED,

@@ -8,6 +8,7 @@ import type { FeatureContext } from '../context.ts';
 import {
   backupAlerts,
   branchAlerts,
+  certificateAlert,
   faultAlerts,
   machineAlerts,
   offsiteAlerts,
@@ -41,11 +42,13 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
     const view = look(peer, new Map(), lastBackups, await api.views.ask());
     const { peers, tasks, dataSets } = peer.state();
     const nodes = [...peers.keys()].map((id) => viewNode(peer, id, clock.mono()));
+    const { offsiteProblems = [], certificateProblems = [] } = api.views.problemFields();
     return [
       ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
       ...nodes.flatMap(machineAlerts),
       ...nodes.flatMap(faultAlerts),
-      ...(api.views.problemFields().offsiteProblems ?? []).flatMap(offsiteAlerts),
+      ...offsiteProblems.flatMap(offsiteAlerts),
+      ...certificateProblems.map(certificateAlert),
       ...(clusterSupports(peer.state(), FAULTS_VERSION) ? [...tasks.values()].flatMap(waitingAlerts) : []),
       ...[...tasks.values()].flatMap((task) => {
         const shown = viewTask(view, task);

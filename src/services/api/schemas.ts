@@ -2,6 +2,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import type { EndCause, MoveCause, ReplicaCause } from '../../model/cause.ts';
 import { LastOutput } from '../../model/last-output.ts';
 import { OffsiteCopyView, OffsiteProblems } from '../../model/offsite-views.ts';
+import { CertificateProblem } from '../../model/task-domains.ts';
 import { Nullable, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
 
 // The API's words: stable field names, one schema for validation, the OpenAPI document and the client's types.
@@ -110,6 +111,10 @@ export const TaskView = Type.Object({
   endpoints: Type.Optional(
     Type.Array(Type.String(), { description: 'floating address and ingress ports, such as *:8080->80/tcp' }),
   ),
+  domains: Type.Optional(
+    Type.Array(Type.String(), { description: 'where it is served over HTTPS: NAME or NAME/PATH' }),
+  ),
+  managed: Type.Optional(Type.Boolean({ description: 'the cluster runs it for the domains' })),
   slots: Type.Array(SlotView),
   data: Nullable(TaskDataView),
   imageVolumes: Type.Optional(
@@ -133,7 +138,12 @@ export const itemsOf = <T extends TSchema>(item: T) => Type.Object({ items: Type
 export const listOf = <T extends TSchema>(item: T) =>
   Type.Object({ items: Type.Array(item), seenBy: Knowledge, oldestFactMs: Type.Number() });
 
-export const TaskList = Type.Object({ ...listOf(TaskView).properties, offsiteProblems: OffsiteProblems });
+const PROBLEM_FIELDS = {
+  offsiteProblems: OffsiteProblems,
+  certificateProblems: Type.Optional(Type.Array(CertificateProblem, { description: 'absent if there are none' })),
+};
+
+export const TaskList = Type.Object({ ...listOf(TaskView).properties, ...PROBLEM_FIELDS });
 export type TaskList = Static<typeof TaskList>;
 
 export const ClusterView = Type.Object({
@@ -198,7 +208,7 @@ export const ClusterView = Type.Object({
   misconduct: Type.Array(
     Type.Object({ peer: Type.String(), what: Type.String(), dropped: Type.Number(), heldOffMs: Type.Number() }),
   ),
-  offsiteProblems: OffsiteProblems,
+  ...PROBLEM_FIELDS,
   oldestFactMs: Type.Number(),
 });
 export type ClusterView = Static<typeof ClusterView>;

@@ -10,6 +10,7 @@ import { formatGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, type NodeId, type TaskId } from '../../model/ids.ts';
 import { dataLocation } from '../../core/state/data-location.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.ts';
+import { domainKey } from '../../model/task-domains.ts';
 import { stableEndpoints } from '../../model/task-network.ts';
 import { taskAt } from '../../model/task-update.ts';
 import type { Misconduct } from '../../ports/transport.ts';
@@ -265,6 +266,8 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     }),
     onPartition: task.spec.onPartition,
     endpoints: stableEndpoints(task.spec),
+    ...(task.spec.domains && { domains: task.spec.domains.map(domainKey) }),
+    ...(task.spec.managed && { managed: true }),
     ...(task.spec.mode && { mode: task.spec.mode }),
     ...(task.spec.group !== undefined && { group: task.spec.group }),
     ...(task.spec.stack !== undefined && { stack: task.spec.stack }),

@@ -12,6 +12,7 @@ const MENU = [
   ['machines', 'Machines', 'M2 2h12v5H2zM2 9h12v5H2zM4.5 4.5h1M4.5 11.5h1'],
   ['tasks', 'Tasks', 'M8 1l6 3v8l-6 3-6-3V4zM2 4l6 3 6-3M8 7v8'],
   ['stacks', 'Stacks', 'M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3'],
+  ['domains', 'Domains', 'M8 2a6 6 0 0 0 0 12A6 6 0 0 0 8 2c-3 3-3 9 0 12 3-3 3-9 0-12M2 8h12'],
   ['volumes', 'Volumes', 'M2 4c0-3 12-3 12 0s-12 3-12 0v8c0 3 12 3 12 0V4M2 8c0 3 12 3 12 0'],
   ['offsite', 'Off-site', 'M2 10v4h12v-4M8 11V2M5 5l3-3 3 3'],
   ['images', 'Images', 'M2 5h9v9H2zM5 5V2h9v9h-3'],
@@ -34,7 +35,8 @@ export function applyTheme(theme = localStorage.getItem(THEME_KEY) ?? 'system'):
 export function Sidebar({ section }: { section: string }) {
   const [theme, setTheme] = useState(() => applyTheme());
   const user = useStore(identity);
-  const self = useStore(cluster)?.self;
+  const { self, tasks = [] } = useStore(cluster) ?? {};
+  const hidden = [!can('admin') && 'tokens', !tasks.some(({ domains }) => domains) && 'domains'];
   return (
     <header class="sidebar">
       <div class="brand">
@@ -42,7 +44,7 @@ export function Sidebar({ section }: { section: string }) {
         task-org
       </div>
       <nav class="menu" aria-label="Main">
-        {MENU.filter(([path]) => path !== 'tokens' || can('admin')).map(([path, title, icon]) => (
+        {MENU.filter(([path]) => !hidden.includes(path)).map(([path, title, icon]) => (
           <a key={path} href={`#/${path}`} aria-current={path === section ? 'page' : undefined}>
             <svg viewBox="0 0 16 16" aria-hidden="true">
               <path d={icon} />

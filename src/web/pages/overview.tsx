@@ -17,6 +17,7 @@ import { href, useParam } from '../state/router.ts';
 import { DeployLink } from './tasks.tsx';
 
 const MAX_CHIPS = 18;
+const MAX_NOTICES = 3;
 const ANY = 'any machine';
 const EVERY = 'every machine';
 type Replica = SlotView & { task: TaskView };
@@ -224,7 +225,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
 }
 
 export function Overview() {
-  const { nodes, tasks, failover, events } = useCluster();
+  const { nodes, tasks, failover, events, certificateProblems = [] } = useCluster();
   const active = tasks.filter(({ state }) => state !== 'stopped' && state !== 'finished');
   const replicas = active.flatMap((task) =>
     task.slots.filter(({ state }) => state !== 'finished').map((slot) => ({ ...slot, task })),
@@ -239,6 +240,11 @@ export function Overview() {
       <Summary active={active} />
       <StrategyNotices />
       <OffsiteNotices />
+      {certificateProblems.slice(0, MAX_NOTICES).map(({ name, message }) => (
+        <Notice key={name}>
+          Domain {name}: {message} (<a href="#/domains">all domains</a>)
+        </Notice>
+      ))}
       {tasks.length === 0 && (
         <Notice tone="plain">Nothing runs here yet. Deploy a container or a Compose file to begin.</Notice>
       )}

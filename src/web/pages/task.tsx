@@ -18,6 +18,7 @@ import { Backups, Revisions } from './task-data.tsx';
 type Props = { task: TaskView };
 
 const TaskUsage = lazy(() => import('./task-usage.tsx'), 'TaskUsage');
+const DomainList = lazy(() => import('./domains.tsx'), 'DomainList');
 
 function Move({ task, replica }: Props & { replica: SlotView }) {
   const targets = useCluster().nodes.filter(
@@ -65,6 +66,7 @@ const Summary = ({ task }: Props) => (
       />
       {task.command.length > 0 && <pre>{task.command.join(' ')}</pre>}
     </Card>
+    {task.domains && <DomainList task={task.name} />}
     <Card title="Replicas">
       <Table
         rows={task.slots}
@@ -171,7 +173,7 @@ export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] 
   return (
     <>
       <Heading title={task.name} state={task.state}>
-        {!task.job && <EditLink to={task.stack ? 'stacks' : 'tasks'} name={task.stack || task.name} />}
+        {!task.job && !task.managed && <EditLink to={task.stack ? 'stacks' : 'tasks'} name={task.stack || task.name} />}
         {task.desired === 'stopped' ? (
           <Action key="start" label="Start" done="Task starting" run={() => call('POST', `${path}/start`)} />
         ) : (
@@ -180,25 +182,37 @@ export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] 
               <p>Restart {name}?</p>
             </Action>
             <Action label="Stop" done="Task stopping" run={() => call('POST', `${path}/stop`)}>
-              <p>Stop {name}? Its data stays.</p>
+              <p>
+                Stop {name}? {task.managed ? 'The domains need it.' : 'Its data stays.'}
+              </p>
             </Action>
           </>
         )}
-        <Action
-          label="Scale"
-          done="Task scaled"
-          run={(form) => call('POST', `${path}/scale`, { replicas: Number(form.get('replicas')) })}
-        >
-          <Field label="Replicas" name="replicas" type="number" initial={String(task.slots.length)} required />
-        </Action>
-        <Action
-          label="Remove"
-          done="Task removed"
-          run={() => call('DELETE', `${path}?force=true`).then(() => navigate('tasks'))}
-        >
-          <p>Stop and remove {name}? Its backups stay.</p>
-        </Action>
+        {!task.managed && (
+          <>
+            <Action
+              label="Scale"
+              done="Task scaled"
+              run={(form) => call('POST', `${path}/scale`, { replicas: Number(form.get('replicas')) })}
+            >
+              <Field label="Replicas" name="replicas" type="number" initial={String(task.slots.length)} required />
+            </Action>
+            <Action
+              label="Remove"
+              done="Task removed"
+              run={() => call('DELETE', `${path}?force=true`).then(() => navigate('tasks'))}
+            >
+              <p>Stop and remove {name}? Its backups stay.</p>
+            </Action>
+          </>
+        )}
       </Heading>
+      {task.managed && (
+        <Notice tone="plain">
+          The cluster runs this task while there are <a href="#/domains">domains</a>. Change it with{' '}
+          <code>task-org domain configure</code>.
+        </Notice>
+      )}
       {task.error && <Notice>{task.error}</Notice>}
       <TaskSections task={task} base={['tasks', name]} tab={tab} />
     </>

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import type { Browser, Download, Locator, Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
+import type { DomainView } from '../../../src/features/domains/schemas.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { directory, offsiteOf } from '../../features/offsite/site.ts';
 import { accessibilityProblems, launchBrowser } from '../../fixtures/browser.ts';
@@ -346,6 +347,42 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
     for (const text of [MARKUP, '25%', 'a pack is missing', 'without its data', 'Back up now'])
       await card('Target bucket').getByText(text).waitFor();
     await checkView('offsite-running');
+  });
+
+  it('shows domains only while there are some, with their problems as text', async () => {
+    const menu = page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: 'Domains' });
+    let requests = 0;
+    page.on('request', (request) => request.url().endsWith('/v1/domains') && requests++);
+    await go('domains');
+    await see('No task has a domain');
+    expect([requests, await menu.count()]).toEqual([0, 0]);
+
+    await api('POST', '/tasks', {
+      name: 'site',
+      image: 'site',
+      domains: ['app.home.arpa:3000/api', '*.app.home.arpa'],
+    });
+    await menu.waitFor();
+    await row('app.home.arpa/api').getByText('no machine runs the proxy').waitFor();
+    expect(await row('app.home.arpa/api').getByRole('link').first().getAttribute('href')).toBe(
+      'https://app.home.arpa/api',
+    );
+    expect(await row('*.app.home.arpa').getByRole('link').allTextContents()).toEqual(['site:80']);
+
+    const [wildcard, plain] = (await api<{ items: DomainView[] }>('GET', '/domains')).items;
+    const certificate = { source: 'acme', issuer: MARKUP, notBefore: 0, notAfter: Date.UTC(2031, 5, 15) };
+    const items = [wildcard, { ...plain, state: 'serving', certificate, problems: [`the CA refused: ${MARKUP}`] }];
+    await page.route('**/v1/domains', (route) => route.fulfill({ json: { items } }));
+    await follow('site:3000');
+    for (const text of ['serving', '2031', `the CA refused: ${MARKUP}`])
+      await card('Domains').getByText(text).waitFor();
+    await checkView('task-domains');
+
+    await go('tasks/task-org-proxy');
+    await see('The cluster runs this task');
+    expect(await page.locator('main > .heading :is(button, .button)').allTextContents()).toEqual(['Restart', 'Stop']);
+    await api('DELETE', '/tasks/site?force=true');
+    await menu.waitFor({ state: 'detached' });
   });
 
   it('shows a new token once, and revokes it', async () => {

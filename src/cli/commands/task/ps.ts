@@ -16,6 +16,7 @@ const addressPrefix = (ip: string | undefined): string =>
 
 const ports = (t: TaskView): string =>
   [
+    ...(t.domains ?? []).map((domain) => `https://${domain}`),
     ...(t.endpoints ?? []),
     ...new Set(
       t.slots.flatMap((s) => s.ports.map((p) => `${addressPrefix(p.hostIp)}${p.host}->${p.container}/${p.protocol}`)),
@@ -120,7 +121,7 @@ export function psCommand(program: Command): void {
         ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
         ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
         { title: 'DATA', priority: 'high', value: summarizeData, isSummary: true },
-        { title: 'PORTS', priority: 'high', value: ports, width: 30 },
+        { title: 'PORTS', priority: 'high', value: ports, width: listing.items.some((t) => t.domains) ? 60 : 30 },
         { title: 'ERROR', value: (t) => t.error || (t.data?.error ? `backup: ${t.data.error}` : ''), width: 48 },
       ],
       (t) => t.id,

@@ -4,6 +4,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import type { Service } from '../../network/core.ts';
 import { certificateFor, failureOf } from '../core/certificates.ts';
+import { expiryWarning } from '../core/problems.ts';
 import { upstreamsOf } from '../core/upstreams.ts';
 import { isActive, PROXY_TASK, type Route, routesOf } from '../model.ts';
 import type { DomainView } from '../schemas.ts';
@@ -56,8 +57,9 @@ export function viewDomains(observed: Observed): DomainView[] {
     const certificate = certificateFor(state, name, now);
     const failure = failureOf(state, name);
     const hasExpired = certificate !== undefined && certificate.notAfter <= now;
+    const warning = expiryWarning(certificate, failure, now);
     const problems = [
-      ...(hasExpired ? ['its certificate has expired'] : []),
+      ...(warning ? [warning] : []),
       ...(failure ? [failure.message] : []),
       ...proxyProblems(observed, route),
       ...targetProblems(route, service),
