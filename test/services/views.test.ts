@@ -62,6 +62,15 @@ function crowd(): { readonly peer: Look['peer']; readonly tasks: readonly TaskRe
 }
 
 describe('task views', () => {
+  it("of a managed task give no error and no machine for a drained machine's slot", () => {
+    const { peer, tasks } = crowd();
+    const task = tasks[0] as TaskRecord;
+    const state = { kind: 'finished', node: NODES[1], exitCode: 0, error: 'no machine needs this replica' };
+    const slots = [...task.slots, { ...task.slots[0], slot: 1, state }];
+    const proxy = { ...task, spec: { ...task.spec, mode: 'global', managed: true }, slots } as TaskRecord;
+    expect(viewTask(look(peer, new Map()), proxy)).toMatchObject({ state: 'running', node: 'n1', error: '' });
+  });
+
   it('of 5,000 tasks index the replicas once: they are not searched for each', () => {
     const { peer, tasks } = crowd();
     let read = 0;

@@ -128,6 +128,8 @@ export class MemberHistory {
     ];
     return [...new Map(slots.map((one) => [`${one.taskId}/${one.slot}`, one])).values()].flatMap(({ taskId, slot }) => {
       const task = state.tasks.get(taskId);
+      // The proxy of the domains does not move, so a failover does not wait for it.
+      if (task?.spec.managed && task.spec.mode === 'global') return [];
       return task ? { taskId, slot, owners: this.#ownersOf(state, task) } : [];
     });
   }

@@ -170,12 +170,13 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
     majority: found.hasMajority,
     items: found.losses.map((l) => {
       const id = dataSetOf(l.task.spec.name, l.slot);
+      const isPerMachine = l.task.spec.managed && l.task.spec.mode === 'global' && l.to === null;
       return {
         task: l.task.spec.name,
         slot: l.slot,
         runsOn: l.to === null ? null : nodeName(peer, l.to),
-        reason: named(peer, l.reason),
-        rejections: l.rejections.map((r) => named(peer, r.reason)),
+        reason: isPerMachine ? 'needs no replacement: each machine runs its own' : named(peer, l.reason),
+        rejections: isPerMachine ? [] : l.rejections.map((r) => named(peer, r.reason)),
         data: l.data,
         recoveryPointAt: viewSlotData(peer, looks, id, peer.state().dataSets.get(id), l.task).recoveryPointAt,
         expectedMs: l.expectedMs,

@@ -16,6 +16,7 @@ import { taskAt } from '../../model/task-update.ts';
 import type { Misconduct } from '../../ports/transport.ts';
 import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
 import type { ApiContext } from './context.ts';
+import { wantedSlots } from './copies-text.ts';
 import { nodeCondition } from './node-condition.ts';
 import { isCutOff, quorumOf } from './quorum.ts';
 import { FeatureViews, type TaskFields } from './feature-views.ts';
@@ -246,6 +247,7 @@ function taskState(task: TaskRecord, slots: readonly SlotView[]): string {
 export function viewTask(l: Look, task: TaskRecord): TaskView {
   const slots = task.slots.map((s) => viewSlot(l, task, s));
   const started = slots.map((s) => s.startedAt).filter((s) => s !== null);
+  const wanted = wantedSlots({ managed: task.spec.managed, slots });
   const faulty = slots.find(({ fault }) => fault);
   return {
     id: task.id,
@@ -253,11 +255,11 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     image: task.spec.image,
     command: [...task.spec.command, ...task.spec.args],
     runtime: task.spec.runtime,
-    node: [...new Set(slots.map((s) => s.node).filter((n) => n !== null))].join(','),
+    node: [...new Set(wanted.map((s) => s.node).filter((n) => n !== null))].join(','),
     state: taskState(task, slots),
     generation: slots[0]?.generation ?? '',
     desired: task.desired,
-    error: slots.map((s) => s.error).find((e) => e !== '') ?? (faulty ? `${faulty.node}: ${faulty.fault?.cause}` : ''),
+    error: wanted.map((s) => s.error).find((e) => e !== '') ?? (faulty ? `${faulty.node}: ${faulty.fault?.cause}` : ''),
     startedAt: started.length > 0 ? Math.max(...started) : null,
     acceptedAt: task.acceptedAt,
     specVersion: task.specVersion,

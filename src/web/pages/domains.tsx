@@ -35,13 +35,17 @@ export function DomainList({ task }: { task?: string }) {
               Certificate: certificateText,
               Expires: ({ certificate }) => (certificate ? dateTime(certificate.notAfter) : NONE),
               Problems: ({ problems }) =>
-                problems.length === 0
-                  ? NONE
-                  : problems.map((problem) => (
-                      <div key={problem} class="tinted warn">
+                problems.length === 0 ? (
+                  NONE
+                ) : (
+                  <ul class="problems">
+                    {problems.map((problem) => (
+                      <li key={problem} class="tinted warn">
                         {problem}
-                      </div>
-                    )),
+                      </li>
+                    ))}
+                  </ul>
+                ),
             }}
           />
         )}

@@ -1,4 +1,5 @@
 import { worstReplication } from '../../features/replication/text.ts';
+import { wantedSlots } from '../../services/api/copies-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import { Exposure } from '../components/exposure.tsx';
 import { Choice, Search } from '../components/forms.tsx';
@@ -47,7 +48,8 @@ export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
             </>
           ),
           Image: (task) => task.image || task.runtime,
-          Replicas: ({ slots }) => `${slots.filter((slot) => slot.state === 'running').length} of ${slots.length}`,
+          Replicas: (task) =>
+            `${task.slots.filter((slot) => slot.state === 'running').length} of ${wantedSlots(task).length}`,
           Machines: (task) => task.node.replaceAll(',', ', ') || NONE,
           ...(tasks.some(worstReplication) && {
             Replication: (task: TaskView) => {

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { summarizeReplication, taskLosesNothing, worstReplication } from '../../../features/replication/text.ts';
-import { describeCopies } from '../../../services/api/copies-text.ts';
+import { describeCopies, wantedSlots } from '../../../services/api/copies-text.ts';
 import { describeOffsiteCopy } from '../../../features/offsite/text.ts';
 import type { TaskList, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
@@ -70,7 +70,8 @@ const UNPROTECTED: Column<TaskView> = {
 };
 
 function stateOf(task: TaskView): string {
-  const { state, slots } = task;
+  const { state } = task;
+  const slots = wantedSlots(task);
   if (process.stdout.isTTY && briefState(task) !== state) return briefState(task);
   return slots.length > 1 ? `${state} ${slots.filter((s) => s.state === 'running').length}/${slots.length}` : state;
 }
