@@ -26,6 +26,8 @@ export interface TaskToRestore {
 export interface FeatureRestore {
   /** Whether the feature imports or skips this record itself. */
   ownsRecord(key: string): boolean;
+  /** Images that the selected tasks need besides their own. */
+  readonly images?: readonly string[];
   /** For a task that the feature creates itself: `data` restores only its volumes and files, and `skip` nothing. */
   actionFor?(task: TaskToRestore): 'data' | 'skip' | undefined;
   /**

@@ -1,5 +1,6 @@
 import { chainRestore } from './chains/restore.ts';
 import { hostnameRestore } from './containers/restore.ts';
+import { domainRestore } from './domains/restore.ts';
 import { clusterSettingsRestore } from './export/restore.ts';
 import type { FeatureRestores } from './restore.ts';
 import { secretRestore } from './secrets/restore.ts';
@@ -9,8 +10,9 @@ import { strategyRestore } from './strategies/restore.ts';
 export const featureRestores: FeatureRestores = async (client, exported, only) => {
   const secrets = secretRestore(client, exported, only);
   const hostnames = hostnameRestore(client, exported);
-  if (only !== undefined) return [secrets, hostnames];
+  const domains = domainRestore(client, exported, only);
+  if (only !== undefined) return [secrets, hostnames, domains];
   const strategies = await strategyRestore(client, exported);
   const chains = chainRestore(client, exported, strategies.hasInstance);
-  return [strategies, chains, secrets, hostnames, clusterSettingsRestore(client, exported)];
+  return [strategies, chains, secrets, hostnames, domains, clusterSettingsRestore(client, exported)];
 };

@@ -67,8 +67,15 @@ it.each(['apt-get', 'dnf', 'zypper', 'pacman'] as const)('asks %s for the same t
   expect(piped(script, []).stdout).toBe(`${names.join(' ')}\n`);
 });
 
-it.each([undefined, 'UNLICENSED', '(MIT AND GPL-3.0-only)'])('a release bundles no package licensed %s', (license) => {
-  const dir = scratch();
-  writeFileSync(join(dir, 'package.json'), JSON.stringify({ name: 'other', version: '1.0.0', license }));
-  expect(() => packageNotice(dir)).toThrow('other 1.0.0 has no known licence');
+it.each([undefined, 'UNLICENSED', '(MIT AND GPL-3.0-only)', '(GPL-2.0 OR GPL-3.0)'])(
+  'a release bundles no package licensed %s',
+  (license) => {
+    const dir = scratch();
+    writeFileSync(join(dir, 'package.json'), JSON.stringify({ name: 'other', version: '1.0.0', license }));
+    expect(() => packageNotice(dir)).toThrow('other 1.0.0 has no known licence');
+  },
+);
+
+it('a release may bundle a package that offers a known licence as an alternative', () => {
+  expect(packageNotice('node_modules/node-forge')).toContain('(BSD-3-Clause OR GPL-2.0)');
 });

@@ -55,9 +55,13 @@ export async function restoreExport(
   progress: ProgressReporter,
   featureRestores: FeatureRestores,
 ): Promise<Restored> {
-  const selected = withoutImages(select(source.manifest, options), options.skipImages ?? []);
+  const chosen = select(source.manifest, options);
   const isFull = isEverything(options);
-  const features = [...(await featureRestores(client, source.manifest, isFull ? undefined : selected.tasks))];
+  const features = [...(await featureRestores(client, source.manifest, isFull ? undefined : chosen.tasks))];
+  const images = source.manifest.images.filter(
+    (image) => chosen.images.includes(image) || features.some((feature) => feature.images?.includes(image.name)),
+  );
+  const selected = withoutImages({ ...chosen, images }, options.skipImages ?? []);
   if (isFull) features.push(scheduleRestore(client, selected, (name) => sendJobInputs(work, name)));
   const actionFor = (task: ExportedTask) => features.map((feature) => feature.actionFor?.(task)).find(Boolean);
   const wanted = selected.tasks.filter((task) => actionFor(task) !== 'skip');

@@ -76,6 +76,7 @@ export const ExportView = Type.Object({
     }),
   ),
   images: Type.Optional(Type.Array(Type.String(), { description: 'those of schedules, chains and architectures' })),
+  managedImages: Type.Optional(Type.Array(Type.String(), { description: 'those of the tasks that serve domains' })),
   domain: Type.Optional(Type.String({ description: "the service network's, if one was chosen" })),
   replicatesByDefault: Type.Optional(Type.Boolean()),
   jobInputs: Type.Optional(
@@ -109,7 +110,9 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
     .map((one) => withoutHold(state, one));
   if (stack !== undefined && inScope.length === 0)
     throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls' });
-  const chosen = task === undefined ? inScope : [findTask(peer, task)];
+  // The master of a restored cluster creates the managed tasks itself.
+  const chosen = (task === undefined ? inScope : [findTask(peer, task)]).filter(({ spec }) => !spec.managed);
+  const managedImages = [...state.tasks.values()].flatMap(({ spec }) => (spec.managed ? spec.image : []));
   const records = [...state.tables]
     .filter(([prefix]) => state.catalog.records.get(prefix)?.exported)
     .flatMap(([prefix, table]) => [...table].map(([id, value]) => ({ key: `${prefix}/${id}`, value })));
@@ -132,6 +135,7 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
     ...(jobInputs.length > 0 && { jobInputs }),
     ...(keptData.length > 0 && { keptData }),
     images: imagesIn([records, needs.images.map((image) => ({ image }))]),
+    ...(managedImages.length > 0 && { managedImages }),
     ...(domain !== undefined && { domain }),
     ...(replicatesByDefault(state) && { replicatesByDefault: true }),
     removed: [...state.dataSets.keys()].filter((id) => {

@@ -182,8 +182,9 @@ async function contentsOf(work: Work, now: ExportView, dataKeys: Uint8Array[], o
   const jobInputs = await exportJobInputs(work, now.jobInputs);
   const isWanted = (image: string): boolean =>
     (options.task ?? options.stack) === undefined || carried?.images.some(({ name }) => name === image) === true;
+  const managedImages = tasks.some(({ document }) => document.domains) ? (now.managedImages ?? []) : [];
   const { images, absent } = options.images
-    ? await exportImages(work, tasks, now.images?.filter(isWanted) ?? [])
+    ? await exportImages(work, tasks, [...(now.images?.filter(isWanted) ?? []), ...managedImages])
     : { images: [], absent: [] };
   const manifest: Manifest = {
     clusterId: now.clusterId,

@@ -51,7 +51,10 @@ export async function certificateCluster(seed = 1) {
     clusterId: `cluster-${seed}`,
     dataKeys: [new Uint8Array(32).fill(seed)],
     log: { warn: (fields: unknown) => warnings.push(fields) },
-    driver: { ...ctx.driver, peer: { ...ctx.driver.peer, leader: () => ctx.self } },
+    driver: {
+      ...ctx.driver,
+      peer: { ...ctx.driver.peer, leader: () => ctx.self, facts: () => new Map(), members: () => new Map() },
+    },
   } as unknown as ApiContext;
   const needs = async () => ({ images: [], seeds: [], dataOwners: [] });
   const app = await createApi(api, [

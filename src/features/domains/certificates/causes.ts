@@ -1,6 +1,6 @@
 import { Resolver } from 'node:dns/promises';
-import type { ClusterState } from '../../../core/state/types.ts';
 import type { Failure } from '../core/certificates.ts';
+import { publicMachines } from '../core/public-addresses.ts';
 import { settingsOf } from '../model.ts';
 import { plainText } from './key-pair.ts';
 
@@ -60,17 +60,17 @@ export async function lookUp(name: string, resolver = new Resolver({ timeout: 20
   return found.length > 0 || isCertain ? found.sort() : undefined;
 }
 
-const clusterAddresses = (state: ClusterState): (string | undefined)[] => [
+type Cluster = Parameters<typeof publicMachines>[0];
+
+const clusterAddresses = ({ state, facts }: Cluster): (string | undefined)[] => [
   settingsOf(state).address?.split('/')[0],
-  ...[...state.peers.values()].flatMap(({ addresses, labels }) => [
-    ...addresses.map((multiaddr) => multiaddr.split('/')[2]),
-    ...(labels['public-address']?.split(/[\s,]+/) ?? []),
-  ]),
+  ...publicMachines({ state, facts }).flatMap(({ addresses }) => addresses),
+  ...[...state.peers].flatMap(([id, peer]) => (facts.get(id) ?? peer).addresses.map((one) => one.split('/')[2])),
 ];
 
 /** Why the CA could not validate the name. `addresses` are those that the name has here. */
 export function validationFailure(
-  state: ClusterState,
+  cluster: Cluster,
   name: string,
   problem: Problem,
   addresses: readonly string[] | undefined,
@@ -82,7 +82,7 @@ export function validationFailure(
       'no-address',
       `${name} has no address in public DNS ${said}; add an A or AAAA record for a machine, ${RETRY}`,
     );
-  const own = clusterAddresses(state);
+  const own = clusterAddresses(cluster);
   const foreign = addresses?.filter((address) => !own.includes(address)).slice(0, 4) ?? [];
   if (foreign.length > 0)
     return new OrderFailure(

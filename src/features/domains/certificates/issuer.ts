@@ -178,7 +178,7 @@ export class CertificateIssuer {
   }
 
   async #order(attempt: Attempt): Promise<void> {
-    const { clock, dataKeys } = this.#api;
+    const { clock, dataKeys, driver } = this.#api;
     const { name, basis } = attempt;
     const acmeUrl = acmeUrlOf(basis.settings);
     const isWildcard = name.startsWith('*');
@@ -206,7 +206,14 @@ export class CertificateIssuer {
             await this.#awaitHook(attempt);
           },
           explain: async (problem) =>
-            isWildcard ? refusal(problem) : validationFailure(this.#state(), name, problem, await this.#lookUp(name)),
+            isWildcard
+              ? refusal(problem)
+              : validationFailure(
+                  { state: this.#state(), facts: driver.peer.facts() },
+                  name,
+                  problem,
+                  await this.#lookUp(name),
+                ),
         },
       );
       await this.#store(attempt, { ...readIssued(dataKeys, name, chain, key), source: 'acme', acmeUrl });

@@ -19,6 +19,7 @@ const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 /** After each rejection, and then an hour. Let's Encrypt allows five failed validations of a name in an hour. */
 const PAUSE_MINUTES = [1, 5, 15, 30];
+const MAX_UNUSED = 2 * MAX_DOMAINS;
 const PRIVATE_NAME = /^[^.]+$|\.(internal|local|localhost|home\.arpa|lan|home|corp)$/;
 /** In place of a domain name: the update of the account's contact. */
 export const ACCOUNT = '@account';
@@ -70,7 +71,7 @@ function obsoleteRecords(state: ClusterState, needed: ReadonlySet<string>, now: 
   );
   return [...unused, ...idle]
     .sort((a, b) => b.until - a.until || (a.key < b.key ? -1 : 1))
-    .flatMap(({ key, until, isOwn }, i) => (until <= now || (i >= MAX_DOMAINS && !isOwn) ? key : []));
+    .flatMap(({ key, until, isOwn }, i) => (until <= now || (i >= MAX_UNUSED && !isOwn) ? key : []));
 }
 
 /** At two thirds of its lifetime. One that arrives later than that, as with a wrong clock, must not start a loop of orders. */

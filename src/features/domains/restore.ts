@@ -1,0 +1,91 @@
+import { X509Certificate } from 'node:crypto';
+import type { ApiClient } from '../../client/api-client.ts';
+import type { RecordTable } from '../../core/state/descriptors.ts';
+import { normalizeImage } from '../../model/image-reference.ts';
+import { coversName } from '../../model/task-domains.ts';
+import {
+  type ExportedState,
+  type FeatureRestore,
+  importRecord,
+  isRecordOf,
+  recordsOf,
+  type TaskToRestore,
+} from '../restore.ts';
+import { privateKeyOf, sealKey } from './certificates/keys.ts';
+import { acmeUrlOf } from './core/certificate-plan.ts';
+import { type Certificate, certificates, type IssuerKey, issuerKeys, ownCertificates } from './core/certificates.ts';
+import { DEFAULT_IMAGE, type DomainSettings, domainSettings, SETTINGS_ID } from './model.ts';
+
+interface Target extends Pick<ExportedState, 'records'> {
+  readonly dataKeys: readonly string[];
+  readonly tasks: readonly TaskToRestore[];
+}
+
+const namesOf = (tasks: readonly TaskToRestore[]): string[] =>
+  tasks.flatMap(({ document }) => document.domains?.map(({ name }) => name) ?? []);
+const settingsIn = (state: Pick<ExportedState, 'records'>): DomainSettings =>
+  recordsOf(state, domainSettings).get(SETTINGS_ID) ?? {};
+const isSameCa = (a: IssuerKey, b: IssuerKey): boolean =>
+  new X509Certificate(a.public).publicKey.equals(new X509Certificate(b.public).publicKey);
+
+/** Certificates and their issuers come back before any domain does, so nothing is ordered. Existing ones are kept. */
+export function domainRestore(
+  client: ApiClient,
+  exported: ExportedState,
+  only?: readonly TaskToRestore[],
+): FeatureRestore {
+  const wanted = only && namesOf(only);
+  const isWanted = ({ names }: Certificate): boolean =>
+    wanted?.some((name) => names.some((pattern) => coversName(pattern, name))) ?? true;
+  const chosen = (table: RecordTable<Certificate>) =>
+    [...recordsOf(exported, table)].filter(([, one]) => isWanted(one));
+  const [obtained, own] = [chosen(certificates), chosen(ownCertificates)];
+  const keys = recordsOf(exported, issuerKeys);
+  if (wanted && !obtained.some(([, { source }]) => source === 'cluster')) keys.delete('ca');
+  const settings = settingsIn(exported);
+
+  async function importRecords(): Promise<string[]> {
+    if (wanted?.length === 0 || obtained.length + own.length + keys.size + Object.keys(settings).length === 0)
+      return [];
+    const target = await client.get<Target>('/v1/export');
+    const problems = await restoreSettings(client, settings, target);
+    const dataKeys = target.dataKeys.map((key) => Buffer.from(key, 'base64url'));
+    const add = <T extends { sealedKey: Uint8Array }>(table: RecordTable<T>, id: string, record: T) =>
+      importRecord(client, table, id, {
+        ...record,
+        sealedKey: sealKey(dataKeys, privateKeyOf(exported.dataKeys, record)),
+      });
+    const [oldCa, presentCa] = [keys.get('ca'), recordsOf(target, issuerKeys).get('ca')];
+    const hasOtherCa = oldCa && presentCa && !isSameCa(oldCa, presentCa);
+    if (hasOtherCa)
+      problems.push(
+        'the CA of private domains was not restored: this cluster has another; let clients trust task-org domain ca',
+      );
+    for (const [id, key] of keys) await add(issuerKeys, id, key);
+    for (const [id, one] of own) await add(ownCertificates, id, one);
+    for (const [id, one] of obtained) if (!hasOtherCa || one.source !== 'cluster') await add(certificates, id, one);
+    return problems;
+  }
+
+  return {
+    ownsRecord: (key) => isRecordOf([certificates, ownCertificates, issuerKeys], key),
+    images: wanted?.length ? [normalizeImage(settings.image ?? DEFAULT_IMAGE)] : [],
+    importRecords,
+  };
+}
+
+/** A cluster without domains takes the image and the CA unless it has chosen its own. Only a full restore brings the other settings. */
+async function restoreSettings(client: ApiClient, exported: DomainSettings, target: Target): Promise<string[]> {
+  const present = settingsIn(target);
+  const fields =
+    present.acmeUrl === undefined
+      ? (['image', 'email', 'acmeUrl', 'acmeRoot'] as const)
+      : (['image', 'email'] as const);
+  const missing = namesOf(target.tasks).length > 0 ? [] : fields.filter((key) => exported[key] && !present[key]);
+  const set = Object.fromEntries(missing.map((key) => [key, exported[key]]));
+  if (missing.length > 0) await client.json('POST', '/v1/domains/settings', { set, reset: [] });
+  const acmeUrl = acmeUrlOf({ ...present, ...set });
+  return acmeUrl === acmeUrlOf(exported)
+    ? []
+    : [`the CA ${acmeUrlOf(exported)} was not restored: this cluster orders certificates from ${acmeUrl}`];
+}
