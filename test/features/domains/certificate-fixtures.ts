@@ -53,7 +53,7 @@ export async function certificateCluster(seed = 1) {
     log: { warn: (fields: unknown) => warnings.push(fields) },
     driver: {
       ...ctx.driver,
-      peer: { ...ctx.driver.peer, leader: () => ctx.self, facts: () => new Map(), members: () => new Map() },
+      peer: { ...ctx.driver.peer, leader: () => ctx.self, facts: () => new Map() },
     },
   } as unknown as ApiContext;
   const needs = async () => ({ images: [], seeds: [], dataOwners: [] });

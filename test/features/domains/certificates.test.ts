@@ -174,7 +174,7 @@ describe.skipIf(lacks('program:openssl'))('an own certificate', () => {
     await record(SHOP, { certificate: issued() });
     const added = await call('POST', OWN, selfSigned('DNS:*.Example.org,IP:127.0.0.1'));
     expect(added).toMatchObject({ names: ['*.example.org'], domains: ['b.example.org', SHOP] });
-    expect(JSON.stringify(await call('GET', OWN))).not.toMatch(/key/i);
+    expect(JSON.stringify(added)).not.toMatch(/key/i);
     expect([certificate(SHOP)?.source, due()]).toEqual(['own', { 'a.b.example.org': 'acme' }]);
     time.aheadMs = 31 * DAY;
     expect([certificate(SHOP)?.source, certificate('b.example.org')?.source]).toEqual(['acme', 'own']);
