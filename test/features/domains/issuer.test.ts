@@ -110,18 +110,20 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
   });
 
   it('contacts no CA without a proxy, and waits 30 s for a broken machine', async () => {
-    const { ca, certificate, master, report, time } = await shop();
+    const { api, certificate, master, report, time } = await shop();
+    // Each attempt starts with it.
+    const attempts = vi.spyOn(api.driver, 'readCurrent');
     const reports = new Map([[nodeId('n2'), { served: [], refused: {} }]]);
     const { issuer, until } = master({ proxies: async () => reports });
     for (const aheadMs of [0, 60_000, 61_000, 80_000]) {
       time.aheadMs = aheadMs;
       if (aheadMs === 61_000) reports.set(nodeId('n1'), report());
       await issuer.step();
-      await ca.dns('clear-txt', { host: SHOP });
     }
-    expect(ca.count('GET /dir')).toBe(0);
+    expect(attempts).not.toHaveBeenCalled();
     time.aheadMs = 92_000;
     await until(() => certificate(SHOP));
+    expect(attempts).toHaveBeenCalledOnce();
   });
 
   it('names the cause of each failure', async () => {

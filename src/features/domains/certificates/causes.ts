@@ -75,24 +75,24 @@ export function validationFailure(
   problem: Problem,
   addresses: readonly string[] | undefined,
 ): OrderFailure {
-  const said = `(the CA: ${detailOf(problem)})`;
+  const said = `The CA said: ${detailOf(problem).replace(/\/\.well-known\/acme-challenge\/[\w-]+/g, '/...')}`;
   if (isProblem(problem, 'caa')) return refusal(problem);
   if (addresses?.length === 0 || isProblem(problem, 'dns'))
     return new OrderFailure(
       'no-address',
-      `${name} has no address in public DNS ${said}; add an A or AAAA record for a machine, ${RETRY}`,
+      `${name} has no address in public DNS; add an A or AAAA record for a machine, ${RETRY}. ${said}`,
     );
   const own = clusterAddresses(cluster);
   const foreign = addresses?.filter((address) => !own.includes(address)).slice(0, 4) ?? [];
   if (foreign.length > 0)
     return new OrderFailure(
       'points-elsewhere',
-      `${name} points to ${foreign.join(', ')}, which is no machine of this cluster ${said}; correct its DNS records, or let the router at that address forward port 80, ${RETRY}`,
+      `${name} points to ${foreign.join(', ')}, which is no machine of this cluster; correct its DNS records, or let the router at that address forward port 80, ${RETRY}. ${said}`,
     );
   return isProblem(problem, 'connection')
     ? new OrderFailure(
         'port-closed',
-        `the CA cannot connect to port 80 of ${name} ${said}; open that port to the internet, ${RETRY}`,
+        `the CA cannot connect to port 80 of ${name}; open that port to the internet, ${RETRY}. ${said}`,
       )
     : refusal(problem);
 }
