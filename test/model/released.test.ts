@@ -88,6 +88,10 @@ describe('the current schemas', () => {
       'offsite.add.sealed',
       'offsite.update.sealed',
       'offsite.request.request.sealed',
+      'certificate.attempt.order.placed.sealedKey',
+      'certificate.attempt.certificate.sealedKey',
+      'certificate.set-key.key.sealedKey',
+      'certificate.set-own.certificate.sealedKey',
     ]);
   });
 });
