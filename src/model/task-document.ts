@@ -18,7 +18,7 @@ import { readDevices } from './devices.ts';
 import { DEFAULT_STOP_SIGNAL } from './stop-signal.ts';
 import { readHealth } from './task-document-health.ts';
 import { readStackFields } from './task-stack.ts';
-import { readDomains } from './task-domains.ts';
+import { readDomains } from './task-document-domains.ts';
 import { readCpus } from './cpuset.ts';
 import { withNetworking } from './task-network.ts';
 import { isReproducible, mountIssues } from './task-mounts.ts';

@@ -1,6 +1,4 @@
 import { type Static, Type } from 'typebox';
-import type { FieldIssue } from './errors.ts';
-import { joinPath } from './schema-check.ts';
 
 // The `domains` field of a task. The patterns admit no character that means anything in a Caddyfile.
 
@@ -8,11 +6,10 @@ const closed = { additionalProperties: false } as const;
 const MAX_PER_TASK = 32;
 const LABEL = '[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?';
 /** The last label is not a number, so an IP address is no name. */
-const NAME = new RegExp(`^(\\*\\.(?=.*\\.))?(${LABEL}\\.)*(?!\\d+$)${LABEL}$`);
-const PATH = /^(\/(?!\.\.?(\/|$))[\w.~-]+)+$/;
-const SHORT_FORM = 'NAME[:PORT][/PATH], such as shop.example.org:3000';
+export const DOMAIN_NAME = new RegExp(`^(\\*\\.(?=.*\\.))?(${LABEL}\\.)*(?!\\d+$)${LABEL}$`);
+export const DOMAIN_PATH = /^(\/(?!\.\.?(\/|$))[\w.~-]+)+$/;
 
-export const DomainName = Type.String({ pattern: NAME.source, maxLength: 253 });
+export const DomainName = Type.String({ pattern: DOMAIN_NAME.source, maxLength: 253 });
 const Port = Type.Integer({
   minimum: 1,
   maximum: 65535,
@@ -33,7 +30,7 @@ export const TaskDomain = Type.Object(
   {
     name: DomainName,
     port: Port,
-    path: Type.Optional(Type.String({ pattern: PATH.source, maxLength: 256 })),
+    path: Type.Optional(Type.String({ pattern: DOMAIN_PATH.source, maxLength: 256 })),
     ...OPTIONS,
   },
   closed,
@@ -56,7 +53,7 @@ const LongForm = Type.Object(
   },
   closed,
 );
-type LongForm = Static<typeof LongForm>;
+export type DomainDocument = Static<typeof LongForm>;
 
 export const DOMAIN_DOCUMENT_FIELDS = {
   domains: Type.Optional(
@@ -82,50 +79,3 @@ export const domainKey = ({ name, path = '' }: Pick<TaskDomain, 'name' | 'path'>
 /** Whether `pattern` is this name, or a wildcard that matches it. */
 export const coversName = (pattern: string, name: string): boolean =>
   pattern === name || pattern === name.replace(/^[^.]+/, '*');
-
-/** The long form's `name` may be a short form too. A string says what is wrong. */
-function readDomain({ name: text, directives, issuer, ...given }: LongForm): TaskDomain | string {
-  const [, host = '', port, path = ''] = /^([^\s:/%?#@\\]+?)\.?(?::(\d{1,5}))?(\/.*)?$/.exec(text) ?? [];
-  // Gives lower case and Punycode.
-  const name = URL.parse(`http://${host}`)?.hostname ?? '';
-  if (!NAME.test(name) || name.length > 253) return `expected ${SHORT_FORM}, found '${text}'`;
-  const domain = { name, port: given.port ?? Number(port ?? 80) };
-  if (domain.port < 1 || domain.port > 65535) return `expected a port from 1 to 65535, found '${port}'`;
-  const prefix = (given.path ?? path).replace(/\/\*?$/, '');
-  if (prefix !== '' && !PATH.test(prefix))
-    return `expected a path of letters, digits, _ . ~ and -, such as /api, found '${prefix}'`;
-  if (directives !== undefined && !hasBalancedBraces(directives))
-    return 'the braces of its directives do not match; give only what goes inside a site block';
-  return {
-    ...domain,
-    ...(prefix && { path: prefix }),
-    ...(directives?.trim() && { directives }),
-    ...(issuer && { issuer }),
-  };
-}
-
-/** Keeps directives inside their domain's block. Quoted text, here-documents and comments do not count. */
-function hasBalancedBraces(directives: string): boolean {
-  let depth = 0;
-  for (const [token] of directives.matchAll(/"(?:\\[\s\S]|[^"\\])*"|`[^`]*`|<<([\w-]+)\r?\n[\s\S]*?\1|#.*|\S+/g)) {
-    if (/^["`]?[{}]["`]?$/.test(token)) depth += token.includes('{') ? 1 : -1;
-    if (depth < 0) return false;
-  }
-  return depth === 0;
-}
-
-export function readDomains(
-  doc: Static<Type.TObject<typeof DOMAIN_DOCUMENT_FIELDS>>,
-  issues: FieldIssue[],
-): { domains?: TaskDomain[] } {
-  const domains: TaskDomain[] = [];
-  for (const [i, entry] of (doc.domains ?? []).entries()) {
-    if (entry === null) continue;
-    const domain = readDomain(typeof entry === 'string' ? { name: entry } : entry);
-    if (typeof domain === 'string') issues.push({ path: joinPath('domains', i), message: domain });
-    else if (domains.some((other) => domainKey(other) === domainKey(domain)))
-      issues.push({ path: joinPath('domains', i), message: `${domainKey(domain)} is given twice` });
-    else domains.push(domain);
-  }
-  return domains.length > 0 ? { domains } : {};
-}
