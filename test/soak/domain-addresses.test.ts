@@ -55,14 +55,21 @@ zone:
     file: ${dir}/zone
     acl: hook
 `;
-const ZONE = `$TTL 30\n@ SOA ns1 admin 1 60 60 600 1\n@ NS ns1\nns1 A ${LAN}.${OUTSIDE}\nshop A 192.0.2.1\n`;
+const ZONE = `$TTL 30\n@ SOA ns1 admin 1 60 60 600 1\n@ NS ns1\nns1 A ${LAN}.${OUTSIDE}\nshop A ${LAN}.99\n`;
 
 const NEEDS = ['soak', 'lab', 'program:knotd', 'program:nsupdate', 'program:dig', 'program:arping'] as const;
 
 describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { timeout: 300_000 }, () => {
   const prefix = 'toreach';
-  const lab = createHostLab({ hosts: 4, dir: join(tmpdir(), prefix), prefix, subnet: `${LAN}.0/24`, docker: true });
-  const flags = (host: number) => ['--label', `public-address=${lab.address(host)},2001:db8::${host}`];
+  const lab = createHostLab({
+    hosts: 4,
+    dir: join(tmpdir(), prefix),
+    prefix,
+    subnet: `${LAN}.0/24`,
+    docker: true,
+    ipv6: 'dual-stack',
+  });
+  const flags = (host: number) => ['--label', `public-address=${lab.address(host)},${lab.ipv6Address(host)}`];
   let cluster = new OurCluster(lab, HOSTS, flags);
   const dir = lab.paths(OUTSIDE).log;
   const example = parse(readFileSync(join(EXAMPLE, 'task.yaml'), 'utf8'));
@@ -102,7 +109,7 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
   const expectRecords = (hosts: readonly number[]) =>
     expect
       .poll(() => dig(SHOP, 'A', SHOP, 'AAAA'), WAIT)
-      .toEqual([...hosts.map((host) => lab.address(host)), ...hosts.map((host) => `2001:db8::${host}`)]);
+      .toEqual([...hosts.map((host) => lab.address(host)), ...hosts.map((host) => lab.ipv6Address(host))]);
   const curl = async (...args: string[]): Promise<string> =>
     (await lab.exec(OUTSIDE, ['curl', '-fs', '--noproxy', '*', '-m', '1', ...args])).stdout;
   const expectHttps = () =>
@@ -149,7 +156,7 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
     await taskOrg('domain configure --hook dns-update');
     await serve(SHOP, PRIVATE);
     await expect.poll(problems, WAIT).toContain('the hook has failed');
-    expect(await dig(SHOP)).toEqual(['192.0.2.1']);
+    expect(await dig(SHOP)).toEqual([`${LAN}.99`]);
     await apply(hook);
     await expectRecords(HOSTS);
     await expect.poll(problems, WAIT).not.toContain('hook');
@@ -212,6 +219,13 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
     await expectRecords(others(victim));
     await end(victim);
     await expectRecords(HOSTS);
+  });
+
+  it('has a new name in DNS before the CA validates it', async () => {
+    const before = ca.output().length;
+    await serve(SHOP, PRIVATE, 'new.example.org');
+    await expect.poll(() => curl('--cacert', ca.rootFile, 'https://new.example.org'), WAIT).toBe('shop');
+    expect(ca.output().slice(before)).not.toContain('INVALID');
   });
 
   it('gets a wildcard its certificate, and removes the challenge', async () => {

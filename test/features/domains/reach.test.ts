@@ -179,6 +179,14 @@ describe('the hook', () => {
     expect(hookOutcome(c.state)).toBe('running');
   });
 
+  it('is not applied until it has run with a new name', () => {
+    const c = settled();
+    c.run(submit('blog', { domains: [{ name: 'blog.example.org', port: 80 }] }));
+    expect(hookOutcome(c.state)).toBe('running');
+    expect(c.addressesAfter(0.5)).toBe(ALL);
+    expect(hookOutcome(c.state)).toBe('applied');
+  });
+
   it('is retried with back-off, and is a problem until it succeeds', () => {
     const c = cluster();
     c.wait(1);

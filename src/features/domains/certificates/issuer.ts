@@ -29,7 +29,7 @@ import { privateKeyOf, sealKey } from './keys.ts';
 
 const MAX_RUNNING = { acme: 4, cluster: 16 } as const;
 const PROXY_WAIT_MS = 30_000;
-const HOOK_WAIT_MS = 300_000;
+const HOOK_WAIT_MS = { name: 30_000, challenge: 300_000 } as const;
 /** After an error that could not be recorded. */
 const ERROR_PAUSE_MS = 30_000;
 const NO_HOOK =
@@ -187,6 +187,8 @@ export class CertificateIssuer {
       if (isWildcard && hookOutcome(this.#state()) === 'none') throw new OrderFailure('needs-hook', NO_HOOK);
       const client = await this.#client(basis.settings);
       if (name === ACCOUNT) return await this.#record(attempt, {});
+      // The hook may be about to create the name's address records, and a failed validation costs a minute.
+      if (!isWildcard) await this.#awaitHook(attempt, HOOK_WAIT_MS.name);
       const { finishOrder, placeOrder } = await import('./acme.ts');
       const resumed = basis.order?.placed?.acmeUrl === acmeUrl ? basis.order.placed : undefined;
       const placed = resumed ?? {
@@ -203,7 +205,8 @@ export class CertificateIssuer {
           check: () => this.#check(attempt),
           publish: async (txt) => {
             await this.#record(attempt, { order: { ...current(), placed: { ...placed, txt } } });
-            await this.#awaitHook(attempt);
+            if (!(await this.#awaitHook(attempt, HOOK_WAIT_MS.challenge)))
+              throw new OrderFailure('needs-hook', HOOK_FAILED);
           },
           explain: async (problem) =>
             isWildcard
@@ -226,13 +229,14 @@ export class CertificateIssuer {
     }
   }
 
-  async #awaitHook(attempt: Attempt): Promise<void> {
+  /** Whether the hook has applied the current names and challenges. */
+  async #awaitHook(attempt: Attempt, timeoutMs: number): Promise<boolean> {
     const hasEnded = () => {
       this.#check(attempt);
       return hookOutcome(this.#state()) !== 'running';
     };
-    await pollUntil(hasEnded, { everyMs: 250, timeoutMs: HOOK_WAIT_MS, clock: this.#api.clock });
-    if (hookOutcome(this.#state()) !== 'applied') throw new OrderFailure('needs-hook', HOOK_FAILED);
+    await pollUntil(hasEnded, { everyMs: 250, timeoutMs, clock: this.#api.clock });
+    return hookOutcome(this.#state()) === 'applied';
   }
 }
 

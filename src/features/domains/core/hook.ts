@@ -92,8 +92,9 @@ export function hookStatus(state: ClusterState): HookStatus {
   const input = inputOf(state, task.id);
   const { hasEnded, counts, failure } = runOf(task, input);
   if (hasEnded && counts && failure === undefined) {
-    const applied = new Set(input?.challenges);
-    return { outcome: challengesOf(state).every((one) => applied.has(one)) ? 'applied' : 'running' };
+    const applied = new Set(input && [...input.domains, ...input.challenges]);
+    const wanted = [...namesOf(state), ...challengesOf(state)];
+    return { outcome: wanted.every((one) => applied.has(one)) ? 'applied' : 'running' };
   }
   // Its machine may still be retrying.
   const [slot] = hasEnded ? [] : task.slots;
@@ -110,7 +111,7 @@ export function hookStatus(state: ClusterState): HookStatus {
     : { outcome: 'failed', problem: `the hook has failed (${cause}), and is retried; see task-org logs ${hook}` };
 }
 
-/** `applied`: a run has succeeded with all of the current challenges. `none`: no hook is set. */
+/** `applied`: a run has succeeded with all of the current names and challenges. `none`: no hook is set. */
 export const hookOutcome = (state: ClusterState): HookStatus['outcome'] => hookStatus(state).outcome;
 
 /** Undefined for any task but the hook, and until that has an input. */
