@@ -9,6 +9,7 @@ import { benchCore } from './core.ts';
 import { benchDeploy } from './deploy.ts';
 import { benchDetect } from './detect.ts';
 import { benchDns } from './dns.ts';
+import { benchDomains } from './domains.ts';
 import { benchElect } from './elect.ts';
 import { benchExclusive } from './exclusive.ts';
 import { benchFootprint } from './footprint.ts';
@@ -162,6 +163,7 @@ export const BENCHES: ReadonlyMap<
     },
   ],
   ['dns', { about: 'DNS answers a second (against dnsmasq; needs no hosts)', run: benchDns, trials: 3 }],
+  ['domains', { about: 'HTTPS requests a second (against a Caddy configured by hand)', run: benchDomains, trials: 7 }],
   [
     'compose',
     {
