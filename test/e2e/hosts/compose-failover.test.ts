@@ -2,69 +2,90 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
 import { EXAMPLE_NEEDS } from '../../fixtures/example-app.ts';
 import { expectUploads, HOSTS, report, useExampleCluster } from '../../fixtures/example-cluster.ts';
+import { ExampleSite } from '../../fixtures/example-site.ts';
+import { DOMAIN_NEEDS } from '../../fixtures/pebble.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { Uploader } from '../../fixtures/uploader.ts';
 
 // The Compose example: machines lose power, and with it their page cache, while a client writes. The data is judged by
-// the client's own record, by PostgreSQL's checks and by the hosts' engines. The tests build on each other.
+// the client's own record, by PostgreSQL's checks and by the hosts' engines. A fourth host has the CA and the DNS server
+// of its domain. The tests build on each other.
 
 const WAIT = { timeout: 90_000, interval: 500 };
 const SERVICES = ['app', 'db', 'nginx', 'redis', 'worker'];
 const VICTIMS = lacks('soak') ? ['db'] : ['db', 'app'];
 
-describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads through power cuts', { timeout: 240_000 }, () => {
-  const { lab, cluster, app } = useExampleCluster('tofail', '10.146.0.0/24');
-  let client: Uploader;
-  afterAll(() => client?.stop());
+describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS))(
+  'examples/uploads through power cuts',
+  { timeout: 240_000 },
+  () => {
+    const { lab, cluster, app } = useExampleCluster('tofail', '10.146.0.0/24', 1);
+    let site: ExampleSite;
+    let client: Uploader;
+    afterAll(() => client?.stop());
 
-  const taskOrg = (...args: string[]): Promise<string> => app.taskOrg(client.host, ...args);
-  const sql = (query: string): Promise<string> => app.sql(client.host, query);
-  const expectEveryUpload = (): Promise<void> => expectUploads(app, client);
+    const taskOrg = (...args: string[]): Promise<string> => app.taskOrg(client.host, ...args);
+    const sql = (query: string): Promise<string> => app.sql(client.host, query);
+    const expectEveryUpload = (): Promise<void> => expectUploads(app, client);
 
-  async function runningServices(): Promise<string[]> {
-    const hosts = HOSTS.filter((host) => lab.isUp(host));
-    const names = await Promise.all(hosts.map((host) => lab.run(host, ['docker', 'ps', '--format', '{{.Names}}'])));
-    return (names.join('').match(/(?<=^taskorg-uploads-)[a-z]+/gm) ?? []).sort();
-  }
+    async function runningServices(): Promise<string[]> {
+      const hosts = HOSTS.filter((host) => lab.isUp(host));
+      const names = await Promise.all(hosts.map((host) => lab.run(host, ['docker', 'ps', '--format', '{{.Names}}'])));
+      return (names.join('').match(/(?<=^taskorg-uploads-)[a-z]+/gm) ?? []).sort();
+    }
 
-  it('takes writes', async () => {
-    await cluster.form();
-    await app.taskOrg(1, 'compose', 'up', '--wait', '--wait-timeout', '120');
-    report(await app.taskOrg(1, 'compose', 'ps'));
-    client = new Uploader(lab, 1);
-    await client.more(5);
-    expect(await runningServices()).toEqual(SERVICES);
-  });
+    /** Every machine that is up serves the newest upload over HTTPS, with the only certificate that the CA has issued. */
+    async function expectHttps(): Promise<void> {
+      const names = client.acknowledged.slice(-1).map(({ name }) => name);
+      await site.expectServed(
+        HOSTS.filter((host) => lab.isUp(host)),
+        names,
+      );
+    }
 
-  it.each(VICTIMS)('keeps every acknowledged upload when the machine of %s loses power', async (service) => {
-    const { node } = (await app.tasks(client.host)).find(({ name }) => name === `uploads-${service}`) ?? {};
-    const victim = HOSTS.find((host) => nodeName(host) === node) ?? expect.unreachable(`${service} is on ${node}`);
-    client.host = (victim % HOSTS.length) + 1;
-    await app.untilProtected(client.host);
-    await client.more(10);
-    const hostname = () => taskOrg('compose', 'exec', service, 'cat', '/etc/hostname');
-    const nameBefore = await hostname();
-    cluster.fleet.setReachable([victim], false);
-    const cutAt = await lab.kill(victim);
-    await client.more(5);
-    report(`back after ${client.outageMs(cutAt)} ms, with ${client.acknowledged.length} uploads`);
-    await expect.poll(runningServices, WAIT).toEqual(SERVICES);
-    await expectEveryUpload();
-    expect(await taskOrg('compose', 'ps')).toContain('in-sync copy, nothing missing');
-    expect(await hostname()).toBe(nameBefore);
+    it('takes writes, and is served over HTTPS with one more line', async () => {
+      [site] = await Promise.all([ExampleSite.start(lab, app, HOSTS), cluster.form()]);
+      await app.taskOrg(1, 'domain', 'configure', ...site.ca.configureFlags);
+      await app.taskOrg(1, 'compose', 'up', '--wait', '--wait-timeout', '120');
+      report(await app.taskOrg(1, 'compose', 'ps'));
+      client = new Uploader(lab, 1);
+      await client.more(5);
+      expect(await runningServices()).toEqual(SERVICES);
+      await expectHttps();
+    });
 
-    const startedAt = await sql('select pg_postmaster_start_time()');
-    await cluster.restore(victim);
-    await app.answers(victim);
-    expect(await runningServices()).toEqual(SERVICES);
-    expect(await sql('select pg_postmaster_start_time()')).toBe(startedAt);
-  });
+    it.each(VICTIMS)('keeps every acknowledged upload when the machine of %s loses power', async (service) => {
+      const { node } = (await app.tasks(client.host)).find(({ name }) => name === `uploads-${service}`) ?? {};
+      const victim = HOSTS.find((host) => nodeName(host) === node) ?? expect.unreachable(`${service} is on ${node}`);
+      client.host = (victim % HOSTS.length) + 1;
+      await app.untilProtected(client.host);
+      await client.more(10);
+      const hostname = () => taskOrg('compose', 'exec', service, 'cat', '/etc/hostname');
+      const nameBefore = await hostname();
+      cluster.fleet.setReachable([victim], false);
+      const cutAt = await lab.kill(victim);
+      await client.more(5);
+      report(`back after ${client.outageMs(cutAt)} ms, with ${client.acknowledged.length} uploads`);
+      await expect.poll(runningServices, WAIT).toEqual(SERVICES);
+      await expectEveryUpload();
+      await expectHttps();
+      expect(await taskOrg('compose', 'ps')).toContain('in-sync copy, nothing missing');
+      expect(await hostname()).toBe(nameBefore);
 
-  it('keeps its newer data once the machines are back, and can back it up', async () => {
-    await app.untilProtected(client.host);
-    await client.stop();
-    await expectEveryUpload();
-    await taskOrg('backup', 'now', 'uploads-db');
-    await taskOrg('backup', 'verify', 'uploads-db');
-  });
-});
+      const startedAt = await sql('select pg_postmaster_start_time()');
+      await cluster.restore(victim);
+      await app.answers(victim);
+      expect(await runningServices()).toEqual(SERVICES);
+      expect(await sql('select pg_postmaster_start_time()')).toBe(startedAt);
+    });
+
+    it('keeps its newer data once the machines are back, and can back it up', async () => {
+      await app.untilProtected(client.host);
+      await client.stop();
+      await expectEveryUpload();
+      await expectHttps();
+      await taskOrg('backup', 'now', 'uploads-db');
+      await taskOrg('backup', 'verify', 'uploads-db');
+    });
+  },
+);
