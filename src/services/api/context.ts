@@ -19,14 +19,7 @@ import type { RemoteReplicas } from '../remote/remote-replicas.ts';
 import type { ChangeView } from './schemas.ts';
 
 /** Throws forbidden unless the caller may store these specs, and move the data of the tasks `dataFrom` to them. */
-type Permit = (specs: readonly TaskSpec[], dataFrom?: readonly string[]) => void;
-
-declare module 'fastify' {
-  interface FastifyRequest {
-    /** Set by features/access for a token that is limited to stacks. */
-    permit?: Permit;
-  }
-}
+export type Permit = (specs: readonly TaskSpec[], dataFrom?: readonly string[]) => void;
 
 /** What the routes need of the agent. */
 export interface ApiContext {

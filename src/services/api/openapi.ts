@@ -4,9 +4,17 @@ import type { FastifyBaseLogger, FastifyInstance, FastifyTypeProvider, RawServer
 import { type Static, type TSchema, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import { TaskDocument } from '../../model/task-document-schema.ts';
+import type { Permit } from './context.ts';
 import { ErrorView } from './schemas.ts';
 
 // How routes describe themselves: one schema each for the check, the OpenAPI document and the client's types.
+
+declare module 'fastify' {
+  interface FastifyRequest {
+    /** Set by features/access for a token that is limited to stacks. */
+    permit?: Permit;
+  }
+}
 
 /** A body that its route checks itself (task documents, streams): described here, not validated. */
 const CHECKED_BY_ROUTE = 'x-checked-by-route';
