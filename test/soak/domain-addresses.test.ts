@@ -234,7 +234,7 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
     await expect.poll(() => dig('_acme-challenge.apps.example.org', 'TXT'), WAIT).toEqual([]);
   });
 
-  it('has both again after a restore on two other machines', async () => {
+  it('has both again after a restore on two other machines with settings of their own', async () => {
     const files = `${join(dir, 'export')} --key-file ${join(dir, 'key')}`;
     await taskOrg(`backup export --all --to ${files}`);
     cluster.close();
@@ -246,6 +246,7 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
     await loadImages(lab, hosts, { ...CADDY_IMAGE, ...IMAGE });
     cluster = new OurCluster(lab, hosts, flags);
     await cluster.form();
+    await taskOrg(`domain configure ${ca.configureFlags.join(' ')}`);
     await taskOrg(`cluster restore --from ${files}`);
     await expectRecords(hosts);
     await expectHttps();

@@ -67,10 +67,19 @@ export function domainRestore(
     return problems;
   }
 
+  /** A cluster that has any setting keeps its record. This comes last, since the hook's task must exist. */
+  async function addMissing(key: 'address' | 'hook'): Promise<void> {
+    const path = '/v1/domains/settings';
+    if ((await client.get<DomainSettings>(path))[key] === undefined)
+      await client.json('POST', path, { set: { [key]: settings[key] }, reset: [] });
+  }
+  const reach = only ? [] : (['address', 'hook'] as const).filter((key) => settings[key]);
+
   return {
     ownsRecord: (key) => isRecordOf([certificates, ownCertificates, issuerKeys], key),
     images: wanted?.length ? [normalizeImage(settings.image ?? DEFAULT_IMAGE)] : [],
     importRecords,
+    starts: () => reach.map((key) => [`the ${key} of the domains`, () => addMissing(key)]),
   };
 }
 
