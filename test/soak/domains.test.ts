@@ -2,6 +2,7 @@ import { hash } from 'node:crypto';
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
 import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
@@ -18,6 +19,8 @@ import { lacks } from '../fixtures/prerequisites.ts';
 const CLIENT = 4;
 const WAIT = { timeout: 90_000, interval: 250 };
 const [SHOP, BLOG, LATE] = ['shop.example.org', 'blog.example.org', 'late.example.org'];
+/** A POST that is sent sooner after a power cut may meet a connection to the dead machine, like one that was under way. */
+const REUSE_MS = 100;
 const IMAGE = 'echo:1';
 const fixture = (name: string): string => join(import.meta.dirname, '../fixtures', name);
 
@@ -274,8 +277,9 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', ...DOMAIN_NEEDS))('domains',
     const victim = HOSTS.find((host) => nodeName(host) === node) ?? expect.unreachable(`shop is on ${node}`);
     // Leaves each proxy with open connections to the machine.
     await untilServed(`https://${SHOP}/`, 'shop');
+    await Promise.all(HOSTS.map((host) => echo(host, `https://${SHOP}/`, '-d', 'order')));
     cluster.fleet.setReachable([victim], false);
-    const cutAt = await lab.kill(victim);
+    const [cutAt] = await Promise.all([lab.kill(victim), delay(REUSE_MS)]);
     const answers = await Promise.all(
       alive().flatMap((host) => [[], ['-d', 'order']].map((body) => curl(host, `https://${SHOP}/`, '-f', ...body))),
     );

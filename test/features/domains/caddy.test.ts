@@ -7,6 +7,7 @@ import * as https from 'node:https';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { setTimeout as delay } from 'node:timers/promises';
 import dnsPacket from 'dns-packet';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
@@ -139,9 +140,13 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
     expect(seen).toMatchObject({ host: 'a.example', 'x-forwarded-for': '127.0.0.1', 'x-forwarded-proto': 'https' });
   });
 
-  it('reuses a connection only for GET', async () => {
+  it('reuses a connection for POST only while it is busy, and for GET after a pause too', async () => {
     const portOf = async (body?: string) => (await ask('https://a.example/', body)).seen.port;
-    expect(new Set([await portOf(), await portOf(), await portOf('x'), await portOf('x')]).size).toBe(3);
+    await expect.poll(async () => new Set([await portOf('x'), await portOf('x')]).size).toBe(1);
+    const [get, post] = [await portOf(), await portOf('x')];
+    await delay(300);
+    expect(await portOf()).toBe(get);
+    expect(await portOf('x')).not.toBe(post);
   });
 
   it('holds an upload while there is no replica and while that refuses, and then delivers all of it', async () => {

@@ -34,9 +34,12 @@ const reverseProxy = (matcher: string, { upstream, port }: Site, resolver: Endpo
     }
   }`;
 
-/** Only GET is sent again after a connection broke. Other requests open their own, so none is sent to a machine that has died. */
+/**
+ * Only GET is sent again after a connection broke. Other requests reuse only a connection that has just answered, so that a dead machine
+ * gets none later. Without any reuse their throughput is halved.
+ */
 function handlers(site: Site, resolver: Endpoint): string {
-  const proxies = [reverseProxy('@task-org-get', site, resolver, '2m'), reverseProxy('*', site, resolver, 'off')];
+  const proxies = [reverseProxy('@task-org-get', site, resolver, '2m'), reverseProxy('*', site, resolver, '100ms')];
   return [site.directives ?? '', ...(site.upstream === undefined ? ['error 503'] : proxies)].join('\n');
 }
 
