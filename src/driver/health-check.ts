@@ -71,7 +71,7 @@ const hostPort = (
   replica.spec.ports.find((p) => p.container === container)?.host ??
   container;
 
-function tcpCheck(host: string, port: number, signal: AbortSignal): Promise<{ ok: boolean; output: string }> {
+export function tcpCheck(host: string, port: number, signal: AbortSignal): Promise<{ ok: boolean; output: string }> {
   return new Promise((resolve) => {
     const socket = connect({ host, port });
     const done = (ok: boolean, output: string): void => {

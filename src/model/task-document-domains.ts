@@ -16,6 +16,7 @@ function readDomain({ name: text, directives, issuer, ...given }: DomainDocument
   const prefix = (given.path ?? path).replace(/\/\*?$/, '');
   if (prefix !== '' && !DOMAIN_PATH.test(prefix))
     return `expected a path of letters, digits, _ . ~ and -, such as /api, found '${prefix}'`;
+  if (/^[ \t]*bind\s/m.test(directives ?? '')) return 'all domains share their listeners; leave out the directive bind';
   if (directives !== undefined && !hasBalancedBraces(directives))
     return 'the braces of its directives do not match; give only what goes inside a site block';
   return {

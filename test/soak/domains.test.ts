@@ -255,6 +255,20 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', ...DOMAIN_NEEDS))('domains',
     for (const name of ['blog', 'api']) await taskOrg(`compose -p ${name} down`);
   });
 
+  it('does not call a domain with a wrong port served, and refuses an image without Caddy', async () => {
+    await apply(echoTask('port', ['port.internal:3001']));
+    const view = async () => (await list<{ task: string }>('domain ls')).find(({ task }) => task === 'port');
+    await expect.poll(view, WAIT).toMatchObject({
+      state: 'failing',
+      problems: [expect.stringContaining('takes no connection on port 3001')],
+    });
+    await apply(echoTask('port', ['port.internal:3000']));
+    await expect.poll(view, WAIT).toMatchObject({ state: 'serving', problems: [] });
+    for (const image of [IMAGE, 'absent:1'])
+      await expectRefused(/could not be checked with the image/, ['domain', 'configure', '--image', image]);
+    await taskOrg('rm -f port');
+  });
+
   it.each([1, 3])('fails no request in rolling updates of %i replicas', async (replicas) => {
     const version = (APP: string) => echoTask('late', [`${LATE}:3000`], { replicas, env: { APP } });
     const versions = ['a', 'b', 'c'].map((letter) => `${replicas}${letter}`);

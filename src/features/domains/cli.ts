@@ -36,7 +36,9 @@ function lsCommand(domain: Command): void {
     const problems = applyFilters(listing.items, options.filter).flatMap(({ domain, problems }) =>
       problems.map((problem) => ({ domain, problem })),
     );
-    for (const [problem, affected] of Map.groupBy(problems, (one) => one.problem))
-      note(`${affected.map((one) => one.domain).join(', ')}: ${problem}`);
+    for (const [problem, affected] of Map.groupBy(problems, (one) => one.problem)) {
+      const isOfAll = affected.length > 1 && affected.length === listing.items.length;
+      note(`${isOfAll ? 'all domains' : affected.map((one) => one.domain).join(', ')}: ${problem}`);
+    }
   });
 }

@@ -10,9 +10,10 @@ import { startIssuer } from './certificates/service.ts';
 import { hookEnvironment } from './core/hook.ts';
 import { DEFAULT_IMAGE, hasDomains, METHOD_CHECK, PROXY_TASK, routesOf, settingsOf } from './model.ts';
 import { certificateViews } from './service/certificate-views.ts';
+import { closedPorts } from './service/closed-ports.ts';
 import type { CheckDirectives } from './service/directive-check.ts';
 import type { DnsServer, LocalProxy } from './service/local-proxy.ts';
-import { type AskProxies, askProxies, METHOD_REPORT } from './service/reports.ts';
+import { type AskProxies, askProxies, METHOD_REPORT, type ProxyReport } from './service/reports.ts';
 import { domainRoutes } from './service/routes.ts';
 import { viewDomains } from './service/views.ts';
 
@@ -36,14 +37,24 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
   };
   const localProxy = (): Promise<LocalProxy> =>
     (opening ??= import('./service/local-proxy.ts').then((module) => (proxy = new module.LocalProxy(ctx, dns, check))));
-  const ownReport = async () => (await localProxy()).report();
+  async function ownReport(): Promise<ProxyReport> {
+    const [report, closed] = await Promise.all([(await localProxy()).report(), closedPorts(peer, directory())]);
+    return { ...report, closed };
+  }
   const reports: AskProxies = () => askProxies(ctx, ownReport);
 
   async function verify(image: string, domains: readonly TaskDomain[]): Promise<void> {
-    const withDirectives = domains.filter(({ directives }) => directives !== undefined);
-    if (withDirectives.length > 0)
-      await (await import('./service/verify.ts')).verifyDirectives(ctx, check, image, withDirectives);
+    if (domains.length > 0) await (await import('./service/verify.ts')).verifyDomains(ctx, check, image, domains);
   }
+
+  /** Without a domain, the image may not have been loaded or restored yet. */
+  const verifyImage = (image: string): Promise<void> =>
+    verify(
+      image,
+      routesOf(peer.state()).flatMap(({ key: _key, task: _task, ...domain }, i) =>
+        domain.directives || i === 0 ? domain : [],
+      ),
+    );
 
   function follow(): void {
     if (proxy !== undefined || hasDomains(peer.state())) void localProxy().then(({ sync }) => sync());
@@ -56,11 +67,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
         app,
         api,
         async () => viewDomains({ reports: await reports(), peer, services: directory(), now: ctx.clock.wall() }),
-        (image) =>
-          verify(
-            image,
-            routesOf(peer.state()).map(({ key: _key, task: _task, ...domain }) => domain),
-          ),
+        verifyImage,
       );
     },
     views: certificateViews(
@@ -70,7 +77,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
     verifySpec: ({ domains = [] }, before) =>
       verify(
         settingsOf(peer.state()).image ?? DEFAULT_IMAGE,
-        domains.filter((domain) => !before?.domains?.some((old) => sameValue(old, domain))),
+        domains.filter((domain) => domain.directives && !before?.domains?.some((old) => sameValue(old, domain))),
       ),
     preStart: async (replica) => {
       const { spec, taskId } = replica;

@@ -53,6 +53,7 @@ describe('the domains of a task', () => {
     [{ name: 'a.org', path: 'api' }, 'expected a path'],
     [{ name: 'a.org', directives: '}\nb.org {\nrespond mine' }, 'braces'],
     [{ name: 'a.org', directives: 'header {' }, 'braces'],
+    [{ name: 'a.org', directives: 'log\n bind 127.0.0.1' }, 'leave out the directive bind'],
     [{ name: 'a.org', issuer: 'me' }, 'domains[0]'],
   ])('refuses %j', (given, message) => {
     expect(read(given)).toContain(message);

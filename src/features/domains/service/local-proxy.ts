@@ -66,7 +66,10 @@ export class LocalProxy {
     await this.sync();
     const isRunning = this.#replica()?.state === 'running';
     const { digest: _, ...loaded } = (isRunning && this.#loaded) || { digest: '', served: [], refused: {} };
-    const problem = this.#problem ?? this.#replica()?.error;
+    const error = this.#replica()?.error;
+    const problem =
+      this.#problem ??
+      (error && `the proxy does not run (task-org domain configure --image chooses its image): ${error}`);
     const { address } = settingsOf(this.#ctx.driver.peer.state());
     const hasAddress =
       isRunning && Object.values(networkInterfaces()).some((all) => all?.some((one) => one.address === address));

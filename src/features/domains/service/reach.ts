@@ -39,7 +39,9 @@ export function reachProblems(peer: Peer, reports: ReadonlyMap<NodeId, ProxyRepo
   const { address, hook } = settingsOf(state);
   const problems: string[] = [];
   if (address !== undefined && ![...reports.values()].some(({ hasAddress }) => hasAddress))
-    problems.push(`no proxy has the address ${address}; see task-org why ${ADDRESS_TASK} and task-org network status`);
+    problems.push(
+      `no proxy has the address ${address}; it must be free and on a machine's LAN; task-org network status has each machine's reason`,
+    );
   if (hook === undefined) return problems;
   const status = hookStatus(state);
   if (status.outcome === 'failed') problems.push(status.problem);

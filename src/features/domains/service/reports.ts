@@ -16,6 +16,8 @@ const ProxyReport = Type.Object({
   thumbprint: Type.Optional(Str(64)),
   /** By key: Caddy's objection to a domain's directives. */
   refused: Type.Record(Type.String(), Str(1024)),
+  /** The keys of the domains whose replica on its machine takes no connection. */
+  closed: Type.Optional(Type.Array(Str(512))),
   /** It runs, and its machine has the floating address. */
   hasAddress: Type.Optional(Type.Boolean()),
   /** Why it does not serve the current configuration. */

@@ -15,8 +15,8 @@ export async function answerCheck(check: CheckDirectives, payload: Uint8Array): 
   return encodeCbor(await check(image, domain));
 }
 
-/** Throws unless the Caddy in `image` accepts the directives. A peer without an engine, such as a witness, asks another. */
-export async function verifyDirectives(
+/** Throws unless the Caddy in `image` accepts the domains. A peer without an engine, such as a witness, asks another. */
+export async function verifyDomains(
   { driver: { peer }, transport }: FeatureContext,
   checkHere: CheckDirectives,
   image: string,
@@ -33,7 +33,7 @@ export async function verifyDirectives(
     return readMessage(answer, checkAnswer, METHOD_CHECK);
   };
   for (const domain of domains) {
-    const what = `the directives of the domain ${domainKey(domain)}`;
+    const what = `the ${domain.directives ? 'directives' : 'configuration'} of the domain ${domainKey(domain)}`;
     const objection = await check(domain).catch((error: unknown) => {
       const { code, message } = toTaskOrgError(error);
       throw new TaskOrgError(code, `${what} could not be checked with the image ${image}: ${message}`, {

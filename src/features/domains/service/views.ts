@@ -18,6 +18,12 @@ export interface Observed {
   readonly now: number;
 }
 
+const namesOf = (peer: Peer, ids: readonly NodeId[]): string =>
+  ids
+    .map((id) => nodeName(peer, id))
+    .sort()
+    .join(', ');
+
 function proxyProblems({ peer, reports }: Observed, { key }: Route): string[] {
   if (taskNamed(peer.state(), PROXY_TASK)?.desired === 'stopped')
     return [`the proxy is stopped; run task-org start ${PROXY_TASK}`];
@@ -26,13 +32,13 @@ function proxyProblems({ peer, reports }: Observed, { key }: Route): string[] {
   const byProblem = Map.groupBy(reports, ([, { problem }]) => problem);
   return [
     ...(objection === undefined ? [] : [`Caddy refuses its directives: ${objection}`]),
-    ...[...byProblem].flatMap(([problem, machines]) =>
+    ...[...byProblem].flatMap(([problem, on]) =>
       problem === undefined
         ? []
-        : `on ${machines
-            .map(([id]) => nodeName(peer, id))
-            .sort()
-            .join(', ')}: ${problem}`,
+        : `on ${namesOf(
+            peer,
+            on.map(([id]) => id),
+          )}: ${problem}`,
     ),
   ];
 }
@@ -52,7 +58,8 @@ export function viewDomains(observed: Observed): DomainView[] {
   return routesOf(state).map((route) => {
     const { key, name, path, port, task } = route;
     const service = services.find(({ id }) => id === task.id);
-    const replicas = service ? upstreamsOf(service).length : 0;
+    const closedOn = [...reports].flatMap(([id, { closed }]) => (closed?.includes(key) ? id : []));
+    const replicas = service ? upstreamsOf(service).filter(({ node }) => !closedOn.includes(node)).length : 0;
     const machines = [...reports].flatMap(([id, { served }]) => (served.includes(key) ? nodeName(peer, id) : []));
     const certificate = certificateFor(state, name, now);
     const failure = failureOf(state, name);
@@ -63,6 +70,11 @@ export function viewDomains(observed: Observed): DomainView[] {
       ...(failure ? [failure.message] : []),
       ...proxyProblems(observed, route),
       ...targetProblems(route, service),
+      ...(closedOn.length > 0
+        ? [
+            `task ${task.spec.name} takes no connection on port ${port} on ${namesOf(peer, closedOn)}; check the domain's port, and that the program listens on all addresses`,
+          ]
+        : []),
       ...ofAll,
     ];
     const isServing = machines.length > 0 && replicas > 0 && !hasExpired;
