@@ -1,6 +1,7 @@
 import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
 import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { digestOf } from '../../../core/state/stable.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
@@ -19,6 +20,8 @@ import type { ProxyReport } from './reports.ts';
 
 /** For a new Caddy's socket, and after that for what changes without a notice. */
 const POLL_MS = { starting: 100, running: 2000 } as const;
+/** A load may take longer than the asking peer waits. */
+const REPORT_WAIT_MS = 1000;
 const MAX_PROBLEM = 1000;
 
 export type DnsServer = () => Promise<{ readonly domain: string; readonly server: Endpoint }>;
@@ -63,7 +66,7 @@ export class LocalProxy {
   }
 
   async report(): Promise<ProxyReport> {
-    await this.sync();
+    await Promise.race([this.sync(), delay(REPORT_WAIT_MS, undefined, { ref: false })]);
     const isRunning = this.#replica()?.state === 'running';
     const { digest: _, ...loaded } = (isRunning && this.#loaded) || { digest: '', served: [], refused: {} };
     const error = this.#replica()?.error;
