@@ -270,7 +270,9 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', ...DOMAIN_NEEDS))('domains',
   });
 
   it.each([1, 3])('fails no request in rolling updates of %i replicas', async (replicas) => {
-    const version = (APP: string) => echoTask('late', [`${LATE}:3000`], { replicas, env: { APP } });
+    // Each version also has another domain, whose certificate reloads the proxies.
+    const version = (APP: string) =>
+      echoTask('late', [`${LATE}:3000`, `v${APP}.internal:3000`], { replicas, env: { APP } });
     const versions = ['a', 'b', 'c'].map((letter) => `${replicas}${letter}`);
     await apply(version(`${replicas}a`));
     await untilServed(`https://${LATE}/`, `${replicas}a`);

@@ -79,7 +79,8 @@ export function domainRestore(
     ownsRecord: (key) => isRecordOf([certificates, ownCertificates, issuerKeys], key),
     images: wanted?.length ? [normalizeImage(settings.image ?? DEFAULT_IMAGE)] : [],
     importRecords,
-    starts: () => reach.map((key) => [`the ${key} of the domains`, () => addMissing(key)]),
+    starts: () =>
+      reach.map((key) => [`the ${key} of the domains, which sends their clients here`, () => addMissing(key)]),
   };
 }
 

@@ -36,7 +36,9 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
     return await (await checker)(image, domain);
   };
   const localProxy = (): Promise<LocalProxy> =>
-    (opening ??= import('./service/local-proxy.ts').then((module) => (proxy = new module.LocalProxy(ctx, dns, check))));
+    (opening ??= import('./service/local-proxy.ts').then(
+      (module) => (proxy = new module.LocalProxy(ctx, dns, check, directory)),
+    ));
   async function ownReport(): Promise<ProxyReport> {
     const [report, closed] = await Promise.all([(await localProxy()).report(), closedPorts(peer, directory())]);
     return { ...report, closed };
@@ -57,7 +59,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
     );
 
   function follow(): void {
-    if (proxy !== undefined || hasDomains(peer.state())) void localProxy().then(({ sync }) => sync());
+    if (proxy !== undefined || hasDomains(peer.state())) void localProxy().then((one) => one.syncSoon());
   }
 
   return {

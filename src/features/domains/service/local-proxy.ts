@@ -9,9 +9,11 @@ import { coalesce } from '../../../driver/coalesce.ts';
 import type { Endpoint } from '../../../model/endpoint.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { FeatureContext } from '../../context.ts';
+import type { Service } from '../../network/core.ts';
 import { privateKeyOf } from '../certificates/keys.ts';
 import { accountThumbprint, certificateFor } from '../core/certificates.ts';
 import { ADMIN_ADDRESS, caddyfile, type Site } from '../core/caddyfile.ts';
+import { ReloadGate } from '../core/reload-gate.ts';
 import { upstreamName } from '../core/upstreams.ts';
 import { CONTROL_DIRECTORY, DATA_DIRECTORY, isActive, PROXY_TASK, type Route, routesOf, settingsOf } from '../model.ts';
 import { loadConfiguration } from './caddy-admin.ts';
@@ -22,26 +24,31 @@ import type { ProxyReport } from './reports.ts';
 const POLL_MS = { starting: 100, running: 2000 } as const;
 /** A load may take longer than the asking peer waits. */
 const REPORT_WAIT_MS = 1000;
+const SYNC_GAP_MS = 200;
 const MAX_PROBLEM = 1000;
 
 export type DnsServer = () => Promise<{ readonly domain: string; readonly server: Endpoint }>;
 
 /** Keeps this machine's Caddy in step with the records. Caddy keeps its configuration while the agent is away. */
 export class LocalProxy {
-  readonly sync = coalesce(() => this.#sync());
+  readonly #sync = coalesce(() => this.#step());
   readonly #ctx: FeatureContext;
   readonly #dns: DnsServer;
   readonly #check: CheckDirectives;
+  readonly #services: () => readonly Service[];
+  readonly #gate = new ReloadGate();
   readonly #directory: string;
   /** Of the running Caddy, by the digest of a domain's definition. */
   readonly #objections = new Map<string, string | null>();
-  #loaded: (ProxyReport & { readonly digest: string }) | undefined;
+  #loaded: { readonly digest: string; readonly routes: readonly Route[]; readonly report: ProxyReport } | undefined;
   #process: string | undefined;
   #problem: string | undefined;
   #timer: NodeJS.Timeout | undefined;
+  #soon: NodeJS.Timeout | undefined;
   #isStopped = false;
 
-  constructor(ctx: FeatureContext, dns: DnsServer, check: CheckDirectives) {
+  constructor(ctx: FeatureContext, dns: DnsServer, check: CheckDirectives, services: () => readonly Service[]) {
+    this.#services = services;
     this.#ctx = ctx;
     this.#dns = dns;
     this.#check = check;
@@ -56,9 +63,17 @@ export class LocalProxy {
     await rm(join(this.#directory, 'admin.sock'), { force: true });
     const start = { admin: { listen: ADMIN_ADDRESS, config: { persist: false } } };
     await writeFile(join(this.#directory, 'start.json'), JSON.stringify(start));
-    void this.sync();
+    void this.#sync();
     const binds = [{ source: this.#directory, target: CONTROL_DIRECTORY, readOnly: false }];
     return { ...replica, spec: { ...replica.spec, binds } };
+  }
+
+  /** The records may change many times a second. */
+  syncSoon(): void {
+    this.#soon ??= setTimeout(() => {
+      this.#soon = undefined;
+      void this.#sync();
+    }, SYNC_GAP_MS).unref();
   }
 
   problems(): string[] {
@@ -66,9 +81,9 @@ export class LocalProxy {
   }
 
   async report(): Promise<ProxyReport> {
-    await Promise.race([this.sync(), delay(REPORT_WAIT_MS, undefined, { ref: false })]);
+    await Promise.race([this.#sync(), delay(REPORT_WAIT_MS, undefined, { ref: false })]);
     const isRunning = this.#replica()?.state === 'running';
-    const { digest: _, ...loaded } = (isRunning && this.#loaded) || { digest: '', served: [], refused: {} };
+    const loaded = (isRunning && this.#loaded?.report) || { served: [], refused: {} };
     const error = this.#replica()?.error;
     const problem =
       this.#problem ??
@@ -81,6 +96,7 @@ export class LocalProxy {
 
   stop(): void {
     this.#isStopped = true;
+    clearTimeout(this.#soon);
     clearTimeout(this.#timer);
   }
 
@@ -93,7 +109,7 @@ export class LocalProxy {
       ?.copies.findLast(({ taskId }) => taskId === id);
   }
 
-  async #sync(): Promise<void> {
+  async #step(): Promise<void> {
     const proxy = taskNamed(this.#ctx.driver.peer.state(), PROXY_TASK);
     const before = this.#problem;
     try {
@@ -116,7 +132,7 @@ export class LocalProxy {
     clearTimeout(this.#timer);
     const isStarting = this.#process === undefined && this.#replica() !== undefined;
     if (proxy && !this.#isStopped)
-      this.#timer = setTimeout(this.sync, POLL_MS[isStarting ? 'starting' : 'running']).unref();
+      this.#timer = setTimeout(this.#sync, POLL_MS[isStarting ? 'starting' : 'running']).unref();
   }
 
   async #load(image: string): Promise<void> {
@@ -139,7 +155,9 @@ export class LocalProxy {
     const certificates = new Map(routes.map((route) => [route, certificateFor(state, route.name, clock.wall())]));
     const inUse = [...new Set(certificates.values())].filter((one) => one !== undefined);
     const digest = digestOf([text, inUse.map(({ chain }) => chain)]);
-    if (digest === this.#loaded?.digest) return;
+    this.#gate.observe(this.#services(), clock.mono());
+    if (digest === this.#loaded?.digest) return this.#gate.reset();
+    if (this.#loaded && this.#gate.shouldWait(this.#loaded.routes, routes, clock.mono())) return;
     const pairs = inUse.map((one) => ({ certificate: one.chain, key: privateKeyOf(dataKeys, one) }));
     try {
       await loadConfiguration(this.#directory, text, pairs);
@@ -150,12 +168,13 @@ export class LocalProxy {
       for (const route of unchecked) this.#objections.set(definitionOf(route), await this.#check(image, route));
       return await this.#load(image);
     }
-    this.#loaded = {
-      digest,
+    this.#gate.reset();
+    const report = {
       served: routes.filter((route) => certificates.get(route) && !closed.has(route)).map(({ key }) => key),
       refused: Object.fromEntries([...closed].map((route) => [route.key, objection(route) ?? `see ${route.name}`])),
       ...(thumbprint && { thumbprint }),
     };
+    this.#loaded = { digest, routes, report };
   }
 }
 
