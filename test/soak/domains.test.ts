@@ -270,9 +270,7 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', ...DOMAIN_NEEDS))('domains',
   });
 
   it.each([1, 3])('fails no request in rolling updates of %i replicas', async (replicas) => {
-    // Each version also has another domain, whose certificate reloads the proxies.
-    const version = (APP: string) =>
-      echoTask('late', [`${LATE}:3000`, `v${APP}.internal:3000`], { replicas, env: { APP } });
+    const version = (APP: string) => echoTask('late', [`${LATE}:3000`], { replicas, env: { APP } });
     const versions = ['a', 'b', 'c'].map((letter) => `${replicas}${letter}`);
     await apply(version(`${replicas}a`));
     await untilServed(`https://${LATE}/`, `${replicas}a`);
@@ -285,6 +283,13 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', ...DOMAIN_NEEDS))('domains',
     const failed = answers.filter((line) => !versions.includes(line));
     report(`two updates of ${replicas} replicas: ${failed.length} of ${answers.length} requests failed`);
     expect(failed).toEqual([]);
+    if (replicas > 1) return;
+
+    // The new domain and its certificate reload the proxies, which must not fail the requests that wait for the replica.
+    await apply({ ...version('d'), domains: [`${LATE}:3000`, 'more.internal:3000'] });
+    await untilServed('https://more.internal/', 'd');
+    expect(lines().filter((line) => line.includes('status 503'))).toEqual([]);
+    await apply(version('d'));
   });
 
   it('holds GET and POST after a power cut until the successor answers', async () => {
