@@ -72,6 +72,8 @@ export const routesOf = (state: ClusterState): Route[] =>
     .sort((a, b) => (a.key === b.key ? 0 : a.key < b.key ? -1 : 1))
     .filter((route, i, all) => all[i - 1]?.key !== route.key);
 
+export const namesOf = (state: ClusterState): string[] => [...new Set(routesOf(state).map(({ name }) => name))].sort();
+
 /** Whether its task is meant to run. */
 export const isActive = ({ task }: Route): boolean =>
   task.desired === 'running' && !task.spec.volumesOnly && task.slots.some(({ state }) => !('exitCode' in state));

@@ -9,16 +9,15 @@ import { listing } from '../../../services/api/views.ts';
 import { loadClusterCa } from '../../access/service.ts';
 import { retryOrders, setOwnCertificate } from '../core/certificate-commands.ts';
 import { certificateFor, certificates, issuerKeys, orders, ownCertificates } from '../core/certificates.ts';
-import { DOMAINS_VERSION, routesOf } from '../model.ts';
+import { DOMAINS_VERSION, namesOf } from '../model.ts';
 import { CertificateView } from '../schemas.ts';
 import { readKeyPair } from './key-pair.ts';
 
 export function certificateRoutes(app: Routes, api: ApiContext): void {
   const state = () => api.driver.peer.state();
-  const domainNames = (): string[] => [...new Set(routesOf(state()).map(({ name }) => name))];
 
   function views(): CertificateView[] {
-    const served = Map.groupBy(domainNames(), (name) => certificateFor(state(), name, api.clock.wall()));
+    const served = Map.groupBy(namesOf(state()), (name) => certificateFor(state(), name, api.clock.wall()));
     return [...ownCertificates.all(state()), ...certificates.all(state())]
       .map(([id, one]) => {
         const { names, source, issuer, notBefore, notAfter } = one;
@@ -72,7 +71,7 @@ export function certificateRoutes(app: Routes, api: ApiContext): void {
     }),
     async ({ body }) => {
       expectVersion(api, DOMAINS_VERSION, 'a certificate');
-      const chosen = domainNames().filter((name) => (body.name ?? name) === name);
+      const chosen = namesOf(state()).filter((name) => (body.name ?? name) === name);
       if (body.name !== undefined && chosen.length === 0)
         throw new TaskOrgError('not_found', `no domain has the name ${body.name}`, { hint: 'task-org domain ls' });
       const names = chosen.filter((name) => orders.get(state(), name)?.failure);

@@ -1,6 +1,6 @@
 import { digestOf } from '../../../core/state/stable.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
-import { DEFAULT_ACME_URL, type DomainSettings, MAX_DOMAINS, routesOf, settingsOf } from '../model.ts';
+import { DEFAULT_ACME_URL, type DomainSettings, MAX_DOMAINS, namesOf, routesOf, settingsOf } from '../model.ts';
 import {
   type Certificate,
   certificateFor,
@@ -56,7 +56,7 @@ export function planCertificates(state: ClusterState, now: number): { due: Map<s
 }
 
 function obsoleteRecords(state: ClusterState, needed: ReadonlySet<string>, now: number): string[] {
-  const names = new Set(routesOf(state).map(({ name }) => name));
+  const names = new Set(namesOf(state));
   const served = new Set([...names].map((name) => certificateFor(state, name, now)));
   const unused = [certificates, ownCertificates].flatMap((table) =>
     [...table.all(state)].flatMap(([id, one]) =>

@@ -2,8 +2,8 @@ import type { LeaderController } from '../../../core/peer/controllers.ts';
 import { sameValue } from '../../../core/state/stable.ts';
 import { backoffMs } from '../../../model/backoff.ts';
 import { monoMs } from '../../../model/ids.ts';
-import { hasDomains, settingsOf } from '../model.ts';
-import { challengesOf, findHook, inputOf, namesOf, runHook, runOf } from './hook.ts';
+import { hasDomains, namesOf, settingsOf } from '../model.ts';
+import { challengesOf, findHook, inputOf, runHook, runOf } from './hook.ts';
 import { isHealthy, RECHECK_MS, watchProxies } from './proxy-health.ts';
 import { type PublicMachine, publicMachines } from './public-addresses.ts';
 

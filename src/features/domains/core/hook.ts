@@ -12,7 +12,7 @@ import { CLOSED, GenerationSchema, Str, TaskIdSchema, WallSchema, Whole } from '
 import type { TaskRecord } from '../../../model/records.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 import { apiTokens } from '../../access/core.ts';
-import { DOMAINS_VERSION, routesOf, SETTINGS_ID, settingsOf } from '../model.ts';
+import { DOMAINS_VERSION, namesOf, SETTINGS_ID, settingsOf } from '../model.ts';
 import { dnsChallenges } from './certificates.ts';
 
 // The user's task that updates DNS. One record holds its input and the generation that its slot had when that was set. Any later
@@ -44,7 +44,6 @@ export function inputOf(state: ClusterState, id: TaskId): HookInput | undefined 
   return input?.taskId === id ? input : undefined;
 }
 
-export const namesOf = (state: ClusterState): string[] => [...new Set(routesOf(state).map(({ name }) => name))].sort();
 export const challengesOf = (state: ClusterState): string[] =>
   dnsChallenges(state)
     .map(({ name, value }) => `${name}=${value}`)

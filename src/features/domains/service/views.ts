@@ -59,7 +59,9 @@ export function viewDomains(observed: Observed): DomainView[] {
     const { key, name, path, port, task } = route;
     const service = services.find(({ id }) => id === task.id);
     const closedOn = [...reports].flatMap(([id, { closed }]) => (closed?.includes(key) ? id : []));
-    const replicas = service ? upstreamsOf(service).filter(({ node }) => !closedOn.includes(node)).length : 0;
+    // A machine that was asked and did not answer has not tested its replica.
+    const isOpen = (node: NodeId): boolean => !reports.has(node) || reports.get(node)?.closed?.includes(key) === false;
+    const replicas = service ? upstreamsOf(service).filter(({ node }) => isOpen(node)).length : 0;
     const machines = [...reports].flatMap(([id, { served }]) => (served.includes(key) ? nodeName(peer, id) : []));
     const certificate = certificateFor(state, name, now);
     const failure = failureOf(state, name);
