@@ -168,7 +168,7 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
           return fail(new Error(`its disk has refused the last ${MAX_STALLED_ENTRIES} log entries`));
         return persistence.persist(effect.persistId, effect.ops);
       case 'write-state':
-        return persistence.writeState(effect.puts, effect.applied);
+        return persistence.writeState(effect.puts, effect.applied, effect.isAwaited);
       case 'keep-submission':
         return persistence.keepSubmission(effect.submission, () =>
           post({ type: 'submission-kept', id: effect.submission.id }),

@@ -45,7 +45,8 @@ export interface PersistenceCallbacks {
 
 export interface Persistence {
   persist(persistId: number, ops: readonly PersistOp[]): void;
-  writeState(puts: readonly StatePut[], applied: LogIndex): void;
+  /** After a while, unless it `isAwaited`. */
+  writeState(puts: readonly StatePut[], applied: LogIndex, isAwaited?: boolean): void;
   keepSubmission(submission: Submission, then: () => void): void;
   dropSubmissions(ids: readonly TaskId[]): void;
   local(key: string, value: Uint8Array | null, then?: () => void): void;
@@ -164,10 +165,10 @@ export function createPersistence(store: Pick<Store, 'write'>, callbacks: Persis
       pending.sync = true;
       schedule();
     },
-    writeState: (changed, index) => {
+    writeState: (changed, index, isAwaited) => {
       for (const put of changed) puts.set(put.key, put);
       applied = index;
-      if (puts.size >= LAZY_PUTS) {
+      if (isAwaited || puts.size >= LAZY_PUTS) {
         stateDue = true;
         schedule();
       } else scheduleLazily();

@@ -7,7 +7,7 @@ import { incarnation, logIndex, nodeId, term } from '../../src/model/ids.ts';
 import { silentLog } from '../../src/adapters/libp2p/counters.ts';
 import { DEFAULT_PEER_CONFIG } from '../../src/chaos/sim/setup.ts';
 
-test('a read asked while there is no master is answered as soon as there is one', async () => {
+test('a read asked while there is no master is answered as soon as there is one, which decides without delay', async () => {
   const self = nodeId('alone');
   const clock = createSystemClock();
   const nothing = (): void => {};
@@ -58,6 +58,9 @@ test('a read asked while there is no master is answered as soon as there is one'
   driver.post({ type: 'tick', lateMs: 0 });
   expect(await read).toMatchObject({ ok: true });
   expect(driver.peer.leader()).toBe(self);
+  // Applied state is otherwise written by a timer, and a master decides nothing before its first entry has been.
+  for (let turn = 0; turn < 20; turn++) await new Promise((resolve) => setImmediate(resolve));
+  expect(driver.peer.consensus().established).toBe(true);
   await driver.stop();
   clock.close();
 });

@@ -98,7 +98,8 @@ export function createLogApplier(
           proposals.applied(entry.index, { ok: true });
         }
       }
-      ctx.emit({ type: 'write-state', puts, applied: state.applied });
+      const isAwaited = ctx.leader() === ctx.self && entries.some(({ payload }) => payload.kind === 'noop');
+      ctx.emit({ type: 'write-state', puts, applied: state.applied, ...(isAwaited && { isAwaited }) });
       if (puts.length > 0)
         ctx.emit({ type: 'notify', notice: { type: 'records-changed', keys: puts.map((put) => put.key) } });
       spread(results);

@@ -91,7 +91,13 @@ export type ClientResult =
 
 export type PeerEffect =
   | { readonly type: 'persist'; readonly persistId: number; readonly ops: readonly PersistOp[] }
-  | { readonly type: 'write-state'; readonly puts: readonly StatePut[]; readonly applied: LogIndex }
+  /** `isAwaited`: a new master decides nothing until `state-written` has answered. */
+  | {
+      readonly type: 'write-state';
+      readonly puts: readonly StatePut[];
+      readonly applied: LogIndex;
+      readonly isAwaited?: true;
+    }
   | { readonly type: 'keep-submission'; readonly submission: Submission }
   | { readonly type: 'drop-submissions'; readonly ids: readonly TaskId[] }
   | ({ readonly type: 'send'; readonly to: NodeId; readonly afterPersist: boolean } & ChannelMessage)
