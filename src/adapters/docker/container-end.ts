@@ -8,7 +8,7 @@ import { CALL_TIMEOUT_MS, type EngineApi, EngineError, runtimeFailed } from './e
 const SIGNAL_PATIENCE_MS = 2_000;
 /** First pause between two looks at its processes, and by how much each is longer than the one before. */
 const LOOK_MS = 10;
-const LOOK_GROWTH = 1.1;
+const LOOK_GROWTH = 1.02;
 
 /** False: it does not run. */
 export async function passSignal(api: EngineApi, id: string, name: string, signal: AbortSignal): Promise<boolean> {

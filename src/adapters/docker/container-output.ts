@@ -15,6 +15,7 @@ import { FileTail, type TailPosition } from '../process/file-tail.ts';
 import { demultiplex } from './demux.ts';
 import { dockerClient } from './docker-client.ts';
 import { CALL_TIMEOUT_MS, type EngineApi } from './engine-api.ts';
+import type { Engine } from './engine-state.ts';
 
 // A container's output is read from the `json-file` driver's files where this process may: that costs the engine nothing, skips a
 // flood with a seek, and works after the container's removal. Otherwise the engine is polled.
@@ -24,22 +25,18 @@ const LINE_OVERHEAD_BYTES = 70;
 /** The engine decodes as many lines as are asked for, even old ones, so a poll begins with few. */
 const FIRST_POLL_LINES = 8;
 
-const roots = new WeakMap<EngineApi, string>();
-
 /** Undefined if its logging driver keeps nothing. */
 export async function openContainerOutput(
   api: EngineApi,
+  { rootDir }: Engine,
   id: string,
   from: OutputStart,
   signal: AbortSignal,
 ): Promise<OutputReader | undefined> {
-  const docker = dockerClient(api, { signal });
-  const { HostConfig, Config, Created } = await docker.getContainer(id).inspect();
+  const { HostConfig, Config, Created } = await dockerClient(api, { signal }).getContainer(id).inspect();
   const driver = HostConfig.LogConfig?.Type;
   if (driver === 'none') return undefined;
-  const root = roots.get(api) ?? ((await docker.info()) as { DockerRootDir: string }).DockerRootDir;
-  roots.set(api, root);
-  const dir = join(root, 'containers', id);
+  const dir = join(rootDir, 'containers', id);
   const isReadable = await access(dir, constants.R_OK | constants.X_OK).then(
     () => true,
     () => false,

@@ -294,7 +294,8 @@ class DockerRuntime implements Runtime {
 
   async openOutput(replicaId: ReplicaId, from: OutputStart, signal: AbortSignal): Promise<OutputReader | undefined> {
     const id = await this.#find(replicaId, signal);
-    return id === undefined ? undefined : await openContainerOutput(this.#api, id, from, signal);
+    if (id === undefined) return undefined;
+    return await openContainerOutput(this.#api, await this.#opened(signal), id, from, signal);
   }
 
   async exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {

@@ -25,6 +25,7 @@ export interface Engine {
   readonly details: Readonly<Record<string, string>>;
   readonly memoryBytes: number;
   readonly usesSelinux: boolean;
+  readonly rootDir: string;
   /** See `engineStartedAt`. */
   readonly startedAt: number;
   readonly cgroups: ContainerCgroups;
@@ -38,6 +39,7 @@ export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<E
     docker.version(),
     docker.info() as Promise<{
       Driver?: string;
+      DockerRootDir?: string;
       CgroupDriver?: string;
       CgroupVersion?: string;
       NCPU?: number;
@@ -56,6 +58,7 @@ export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<E
       cgroup: `v${info.CgroupVersion ?? '1'} (${info.CgroupDriver ?? 'cgroupfs'})`,
     },
     startedAt,
+    rootDir: info.DockerRootDir ?? '/var/lib/docker',
     memoryBytes: info.MemTotal ?? 0,
     usesSelinux: info.SecurityOptions?.includes('name=selinux') === true,
     cgroups: new ContainerCgroups(info.CgroupDriver ?? 'cgroupfs'),

@@ -194,6 +194,8 @@ export function createEventRouter(
         parts.controllers.invalidate();
         return leaderRole.mark({ facts: [ctx.self] });
       case 'runtime':
+        // The other machines route to a container only once they know its address.
+        if (event.event.type === 'started' && event.event.replica.address !== undefined) facts.replicasChanged(true);
         return dispatch.localReplicas(localReplicas.runtimeEvent(event.event, ctx.now(), ctx.wall()));
       case 'proven-dead':
         return dispatch.localReplicas(localReplicas.provenDead(event.keys, ctx.now(), ctx.wall()));

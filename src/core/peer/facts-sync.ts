@@ -23,7 +23,8 @@ export interface FactsSync {
   head(head: HostFacts): void;
   /** What this machine was last told to be, with an epoch or links that have changed. */
   restate(): void;
-  replicasChanged(): void;
+  /** `isUrgent`: they are spread without waiting for further changes. */
+  replicasChanged(isUrgent?: boolean): void;
   /** Everything of this peer, and what it knows of the others by version. `isInTouch`: that peer has missed nothing. */
   greet(peer: NodeId, isInTouch: boolean): void;
   tellLeader(leader: NodeId): void;
@@ -167,8 +168,8 @@ export function createFactsSync(
     restate: () => {
       if (machine !== undefined) sayHead(machine);
     },
-    replicasChanged: () => {
-      replicasAt ??= later(ctx, ctx.config.factsDebounceMs);
+    replicasChanged: (isUrgent) => {
+      replicasAt = earlier(replicasAt, later(ctx, isUrgent ? 0 : ctx.config.factsDebounceMs));
     },
     greet: (peer, isInTouch) => {
       tellLeader(peer);
