@@ -1,5 +1,6 @@
 import type { PeerNotice } from '../core/peer/types.ts';
 import { formatReplicaId } from '../core/reconcile/replica-id.ts';
+import type { DesiredReplica } from '../core/reconcile/types.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import { expectReplicas } from '../services/expected-replicas.ts';
@@ -14,7 +15,18 @@ interface Deps {
 }
 
 /** Has the features prepare the replicas that this machine will probably be assigned. Returns a listener for notices. */
-export function prepareSuccessors({ peer: { driver }, features, clock, log }: Deps): (notice: PeerNotice) => void {
+export function prepareSuccessors({ peer, features, clock, log }: Deps): (notice: PeerNotice) => void {
+  const { driver, runtimeDriver } = peer;
+
+  async function createAhead(expected: DesiredReplica, signal: AbortSignal): Promise<void> {
+    const runtime = runtimeDriver.runtime(expected.spec.runtime);
+    if (runtime?.createAhead === undefined) return;
+    let replica: DesiredReplica | undefined = expected;
+    for (const feature of features)
+      if (replica && feature.preStartAhead) replica = await feature.preStartAhead(replica, signal);
+    if (replica) await runtime.createAhead(replica, signal);
+  }
+
   return expectReplicas({
     self: driver.peer.self,
     clock,
@@ -25,6 +37,7 @@ export function prepareSuccessors({ peer: { driver }, features, clock, log }: De
       const onError = (error: unknown): void => log.debug({ copyId, error: String(error) }, 'replica not prepared');
       log.debug({ copyId }, 'preparing a replica that is expected here');
       for (const feature of features) feature.onExpected?.(replica, signal).catch(onError);
+      createAhead(replica, signal).catch(onError);
     },
   });
 }

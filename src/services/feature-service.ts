@@ -31,6 +31,11 @@ export interface FeatureService extends RpcHandler {
    * any case. The start may begin at any time, also without this call. A rejection is only logged.
    */
   onExpected?(replica: DesiredReplica, signal: AbortSignal): Promise<void>;
+  /**
+   * What `preStart` will make of an expected replica, so that its container can be created ahead; undefined if that cannot be told
+   * yet. A container for which the two differ is created again. The rules of `onExpected` apply.
+   */
+  preStartAhead?(replica: DesiredReplica, signal: AbortSignal): Promise<DesiredReplica | undefined>;
   readonly preStart?: PreStartHook;
   readonly beforeEnd?: BeforeEndHook;
   /** What the runtimes report about this machine's replicas, just before reconciliation hears it. Must not throw. */

@@ -81,6 +81,8 @@ export function createReplicationService(
     ...replica,
     dataRoot: dataRootOf(ctx.dataDir, setOf(replica)),
   });
+  const preStart = async (replica: DesiredReplica): Promise<DesiredReplica> =>
+    replica.spec.replication === undefined ? replica : withRoot(replica);
   const statuses: VolumeStatuses = {
     statuses: () => volumes.link?.statuses() ?? [],
     statusesOn: async (nodes) => (await running()).statusesOn(nodes),
@@ -97,7 +99,8 @@ export function createReplicationService(
       // The container can be created only once its directories exist.
       bringsAll: async (replica, signal) => !isConcerned(replica) && (await backup.hooks.bringsAll(replica, signal)),
     },
-    preStart: async (replica) => (replica.spec.replication === undefined ? replica : withRoot(replica)),
+    preStartAhead: preStart,
+    preStart,
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
     views: {
       ...replicationViews(ctx.driver.peer, statuses),
