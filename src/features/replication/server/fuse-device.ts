@@ -4,7 +4,7 @@ import { MAX_VOLUME_BYTES } from '../../../model/task-replication.ts';
 import { free } from '../../../storage/chunks/free.ts';
 import type { Range, Write } from '../core/messages.ts';
 import type { FuseHolder } from './fuse-holder.ts';
-import { mapShared, type Poll, pollReadable } from './libc.ts';
+import { mapShared, type Poll, pollReadable, readOnce } from './libc.ts';
 import { MAX_WRITE_BYTES } from './wire.ts';
 
 // Serves one file of MAX_VOLUME_BYTES over /dev/fuse (protocol 7.31, little endian), as the backing file of a loop device.
@@ -42,7 +42,7 @@ const TABLE_BYTES = SLOTS * SLOT_BYTES;
 export const REQUEST_MEMORY_BYTES = TABLE_BYTES + 4096 + MAX_WRITE_BYTES;
 /** Requests served in one turn of the event loop. */
 const BATCH = 16;
-const { EIO, ENOSYS, EOPNOTSUPP } = constants.errno;
+const { ECONNABORTED, EIO, ENODEV, ENOSYS, EOPNOTSUPP } = constants.errno;
 
 export interface BlockHandlers {
   read(into: Buffer, offset: number): Promise<void>;
@@ -103,21 +103,16 @@ export class FuseDevice {
     else this.#poll.stop();
   }
 
-  /** Reads one request per call while they come singly, because a read that finds none throws, which is slow. */
   #readRequests(): void {
     for (let i = 0; i < BATCH && this.#mayRead(); i++) {
-      let length: number;
-      try {
-        length = readSync(this.#fd, this.#request, 0, this.#request.length, null);
-      } catch (error) {
-        const { code } = error as NodeJS.ErrnoException;
-        if (code !== 'ENODEV' && code !== 'ECONNABORTED') break;
+      const result = readOnce(this.#fd, this.#request);
+      if (result === -ENODEV || result === -ECONNABORTED) {
         this.#poll.stop();
         this.#handlers.onEnd();
         return;
       }
+      if (result < 0) break;
       this.#serve();
-      if (length < MAX_WRITE_BYTES / 4) break;
     }
     this.#updatePoll();
   }

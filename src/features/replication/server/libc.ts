@@ -13,6 +13,7 @@ const calls = {
   mmap: library.func('void *mmap(void *, size_t, int, int, int, long)'),
   munmap: library.func('int munmap(void *, size_t)'),
   mlock: library.func('int mlock(void *, size_t)'),
+  read: library.func('long read(int, void *, size_t)'),
   prctl: library.func('int prctl(int, ...)'),
   syscall: library.func('long syscall(long, ...)'),
 };
@@ -49,6 +50,12 @@ export function mapShared(fd: number, length: number): { readonly bytes: Buffer;
   if (BigInt.asIntN(process.arch === 'arm' ? 32 : 64, koffi.address(address)) === -1n) check(-1, 'mmap');
   calls.mlock(address, length);
   return { bytes: Buffer.from(koffi.view(address, length)), unmap: () => void calls.munmap(address, length) };
+}
+
+/** The number of bytes, or the negated error number. Unlike Node's, it is quick when there is nothing to read. */
+export function readOnce(fd: number, into: Buffer): number {
+  const length = Number(calls.read(fd, into, into.length));
+  return length < 0 ? -koffi.errno() : length;
 }
 
 const syscall = (number: number, ...args: number[]): number =>
