@@ -18,6 +18,7 @@ import { benchRecovery } from './recovery.ts';
 import { benchPartition } from './partition.ts';
 import { benchPage } from './page.ts';
 import { benchPause } from './pause.ts';
+import { benchPostgresRecovery } from './postgres-recovery.ts';
 import { benchPostgres, POSTGRES_PARTS } from './postgres.ts';
 import { benchRedis } from './redis.ts';
 import { benchReplication, REPLICATION_PARTS } from './replication.ts';
@@ -107,6 +108,14 @@ export const BENCHES: ReadonlyMap<
       run: benchPostgres,
       trials: 3,
       parts: POSTGRES_PARTS,
+    },
+  ],
+  [
+    'postgres-recovery',
+    {
+      about: 'the same with a long log to replay (against the recovery on a plain volume)',
+      run: benchPostgresRecovery,
+      trials: 3,
     },
   ],
   [

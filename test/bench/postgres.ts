@@ -11,9 +11,9 @@ import { type BenchContext, onHosts, repeat } from './rig.ts';
 
 const TASK = 'db';
 const PORT = 5432;
-const PEERS = [1, 2, 3] as const;
+export const PEERS = [1, 2, 3] as const;
 /** It runs no peer. */
-const CLIENT = 4;
+export const CLIENT = 4;
 const BRANCHES = 4;
 const PGBENCH_CLIENTS = 4;
 /** Also longer than a lease: a master gives a voter that has just returned so much time before it fails anything over. */
@@ -21,7 +21,7 @@ const LOAD_MS = 5000;
 const WAIT_MS = 60_000;
 
 /** PostgreSQL on a replicated volume, and its clients. */
-class Database {
+export class Database {
   readonly lab: HostLab;
   readonly peers: OurCluster;
   readonly lostRows = new Set<number>();
