@@ -101,6 +101,12 @@ export function createReplicationService(
     },
     preStartAhead: preStart,
     preStart,
+    onExpected: async (replica) => {
+      const { id, primary } = recordOf(replica) ?? {};
+      // In a move the primary goes on writing, and leaves nothing to replay.
+      if (id !== undefined && primary !== undefined && ctx.driver.peer.members().get(primary)?.status !== 'alive')
+        await volumes.link?.call('prefetch', { id });
+    },
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
     views: {
       ...replicationViews(ctx.driver.peer, statuses),

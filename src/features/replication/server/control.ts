@@ -98,6 +98,8 @@ export interface ServerCalls {
   inspect(
     request: Omit<Grant, 'term'> & { readonly checkpoint: number; readonly readsAll?: boolean },
   ): Promise<Verdict & { readonly isInUse?: true }>;
+  /** Reads a copy's latest writes into the page cache, until it is written to or opened. */
+  prefetch(request: { readonly id: string }): Promise<void>;
   update(request: { readonly set: DataSetId; readonly term: number } & MountSettings): Promise<void>;
   /** Whatever still uses the volume gets I/O errors. With `force` it is not flushed first. */
   close(request: { readonly mountId: string; readonly force: boolean }): Promise<void>;

@@ -40,6 +40,7 @@ import {
   UNKNOWN,
 } from './copy-layout.ts';
 import { SKIPS_CHECKS } from './planted-defects.ts';
+import type { Prefetch } from './prefetch.ts';
 
 // The open files of one copy: proves them intact, and makes them durable. Writes go to the page cache and are synchronous; only waiting
 // for the disk is not.
@@ -69,6 +70,8 @@ export interface CopyMemory {
   sequence: number;
   /** The latest writes since the checkpoint, oldest first. They include all that another member may lack. */
   recent: (Range & { readonly period: Period })[];
+  /** Undefined once the copy has been written to or opened. */
+  prefetch?: Prefetch | undefined;
 }
 
 const contentOf = (fd: number): Buffer => readAll(fd, Buffer.allocUnsafe(fstatSync(fd).size), 0);
@@ -131,18 +134,22 @@ export class CopyFiles {
   /** Nobody else may have the copy open. Rejects with an error for `damageOf` unless its files are intact. */
   static async open(dir: string, memory: CopyMemory = { sequence: 0, recent: [] }): Promise<CopyFiles> {
     const opened: number[] = [];
+    const prefetchedBytes = memory.prefetch?.bytes ?? 0;
+    memory.prefetch = undefined;
     try {
       for (const name of COPY_FILES) {
         if (!existsSync(join(dir, name))) throw new DamagedCopy(`its file "${name}" is missing`);
         opened.push(openSync(join(dir, name), 'r+'));
       }
+      const [image = -1, stamps = -1, checksums = -1, header = -1] = opened;
       // A process that was killed may have left unflushed writes, and a failed sync leaves pages that are not on the disk.
       for (const fd of opened) {
         await sync(fd);
-        dropCache(fd);
+        if (fd !== image || prefetchedBytes === 0) dropCache(fd);
       }
-      const [image = -1, stamps = -1, checksums = -1, header = -1] = opened;
       const files = new CopyFiles(dir, { image, stamps, checksums, header }, memory);
+      // The prefetched blocks stay until they have probably been read, with as many writes in between.
+      files.#cachedBytes = -2 * prefetchedBytes;
       files.verify();
       const latestFirst = [...files.stamps].sort(([, a], [, b]) => b - a);
       for (const [i, [extent]] of latestFirst.slice(0, TABLES.onOpen).entries()) {
@@ -226,6 +233,7 @@ export class CopyFiles {
     if (data !== undefined) this.#requireSpace(offset, length);
     // This write would give an image that was cut short its length back.
     if (offset + length >= this.#length.image) this.#requireWhole('image');
+    this.memory.prefetch = undefined;
     this.#isWriting = true;
     this.image.write(write);
     this.#isWriting = false;

@@ -16,6 +16,7 @@ import {
   ROLLED_BACK,
   renameCopyDir,
 } from './copy-layout.ts';
+import { Prefetch } from './prefetch.ts';
 
 /** Opens this machine's copies once they have proved intact. Nobody else may have the copy open. */
 export class CopyOpener {
@@ -71,6 +72,15 @@ export class CopyOpener {
       if (damage === undefined) throw error;
       return { damage };
     }
+  }
+
+  /** Unlike the other methods, it may be called while the copy is open. */
+  async prefetch(id: string): Promise<void> {
+    const memory = this.#memory.get(id);
+    if (memory === undefined) return;
+    const prefetch = new Prefetch();
+    memory.prefetch = prefetch;
+    await prefetch.run(copyDir(this.#dataDir, id), () => memory.prefetch === prefetch);
   }
 
   async rename(from: string, to: string): Promise<void> {

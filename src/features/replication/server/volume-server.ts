@@ -150,6 +150,7 @@ export class VolumeServer {
       this.#isInUse(request.id)
         ? { isInUse: true }
         : await this.#whileUnused(request.id, () => this.#opener.inspect(request)),
+    prefetch: ({ id }) => this.#opener.prefetch(id),
     update: async ({ set, term, ...settings }) => {
       const volume = this.#mounts.get(set);
       if (volume?.term === term) volume.update(settings);
