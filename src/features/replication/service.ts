@@ -30,6 +30,7 @@ export interface LocalVolumes extends MountedVolumes {
   /** Undefined until it is needed. */
   readonly link: ServerLink | undefined;
   openLink(): Promise<ServerLink>;
+  isRecovering: MountedVolumes['isRecovering'];
 }
 
 /** Finds the volumes that are mounted already, because the backup service may need them at once. */
@@ -49,6 +50,7 @@ export async function openMountedVolumes({ dataDir, driver, log }: FeatureContex
       return link;
     },
     openLink,
+    isRecovering: () => false,
     rootOf: (set) => {
       const mount = mountOf(set);
       const isCurrent =
@@ -73,6 +75,7 @@ export function createReplicationService(
     (loading ??= Promise.all([import('./service/running.ts'), volumes.openLink()]).then(
       ([{ startReplication }, link]) => (loaded = startReplication(ctx, link, backup)),
     ));
+  volumes.isRecovering = (set) => loaded?.isRecovering(set) === true;
   const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
   const recordOf = (replica: DesiredReplica) => replicatedVolumes.get(ctx.driver.peer.state(), setOf(replica));
   const isConcerned = (replica: DesiredReplica): boolean =>

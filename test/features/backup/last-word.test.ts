@@ -76,3 +76,31 @@ it.each(['nothing', 'a part'])(
     expect(records.latest.dataSets.get(SET)).toEqual(before);
   },
 );
+
+it('a backup that is due waits while the application recovers on its replicated volume', async () => {
+  cluster.records.assign(cluster.slot, nodeId('source'));
+  cluster.machines.add('second');
+  mkdirSync(cluster.volume('source'), { recursive: true });
+  const ctx = await cluster.ctx(cluster.machines.add('source'));
+  let [now, isRecovering, fire] = [0, true, () => {}];
+  const at = (due: number, call: () => void) => {
+    fire = () => {
+      now = due;
+      call();
+    };
+    return () => {};
+  };
+  const scheduler = createBackupScheduler({
+    ...ctx,
+    clock: { ...ctx.clock, wall: () => ctx.clock.wall(), mono: () => now, at },
+    volumes: { isRecovering: () => isRecovering },
+  } as never);
+  scheduler.replicasChanged();
+  fire();
+  expect(scheduler.isBackingUp()).toBe(false);
+  isRecovering = false;
+  fire();
+  expect(scheduler.isBackingUp()).toBe(true);
+  await scheduler.stop();
+  cluster.records.close(cluster.slot);
+});

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import type { VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
 import { createState } from '../../../src/core/state/snapshot.ts';
 import { Planner } from '../../../src/features/replication/service/planner.ts';
+import { Recoveries } from '../../../src/features/replication/service/recoveries.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 
 const GIB = 1024 ** 3;
@@ -30,9 +31,12 @@ test.each([
   (minCopies, first) => {
     const view = viewOf(8 * GIB);
     let now = 0;
-    const planner = new Planner({ clusterView: () => view } as never, { mono: () => now } as never);
+    const clock = { mono: () => now } as never;
+    const recoveries = new Recoveries(clock, () => []);
+    const planner = new Planner({ clusterView: () => view } as never, clock, recoveries);
     const targets = () => planner.settingsFor(set, volume, [], { copies: 2, minCopies }).plan.targets;
-    planner.failedOver(set);
+    recoveries.failingOver(set);
+    recoveries.starting(set);
     expect(targets()).toEqual(first);
     now = 3000;
     expect(targets()).toEqual(['b']);
@@ -43,7 +47,12 @@ test.each([
   [8, ['b']],
   [2, []],
 ])('beside another resync, a machine with %i GiB has the targets %j', (gib, expected) => {
-  const planner = new Planner({ clusterView: () => viewOf(gib * GIB) } as never, { mono: () => 0 } as never);
+  const clock = { mono: () => 0 } as never;
+  const planner = new Planner(
+    { clusterView: () => viewOf(gib * GIB) } as never,
+    clock,
+    new Recoveries(clock, () => []),
+  );
   const other = { set: dataSetOf('other', 0), status: { copies: [{ node: 'b', state: 'resyncing', error: '' }] } };
   expect(planner.settingsFor(set, volume, [other] as never, { copies: 2, minCopies: 1 }).plan.targets).toEqual(
     expected,

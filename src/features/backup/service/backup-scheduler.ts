@@ -35,6 +35,7 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 const FIRST_BACKUP_MS = 500;
 /** Delay of the first backup if older ones exist. The replica may be busy loading its data while users wait. */
 const BACKUP_AFTER_START_MS = 2_000;
+const RECOVERY_POLL_MS = 500;
 /** Limit on concurrent backups on one machine, because each reads the disk at full speed. */
 const MAX_CONCURRENT = 2;
 /** Timeout of a stopped replica's final backup. If it expires during a move, the slot resumes on this machine. */
@@ -170,6 +171,10 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const due = [...entries.values()].filter((e) => isIdle(e) && e.dueAt <= now);
     for (const entry of due.sort((a, b) => a.dueAt - b.dueAt)) {
       if (isAtLimit()) break;
+      if (ctx.volumes?.isRecovering(entry.of.set)) {
+        entry.dueAt = (now + RECOVERY_POLL_MS) as MonoMs;
+        continue;
+      }
       begin(entry, true).catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
           log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');

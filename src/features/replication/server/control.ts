@@ -78,6 +78,8 @@ export interface MountView {
   readonly hasDiskError: boolean;
   /** It has to be mounted again to reach the size that it should have. */
   readonly awaitsGrowth: boolean;
+  /** In the last second it was read or written in bulk, as by a database that replays its log, and unlike one that commits. */
+  readonly hasBulkIo: boolean;
   /** 0.3.0 has mounted it, with sectors of 4 KiB. */
   readonly hasLargeSectors: boolean;
   /** `status.error` describes it. */

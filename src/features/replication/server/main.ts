@@ -116,11 +116,11 @@ function releaseMemory(): void {
 function tick(): void {
   const now = performance.now();
   releaseMemory();
-  report();
   for (const volume of server.mounts()) {
     void volume.maintain();
     if (volume.stalledMs() > ABANDONED_MS && now - heardAt > ABANDONED_MS) void volume.abort();
   }
+  report();
   if (!server.isIdle()) busyAt = now;
   if (now - busyAt > IDLE_MS) process.exit(0);
 }

@@ -39,6 +39,8 @@ const BUSY_MS = 1000;
 const BUSY_RETRY_MS = 50;
 const LAST_CHECKPOINT_MS = 3000;
 const REPAIR_LOG_MS = 10_000;
+/** Commits move a few blocks for each flush. */
+const BULK_BYTES_PER_FLUSH = 256 * 1024;
 
 export interface MountDependencies {
   readonly dataDir: string;
@@ -71,6 +73,7 @@ export class MountedVolume {
   #failure: Error | undefined;
   #repairLoggedAt = Number.NEGATIVE_INFINITY;
   #adoptedAt: number | undefined;
+  #traffic = { bytes: 0, flushes: 0, isBulk: false };
 
   constructor(deps: MountDependencies, { set, id, mountId }: Pick<MountView, 'set' | 'id' | 'mountId'>) {
     this.#deps = deps;
@@ -243,12 +246,22 @@ export class MountedVolume {
   /** Once a second. */
   async maintain(): Promise<void> {
     const isMounted = this.phase === 'mounted';
+    this.#measureTraffic();
     const isResyncing = isMounted && this.runner?.state.links.values().some(({ phase }) => phase === 'resyncing');
     if (isResyncing) this.runner?.post({ type: 'pressure', isBusy: isUnderPressure() });
     this.#damage?.tick(isMounted ? (blocks) => ext4.filesAt(ext4.deviceAt(this.dir), blocks) : undefined);
     if (!isMounted || !(await this.#fileSystem.growIfDue(this.#settings?.sizeBytes ?? null))) return;
     this.#save();
     this.#log('info', { sizeBytes: this.#fileSystem.sizeBytes }, 'a replicated volume has grown');
+  }
+
+  #measureTraffic(): void {
+    if (this.runner === undefined) return;
+    const { readBytes, state } = this.runner;
+    // A flush that follows no write gets no number.
+    const [bytes, flushes, before] = [readBytes + state.counts.writtenBytes, state.seq, this.#traffic];
+    const isBulk = bytes - before.bytes > BULK_BYTES_PER_FLUSH * (1 + flushes - before.flushes);
+    this.#traffic = { bytes, flushes, isBulk };
   }
 
   stalledMs = (): number =>
@@ -274,6 +287,7 @@ export class MountedVolume {
       term,
       phase,
       hasDiskError: diskError !== '',
+      hasBulkIo: this.#traffic.isBulk,
       hasLargeSectors: this.#sectorBytes > ext4.SECTOR_BYTES,
       awaitsGrowth: growthError !== '',
       fault: this.#failure && !(this.#failure instanceof DamagedCopy) ? 'sync-failed' : fault,

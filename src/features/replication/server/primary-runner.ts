@@ -50,6 +50,7 @@ export class PrimaryRunner {
   state!: PrimaryState;
   /** Counts the times that a piece of its own copy was found damaged. */
   foundPieces = 0;
+  readBytes = 0;
   /** A read of a block that no copy has waits for one that does, instead of failing. */
   holdsReads = false;
   isHoldingRead = false;
@@ -121,6 +122,7 @@ export class PrimaryRunner {
 
   /** Rejects unless every block matches its checksum, if need be after a repair. */
   async read(into: Buffer, offset: number): Promise<void> {
+    this.readBytes += into.length;
     for (let isRetry = false; ; isRetry = true) {
       const damaged = await this.readChecked(into, offset);
       if (damaged.length === 0) return;

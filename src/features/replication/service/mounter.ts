@@ -21,6 +21,7 @@ import { createVolume, openVolume, reportDamage, withdrawCopy } from '../core/co
 import type { MountView, OpenRequest, Verdict } from '../server/control.ts';
 import { copyDir } from '../server/copy-layout.ts';
 import { Planner } from './planner.ts';
+import { Recoveries } from './recoveries.ts';
 import type { ServerLink } from './server-link.ts';
 
 const POLL_MS = 10;
@@ -33,13 +34,15 @@ const randomId = (): string => randomBytes(16).toString('hex');
 /** Makes this machine the primary of a volume: commits a new term, and has the server mount it. */
 export class Mounter {
   readonly planner: Planner;
+  readonly recoveries: Recoveries;
   readonly #ctx: FeatureContext;
   readonly #link: ServerLink;
 
   constructor(ctx: FeatureContext, link: ServerLink) {
     this.#ctx = ctx;
     this.#link = link;
-    this.planner = new Planner(ctx.driver, ctx.clock);
+    this.recoveries = new Recoveries(ctx.clock, () => link.mounts);
+    this.planner = new Planner(ctx.driver, ctx.clock, this.recoveries);
   }
 
   recordOf(set: DataSetId): VolumeRecord | undefined {
@@ -165,7 +168,7 @@ export class Mounter {
 
   async #commitTerm(set: DataSetId, volume: VolumeRecord, mountId: string): Promise<void> {
     const { id, revision, term, primary } = volume;
-    if (this.#ctx.driver.clusterView().condition(primary).kind === 'lost') this.planner.failedOver(set);
+    if (this.#ctx.driver.clusterView().condition(primary).kind === 'lost') this.recoveries.failingOver(set);
     // Lost members are dropped only once this machine's copy has proved intact.
     await this.commit(set, openVolume, { set, id, revision, mountId, drop: [] }, (now) => (now?.term ?? 0) > term);
   }

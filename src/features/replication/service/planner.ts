@@ -9,6 +9,7 @@ import { DEFAULT_REPLICATION, type ReplicationPolicy } from '../../../model/task
 import type { Clock } from '../../../ports/clock.ts';
 import { planCopies } from '../core/plan.ts';
 import type { MountSettings, MountView } from '../server/control.ts';
+import type { Recoveries } from './recoveries.ts';
 
 /** Volumes of one primary machine that may be resynced at a time, unless it is a small machine. */
 const MAX_RESYNCS = 2;
@@ -17,8 +18,6 @@ const FAILING_MS = 5000;
 const AVOID_MS = 600_000;
 /** A copy is moved only if the task could not have run there for this long. An engine's restart must not cause a resync. */
 const UNFIT_MS = 120_000;
-/** After a failover the application recovers first. A resync beside it would take the disk and the volume server, and slow both. */
-const RECOVERY_MS = 3000;
 
 interface Memory {
   targets: readonly NodeId[];
@@ -35,20 +34,16 @@ export class Planner {
   readonly #driver: PeerDriver;
   readonly #clock: Clock;
   readonly #memory = new Map<DataSetId, Memory>();
-  readonly #recoveringUntil = new Map<DataSetId, number>();
+  readonly #recoveries: Recoveries;
 
-  constructor(driver: PeerDriver, clock: Clock) {
+  constructor(driver: PeerDriver, clock: Clock, recoveries: Recoveries) {
+    this.#recoveries = recoveries;
     this.#driver = driver;
     this.#clock = clock;
   }
 
   forget(set: DataSetId): void {
     this.#memory.delete(set);
-  }
-
-  /** This machine has taken the volume over from one that was lost. */
-  failedOver(set: DataSetId): void {
-    this.#recoveringUntil.set(set, this.#clock.mono() + RECOVERY_MS);
   }
 
   /** `fallback` applies while the task has no policy. */
@@ -85,7 +80,7 @@ export class Planner {
     const held = owner?.slot.state;
     const resyncing = mounts.filter((mount) => mount.status.copies.some(({ state }) => state === 'resyncing'));
     const maxResyncs = isSmallMachine(view.facts.get(volume.primary)?.resources.memoryBytes) ? 1 : MAX_RESYNCS;
-    if (now >= (this.#recoveringUntil.get(set) ?? now)) this.#recoveringUntil.delete(set);
+    const isRecovering = this.#recoveries.of(set)?.hasFailedOver === true;
     const plan = planCopies({
       view,
       volume,
@@ -95,7 +90,7 @@ export class Planner {
       failing: [...memory.avoidedUntil.keys()],
       // With too few copies the application waits, so such a volume never does.
       mayAdd:
-        (resyncing.length < maxResyncs && !this.#recoveringUntil.has(set)) ||
+        (resyncing.length < maxResyncs && !isRecovering) ||
         resyncing.slice(0, maxResyncs).some((mount) => mount.set === set) ||
         memory.policy.minCopies > 1 ||
         status?.copies.some(({ node, state }) => state === 'streaming' && !volume.inSync.includes(node)) === true,

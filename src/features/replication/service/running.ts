@@ -105,6 +105,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
         }
       });
     },
+    isRecovering: (set: DataSetId): boolean => ctx.mounter.recoveries.of(set) !== undefined,
     answer: answer.bind(null, ctx),
     ask: <Name extends Parameters<typeof ask>[2]>(
       node: NodeId,

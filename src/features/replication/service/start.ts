@@ -42,8 +42,10 @@ export async function prepareVolume(ctx: ReplicationContext, start: Start): Prom
       await retire(ctx, set, isActive, signal);
       return isActive;
     }
-    if (isActive) await data.resume(inVolume);
-    else await fill(ctx, set, inVolume);
+    if (isActive) {
+      await data.resume(inVolume);
+      mounter.recoveries.starting(set);
+    } else await fill(ctx, set, inVolume);
     return true;
   } finally {
     clearTimeout(timer);
