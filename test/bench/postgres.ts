@@ -145,16 +145,16 @@ const PARTS = [
   {
     name: 'follower',
     metric: 'power cut of a follower -> next commit',
-    limitMs: 3000,
+    limitMs: 2500,
     trial: (database: Database) => timePowerCut(database, false),
   },
   {
     name: 'master',
     metric: 'power cut of the master -> next commit',
-    limitMs: 3000,
+    limitMs: 2500,
     trial: (database: Database) => timePowerCut(database, true),
   },
-  { name: 'move', metric: 'planned move, between two commits', limitMs: 1500, trial: timeMove },
+  { name: 'move', metric: 'planned move, between two commits', limitMs: 1000, trial: timeMove },
 ];
 export const POSTGRES_PARTS = PARTS.map(({ name }) => name);
 

@@ -8,9 +8,9 @@ import { timeServedAgain, WEB_SERVER } from './web-client.ts';
 const HOSTS = 5;
 const MANAGERS = 3;
 const PORT = 8000;
-const TARGET_MS = 700;
 const OTHER = 'host lost, served again after';
 const LEADER = 'host lost that is also master, served again after';
+const TARGETS_MS = { [OTHER]: 700, [LEADER]: 1000 };
 
 /** A task's host loses power: how long until a client on another host is served again. */
 export async function benchRecovery(context: BenchContext): Promise<BenchReport> {
@@ -33,8 +33,10 @@ export async function benchRecovery(context: BenchContext): Promise<BenchReport>
       1,
     ),
   ]);
-  const samples = find('task-org', OTHER)?.samples;
-  if (samples) comparisons.push(limit(`${OTHER}, median, ms`, samples, TARGET_MS));
+  for (const [metric, targetMs] of Object.entries(TARGETS_MS)) {
+    const samples = find('task-org', metric)?.samples;
+    if (samples) comparisons.push(limit(`${metric}, median, ms`, samples, targetMs));
+  }
   return {
     name: 'recovery',
     setting: [
