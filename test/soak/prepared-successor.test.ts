@@ -17,7 +17,7 @@ describe.skipIf(lacks('lab'))('the successor of an exclusive task', { timeout: 1
     hosts: 3,
     dir: join(tmpdir(), prefix),
     prefix,
-    subnet: '10.174.0.0/24',
+    subnet: '10.108.0.0/24',
     docker: true,
   });
   const fleet = fleetOnHosts(lab);
