@@ -98,7 +98,7 @@ export function createLogApplier(
           proposals.applied(entry.index, { ok: true });
         }
       }
-      const isAwaited = ctx.leader() === ctx.self && entries.some(({ payload }) => payload.kind === 'noop');
+      const isAwaited = entries.some(({ payload }) => payload.kind === 'noop') && ctx.leader() === ctx.self;
       ctx.emit({ type: 'write-state', puts, applied: state.applied, ...(isAwaited && { isAwaited }) });
       if (puts.length > 0)
         ctx.emit({ type: 'notify', notice: { type: 'records-changed', keys: puts.map((put) => put.key) } });
