@@ -5,6 +5,7 @@ import { dataAfter, punchHole } from '../../../storage/snapshots/system-calls.ts
 import { BLOCK_BYTES, type Digest, GEOMETRY, type Range, type Write } from '../core/messages.ts';
 import { CHECKSUM_BYTES, type ChecksumTables, checksumOf, checksumsOf, readAll, writeAll } from './checksum-tables.ts';
 import { UNKNOWN } from './copy-layout.ts';
+import { readCached } from './libc.ts';
 import { SKIPS_CHECKS } from './planted-defects.ts';
 
 // The blocks of one copy, each checked against its checksum whenever it is read. Ranges are whole blocks. Every method throws
@@ -75,7 +76,7 @@ export class CopyImage {
       return [];
     }
     try {
-      let done = 0;
+      let done = readCached(this.#fd, into, offset);
       for (let last = 1; last > 0 && done < into.length; done += last)
         last = (await readAsync(this.#fd, into, done, into.length - done, offset + done)).bytesRead;
       this.#onRead(done);

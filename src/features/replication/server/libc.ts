@@ -23,6 +23,7 @@ const MNT_DETACH = 2;
 const MFD_CLOEXEC = 1;
 const PROT_READ_WRITE = 3;
 const MAP_SHARED = 1;
+const RWF_NOWAIT = 8;
 const PR_SET_IO_FLUSHER = 57;
 /** The same on every architecture. */
 const SYS_PIDFD_OPEN = 434;
@@ -57,6 +58,20 @@ export function readOnce(fd: number, into: Buffer): number {
   const length = Number(calls.read(fd, into, into.length));
   return length < 0 ? -koffi.errno() : length;
 }
+
+function bindPreadv2(): ((...args: unknown[]) => number | bigint) | undefined {
+  const iovec = koffi.pointer(koffi.struct({ base: 'void *', length: 'size_t' }));
+  try {
+    return library.func('preadv64v2', 'long', ['int', iovec, 'int', 'int64_t', 'int']);
+  } catch {
+    return undefined; // Another C library.
+  }
+}
+const preadv2 = bindPreadv2();
+
+/** Reads as much as the page cache has from `position` on, which saves the hand-over to a thread. 0 after any error. */
+export const readCached = (fd: number, into: Buffer, position: number): number =>
+  Math.max(0, Number(preadv2?.(fd, { base: into, length: into.length }, 1, position, RWF_NOWAIT) ?? 0));
 
 const syscall = (number: number, ...args: number[]): number =>
   Number(calls.syscall(number, ...args.flatMap((arg) => ['long', arg])));
