@@ -117,6 +117,28 @@ describe.skipIf(lacks('linux', 'program:rclone', 'file:/usr/sbin/sshd'))('rclone
     expect(await store.list('', NEVER)).toEqual([]);
   });
 
+  it('starts no process for a listing until another writer changes the target', async () => {
+    const [program, started, root] = [join(dir, 'counting'), join(dir, 'started'), join(server.dataDir, 'listed')];
+    writeFileSync(program, `#!/bin/sh\necho $1 >>${started}; exec rclone "$@"\n`, { mode: 0o755 });
+    const store = await openRclone(server.connection('listed'), { program });
+    onTestFinished(() => store.close());
+    const listed = async () => (await store.list('a', NEVER)).map((one) => `${one.name} ${one.sizeBytes}`).sort();
+    expect(await listed()).toEqual([]);
+    // Too long for rclone to announce the length of the listing.
+    const names = Array.from({ length: 30 }, (_, i) => `a/b/${String(i).padStart(200, '0')}`);
+    await Promise.all([...names, 'a/gone', 'ab/other'].map((name) => store.write(name, [Buffer.from('x')], NEVER)));
+    await store.remove('a/gone', NEVER);
+    const own = names.map((name) => `${name} 1`);
+    expect(await listed()).toEqual(own);
+    expect(readFileSync(started, 'utf8').match(/lsjson/g)).toHaveLength(1);
+    for (const content of ['added', 'made longer']) {
+      writeFileSync(join(root, 'a/b/foreign'), content);
+      expect(await listed()).toEqual([...own, `a/b/foreign ${content.length}`]);
+    }
+    rmSync(join(root, 'a/b'), { recursive: true });
+    expect(await listed()).toEqual([]);
+  });
+
   it('has no credentials in its command line', async () => {
     const store = await openRclone(server.connection('public'));
     onTestFinished(() => store.close());

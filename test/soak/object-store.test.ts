@@ -113,6 +113,18 @@ describe.skipIf(lacks('soak', 'program:rclone', 'program:weed'))('rclone on S3',
   });
 
   it.each([
+    { status: 404, code: 'NotFound' },
+    { status: 500, code: 'InternalError' },
+  ])('does not answer a listing that fails with $status from an earlier one', async (fault) => {
+    let isFailing = false;
+    const store = await open(await proxied(`again-${fault.status}`, () => (isFailing ? fault : undefined)), ONCE);
+    await expectRoundTrip(store);
+    expect(await store.list('a', NEVER)).toHaveLength(1);
+    isFailing = true;
+    await expect(store.list('a', NEVER)).rejects.toMatchObject({ code: 'store_failed' });
+  });
+
+  it.each([
     { status: 503, code: 'SlowDown' },
     { status: 429, code: 'TooManyRequests' },
   ])('outlasts throttling with $status', { timeout: 180_000 }, async (fault) => {

@@ -2,10 +2,12 @@ import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { backoffMs } from '../../model/backoff.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { parseJson } from '../../model/json.ts';
 import { checkConnection, locationUrl, type StoreConnection } from '../../model/store-location.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { ByteRange, ObjectStore, StoredObject } from '../../ports/object-store.ts';
 import { explain, isInvalidRange, isMissing, needsChecksum, RcloneFailure } from './failures.ts';
+import { type BareObject, KnownObjects } from './known-objects.ts';
 import { INSTALL_HINT, inspectRclone, type Launch, requireRclone, startRclone } from './process.ts';
 import { MAX_READ_BYTES, RcloneServer, type Request } from './server.ts';
 import { launchFor, remotePath } from './settings.ts';
@@ -29,6 +31,8 @@ const FIRST_RETRY_MS = 250;
 const MAX_RETRY_MS = 30_000;
 /** What pipes, HTTP/2 windows and sockets hold between the store and the target. */
 const BUFFERED_BYTES = 8 << 20;
+/** One listing of the root replaces the first of each directory, unless it takes longer. */
+const ROOT_LISTING_MS = 2_000;
 const EXIT_DIRECTORY_NOT_FOUND = 3;
 /** Go's garbage collector takes up to a third of the time of a short listing. The limit is a soft one. */
 const RARE_COLLECTION = { GOGC: '400', GOMEMLIMIT: '128MiB' };
@@ -57,6 +61,8 @@ class RcloneStore implements ObjectStore {
   readonly #retries: Retries;
   readonly #stallMs: number;
   readonly #closed = new AbortController();
+  readonly #known = new KnownObjects();
+  #rootListed: Promise<unknown> | undefined;
   #launch: Launch;
   #server: RcloneServer | undefined;
 
@@ -70,7 +76,10 @@ class RcloneStore implements ObjectStore {
 
   async list(directory: string, signal: AbortSignal): Promise<readonly StoredObject[]> {
     if (directory !== '') checkName(directory);
-    return await this.#retry(`cannot list ${this.label}`, signal, (signal) => this.#listOnce(directory, signal));
+    return await this.#retry(`cannot list ${this.label}`, signal, async (signal) => {
+      const unchanged = directory === '' ? undefined : await this.#listIfUnchanged(directory, signal);
+      return unchanged ?? (await this.#listInFull(directory, signal));
+    });
   }
 
   async read(name: string, signal: AbortSignal, range?: ByteRange): Promise<Uint8Array> {
@@ -105,12 +114,14 @@ class RcloneStore implements ObjectStore {
       });
     });
     await this.#retry(action, signal, checkAnchor);
+    this.#known.sizes.set(name, headers['content-length']);
   }
 
   async remove(name: string, signal: AbortSignal): Promise<void> {
     await this.#retry(`cannot remove ${name} from ${this.label}`, signal, (signal) =>
       this.#requestIfThere('DELETE', name, signal),
     );
+    this.#known.sizes.delete(name);
   }
 
   async close(): Promise<void> {
@@ -160,8 +171,20 @@ class RcloneStore implements ObjectStore {
     }
   }
 
+  /** Saves starting a process. Undefined after a failure too, because only the full listing tells its cause. */
+  async #listIfUnchanged(directory: string, signal: AbortSignal): Promise<StoredObject[] | undefined> {
+    this.#rootListed ??= this.#listInFull('', AbortSignal.any([signal, AbortSignal.timeout(ROOT_LISTING_MS)]));
+    await this.#rootListed.catch(() => {});
+    signal.throwIfAborted();
+    if (!this.#known.covers(directory)) return undefined;
+    const answer = await this.#request({ method: 'LIST', name: directory }, signal).catch(() => undefined);
+    signal.throwIfAborted();
+    const found = answer && parseJson(new TextDecoder().decode(answer.data));
+    return Array.isArray(found) ? this.#known.confirmedBy(directory, found as BareObject[]) : undefined;
+  }
+
   /** In a process of its own, because `serve restic` lists names without their directories. */
-  async #listOnce(directory: string, signal: AbortSignal): Promise<StoredObject[]> {
+  async #listInFull(directory: string, signal: AbortSignal): Promise<StoredObject[]> {
     const { location, credentials } = this.#connection;
     const flags = ['--recursive', '--files-only', '--fast-list', '--no-modtime', '--no-mimetype'];
     const launch = { ...this.#launch, env: { ...this.#launch.env, ...RARE_COLLECTION } };
@@ -181,10 +204,12 @@ class RcloneStore implements ObjectStore {
       if (code === EXIT_DIRECTORY_NOT_FOUND && (credentials.type ?? location.kind) === 's3')
         throw new RcloneFailure('NoSuchBucket');
       if (code !== 0 && (code !== EXIT_DIRECTORY_NOT_FOUND || lines.length > 0)) throw new RcloneFailure(error);
-      return lines.map((line) => {
+      const objects = lines.map((line) => {
         const { Path, Size } = JSON.parse(line) as { Path: string; Size: number };
         return { name: directory === '' ? Path : `${directory}/${Path}`, sizeBytes: Size };
       });
+      this.#known.learn(directory, objects);
+      return objects;
     } finally {
       clearTimeout(stall);
       child.kill('SIGKILL');

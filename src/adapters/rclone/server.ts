@@ -15,10 +15,11 @@ const FRAME_BYTES = 1 << 20;
 /** rclone logs a failure before it answers, but through another pipe. */
 const LOG_WAIT_MS = 2_000;
 const LOG_POLL_MS = 2;
-const REQUEST_FAILED = /^(?:\w+ request (?:\w+ )?error|Didn't finish writing GET request[^:]*): (.*)/is;
+const LISTING = { ':method': 'GET', accept: 'application/vnd.x.restic.rest.v2' };
+const REQUEST_FAILED = /^(?:\w+ request (?:\w+ )?error|list failed|Didn't finish writing GET request[^:]*): (.*)/is;
 
 export interface Request {
-  readonly method: 'GET' | 'HEAD' | 'POST' | 'DELETE';
+  readonly method: 'GET' | 'HEAD' | 'POST' | 'DELETE' | 'LIST';
   readonly name: string;
   readonly headers?: OutgoingHttpHeaders;
   readonly body?: readonly Uint8Array[];
@@ -105,26 +106,32 @@ export class RcloneServer {
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
       const stream = this.#session.request(
-        { ':method': method, ':path': `/${name}`, ...headers },
+        method === 'LIST'
+          ? { ...LISTING, ':path': `/${name}/` }
+          : { ':method': method, ':path': `/${name}`, ...headers },
         { endStream: body === undefined, signal },
       );
       let response: Response | undefined;
       let receivedBytes = 0;
+      // A long listing does not announce its length.
+      const listing: Buffer[] = [];
       stream.on('response', ({ ':status': status = 0, 'content-length': length }) => {
         const sizeBytes = Math.max(0, Number(length ?? 0));
         const hasData = method === 'GET' && status < 300 && sizeBytes <= MAX_READ_BYTES;
         response = { status, sizeBytes, data: Buffer.allocUnsafeSlow(hasData ? sizeBytes : 0) };
-        if (hasData) return;
+        if (hasData || (method === 'LIST' && status < 300)) return;
         resolve(response);
         stream.close(constants.NGHTTP2_CANCEL);
       });
       stream.on('data', (chunk: Buffer) => {
         if (response !== undefined && receivedBytes < response.data.length) chunk.copy(response.data, receivedBytes);
         receivedBytes += chunk.length;
+        if (method === 'LIST') listing.push(chunk);
         this.#stall.refresh();
       });
       stream.on('end', () => {
-        if (response?.sizeBytes === receivedBytes) resolve(response);
+        if (response !== undefined && method === 'LIST') resolve({ ...response, data: Buffer.concat(listing) });
+        else if (response?.sizeBytes === receivedBytes) resolve(response);
       });
       stream.on('error', reject);
       stream.on('close', () => reject(new Error('closed')));
