@@ -43,6 +43,7 @@ const entries = {
   'volume-writeback': 'src/features/replication/server/writeback-main.ts',
   'chain-planner': 'src/features/chains/planner-worker.ts',
   'offsite-runner': 'src/features/offsite/runner/main.ts',
+  'offsite-writer': 'src/features/offsite/restore/write-worker.ts',
   upgrader: 'src/features/upgrade/upgrader.ts',
   demo: 'src/cli/demo.ts',
 };

@@ -22,6 +22,7 @@ export const printableOf = (name: string | Uint8Array): string => printable(Buff
 
 /** The inverse of `printable`. */
 export function bytesOfName(name: string): Buffer {
+  if (!name.includes('\\x')) return Buffer.from(name);
   const parts = name.split(/\\x([0-9a-f]{2})/);
   return Buffer.concat(parts.map((part, i) => Buffer.from(part, i % 2 === 0 ? 'utf8' : 'hex')));
 }

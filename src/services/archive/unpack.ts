@@ -54,8 +54,16 @@ const MAX_DEFAULT_ACL_BYTES = 64 * 1024 * 1024;
 const partialIn = (dir: string): Buffer => raw(join(dir, `.task-org-${randomUUID().slice(-12)}.partial`));
 
 /** Returns how many files there were. Throws invalid_input for an archive that is none, or leads out. */
-export async function unpackFiles(
+export const unpackFiles = (
   source: AsyncIterable<Uint8Array>,
+  into: string,
+  options: UnpackOptions,
+  signal: AbortSignal,
+): Promise<number> => unpackEntries(readTar(source), into, options, signal);
+
+/** Like `unpackFiles`, for entries that are decoded already. */
+export async function unpackEntries(
+  entries: AsyncIterable<TarEntry>,
   into: string,
   options: UnpackOptions,
   signal: AbortSignal,
@@ -68,7 +76,7 @@ export async function unpackFiles(
   const directories: { readonly path: string; readonly mode: number; readonly acl: Xattr | undefined }[] = [];
   let [files, aclBytes] = [0, 0];
   try {
-    for await (const entry of readTar(source)) {
+    for await (const entry of entries) {
       signal.throwIfAborted();
       const { type, mode } = entry;
       const names = namesOf(entry.name);

@@ -4,8 +4,9 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { openStoredTree } from '../../../src/features/offsite/restore/stored-tree.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
+import type { TreeEntry } from '../../../src/ports/data-trees.ts';
 import { layoutOf, pathOf } from '../../../src/storage/chunks/layout.ts';
-import { all, chunksIn, never, treesForTest } from '../../fixtures/trees.ts';
+import { chunksIn, never, treesForTest } from '../../fixtures/trees.ts';
 
 it('reads a path from its own chunks and the index alone', async () => {
   const { trees, dir, end } = treesForTest();
@@ -28,7 +29,8 @@ it('reads a path from its own chunks and the index alone', async () => {
   }
   const tree = await openStoredTree(download, store.dataKeys, root);
   expect([await tree.has('volume/data/a/bu'), await tree.has('volume/other')]).toEqual([false, false]);
-  const items = await all(tree.read('volume/data/a/b'));
+  const items: (TreeEntry | Uint8Array)[] = [];
+  for await (const item of tree.read('volume/data/a/b')) items.push('path' in item ? item : Buffer.from(item));
   expect(items.flatMap((item) => ('path' in item ? item.path.slice('volume/'.length) : []))).toEqual([
     ...['data', 'data/a', 'data/a/b'],
     ...['data/a/b/first', 'data/a/b/second'],

@@ -7,7 +7,6 @@ import { isBelow } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { printableOf } from '../../../model/file-names.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
-import { unpackFiles } from '../../../services/archive/unpack.ts';
 import { TAR_TYPE } from '../../../services/api/streaming.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { note, print } from '../../../terminal/output.ts';
@@ -17,10 +16,9 @@ import type { Source } from '../../export/client.ts';
 import { livingTasks, moment, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { findSavedPath, locate, renamed, type SavedPath, type TaskPath } from './paths.ts';
 import { postSwitch, printSwitched } from './tasks.ts';
+import { writeFiles } from './write-files.ts';
 
 // One file or directory of a snapshot, into a task or onto this machine's disk.
-
-const NEVER = new AbortController().signal;
 
 /** Names the snapshot first, because another cluster's may have what this one lacks. */
 function find(source: Source, wanted: TaskPath): Promise<SavedPath> {
@@ -28,11 +26,11 @@ function find(source: Source, wanted: TaskPath): Promise<SavedPath> {
   return findSavedPath(savedTasks(source), wanted, (data) => treeOf(source, data));
 }
 
-/** Gives `work` the path as a tar archive, and shows the progress. */
-async function withArchive<T>(
+/** Gives `work` the path's entries and their content, and shows the progress. */
+async function withItems<T>(
   { tree, path }: SavedPath,
-  nameOf: (path: string) => string,
-  work: (archive: AsyncIterable<Uint8Array>) => Promise<T>,
+  { needsCopies }: { readonly needsCopies: boolean },
+  work: (items: ReturnType<SavedPath['tree']['read']>) => Promise<T>,
 ): Promise<T> {
   const progress = showProgress(process.stderr.isTTY !== true);
   async function* counted() {
@@ -40,11 +38,11 @@ async function withArchive<T>(
     for await (const item of tree.read(path)) {
       if (item instanceof Uint8Array) bytes += item.length;
       progress.moved(bytes);
-      yield item;
+      yield needsCopies && item instanceof Uint8Array ? Buffer.from(item) : item;
     }
   }
   progress.step('downloading');
-  return await work(packFiles(counted(), nameOf)).finally(progress.end);
+  return await work(counted()).finally(progress.end);
 }
 
 export async function copyOut(source: Source, wanted: TaskPath, to: string): Promise<void> {
@@ -55,9 +53,7 @@ export async function copyOut(source: Source, wanted: TaskPath, to: string): Pro
   const saved = await find(source, wanted);
   const top = dir === target ? basename(resolve('/', wanted.path)) || saved.name : basename(target);
   const nameOf = (path: string): string => (isBelow(path, saved.path) ? `top${path.slice(saved.path.length)}` : '');
-  const files = await withArchive(saved, nameOf, (archive) =>
-    unpackFiles(archive, dir, { top, mayBlock: true }, NEVER),
-  );
+  const files = await withItems(saved, { needsCopies: false }, (items) => writeFiles(items, nameOf, { dir, top }));
   print(`${files} file${files === 1 ? '' : 's'} to ${to}`);
 }
 
@@ -85,8 +81,9 @@ export async function restorePath(
   note('Tasks that use the data are stopped for this, and started again.');
   await confirm('Go on?', yes);
   const route = `/v1/import/files?${new URLSearchParams({ set, path })}`;
-  const done = await withArchive(saved, renamed(saved.path, printableOf(path)), async (archive) =>
-    json(await client.stream('PUT', route, { 'content-type': TAR_TYPE }, archive)),
+  const nameOf = renamed(saved.path, printableOf(path));
+  const done = await withItems(saved, { needsCopies: true }, async (items) =>
+    json(await client.stream('PUT', route, { 'content-type': TAR_TYPE }, packFiles(items, nameOf))),
   );
   printSwitched((done as StackRestore).items, undefined);
 }

@@ -19,7 +19,7 @@ export interface StoredTree {
   readonly parts: readonly string[];
   /** Paths are printable and start with their part, as in `volume/data/file`. */
   has(path: string): Promise<boolean>;
-  /** The directories above `path`, then `path` and all below it. Each file is followed by its content. */
+  /** The directories above `path`, then `path` and all below it. Each file is followed by its content, valid until the next item. */
   read(path: string): AsyncIterable<TreeEntry | Uint8Array>;
 }
 
@@ -82,8 +82,7 @@ export async function openStoredTree(
           }
           if (item.chunk !== undefined)
             remember(recent, item.chunk, recent.get(item.chunk) ?? (await arriving.next()).value.stored);
-          // A copy, because `loaded` frees its chunks while the consumer may still hold a piece.
-          for (const bytes of bytesOf(item, loaded)) yield Buffer.from(bytes);
+          yield* bytesOf(item, loaded);
         }
       } finally {
         await arriving.return?.();
