@@ -2,7 +2,6 @@ import { randomBytes } from 'node:crypto';
 import { constants } from 'node:fs';
 import { access, mkdir, open, readFile, rename } from 'node:fs/promises';
 import { join } from 'node:path';
-import { generateKeyPairFromSeed } from '@libp2p/crypto/keys';
 import type { Ed25519PrivateKey } from '@libp2p/interface';
 import { Type } from 'typebox';
 import { Compile } from 'typebox/compile';
@@ -111,7 +110,7 @@ export async function loadIdentity(dir: string): Promise<Ed25519PrivateKey> {
   }
   const seed = existing ?? randomBytes(32);
   if (!existing) await writeWhole(path, seed);
-  return generateKeyPairFromSeed('Ed25519', seed);
+  return (await import('@libp2p/crypto/keys')).generateKeyPairFromSeed('Ed25519', seed);
 }
 
 const toText = (b: Uint8Array): string => Buffer.from(b).toString('base64url');

@@ -4,12 +4,10 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { type Frame, splitFrames } from '../../model/framing.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { type Checked, Bytes, ChunkIdSchema, CLOSED, checker, Whole } from '../../model/record-schemas.ts';
-import { bytesOf } from '../../services/api/openapi.ts';
 
 // The body of an import: a header frame that includes the keys, then one frame for each chunk.
 
 export const FRAMES_TYPE = 'application/x-task-org-chunks';
-export const FramesBody = bytesOf(FRAMES_TYPE, 'frames: its description, then its chunks');
 /** An image's header is a single frame, with about 60 bytes for each 1 MiB block. */
 const MAX_HEAD_BYTES = 8 * LIMITS.rpcFrameBytes;
 

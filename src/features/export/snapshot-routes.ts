@@ -6,15 +6,16 @@ import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { DataSetIdSchema, SlotNumber } from '../../model/record-schemas.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
-import { fields, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
+import { bytesOf, fields, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { untilGone } from '../../services/api/stop-task.ts';
 import { whileWaited, withBody } from '../../services/api/streaming.ts';
 import { findTask } from '../../services/api/views.ts';
 import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import type { ImportedSnapshot } from '../../storage/blobs/snapshot-imports.ts';
 import { storeSnapshot } from '../mounts/core.ts';
-import { FRAMES_TYPE, FramesBody, readSnapshot } from './import-frames.ts';
+import { FRAMES_TYPE, readSnapshot } from './import-frames.ts';
 
+export const FramesBody = bytesOf(FRAMES_TYPE, 'frames: its description, then its chunks');
 export interface SnapshotDeps {
   readonly blobs: Pick<AgentBlobs, 'foreign' | 'usage' | 'keepCopies'>;
 }

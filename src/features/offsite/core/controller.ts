@@ -1,7 +1,7 @@
 import type { ControllerContext, LeaderController } from '../../../core/peer/controllers.ts';
 import type { Command } from '../../../model/commands.ts';
 import { type MonoMs, monoMs } from '../../../model/ids.ts';
-import { OFFSITE_LIMITS, type Run, type Target, targets } from '../model.ts';
+import { DELETE_TIMEOUT_MS, OFFSITE_LIMITS, type Run, type Target, targets } from '../model.ts';
 import { abandonRun, assignRun, endAttempt, reportStale, requestRun } from './commands.ts';
 import { candidates, nameOf } from './machines.ts';
 import { backupDueAt, verifyDueAt } from './schedule.ts';
@@ -10,8 +10,6 @@ import { isStale, staleAt } from './status.ts';
 // Queues the runs that are due, gives the first of each target to one machine, and takes it back from a machine that is lost.
 // The safety argument is in the README.
 
-/** A runner gives a deletion up this long after it asked whether the run is still its own. */
-export const DELETE_TIMEOUT_MS = 30_000;
 /** The wait after a pruner was lost. The margin is for a request that had already reached the target. */
 export const PRUNER_WAIT_MS = DELETE_TIMEOUT_MS + 15_000;
 /** The wall clock may be set, so no sleep that is computed from it is longer. */

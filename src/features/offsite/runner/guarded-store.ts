@@ -1,6 +1,6 @@
 import type { ObjectStore } from '../../../ports/object-store.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { DELETE_TIMEOUT_MS } from '../core/controller.ts';
+import { DELETE_TIMEOUT_MS } from '../model.ts';
 import type { Agent } from './protocol.ts';
 
 export interface Guards {
