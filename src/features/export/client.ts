@@ -2,7 +2,6 @@ export { describeDamage, type Listed, listSnapshots, throwIfDamaged } from './cl
 export type { ExportedData, Manifest } from './manifest.ts';
 export { parseRecoveryKey, recoveryKeyId } from './recovery-key.ts';
 export { directoryStore } from './repository/directory-store.ts';
-export { PACK_BYTES } from './repository/encoding.ts';
 export { ignoreDamaged } from './repository/header.ts';
 export { clusterOf } from './repository/manifests.ts';
 export { openRepository } from './repository/repository.ts';

@@ -67,6 +67,8 @@ export function openCopier(client: ApiClient, writer: RepositoryWriter, options:
         all.add(chunk.id);
         await writing(writer.add(chunk));
         await onPlain(plain, chunk.id);
+        free(plain);
+        free(chunk.stored);
       }
     }
     const visitLevel = (below: readonly Uint8Array[], level: number): Promise<void> =>

@@ -70,6 +70,10 @@ export async function writeExport(
 ): Promise<Exported> {
   const { key, dataDir, signal, progress } = options;
   const path = exportPath(options);
+  const before = await client.get<ExportView>(path, signal);
+  // The machines back up while the repository's indexes are read.
+  const backingUp = backUpNow(client, before.tasks, options);
+  backingUp.catch(() => {}); // Thrown below.
   const newest = (await repository.snapshots(1)).sound[0]?.open(key);
   let [storedBytes, totalBytes] = [0, 0];
   // Only what the repository has confirmed counts as moved. Its bytes include the chunk lists.
@@ -80,8 +84,7 @@ export async function writeExport(
   });
   let copier: ChunkCopier | undefined;
   try {
-    const before = await client.get<ExportView>(path, signal);
-    const failedBackups = await backUpNow(client, before.tasks, options);
+    const failedBackups = await backingUp;
     const now = await client.get<ExportView>(path, signal);
     // Another cluster's data needs that cluster's keys, so it cannot be carried over.
     const last = newest?.clusterId === now.clusterId ? newest : undefined;

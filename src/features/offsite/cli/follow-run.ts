@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { Poll } from '../../../terminal/poll.ts';
@@ -6,6 +7,7 @@ import type { RunResult } from '../model.ts';
 import type { Progress, TargetView } from '../schemas.ts';
 import { targetPath } from './targets.ts';
 
+const MIN_POLL_MS = 25;
 const POLL_MS = 250;
 /** Long enough for the peer to restart, or to catch up with the master. */
 const UNSEEN_MS = 60_000;
@@ -25,7 +27,10 @@ export async function followRun(
   id: number,
   progress: ProgressReporter,
 ): Promise<EndedRun> {
-  for (const poll = new Poll(POLL_MS, UNSEEN_MS); !poll.isOverdue; await poll.pause()) {
+  const startedAt = performance.now();
+  // The end of a short run is noticed soon, and a long one costs the peer few requests.
+  const pause = (): Promise<void> => delay(Math.min(POLL_MS, MIN_POLL_MS + (performance.now() - startedAt) / 50));
+  for (const poll = new Poll(POLL_MS, UNSEEN_MS); !poll.isOverdue; await pause()) {
     const target = await client.get<TargetView>(targetPath(name)).catch((error: unknown) => {
       if (!(error instanceof TaskOrgError && PASSING.includes(error.code))) throw error;
     });

@@ -5,8 +5,7 @@ import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { allowAdvice, bindGrants } from '../../../model/host-access.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { ObjectStore } from '../../../ports/object-store.ts';
-import { openRepository, PACK_BYTES, parseRecoveryKey, type Repository, recoveryKeyId } from '../../export/client.ts';
-import { allowsTarget } from '../../host-access/service.ts';
+import { openRepository, parseRecoveryKey, type Repository, recoveryKeyId } from '../../export/client.ts';
 import type { Outcome } from '../core/commands.ts';
 import { openStore } from '../open-store.ts';
 import { guardedStore } from './guarded-store.ts';
@@ -17,10 +16,13 @@ import { testTarget } from './test-target.ts';
 /** How long one request is retried: briefly while a user waits for a test. */
 const RETRY_FOR_MS = { test: 2000, run: 120_000 };
 const MIN_PACK_BYTES = 2 * 1024 ** 2;
+/** An upload holds four packs in memory. */
+const PACK_BYTES = 8 * 1024 ** 2;
 const FIRST_ANSWER_MS = 30_000;
 
 /** The same rule as for a bind mount. The directory is never created: its disk may not be mounted. */
 async function checkDirectory(source: string, allow: readonly string[]): Promise<void> {
+  const { allowsTarget } = await import('../../host-access/service.ts');
   if (!(await allowsTarget({ source }, allow)))
     throw new TaskOrgError('refused', `the machine does not allow ${source}, or what it links to`, {
       hint: allowAdvice([...allow, ...bindGrants({ source })]),
@@ -76,6 +78,8 @@ export async function runJob(job: Job, agent: Agent): Promise<Outcome | Tested> 
       start = testTarget.bind(undefined, job, store);
     } else {
       const work = workOf(job, store, agent);
+      // The first listing starts a process, which can happen while the header is read.
+      store.list('manifests', NEVER).catch(() => {});
       await answering(store, checkHeader(work.repository, job));
       start = async () => ({ kind: 'done', findings: await runSteps(work) });
     }
