@@ -15,7 +15,7 @@ import { type BenchReport, type Comparison, compare, limitTotal, type Series } f
 import type { BenchContext } from './rig.ts';
 import { changeSampleTree, makeSampleTree, type SampleTree, writePages } from './sample-tree.ts';
 
-export const OFFSITE_PARTS = ['speed', 'memory'];
+export const OFFSITE_PARTS = ['speed', 'one-command', 'memory'];
 
 const SPEED_BYTES = 300e6;
 const MEMORY_BYTES = 1e9;
@@ -62,6 +62,8 @@ export async function benchOffsite(context: BenchContext): Promise<BenchReport> 
       const run = { context, s3, restic, record };
       for (let trial = 0; parts.includes('speed') && trial < context.trials; trial++)
         await onBed(run, `speed-${trial}`, SPEED_BYTES * context.scale, (bed) => measureSpeed(run, bed, trial));
+      for (let trial = 0; parts.includes('one-command') && context.sides.has('ours') && trial < context.trials; trial++)
+        await onBed(run, `one-${trial}`, SPEED_BYTES * context.scale, (bed) => measureOneCommand(run, bed, trial));
       for (const [index, bytes] of parts.includes('memory') ? memorySizes.entries() : [])
         await onBed(run, `memory-${index}`, bytes, (bed) => measureMemory(run, bed, bytes));
     },
@@ -73,6 +75,7 @@ export async function benchOffsite(context: BenchContext): Promise<BenchReport> 
     setting: [
       `${(SPEED_BYTES * context.scale) / 1e6} MB, half of it one file of database pages; one peer, restic and SeaweedFS on this machine`,
       'first, 1 % changed: `backup now` and `offsite now`; upload only: `offsite now` alone; restic: `backup` for both',
+      'one command: `offsite now` without an earlier `backup now`, so that it takes the backup itself',
       'restore: `offsite cp`; into a new cluster: `cluster restore` until the task runs; restic: `restore` without its cache for both',
       'every command is started anew; restored files are on disk, and equal to the source',
       'niceness: both uploads 5; our restore commands inherit it, and restic restores at -10',
@@ -223,6 +226,14 @@ async function measureSpeed({ context, s3, restic, record }: Run, bed: Bed, tria
     record(OURS, 'restore, into a new cluster: time', 's', await secondsOf(restore));
     await expectEqual(join(await workDirectory(bed.startedFile), 'tree'));
   });
+}
+
+async function measureOneCommand({ record }: Run, { cluster, tree }: Bed, trial: number): Promise<void> {
+  for (const [turn, row] of ['first', '1 % changed'].entries()) {
+    if (turn > 0) changeSampleTree(tree, 100, trial + 1);
+    record(OURS, `${row}, one command: time`, 's', await secondsOf(() => cli(cluster, 'offsite', 'now', 's3')));
+    await untilIdle(cluster);
+  }
 }
 
 const memoryMetric = (bytes: number): string => `memory at ${Math.round(bytes / 1e6)} MB`;
