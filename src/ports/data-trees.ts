@@ -22,7 +22,7 @@ export interface DataTrees {
     parts: readonly DataPart[],
     signal: AbortSignal,
     options?: RestoreOptions,
-  ): Promise<{ readonly files: number; readonly sizeBytes: number }>;
+  ): Promise<RestoreResult>;
   /**
    * Turns a restore of `from` into one of `root`, in place and durably, at a cost that follows their difference. If it throws,
    * the directories hold neither. An abort counts only until the first change, and is then reported as `refused`.
@@ -75,6 +75,8 @@ export interface UpdateRequest {
 export interface UpdateResult {
   /** Why nothing was changed. */
   readonly refused?: string;
+  /** So much differs that a restore into empty directories is faster than reusing these and checking them. */
+  readonly isMostlyNew?: boolean;
 }
 
 export interface RepairOptions {
@@ -84,6 +86,8 @@ export interface RepairOptions {
   readonly background: boolean;
   /** Content whose chunk cannot be loaded counts as unchecked, unless its hash shows it to be damaged. Otherwise either is an error. */
   readonly skipLostChunks?: boolean;
+  /** Compares only the content before this `RestoreResult.backgroundEnd` of the same snapshot. */
+  readonly end?: number;
 }
 
 export interface RepairResult {
@@ -126,6 +130,17 @@ export interface RestoreOptions {
   readonly download?: Promise<unknown>;
   /** One thread at low priority, because no replica is waiting. */
   readonly background?: boolean;
+  /** When this aborts, a background restore continues from where it is, on all threads and at high priority. */
+  readonly hurry?: AbortSignal | undefined;
+  /** Receives a function that returns how much a background restore has written, from 0 to 1. */
+  readonly onStart?: ((progress: () => number) => void) | undefined;
+  /** A `repair` will follow, which then needs no chunks for the intact files. */
+  readonly cachesHashes?: boolean;
+}
+
+export interface RestoreResult extends DataSize {
+  /** The position up to which it was written in the background. */
+  readonly backgroundEnd?: number;
 }
 
 export interface TreeEntry extends TreeFile {

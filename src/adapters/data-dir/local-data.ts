@@ -199,7 +199,7 @@ async function holdsAnything(dir: string): Promise<boolean> {
 const UNLINKS_AT_ONCE = 32;
 
 /** A recursive `rm` alone would queue all files at once on the thread pool, ahead of the writes of the records. */
-async function removeTree(path: Buffer): Promise<void> {
+export async function removeTree(path: Buffer): Promise<void> {
   const isDirectory = (await lstat(path).catch(() => undefined))?.isDirectory();
   const entries = isDirectory ? await readdir(path, { withFileTypes: true, encoding: 'buffer' }) : [];
   const pathOf = ({ name }: { readonly name: Buffer }): Buffer => Buffer.concat([path, Buffer.from('/'), name]);

@@ -1,5 +1,6 @@
-import { mkdir, mkdtemp, rm } from 'node:fs/promises';
+import { mkdir, mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
+import { removeTree } from '../../adapters/data-dir/local-data.ts';
 import type { DataPart } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 
@@ -27,6 +28,6 @@ export async function inScratch<T>(
   try {
     return await work(parts, dir);
   } finally {
-    await rm(dir, { recursive: true, force: true });
+    await removeTree(Buffer.from(dir));
   }
 }

@@ -2,7 +2,7 @@ import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import type { LiveFindings } from '../../model/backup-checks.ts';
 import type { ChunkId, DataPart } from '../../model/backups.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type {
   Capture,
@@ -12,6 +12,7 @@ import type {
   RepairOptions,
   RepairResult,
   RestoreOptions,
+  RestoreResult,
   TreeChange,
   TreeEntry,
   TreeFile,
@@ -21,9 +22,10 @@ import type {
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture-run.ts';
 import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
-import type { RestoredTree, RestoreJob } from './restore.ts';
+import { type RestoreJob, restoreCost } from './restore.ts';
 import { Pause } from './pause.ts';
 import { IDLE_MS, newThread, type Thread, Threads } from './threads.ts';
+import type { Share } from './tree-worker.ts';
 
 export interface DirectoryTreesOptions {
   /** Holds the scan caches and the staging file. Best on the same file system as the data. */
@@ -39,7 +41,7 @@ export interface DirectoryTreesOptions {
 
 /** Each costs 10 MB, and starting one takes as long as restoring 50 MB. */
 const PREWARMED_THREADS = 2;
-/** The refresh of one large standby and one small, and the updates that failovers wait for. */
+/** The refresh of one large standby and one small, the comparison of a test restore, and the updates that failovers wait for. */
 const STANDBY_THREADS = 6;
 /** Below this size, one thread finishes before a second one has started. */
 const SMALL = { files: 256, bytes: 8 * 1024 * 1024 } as const;
@@ -110,16 +112,13 @@ class DirectoryTrees implements DataTrees {
     root: ChunkId,
     parts: readonly DataPart[],
     signal: AbortSignal,
-    { set, former, download, background }: RestoreOptions = {},
-  ): Promise<RestoredTree> {
-    if (background) {
+    options: RestoreOptions = {},
+  ): Promise<RestoreResult> {
+    const { former, download, background, cachesHashes } = options;
+    const job = { root, parts, former, background, cachesHashes };
+    if (download === undefined || background || this.#isAwaitingDownload) {
       await download;
-      return await this.#restore(this.#standbys, { root, parts, former, background }, set, signal);
-    }
-    if (download === undefined) return await this.#restore(this.#restores, { root, parts, former }, set, signal);
-    if (this.#isAwaitingDownload) {
-      await download;
-      return await this.#restore(this.#restores, { root, parts, former }, set, signal);
+      return await this.#restore(background ? this.#standbys : this.#restores, job, options, signal);
     }
     this.#isAwaitingDownload = true;
     const arriving = newDownloadFlag();
@@ -127,7 +126,7 @@ class DirectoryTrees implements DataTrees {
     download.catch((error: unknown) => failed.abort(error)).finally(() => endDownload(arriving));
     try {
       const until = AbortSignal.any([signal, failed.signal]);
-      return await this.#restore(this.#downloadRestores, { root, parts, former }, set, until, arriving);
+      return await this.#restore(this.#downloadRestores, job, options, until, arriving);
     } catch (error) {
       throw failed.signal.aborted ? failed.signal.reason : error;
     } finally {
@@ -138,34 +137,36 @@ class DirectoryTrees implements DataTrees {
   async #restore(
     threads: Threads,
     wanted: RestoreJob,
-    set: string | undefined,
+    { set, hurry = NEVER, onStart }: RestoreOptions,
     signal: AbortSignal,
     downloadFlag?: DownloadFlag,
-  ): Promise<RestoredTree> {
+  ): Promise<RestoreResult> {
     // Each call waits for its thread even after an abort (NEVER), so no thread writes into a directory that the caller may
     // remove.
     const { reuses, ...restored } = await flagged(signal, (flag) =>
       threads.run(signal, (thread) => thread.call('prepare', { job: wanted, flag, downloadFlag }, NEVER)),
     );
     const job = { ...wanted, former: reuses ? wanted.former : undefined };
-    const isSmall = restored.files < SMALL.files && restored.sizeBytes < SMALL.bytes;
-    const shares = isSmall || job.background ? 1 : this.#options.restorers;
-    await flagged(signal, async (flag) => {
-      let failure: unknown;
-      const fills = Array.from({ length: shares }, (_, share) =>
-        threads
-          .run(signal, (thread) => thread.call('fill', { job, share, shares, flag, downloadFlag }, NEVER))
-          .catch((error) => {
-            failure ??= error;
-            raise(flag, 'aborted');
-          }),
+    const fill = (pool: Threads, rest: RestoreJob, shares: number, until: AbortSignal) =>
+      inShares(pool, shares, until, (thread, share) =>
+        thread.call('fill', { job: rest, ...share, downloadFlag }, NEVER),
       );
-      await Promise.all(fills);
-      if (failure !== undefined) throw failure;
-    });
+    const isSmall = restored.files < SMALL.files && restored.sizeBytes < SMALL.bytes;
+    const shares = isSmall ? 1 : this.#options.restorers;
+    const reached = new Float64Array(new SharedArrayBuffer(8));
+    const position = (): number => reached[0] as number;
+    if (job.background) {
+      onStart?.(() => Math.min(1, position() / Math.max(1, restoreCost(restored))));
+      await fill(threads, { ...job, reached }, 1, AbortSignal.any([signal, hurry])).catch((error: unknown) => {
+        // Only a cancellation stops the thread between two writes.
+        if (signal.aborted || toTaskOrgError(error).code !== 'aborted' || !hurry.aborted) throw error;
+        return fill(this.#restores, { ...job, background: false, from: position() }, shares, signal);
+      });
+    } else await fill(threads, job, shares, signal);
     const cachePath = set === undefined ? undefined : this.#cachePath(set);
-    await threads.run(signal, (thread) => thread.call('finish', { job, cachePath }, NEVER));
-    return restored;
+    const last = { ...job, background: job.background && !hurry.aborted };
+    await threads.run(signal, (thread) => thread.call('finish', { job: last, cachePath }, NEVER));
+    return job.background ? { ...restored, backgroundEnd: position() } : restored;
   }
 
   update({ set, ...job }: UpdateRequest, signal: AbortSignal): Promise<UpdateResult> {
@@ -181,37 +182,25 @@ class DirectoryTrees implements DataTrees {
     options: RepairOptions,
     signal: AbortSignal,
   ): Promise<RepairResult> {
-    const { keepEdits, background, skipLostChunks = false } = options;
-    const job = { root, parts, keepEdits, background, skipLostChunks };
+    const { keepEdits, background, skipLostChunks = false, end = Number.POSITIVE_INFINITY } = options;
+    const job = { root, parts, keepEdits, background, skipLostChunks, end };
     const threads = background ? this.#standbys : this.#restores;
     const { files, sizeBytes } = await threads.run(signal, (thread) => thread.call('sizeOf', root, signal));
     const worthwhile = 1 + Math.floor(files / SMALL.files + sizeBytes / SMALL.bytes);
     const shares = background ? 1 : Math.min(worthwhile, this.#options.restorers);
-    return await flagged(signal, async (flag) => {
-      let failure: unknown;
-      const inspections = Array.from({ length: shares }, (_, share) =>
-        threads
-          .run(signal, (thread) => thread.call('inspect', { job, share, shares, flag }, NEVER))
-          .catch((error: unknown) => {
-            failure ??= error;
-            raise(flag, 'aborted');
-            return [];
-          }),
-      );
-      const found = (await Promise.all(inspections)).flat();
-      if (failure !== undefined) throw failure;
-      const damaged = found.flatMap((one) => one.damaged);
-      return {
-        repaired:
-          damaged.length === 0
-            ? []
-            : await threads.run(signal, (thread) => thread.call('repair', { job, damaged, flag }, NEVER)),
-        mismatch: found.find((one) => one.mismatch !== '')?.mismatch ?? '',
-        uncheckedFiles: found.reduce((sum, one) => sum + one.uncheckedFiles, 0),
-        bytes: found.reduce((sum, one) => sum + one.bytes, 0),
-        readMs: found.reduce((sum, one) => sum + one.readMs, 0),
-      };
-    });
+    const found = await inShares(threads, shares, signal, (thread, share) =>
+      thread.call('inspect', { job, ...share }, NEVER),
+    );
+    const damaged = found.flatMap((one) => one.damaged);
+    const repair = (flag: Flag) =>
+      threads.run(signal, (thread) => thread.call('repair', { job, damaged, flag }, NEVER));
+    return {
+      repaired: damaged.length === 0 ? [] : await flagged(signal, repair),
+      mismatch: found.find((one) => one.mismatch !== '')?.mismatch ?? '',
+      uncheckedFiles: found.reduce((sum, one) => sum + one.uncheckedFiles, 0),
+      bytes: found.reduce((sum, one) => sum + one.bytes, 0),
+      readMs: found.reduce((sum, one) => sum + one.readMs, 0),
+    };
   }
 
   /** Hashed, because a set's name may not be a valid file name. */
@@ -251,7 +240,7 @@ class DirectoryTrees implements DataTrees {
   }
 
   difference(root: ChunkId, parts: readonly DataPart[], signal: AbortSignal): Promise<string> {
-    return this.#captures.run(signal, (thread) =>
+    return this.#standbys.run(signal, (thread) =>
       flagged(signal, (flag) => thread.call('difference', { job: { root, parts }, flag }, NEVER)),
     );
   }
@@ -287,4 +276,28 @@ async function flagged<T>(signal: AbortSignal, work: (flag: Flag) => Promise<T>)
   } finally {
     signal.removeEventListener('abort', abort);
   }
+}
+
+/** Runs each share on a thread. The first failure stops the others, and is thrown once all have ended. */
+function inShares<T>(
+  threads: Threads,
+  shares: number,
+  signal: AbortSignal,
+  work: (thread: Thread, share: Pick<Share, 'share' | 'shares' | 'flag'>) => Promise<T>,
+): Promise<T[]> {
+  return flagged(signal, async (flag) => {
+    let failure: unknown;
+    const all = Array.from({ length: shares }, (_, share) =>
+      threads
+        .run(signal, async (thread) => [await work(thread, { share, shares, flag })])
+        .catch((error: unknown) => {
+          failure ??= error;
+          raise(flag, 'aborted');
+          return [];
+        }),
+    );
+    const results = (await Promise.all(all)).flat();
+    if (failure !== undefined) throw failure;
+    return results;
+  });
 }

@@ -6,7 +6,7 @@ import { type FileRows, fileRowsOf } from './comparing.ts';
 import { ContentCheck, type ContentCounts, openUncached } from './content-check.ts';
 import { Directories } from './directories.ts';
 import { type Entry, firstPathOf, readRoot, splitPath, targetOf } from './index-reader.ts';
-import { applyMetadata, type RestoreJob, writeAll } from './restore.ts';
+import { applyMetadata, costOf, type RestoreJob, writeAll } from './restore.ts';
 import {
   close,
   type FileStat,
@@ -39,6 +39,7 @@ export interface IntegrityJob extends Pick<RestoreJob, 'root' | 'parts'> {
   readonly keepEdits: boolean;
   readonly background: boolean;
   readonly skipLostChunks: boolean;
+  readonly end: number;
 }
 
 export interface Findings extends ContentCounts {
@@ -62,6 +63,7 @@ export function inspect(
 ): Findings {
   const found: Findings = { damaged: [], mismatch: '', uncheckedFiles: 0, bytes: 0, readMs: 0 };
   const contents = new ContentCheck(chunks, job.skipLostChunks, found, guard);
+  let position = 0;
   for (const part of readRoot(chunks, job.root).parts) {
     const path = job.parts.find(({ name }) => name === part.name)?.path;
     if (path === undefined) continue;
@@ -76,8 +78,12 @@ export function inspect(
       let index = 0;
       for (const file of fileRowsOf(chunks, part)) {
         guard();
-        const turn = index++;
-        check.visit(file, (offset) => (turn + Math.floor(offset / STRIPE_BYTES)) % shares === share);
+        const [turn, start] = [index++, position];
+        position += costOf(file.entry);
+        check.visit(
+          file,
+          (offset) => start + offset < job.end && (turn + Math.floor(offset / STRIPE_BYTES)) % shares === share,
+        );
       }
       check.leaveUntil(undefined);
       check.compareOpened(0);

@@ -1,7 +1,7 @@
 import { ftruncateSync, mkdirSync, statfsSync, writeSync } from 'node:fs';
 import { type ChunkId, type DataPart, LAYER_PARTS } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import type { ChunkLoader } from '../../ports/chunks.ts';
+import type { ChunkFiles, ChunkLoader } from '../../ports/chunks.ts';
 import { Directories } from './directories.ts';
 import {
   type Entry,
@@ -16,6 +16,7 @@ import {
   splitPath,
   targetOf,
 } from './index-reader.ts';
+import { PACKED_BYTES } from './contents.ts';
 import { type Former, FormerFiles, type Reused, type Target, reusedBytes, withFormer } from './reusing.ts';
 import { PIECE, type Part } from './snapshot-format.ts';
 import {
@@ -49,6 +50,13 @@ import { isKeptXattr } from './tree.ts';
 /** Writeback of a large file is started after this many bytes. */
 const WRITE_BEHIND_BYTES = 8 * 1024 * 1024;
 
+/** Creating a file takes about as long as writing this much. */
+const FILE_COST_BYTES = 16 * 1024;
+
+/** The work of a restore, in bytes. A *position* in a snapshot is the cost of the files and pieces before it, in tree order. */
+export const restoreCost = ({ files, sizeBytes }: RestoredTree): number => sizeBytes + files * FILE_COST_BYTES;
+export const costOf = ({ kind, size }: Entry): number => (kind === 'file' ? size + FILE_COST_BYTES : 0);
+
 const isRoot = process.getuid?.() === 0;
 
 export interface RestoreJob {
@@ -58,6 +66,11 @@ export interface RestoreJob {
   readonly former?: Former | undefined;
   /** No replica is waiting for it. */
   readonly background?: boolean | undefined;
+  readonly cachesHashes?: boolean | undefined;
+  /** Everything before this position has been written. */
+  readonly from?: number;
+  /** For a single worker: shared memory that receives the position that it has reached. */
+  readonly reached?: Float64Array;
 }
 
 export interface RestoredTree {
@@ -145,21 +158,39 @@ function reuse(entry: Entry, { was, isWhole }: Reused, from: number, into: numbe
 }
 
 /** Does one of `shares` workers' share of the writing. */
-export function fill(job: RestoreJob, chunks: ChunkLoader, share: number, shares: number, guard: () => void): void {
+export function fill(
+  job: RestoreJob,
+  chunks: ChunkLoader,
+  share: number,
+  shares: number,
+  guard: () => void,
+  hashes?: Pick<ChunkFiles, 'rememberPiece'>,
+): void {
   const loaded = new LoadedChunks(chunks);
+  const load: Load = (chunk, from, length) => loaded.piece(chunk, from, length);
+  const loadHashed = hashes === undefined ? load : cachingHashes(loaded, hashes);
+  let position = 0;
   for (const target of withFormer(targetsOf(job, chunks), job.former, chunks)) {
     const { part, path } = target;
     const at = new Directories(path);
     const files = new FormerFiles(chunks, target);
-    const large = new LargeFile(at, loaded);
+    const large = new LargeFile(at, loadHashed, job);
     try {
       for (const leaf of cachedEntriesOf(chunks, part)) {
         for (const entry of leaf) {
           const reused = entry.kind === 'file' ? files.of(entry) : undefined;
-          if (entry.kind === 'more' || (entry.kind === 'file' && isLarge(entry)))
-            large.write(entry, reused, share, shares, guard);
-          else if (entry.kind === 'file' && reused === undefined && shareOf(entry, shares) === share)
-            writeSmall(entry, at, loaded);
+          const start = position;
+          position += costOf(entry);
+          if (entry.kind === 'more') large.write(entry, share, shares, guard);
+          else if (entry.kind === 'file' && isLarge(entry)) {
+            large.begin(entry, reused, start);
+            large.write(entry, share, shares, guard);
+          } else if (entry.kind === 'file' && start >= (job.from ?? 0)) {
+            // A packed file has its digest in the index.
+            if (reused === undefined && shareOf(entry, shares) === share)
+              writeSmall(entry, at, entry.size > PACKED_BYTES ? loadHashed : load);
+            job.reached?.fill(position);
+          }
           guard();
         }
       }
@@ -169,6 +200,16 @@ export function fill(job: RestoreJob, chunks: ChunkLoader, share: number, shares
     }
   }
 }
+
+export type Load = LoadedChunks['piece'];
+
+export const cachingHashes =
+  (loaded: LoadedChunks, hashes: Pick<ChunkFiles, 'rememberPiece'>): Load =>
+  (chunk, from, length) => {
+    const bytes = loaded.piece(chunk, from, length);
+    hashes.rememberPiece(chunk, from, bytes);
+    return bytes;
+  };
 
 /** Returns the time of the last change to a file, in ms since 1970, taken before the flush. */
 export function finish(job: RestoreJob, chunks: ChunkLoader): number {
@@ -254,7 +295,7 @@ function shareOf({ packedPieces, leaf }: Entry, shares: number): number {
   return (digest?.[0] ?? 0) % shares;
 }
 
-function writeSmall(entry: Entry, at: Directories, loaded: LoadedChunks): void {
+function writeSmall(entry: Entry, at: Directories, load: Load): void {
   const directory = at.fd(entry.directory);
   const fd = createFile(directory, entry.name);
   try {
@@ -262,7 +303,7 @@ function writeSmall(entry: Entry, at: Directories, loaded: LoadedChunks): void {
     let endsInHole = false;
     for (const piece of piecesOf(entry)) {
       endsInHole = piece.chunk === undefined;
-      if (piece.chunk !== undefined) writeAll(fd, loaded.piece(piece.chunk, piece.from, piece.length), offset);
+      if (piece.chunk !== undefined) writeAll(fd, load(piece.chunk, piece.from, piece.length), offset);
       offset += piece.length;
     }
     if (endsInHole) ftruncateSync(fd, offset);
@@ -279,41 +320,48 @@ export function writeAll(fd: number, bytes: Uint8Array, offset: number): void {
 /** Writes large files one after another, each from all its rows. */
 class LargeFile {
   readonly #at: Directories;
-  readonly #loaded: LoadedChunks;
+  readonly #load: Load;
+  readonly #job: RestoreJob;
   #fd: number | undefined;
   #reused: Reused | undefined;
   /** The previous pieces of a reused file, by offset. */
   #was = new Map<number, Piece>();
+  /** The file's position in the snapshot. */
+  #start = 0;
   #offset = 0;
   #turn = 0;
   /** Bytes since writeback was last started. */
   #written = 0;
-  constructor(at: Directories, loaded: LoadedChunks) {
+  constructor(at: Directories, load: Load, job: RestoreJob) {
     this.#at = at;
-    this.#loaded = loaded;
+    this.#load = load;
+    this.#job = job;
   }
 
-  write(entry: Entry, reused: Reused | undefined, share: number, shares: number, guard: () => void): void {
-    if (entry.kind === 'file') this.#begin(entry, reused);
+  write(entry: Entry, share: number, shares: number, guard: () => void): void {
+    const { from = 0, reached } = this.#job;
     if (this.#reused?.isWhole) return;
     for (const piece of piecesOf(entry)) {
-      if (!this.#isOnDisk(piece) && this.#turn++ % shares === share) {
+      const position = this.#start + this.#offset;
+      if (position >= from && !this.#isOnDisk(piece) && this.#turn++ % shares === share) {
         const fd = this.#fd as number;
         if (piece.chunk === undefined) punchHole(fd, this.#offset, piece.length);
-        else writeAll(fd, this.#loaded.piece(piece.chunk, piece.from, piece.length), this.#offset);
+        else writeAll(fd, this.#load(piece.chunk, piece.from, piece.length), this.#offset);
         this.#written += piece.length;
         if (this.#written >= WRITE_BEHIND_BYTES) {
           beginWriting(fd);
           this.#written = 0;
         }
+        reached?.fill(position + piece.length);
         guard();
       }
       this.#offset += piece.length;
     }
   }
 
-  #begin(entry: Entry, reused: Reused | undefined): void {
+  begin(entry: Entry, reused: Reused | undefined, start: number): void {
     this.close();
+    this.#start = start;
     this.#reused = reused;
     this.#offset = 0;
     this.#was.clear();

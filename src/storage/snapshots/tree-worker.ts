@@ -15,7 +15,7 @@ import { compareLive } from './live-comparison.ts';
 import { readRoot } from './index-reader.ts';
 import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
 import { withHighPriority } from './priority.ts';
-import { fill, finish, type RestoredTree, type RestoreJob, prepare } from './restore.ts';
+import { fill, finish, type RestoredTree, type RestoreJob, prepare, restoreCost } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
 import { recordRestored } from './restore-cache.ts';
 import { chunksOf, list, partsOf, read, walk } from './reading.ts';
@@ -24,6 +24,11 @@ import { applyUpdate, planUpdate, type UpdateJob, type UpdatePlan } from './upda
 
 /** Even a background update of up to this size gets a high priority: it cannot be cancelled, so a failover may wait for it. */
 const QUICK_UPDATE_BYTES = 256 * 1024 * 1024;
+
+/** An update has one thread. Beyond this share of a whole restore's cost, a restore that reuses the files is faster. */
+const UPDATE_SHARE = 1 / 4;
+/** Beyond this share, reusing files saves less than their check costs. */
+const REUSE_SHARE = 3 / 4;
 
 const prioritized = <T>(isBackground: boolean | undefined, work: () => T): T =>
   isBackground ? work() : withHighPriority(work);
@@ -63,8 +68,9 @@ export class TreeWorkerMethods {
 
   fill({ job, share, shares, flag, downloadFlag }: Share): void {
     const guard = guardOf(flag);
+    const hashes = job.cachesHashes ? this.#chunks : undefined;
     this.#loader.during(downloadFlag, guard, () =>
-      prioritized(job.background, () => fill(job, this.#loader, share, shares, guard)),
+      prioritized(job.background, () => fill(job, this.#loader, share, shares, guard, hashes)),
     );
   }
 
@@ -77,7 +83,14 @@ export class TreeWorkerMethods {
   update({ job, cachePath, flag }: UpdateCall): UpdateResult {
     let plan: UpdatePlan;
     try {
+      const size = this.sizeOf(job.root);
+      const exceeds = (bytes: number, share: number): boolean =>
+        bytes > Math.max(QUICK_UPDATE_BYTES, share * restoreCost(size));
+      if (exceeds(size.sizeBytes - this.sizeOf(job.from).sizeBytes, REUSE_SHARE))
+        return { refused: 'the data has grown too much', isMostlyNew: true };
       plan = prioritized(job.background, () => planUpdate(job, this.#chunks, guardOf(flag)));
+      if (exceeds(plan.bytes, UPDATE_SHARE))
+        return { refused: 'too much content differs', isMostlyNew: exceeds(plan.bytes, REUSE_SHARE) };
     } catch (error) {
       return { refused: String(error) };
     }

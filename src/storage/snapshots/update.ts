@@ -6,7 +6,7 @@ import { type ChangedEntry, changedEntries, hasSameContent } from './changed-ent
 import { compareNames, type FileRows } from './comparing.ts';
 import { Directories } from './directories.ts';
 import { LoadedChunks, partNamed, type Piece, piecesOf, readRoot, splitPath, targetOf } from './index-reader.ts';
-import { applyMetadata, checkFreeSpace, type RestoreJob, writeAll } from './restore.ts';
+import { applyMetadata, cachingHashes, checkFreeSpace, type Load, type RestoreJob, writeAll } from './restore.ts';
 import {
   close,
   createFile,
@@ -50,8 +50,6 @@ export interface UpdatePlan {
   readonly parts: readonly { readonly path: string; readonly steps: readonly Step[] }[];
   readonly bytes: number;
 }
-
-type Load = LoadedChunks['piece'];
 
 const refused = (why: string): TaskOrgError => new TaskOrgError('refused', why);
 /** Whether the entry keeps its inode. */
@@ -139,12 +137,7 @@ function piecesByOffset({ entry, rows }: FileRows): Map<number, Piece> {
 
 /** Durable when it returns. Returns `touchedAt`, as `finish` does. */
 export function applyUpdate(plan: UpdatePlan, chunks: ChunkFiles): number {
-  const loaded = new LoadedChunks(chunks);
-  const load: Load = (chunk, from, length) => {
-    const bytes = loaded.piece(chunk, from, length);
-    chunks.rememberPiece(chunk, from, bytes);
-    return bytes;
-  };
+  const load = cachingHashes(new LoadedChunks(chunks), chunks);
   let touchedAt = Date.now();
   for (const { path, steps } of plan.parts) {
     if (steps.length === 0) continue;

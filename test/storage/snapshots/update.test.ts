@@ -104,3 +104,13 @@ it.each<[string, (source: string, copy: string) => AbortSignal | undefined]>([
   expect(await update(await capture(source, from), signal)).toEqual({ refused: expect.stringContaining(why) });
   expect(describeTree(copy)).toEqual(before);
 });
+
+it('leaves a change of much of the content to a restore, which has more threads', async () => {
+  const { source, copy, from, update } = await restored((path) => {
+    fs.writeFileSync(join(path, 'table'), '');
+    fs.truncateSync(join(path, 'table'), 600 * MIB);
+  });
+  fs.writeFileSync(join(source, 'table'), Buffer.alloc(260 * MIB, 1), { flag: 'r+' });
+  expect(await update(await capture(source, from))).toEqual({ refused: expect.any(String), isMostlyNew: false });
+  expect(fs.statSync(join(copy, 'table')).blocks).toBe(0);
+});
