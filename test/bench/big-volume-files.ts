@@ -6,6 +6,7 @@ import { join } from 'node:path';
 
 const DIRECTORIES = 200;
 const LARGE_FILES = 4;
+export const MIDDLE_FILE = 'large1';
 const BLOCK_BYTES = 1024 * 1024;
 
 const smallPath = (index: number): string => `d${index % DIRECTORIES}/${index}`;

@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
@@ -8,13 +8,13 @@ import type { HostLab } from '../fixtures/host-lab.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { formatBytes } from '../../src/model/human-units.ts';
 import type { WhatIfView } from '../../src/services/api/schemas-data.ts';
-import { requireFiles, writeFiles } from './big-volume-files.ts';
+import { MIDDLE_FILE, requireFiles, writeFiles } from './big-volume-files.ts';
 import { measureRunning } from './big-volume-running.ts';
 import { OurCluster } from './ours.ts';
 import { type BenchReport, type Comparison, limit, type Series } from './report.ts';
 import { type BenchContext, onHosts } from './rig.ts';
 
-export const BIG_VOLUME_PARTS = ['standby', 'no-standby', 'running'] as const;
+export const BIG_VOLUME_PARTS = ['standby', 'no-standby', 'early', 'building', 'running'] as const;
 type Part = (typeof BIG_VOLUME_PARTS)[number];
 
 const HOSTS = 3;
@@ -22,6 +22,7 @@ const SIZE_BYTES = 3000 * 1024 * 1024;
 const FILES = 50_000;
 const TASK = 'big';
 const ALLOWED_MS = 6_000;
+const EARLY_MS = 70_000;
 const ESTIMATE_FACTOR = 1.5;
 const TIMEOUT_MS = 3_600_000;
 /** The other hosts have finished their restores and checks when they stay below QUIET_CORES for longer than a refresh interval. */
@@ -61,7 +62,11 @@ export async function benchBigVolume(context: BenchContext): Promise<BenchReport
       comparisons.push(...running.comparisons);
       continue;
     }
-    const trials = await withTask(context, part, (scene) => measure(scene, part, sizeBytes, files));
+    // Only a new cluster has a first backup.
+    const [clusters, rounds] = part === 'early' || part === 'building' ? [context.trials, 1] : [1, context.trials];
+    const trials: Trial[] = [];
+    for (let i = 0; i < clusters; i++)
+      trials.push(...(await withTask(context, part, (scene) => measure(scene, part, rounds, sizeBytes, files))));
     const real = trials.map((trial) => trial.real);
     series.push({ subject: part, metric: 'power cut to running', unit: 'ms', samples: real });
     if (part === 'standby') comparisons.push(limit(`${part}: power cut to running`, real, ALLOWED_MS));
@@ -75,7 +80,8 @@ export async function benchBigVolume(context: BenchContext): Promise<BenchReport
     name: 'big-volume',
     setting: [
       `${context.hosts ?? HOSTS} hosts of one machine; ${formatBytes(sizeBytes)} of random bytes in large files, and ${files} small files`,
-      'the power is cut once the other hosts are idle; times until the start event of another engine; every recovered file is compared',
+      `the power is cut once the other hosts are idle, or (early) ${(EARLY_MS * context.scale) / 1000} s after the first backup, or (building) when a standby is half restored`,
+      'times until the start event of another engine; every recovered file is compared',
     ],
     series,
     comparisons,
@@ -105,23 +111,25 @@ async function backUp({ context, cluster }: Scene, host: number): Promise<void> 
   context.log('backed up');
 }
 
-async function measure(scene: Scene, part: Part, sizeBytes: number, files: number): Promise<Trial[]> {
+async function measure(scene: Scene, part: Part, rounds: number, sizeBytes: number, files: number): Promise<Trial[]> {
   const { context, cluster } = scene;
   let { host, dir } = await findVolume(scene);
   const written = writeFiles(dir, sizeBytes, files);
   const trials: Trial[] = [];
-  for (let round = 1; round <= context.trials; round++) {
+  for (let round = 1; round <= rounds; round++) {
     const lines = readFileSync(join(dir, 'log'), 'utf8');
     await backUp(scene, host);
-    await untilOthersAreIdle(scene, host);
+    if (part === 'early') await sleep(EARLY_MS * context.scale);
+    else if (part === 'building') await untilHalfRestored(scene, host, dir);
+    else await untilOthersAreIdle(scene, host);
     const victim = host;
     const trial = { ...(await estimates(scene, victim)), real: await cluster.timeRecovery(victim, TASK) };
-    context.log(`${part}: ${JSON.stringify(trial)} (${round} of ${context.trials})`);
+    context.log(`${part}: ${JSON.stringify(trial)}`);
     trials.push(trial);
     ({ host, dir } = await findVolume(scene));
     await requireFiles(dir, written, ['log']);
     if (!readFileSync(join(dir, 'log'), 'utf8').startsWith(lines)) throw new Error('backed-up lines were lost');
-    if (round < context.trials) await cluster.restore(victim);
+    if (round < rounds) await cluster.restore(victim);
   }
   return trials;
 }
@@ -151,6 +159,16 @@ async function untilOthersAreIdle({ context, lab, all }: Scene, host: number): P
     context.log(`cores in use on the other hosts: ${cores.map((one) => one.toFixed(2)).join(', ')}`);
     quiet = Math.max(...cores) < QUIET_CORES ? quiet + 1 : 0;
   }
+}
+
+/** Until another host has begun to write the middle one of its standby's large files. */
+function untilHalfRestored({ lab, all }: Scene, host: number, dir: string): Promise<boolean> {
+  const path = join(dir.slice(`/proc/${lab.initPid(host)}/root`.length), MIDDLE_FILE);
+  const blocksOn = (other: number) =>
+    statSync(`/proc/${lab.initPid(other)}/root${path}`, { throwIfNoEntry: false })?.blocks;
+  return until('a standby is half restored', TIMEOUT_MS, async () =>
+    all.some((other) => other !== host && blocksOn(other)),
+  );
 }
 
 async function estimates({ cluster }: Scene, host: number): Promise<Omit<Trial, 'real'>> {
