@@ -95,9 +95,14 @@ export async function publishHostFacts(deps: {
       ...(canReplicate() && { canReplicate: true as const }),
       ...(hostAccess && { hostAccess }),
     };
+    const standbys = deps.features.flatMap((feature) => feature.standbys?.() ?? []);
     driver.post({
       type: 'host-facts',
-      head: withFaults({ ...head, resources }, monitor.faults(), driver.peer.state().cluster),
+      head: withFaults(
+        { ...head, resources, ...(standbys.length > 0 && { standbys }) },
+        monitor.faults(),
+        driver.peer.state().cluster,
+      ),
     });
   }
   const watch = await watchHost({

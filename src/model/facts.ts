@@ -7,6 +7,7 @@ import { MAX_EMULATED } from './platform.ts';
 import {
   Addresses,
   CLOSED,
+  DataSetIdSchema,
   Epoch,
   EpochId,
   EpochIds,
@@ -185,6 +186,16 @@ const LinksFact = Type.Object(
 );
 export type LinksFact = TypeOf<typeof LinksFact>;
 
+export const STANDBY_FACTS = { version: 10, max: 64 } as const;
+const StandbyFact = Type.Object({ set: DataSetIdSchema, percent: Whole(1, 100) }, CLOSED);
+export type StandbyFact = TypeOf<typeof StandbyFact>;
+
+/** How much of a data set's standby a machine has restored. */
+export const standbyPercent = (
+  machine: { readonly standbys?: readonly StandbyFact[] } | undefined,
+  set: string,
+): number => machine?.standbys?.find((one) => one.set === set)?.percent ?? 0;
+
 const FACTS_HEAD = {
   nodeId: NodeIdSchema,
   incarnation: IncarnationSchema,
@@ -216,6 +227,8 @@ const FACTS_HEAD = {
   epoch: Type.Optional(EpochFact),
   /** Absent while all its connections are direct and work. Since version 10. */
   links: Type.Optional(LinksFact),
+  /** Its standbys that save a failover noticeable time. Absent: none. Since version 10. */
+  standbys: Type.Optional(Type.Array(StandbyFact, { maxItems: STANDBY_FACTS.max })),
   /** Image references present in the local engine (bounded list); `*` first: any other can be pulled there. */
   images: Type.Array(Str(512), { maxItems: 4096 }),
 } as const;

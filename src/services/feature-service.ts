@@ -1,4 +1,5 @@
 import type { DesiredReplica, ReconcileEvent } from '../core/reconcile/types.ts';
+import type { StandbyFact } from '../model/facts.ts';
 import type { NodeId } from '../model/ids.ts';
 import type { TaskSpec } from '../model/task-spec.ts';
 import type { MachineCheck } from '../ports/machine-check.ts';
@@ -42,6 +43,8 @@ export interface FeatureService extends RpcHandler {
   onReplicaEvent?(event: ReconcileEvent): void;
   /** What does not work on this machine, and what to do about it. Call `onHostChanged` after a change. */
   problems?(): readonly string[];
+  /** Read whenever this machine's facts are published. */
+  standbys?(): readonly StandbyFact[];
   /** Run from the agent's start to its stop. What keeps failing is published as a fault of this machine. */
   readonly checks?: readonly MachineCheck[];
   /** Called in list order, once the transport runs and before the API listens. */

@@ -42,7 +42,7 @@ const FAILOVER_MS = 1_000;
 /** A restore begins so long after the death, and overlaps with the rest of the lease. */
 const DETECTION_MS = 1_000;
 /** Defaults for when nothing has been measured: two cores with an SSD, and a gigabit network. */
-const RESTORE = { bytesPerMs: 250_000, filesPerMs: 16 } as const;
+const RESTORE = { bytesPerMs: 200_000, filesPerMs: 10 } as const;
 const NETWORK_BYTES_PER_MS = 50_000;
 /** The check of a standby, per core: against its chunks, or against the hashes that a scrub has cached. */
 const COMPARE = { bytesPerMs: 400_000, hashedBytesPerMs: 1_500_000, filesPerMs: 10 } as const;
@@ -86,6 +86,13 @@ export function standbyCheckMs({ sizeBytes, files }: DataSize, scrub: Scrub | un
 }
 
 /**
+ * The rest of a standby's restore, of which one thread has done the share `done` in `elapsedMs`. All cores make it no faster if the
+ * disk is the limit, and that many times faster if not. This takes the geometric mean.
+ */
+export const standbyRestMs = (done: number, elapsedMs: number, cores: number): number =>
+  (elapsedMs * (1 - done)) / done / Math.sqrt(Math.min(cores, USEFUL_CORES));
+
+/**
  * Time until the replica runs elsewhere. Includes the task's own start-up time only if a drill has measured it. `standbyMs` is
  * what the target machine reports, if it has a standby.
  */
@@ -107,16 +114,19 @@ export function recoveryMs(
   return Math.round(FAILOVER_MS + waitMs + start) as DurationMs;
 }
 
-/** Assumes that a holder takes over, since placement prefers holders: the slowest of those that reported `standbys`. */
+/** Assumes that one of the holders that placement prefers takes over: the slowest of those with the most complete standby. */
 export function expectedRecoveryMs(
   set: DataSetRecord | undefined,
   leaseMs: number,
   standbys: ReadonlyMap<NodeId, number | null> = new Map(),
+  percentOn: (node: NodeId) => number = () => 0,
 ): DurationMs | null {
   const newest = newestBackup(set);
   if (newest === undefined) return null;
   const { sizeBytes, files } = newest;
-  const reported = standbys.size === 0 ? [null] : [...standbys.values()];
+  const most = Math.max(...[...standbys.keys()].map(percentOn));
+  const preferred = [...standbys].filter(([node]) => percentOn(node) === most).map(([, ms]) => ms);
+  const reported = standbys.size === 0 ? [null] : preferred;
   const times = reported.map((standbyMs) => recoveryMs(leaseMs, 'held', sizeBytes, set, { files, standbyMs }));
   return Math.max(...times) as DurationMs;
 }

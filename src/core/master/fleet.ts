@@ -213,6 +213,7 @@ export function createFleet(): Fleet {
         canFence: facts.canFence,
         canFenceProcesses: facts.resources.canFenceProcesses,
         canReplicate: facts.resources.canReplicate,
+        ...(facts.standbys && { standbys: facts.standbys }),
         used,
         replicasOf,
         load: facts.load.cpuUsage,

@@ -53,6 +53,7 @@ function sameMachine(before: NodeFacts | undefined, head: HostFacts): boolean {
     'emulates',
     'epoch',
     'links',
+    'standbys',
   ] as const;
   return keys.every((key) => before[key] === head[key] || JSON.stringify(before[key]) === JSON.stringify(head[key]));
 }

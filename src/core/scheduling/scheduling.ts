@@ -1,3 +1,5 @@
+import { dataSetOf } from '../../model/backups.ts';
+import { standbyPercent } from '../../model/facts.ts';
 import { pinnedBeside } from './host-filters.ts';
 import { needsEmulation, wantedImage } from './image-filters.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -184,6 +186,7 @@ interface Score {
   readonly slowDisk: number;
   readonly ofTask: number;
   readonly data: DataScore;
+  readonly standbyPercent: number;
   readonly imageMissing: number;
   readonly share: number;
   readonly load: number;
@@ -210,6 +213,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate: c, images }: M
     slowDisk: hasSlowDisk(request, c) ? 1 : 0,
     ofTask: c.replicasOf.get(request.taskId) ?? 0,
     data: dataScore(request, c.id),
+    standbyPercent: c.standbys ? standbyPercent(c, dataSetOf(spec.name, request.slot)) : 0,
     imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, c)) ? 1 : 0,
     share: Math.floor(share / SHARE_STEP + 1e-9),
     load: Math.floor(c.load / LOAD_STEP),
@@ -229,6 +233,7 @@ function compareScore(a: Score, b: Score): number {
     a.ofTask - b.ofTask ||
     a.slowDisk - b.slowDisk ||
     DATA_ORDER[a.data] - DATA_ORDER[b.data] ||
+    b.standbyPercent - a.standbyPercent ||
     a.imageMissing - b.imageMissing ||
     a.share - b.share ||
     a.load - b.load ||

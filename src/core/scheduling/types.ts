@@ -1,4 +1,5 @@
 import type { Constraint } from '../../model/constraint.ts';
+import type { StandbyFact } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
@@ -24,6 +25,7 @@ export interface Candidate {
   readonly canFence: boolean;
   readonly canFenceProcesses?: true | undefined;
   readonly canReplicate?: true | undefined;
+  readonly standbys?: readonly StandbyFact[];
   /** Absent: it has none. `candidates`: all machines that take tasks, to tell whether a fault can be avoided. */
   readonly faults?: { readonly list: readonly MachineFault[]; readonly candidates: readonly Candidate[] };
   /** Reserved by assignments that stand (this batch's included as it goes on). */

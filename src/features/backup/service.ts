@@ -23,6 +23,7 @@ import { UnconfirmedBackups } from './service/unconfirmed-backups.ts';
 import { startsFrom } from './service/starting-data.ts';
 import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
+import { standbyFacts } from './service/standby-status.ts';
 import { type AgentDrills, type DrillDeps, openDrills } from './service/start-drills.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
@@ -116,6 +117,7 @@ export async function createBackupService(
     startsFrom: (replica, root) => startsFrom(ctx, replica, root),
     betweenBackups: ctx.locks.run,
     captureChange: (...args) => captureChange(ctx, ...args),
+    standbys: () => standbyFacts(ctx),
     routes: (app, api) => backupRoutes(app, { ...api, movedVolumes, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>
       remote.onRequest(method, payload, signal) ?? coverage.onRequest(method, payload, from),

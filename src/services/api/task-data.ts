@@ -12,6 +12,7 @@ import { dataSetLocation } from '../../core/state/data-location.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import { standbyPercent } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { LastBackup } from '../../ports/task-backups.ts';
@@ -21,10 +22,10 @@ import type { TaskDataView } from './schemas-data.ts';
 // What would survive if a slot's machine died now, from the records and the latest reports of the machines that run replicas.
 
 export type LastLooks = ReadonlyMap<DataSetId, LastBackup>;
-type Sight = Pick<Peer, 'self' | 'state' | 'members'>;
+type Sight = Pick<Peer, 'self' | 'state' | 'members' | 'facts'>;
 
 export const isThere =
-  (peer: Sight) =>
+  (peer: Pick<Peer, 'self' | 'members'>) =>
   (id: NodeId): boolean =>
     id === peer.self || peer.members().get(id)?.status === 'alive';
 
@@ -50,7 +51,8 @@ function recoveryMsOf(
 ): number | null {
   const data = dataSetLocation(peer.state(), set);
   const leaseMs = task === undefined ? 0 : leaseWaitMs(peer.state(), task, partsOfDataSet(set).slot);
-  if (data.kind === 'backup') return expectedRecoveryMs(known, leaseMs, look?.standbys);
+  const percentOn = (node: NodeId): number => standbyPercent(peer.facts().get(node), set);
+  if (data.kind === 'backup') return expectedRecoveryMs(known, leaseMs, look?.standbys, percentOn);
   return data.intact.filter(isThere(peer)).length < 2 ? null : recoveryMs(leaseMs, 'ready', 0, known);
 }
 

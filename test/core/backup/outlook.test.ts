@@ -55,6 +55,14 @@ describe('the expected time to be back', () => {
       expectedRecoveryMs(set, LEASE_MS, new Map(times.map((ms, i) => [nodeId(`n${i}`), ms])));
     expect([expected(100), expected(100, 4000), expected(100, null), expected()]).toEqual([5000, 6000, 22_000, 22_000]);
   });
+  it('expects the successor with the most complete standby, which placement prefers', () => {
+    const set = { backups: [taken('t1', 1, 1, { sizeBytes: GIB })], verified: trial() } as unknown as DataSetRecord;
+    const standbys = new Map([
+      [nodeId('ready'), 4000],
+      [nodeId('empty'), null],
+    ]);
+    expect(expectedRecoveryMs(set, LEASE_MS, standbys, (node) => (node === 'ready' ? 100 : 0))).toBe(6000);
+  });
   it('includes reading all of a standby, at the pace of its disk in the last scrub', () => {
     const scrub = { sizeBytes: 5 * GIB, readBytes: 5 * GIB, readMs: 40_000 };
     const size = { sizeBytes: 10 * GIB, files: 1 };

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { pinned } from '../../fixtures/image-versions.ts';
 import { place } from '../../../src/core/scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../../../src/core/scheduling/types.ts';
+import { dataSetOf } from '../../../src/model/backups.ts';
 import { matchesConstraint, parseConstraint } from '../../../src/model/constraint.ts';
 import { type NodeId, nodeId } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
@@ -62,6 +63,18 @@ it.each([
   const first = () => machine('first', { freeDiskBytes: freeGib * GIB });
   expect(nodeOf(place([request], [first(), machine('roomy', { freeDiskBytes: 100 * GIB })])[0])).toBe(expected);
   expect(nodeOf(place([request], [first()])[0])).toBe('first');
+});
+
+it('of the holders, the one with the most complete standby of this slot takes over, even if it is busier', () => {
+  const request = want('db');
+  const standby = (slot: number, percent: number) => [{ set: dataSetOf(request.spec.name, slot), percent }];
+  const machines = [
+    machine('a', { standbys: standby(1, 100) }),
+    machine('b', { standbys: standby(0, 30) }),
+    machine('c', { standbys: standby(0, 80), load: 0.9 }),
+  ];
+  const data = { ranLast: undefined, holders: machines.map(({ id }) => id) };
+  expect(place([{ ...request, data }], machines).map(nodeOf)).toEqual(['c']);
 });
 
 it('a slow disk is avoided, unless the data is there or another replica is on the only other machine', () => {

@@ -1,13 +1,20 @@
 import { execFileSync } from 'node:child_process';
+import { hash } from 'node:crypto';
 import * as fs from 'node:fs';
+import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { BackgroundGate } from '../../../src/features/backup/service/background-gate.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
 import { prefetchData } from '../../../src/features/backup/service/restore.ts';
-import { createStandbys, freeStandbySpace, standbyTimes } from '../../../src/features/backup/service/standbys.ts';
+import { standbyFacts, standbyTimes } from '../../../src/features/backup/service/standby-status.ts';
+import { createStandbys, freeStandbySpace } from '../../../src/features/backup/service/standbys.ts';
+import { createTrials } from '../../../src/features/backup/service/trial-restore.ts';
+import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
 import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
+import { KnownChunks } from '../../../src/storage/chunks/known-chunks.ts';
+import { TreeWorkerMethods } from '../../../src/storage/snapshots/tree-worker.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { bytesOf } from '../../fixtures/random-trees.ts';
@@ -38,6 +45,13 @@ async function refresh(afterMs = 30_000): Promise<void> {
   await pass();
   await ctx.reuse.background?.done;
 }
+const gateOf = (isBusy: boolean): BackgroundGate =>
+  new BackgroundGate({
+    clock: ctx.clock,
+    isUnderPressure: () => isBusy,
+    memoryBytes: () => 8 * GIB,
+    isBackingUp: () => false,
+  });
 /** Returns the bytes that were compared for the start. */
 async function failOver(): Promise<number> {
   const before = ctx.reuse.counts.checked_bytes;
@@ -68,21 +82,114 @@ beforeEach(async () => {
   cluster.records.assign(cluster.slot, nodeId('a'));
   await append();
 });
-afterEach(() => cluster.machines.end());
+afterEach(() => {
+  vi.restoreAllMocks();
+  return cluster.machines.end();
+});
 
 it('a standby waits for a busy disk, but not for ever', async () => {
-  const gate = new BackgroundGate({
-    clock: ctx.clock,
-    isUnderPressure: () => true,
-    memoryBytes: () => 8 * GIB,
-    isBackingUp: () => false,
-  });
-  pass = createStandbys({ ...ctx, gate }, never);
+  pass = createStandbys({ ...ctx, gate: gateOf(true) }, never);
   await refresh();
   await refresh(299_000);
   expect(fs.existsSync(at('b', 'kept'))).toBe(false);
   await refresh(1000);
   expect(textsOn('b')).toEqual(textsOn('a'));
+});
+
+describe('a failover in the middle of the first restore of a standby', () => {
+  const TABLE_BYTES = 6 * 1024 * 1024;
+  const FILES = ['a-note', 'b-index', 'table', 'z-note'];
+  const contentsOn = (name: string) => FILES.map((file) => hash('sha256', fs.readFileSync(at(name, file))));
+
+  beforeEach(async () => {
+    for (const [i, size] of [2000, 200_000, TABLE_BYTES, 2000].entries())
+      fs.writeFileSync(at('a', FILES[i] as string), bytesOf(size, i + 1));
+    await append();
+  });
+
+  /** Calls `meanwhile`, and begins the failover, when half of the table is written. Returns the bytes of large files written in all. */
+  async function interrupt(meanwhile: () => void): Promise<number> {
+    const { rememberPiece } = KnownChunks.prototype;
+    let bytes = 0;
+    let prefetch: Promise<void> | undefined;
+    vi.spyOn(KnownChunks.prototype, 'rememberPiece').mockImplementation(function (this: KnownChunks, ...args) {
+      rememberPiece.apply(this, args);
+      bytes += args[2].length;
+      if (prefetch !== undefined || bytes < TABLE_BYTES / 2) return;
+      meanwhile();
+      prefetch = prefetchData(ctx, SET, never, 'soon');
+    });
+    await refresh();
+    await prefetch;
+    return bytes;
+  }
+
+  it('finishes it at full speed, and reads only what was written before', async () => {
+    const fill = vi.spyOn(TreeWorkerMethods.prototype, 'fill');
+    expect(await interrupt(() => {})).toBeLessThan(TABLE_BYTES + 210_000);
+    expect(fill.mock.lastCall?.[0]).toMatchObject({ job: { background: false }, shares: availableParallelism() });
+    expect(ctx.reuse.counts.checked_bytes).toBeGreaterThan(TABLE_BYTES / 2);
+    expect(ctx.reuse.counts.checked_bytes).toBeLessThan(TABLE_BYTES);
+    await append();
+    expect(await failOver()).toBe(0);
+    expect(contentsOn('b')).toEqual(contentsOn('a'));
+  });
+
+  it('repairs what was damaged before', async () => {
+    await interrupt(() => {
+      for (const file of FILES.slice(0, 3)) rot(at('b', file), 100);
+    });
+    await failOver();
+    expect(ctx.reuse.counts.repaired_files).toBe(3);
+    expect(contentsOn('b')).toEqual(contentsOn('a'));
+  });
+
+  it('starts again if files were added or removed before', async () => {
+    await interrupt(() => fs.renameSync(at('b', 'a-note'), at('b', 'stray')));
+    await failOver();
+    expect(fs.readdirSync(cluster.volume('b'))).toEqual(fs.readdirSync(cluster.volume('a')));
+    expect(contentsOn('b')).toEqual(contentsOn('a'));
+  });
+
+  it('is expected to take the rest at the pace so far', async () => {
+    fs.truncateSync(at('a', 'sparse'), GIB);
+    fs.writeFileSync(at('a', 'z-sparse'), '');
+    fs.truncateSync(at('a', 'z-sparse'), GIB + 1024 ** 2 * 100);
+    await append();
+    cluster.records.commit({ type: 'setting.set', key: VERSION_SETTING, value: '10' });
+    let seen: unknown;
+    await interrupt(() => {
+      now += 1_000_000;
+      seen = [standbyFacts(ctx), (standbyTimes(ctx)[0]?.ms ?? 0) > 500_000];
+    });
+    expect(seen).toEqual([[{ set: SET, percent: 40 }], true]);
+    expect(standbyFacts(ctx)).toEqual([{ set: SET, percent: 100 }]);
+  });
+});
+
+it('a test restore gives way to a failover, and records nothing', async () => {
+  const gate = gateOf(false);
+  ctx = { ...ctx, gate };
+  const { difference } = TreeWorkerMethods.prototype;
+  const compared = vi.spyOn(TreeWorkerMethods.prototype, 'difference');
+  compared.mockImplementationOnce(function (this: TreeWorkerMethods, call) {
+    void gate.inForeground(async () => {});
+    return difference.call(this, call);
+  });
+  const trials = createTrials(ctx, never);
+  const verified = async () => {
+    trials.begin();
+    await trials.done;
+    return cluster.records.latest.dataSets.get(SET)?.verified?.error;
+  };
+  expect(await gate.inForeground(verified)).toBeUndefined();
+  expect(compared).not.toHaveBeenCalled();
+  expect(await verified()).toBeUndefined();
+  expect(compared).toHaveBeenCalledOnce();
+  expect(await verified()).toBe('');
+  const { interrupted } = gate;
+  await failOver();
+  expect(interrupted.aborted).toBe(true);
 });
 
 describe('a large standby', () => {
@@ -124,6 +231,13 @@ describe('a large standby', () => {
     };
     await failOver();
     expect(stamp).toMatchObject({ partial: true, settled: false });
+  });
+
+  it('is restored anew, and not read, if most of the data is new', async () => {
+    fs.truncateSync(at('a', 'sparse'), 9 * GIB);
+    await append();
+    expect(await failOver()).toBe(0);
+    expect(fs.statSync(at('b', 'sparse')).size).toBe(9 * GIB);
   });
 
   it('stays while its slot fails over', async () => {

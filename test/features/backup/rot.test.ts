@@ -103,7 +103,8 @@ describe('a rotten standby', () => {
     expect(treeOn('b')).toEqual(treeOn('a'));
   });
 
-  it('is still used, and repaired where possible, when no machine has one of its chunks', async () => {
+  it('is still used, and repaired where possible, when no machine has one of its chunks or its hash', async () => {
+    fs.truncateSync(join(cluster.machines.dir, 'b', 'chunks', 'known'));
     const lost = largestChunk();
     for (const name of ['a', 'b', 'c'] as const) rotChunks(name, lost);
     rot(at('b', 'small'), 0);
@@ -112,8 +113,7 @@ describe('a rotten standby', () => {
     expect(contexts.b.reuse.counts).toMatchObject({ repaired_files: 1, unchecked_files: 1 });
   });
 
-  it('is checked by cached hashes after a scrub, without its chunks', async () => {
-    await prefetchData(idle('b'), SET, never, 'scrub');
+  it('is checked by the hashes that its restore cached, without its chunks', async () => {
     const lost = largestChunk();
     for (const name of ['a', 'b', 'c'] as const) rotChunks(name, lost);
     await startOn('b');

@@ -1,9 +1,9 @@
-import type { DataSetId } from '../../../model/backups.ts';
+import type { DataSetId, DataSize } from '../../../model/backups.ts';
 import { isSmallMachine } from '../../../model/facts.ts';
 import type { Clock } from '../../../ports/clock.ts';
 
 /** Work on less data than this is over too soon to matter. */
-const LIGHT_BYTES = 64 * 1024 * 1024;
+export const LIGHT_BYTES = 64 * 1024 * 1024;
 /** A machine that is always busy still needs its standbys and checks. */
 const MAX_POSTPONED_MS = 300_000;
 /** A backup protects data, so its interval grows to this at most. */
@@ -23,11 +23,16 @@ interface BackgroundWork {
   readonly sizeBytes: number;
 }
 
-/** Postpones work that nobody waits for while CPUs or disks are busy, and on a small machine while other such work or a backup runs. */
+/**
+ * Postpones work that nobody waits for while CPUs or disks are busy or a replica waits for its data, and on a small machine while
+ * other such work or a backup runs.
+ */
 export class BackgroundGate {
   readonly #deps: GateDeps;
   readonly #postponedSince = new Map<string, number>();
   #running = 0;
+  #inForeground = 0;
+  #interruption = new AbortController();
 
   constructor(deps: GateDeps) {
     this.#deps = deps;
@@ -40,6 +45,22 @@ export class BackgroundGate {
   /** The minimum delay of the next backup: on a busy machine, as long as the last one took, up to the limit. */
   restAfterBackupMs(tookMs: number): number {
     return this.#deps.isUnderPressure() ? Math.min(tookMs, MAX_BACKUP_REST_MS) : 0;
+  }
+
+  /** Aborts when the next foreground work begins. For work that can be repeated later. */
+  get interrupted(): AbortSignal {
+    return this.#interruption.signal;
+  }
+
+  async inForeground<T>(work: () => Promise<T>): Promise<T> {
+    this.#interruption.abort();
+    this.#interruption = new AbortController();
+    this.#inForeground++;
+    try {
+      return await work();
+    } finally {
+      this.#inForeground--;
+    }
   }
 
   async run(key: string, work: () => Promise<unknown>): Promise<void> {
@@ -55,7 +76,7 @@ export class BackgroundGate {
   #mayStart(key: string): boolean {
     const { clock, isUnderPressure, isBackingUp } = this.#deps;
     const isTaken = this.isSmallMachine && (this.#running > 0 || isBackingUp());
-    if (!isTaken && !isUnderPressure()) {
+    if (!isTaken && this.#inForeground === 0 && !isUnderPressure()) {
       this.#postponedSince.delete(key);
       return true;
     }
@@ -68,6 +89,16 @@ export class BackgroundGate {
     return this.#postponedSince.delete(key);
   }
 }
+
+/** For a restore or a check that a replica waits for. */
+export const inForeground = <T>(
+  gate: BackgroundGate | undefined,
+  size: Pick<DataSize, 'sizeBytes'> | undefined,
+  work: () => Promise<T>,
+): Promise<T> => (gate === undefined || (size?.sizeBytes ?? 0) < LIGHT_BYTES ? work() : gate.inForeground(work));
+
+export const untilInterrupted = (gate: BackgroundGate | undefined, signal: AbortSignal): AbortSignal =>
+  gate === undefined ? signal : AbortSignal.any([signal, gate.interrupted]);
 
 /** Does nothing if the work is postponed. The caller asks again in its next round. */
 export async function unlessPostponed(

@@ -16,7 +16,7 @@ import { handOver } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { shortcutsFor } from './large-data.ts';
-import { hasAllVolumes, restoreData } from './restore.ts';
+import { aimOf, hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
@@ -345,7 +345,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const restore = (s: AbortSignal) =>
         ctx.blobs.withRefetch(root, s, () => restoreData(ctx, replica, runtime, s, onProgress), onProgress);
       const report = reporter?.beforeRestore(replica);
-      const outcome = await ctx.locks.urgent(set, signal, restore, root);
+      const outcome = await ctx.locks.urgent(set, signal, restore, aimOf(replica.base));
       report?.(outcome).catch((error: unknown) => log.warn({ set, error: String(error) }, 'restore not reported'));
     },
     bringsAll: async (replica, signal) => {

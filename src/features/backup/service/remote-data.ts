@@ -5,7 +5,7 @@ import { isThere } from '../../../services/api/task-data.ts';
 import { prefetchData } from './restore.ts';
 import { fullySavedSets, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
-import { standbyTimes } from './standbys.ts';
+import { standbyTimes } from './standby-status.ts';
 import { tryRestore } from './trial-restore.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';

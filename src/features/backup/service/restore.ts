@@ -14,9 +14,12 @@ import {
   newestBackup,
 } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { formatGeneration } from '../../../model/generation.ts';
 import { formatBytes } from '../../../model/human-units.ts';
+import type { RestoreOptions, RestoreResult } from '../../../ports/data-trees.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
+import { inForeground } from './background-gate.ts';
 import {
   hasOtherImageVolumes,
   partsOf,
@@ -44,6 +47,10 @@ const PARALLEL_RESTORE_BYTES = 64 * 1024 * 1024;
 
 /** What a replica starts from. `resumed`: its own data before a restart. `local`: other data that is in no backup. */
 export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed' | 'replica';
+
+/** A restore of an earlier backup by the same replica is a step towards this one, so it is finished instead of cancelled. */
+export const aimOf = (base: Pick<DataBase, 'root' | 'generation' | 'chosen'> | undefined): string | undefined =>
+  base && (base.chosen ? base.root : formatGeneration(base.generation));
 
 /** Throws if the replica needs a backup that is unavailable. No local data is lost in that case. */
 export async function restoreData(
@@ -93,7 +100,7 @@ async function prepareData(
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
     const restored = await restoreAndConfirm(ctx, { set, root: base.root, parts }, former, 'start', signal, () =>
-      restoreBase(ctx, set, base, parts, former, signal, { onProgress }),
+      inForeground(ctx.gate, base, () => restoreBase(ctx, set, base, parts, former, signal, { onProgress })),
     );
     ctx.log.info(restored, RESTORED);
   }
@@ -128,19 +135,20 @@ export async function hasAllVolumes(
  * Restores a slot's newest backup here while its replica runs elsewhere. If the replica moves here, only later changes
  * remain to be fetched. Throws if that is not possible; no data is lost then, and a later start is not blocked.
  *
- * With `soon`, a move or failover is waiting, so other work on the data set is cancelled. That work could be stuck
- * sending an older replica's last writes to a machine that has just died.
+ * With `soon`, a move or failover is waiting. A standby that is being restored is then finished at full speed. Other work on the
+ * data set is cancelled, because it could be stuck sending an older replica's last writes to a machine that has just died.
  */
 export async function prefetchData(
   ctx: BackupContext,
   set: DataSetId,
   closing: AbortSignal,
   purpose: Exclude<Purpose, 'start'> = 'run',
+  onStart?: RestoreOptions['onStart'],
 ): Promise<void> {
   const { peer, local } = ctx;
   const newest = newestBackup(peer.state().dataSets.get(set));
   const isSlow = isBackground(purpose) && isLarge(newest);
-  const work = async (signal: AbortSignal): Promise<void> => {
+  const work = async (signal: AbortSignal, hurry: AbortSignal): Promise<void> => {
     const owner = ownerOf(peer.state(), set);
     const backup = newestBackup(peer.state().dataSets.get(set));
     if (owner === undefined || backup === undefined)
@@ -182,11 +190,13 @@ export async function prefetchData(
     };
     const former = await clearForRestore(ctx, stamp, unknownStamp(set, taskId, parts));
     await local.write({ ...prefetched, recorded: true });
-    const restored = await restoreAndConfirm(ctx, { set, root, parts }, former, purpose, signal, () =>
-      restoreBase(ctx, set, backup, parts, former, signal, { background: isSlow }),
+    const options = { background: isSlow, cachesHashes: isBackground(purpose), hurry, onStart };
+    const restore = () => restoreBase(ctx, set, backup, parts, former, signal, options);
+    const restored = await restoreAndConfirm(ctx, { set, root, parts, hurry }, former, purpose, signal, () =>
+      isBackground(purpose) ? restore() : inForeground(ctx.gate, backup, restore),
     );
     // A standby is refreshed often and already holds the chunks, so that is logged at debug level only.
-    if (restored.fetchedBytes > 0) ctx.log.info(restored, RESTORED);
+    if (restored.fetchedBytes > 0 || hurry.aborted) ctx.log.info(restored, RESTORED);
     else ctx.log.debug(restored, RESTORED);
     await local.write({ ...prefetched, recorded: true, settled: true });
     if (former !== undefined) await local.discard(former);
@@ -195,9 +205,10 @@ export async function prefetchData(
   await ctx.locks[isBackground(purpose) ? 'run' : 'soon'](
     set,
     closing,
-    (signal) => ctx.blobs.withRefetch(root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal))),
-    // Work at a low priority gets no aim: a start cancels it instead of waiting.
-    purpose === 'scrub' || isSlow ? undefined : root,
+    (signal, hurry) =>
+      ctx.blobs.withRefetch(root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal, hurry))),
+    // A start cancels a scrub, because its own check is faster.
+    purpose === 'scrub' ? undefined : aimOf(newest),
   );
 }
 
@@ -239,8 +250,8 @@ async function restoreBase(
   parts: readonly DataPart[],
   former: AsideData | undefined,
   signal: AbortSignal,
-  { onProgress, background = false }: { readonly onProgress?: (words: string) => void; readonly background?: boolean },
-): Promise<{ readonly fetchedBytes: number; readonly [what: string]: unknown }> {
+  { onProgress, ...options }: RestoreOptions & { readonly onProgress?: (words: string) => void },
+): Promise<RestoreResult & { readonly fetchedBytes: number; readonly [what: string]: unknown }> {
   const { peer, clock, trees } = ctx;
   // A repair may have added holders since the slot was assigned.
   const now = backupOf(peer.state().dataSets.get(set), base.root)?.holders ?? [];
@@ -267,11 +278,12 @@ async function restoreBase(
   await (former === undefined ? Promise.race([fetching, isLong.promise]) : fetching);
   const isParallel = fetchMs === undefined;
   const beside = former?.stamp.root ? { root: former.stamp.root, parts: former.parts } : undefined;
-  const { files, sizeBytes } = await trees
+  const restored = await trees
     .restore(base.root, parts, signal, {
+      ...options,
       set,
       former: beside,
-      background,
+      ...(beside && { cachesHashes: true }),
       ...(isParallel ? { download: fetching } : {}),
     })
     .catch(async (error: unknown) => {
@@ -281,10 +293,10 @@ async function restoreBase(
       // The disk cannot hold both versions: discard the old one and retry. If files were already written, the retry
       // fails and the next start begins from scratch.
       await ctx.local.discard(former);
-      return await trees.restore(base.root, parts, signal, { set, background }).catch((again: unknown) => {
+      return await trees.restore(base.root, parts, signal, { ...options, set }).catch((again: unknown) => {
         throw toTaskOrgError(again).code === 'already_exists' ? error : again;
       });
     });
   const fetchedBytes = await fetching;
-  return { set, files, sizeBytes, fetchedBytes, fetchMs, ms: Math.round(clock.mono() - begun) };
+  return { set, ...restored, fetchedBytes, fetchMs, ms: Math.round(clock.mono() - begun) };
 }

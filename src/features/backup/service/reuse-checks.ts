@@ -19,6 +19,8 @@ export class ReuseChecks {
   readonly scrubs = new Map<DataSetId, Scrub>();
   /** The data sets that this machine could take over. `refreshed` is undefined without a standby. */
   readonly candidates = new Map<DataSetId, { readonly until: number; refreshed: Refresh | undefined }>();
+  /** Large standbys that are being restored: since when, and how much is written, from 0 to 1. */
+  readonly building = new Map<DataSetId, { readonly since: number; readonly progress: () => number }>();
   /** The work on a large standby that is in progress. */
   background: { readonly set: DataSetId; readonly cancel: AbortController; readonly done: Promise<void> } | undefined;
   /** Since the agent started. */

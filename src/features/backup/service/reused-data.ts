@@ -1,8 +1,17 @@
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
-import { backupOf, type ChunkId, type DataPart, type DataSetId, LAYER_PARTS } from '../../../model/backups.ts';
-import type { RepairOptions, RepairResult } from '../../../ports/data-trees.ts';
+import {
+  backupOf,
+  type ChunkId,
+  type DataPart,
+  type DataSetId,
+  LAYER_PARTS,
+  newestBackup,
+} from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { RepairOptions, RepairResult, RestoreResult } from '../../../ports/data-trees.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
+import { inForeground } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 
 // Local data whose stamp says that it equals a backup is compared with that backup before a replica uses it.
@@ -61,8 +70,10 @@ export async function confirmLocalData(
   // The same replica restarts, and the members of its group may still be writing.
   if (!isStandby && steps === 0) return true;
   const begun = ctx.clock.mono();
+  // A move or a failover has just checked the data, and would have to do so again.
+  if (purpose === 'scrub' && begun < (ctx.reuse.valid.get(set)?.until ?? 0)) return true;
   let until = takeValidity(ctx, set, root);
-  if (until === undefined || purpose === 'scrub') {
+  if (until === undefined) {
     // On the machine that ran the task last, an operator may have edited the files while it was stopped.
     const keepEdits = !isStandby && steps <= 1;
     // The engine moves and rewrites the layer of a container that has run.
@@ -82,10 +93,13 @@ export async function confirmLocalData(
   return true;
 }
 
-/** Runs a restore, and then checks the files that it took from `former`. A standby is checked when it is scrubbed or needed. */
-export async function restoreAndConfirm<T>(
+/**
+ * Runs a restore, and then checks the files that it took from `former`. A standby is checked when it is scrubbed or needed. If it
+ * is needed before it is complete (`hurry`), the part that was written in the background is checked.
+ */
+export async function restoreAndConfirm<T extends RestoreResult>(
   ctx: BackupContext,
-  restored: Restored,
+  { hurry, ...restored }: Restored & { readonly hurry?: AbortSignal },
   former: AsideData | undefined,
   purpose: Purpose,
   signal: AbortSignal,
@@ -94,6 +108,15 @@ export async function restoreAndConfirm<T>(
   const begun = ctx.clock.mono();
   const inherited = takeValidity(ctx, restored.set, former?.stamp.root ?? null);
   const result = await restore();
+  if (purpose === 'run' && hurry?.aborted) {
+    const end = former === undefined ? (result.backgroundEnd ?? 0) : Number.POSITIVE_INFINITY;
+    const checkBegun = ctx.clock.mono();
+    const found =
+      end > 0 ? await check(ctx, restored, { keepEdits: false, background: false, end }, signal) : undefined;
+    if (found?.mismatch) throw new TaskOrgError('refused', `the standby was altered: ${found.mismatch}`);
+    ctx.reuse.valid.set(restored.set, { root: restored.root, until: validUntil(ctx, checkBegun) });
+    return result;
+  }
   // The restore has just created every path, and reuses only files whose size and time match. So the check can repair
   // contents but cannot find a mismatch to act on.
   if (former !== undefined && inherited === undefined && purpose !== 'run')
@@ -104,15 +127,17 @@ export async function restoreAndConfirm<T>(
 }
 
 async function check(
-  { peer, trees, reuse, clock, log }: BackupContext,
+  { peer, trees, reuse, gate, clock, log }: BackupContext,
   { set, root, parts }: Restored,
   options: RepairOptions,
   signal: AbortSignal,
 ): Promise<RepairResult> {
   const begun = clock.mono();
-  const result = await trees.repair(root, parts, options, signal);
+  const known = peer.state().dataSets.get(set);
+  const backup = backupOf(known, root) ?? newestBackup(known);
+  const repair = () => trees.repair(root, parts, options, signal);
+  const result = await (options.background ? repair() : inForeground(gate, backup, repair));
   const { bytes, readMs, repaired, uncheckedFiles, mismatch } = result;
-  const backup = backupOf(peer.state().dataSets.get(set), root);
   if (options.background && mismatch === '' && backup !== undefined)
     reuse.scrubs.set(set, { sizeBytes: backup.sizeBytes, readBytes: bytes, readMs });
   reuse.counts.checked_bytes += bytes;

@@ -1,6 +1,7 @@
 import type { DataSetId } from '../../../model/backups.ts';
 
-type Work<T> = (signal: AbortSignal) => Promise<T>;
+/** `hurry` aborts when `soon` or `urgent` work with the same aim starts to wait. */
+type Work<T> = (signal: AbortSignal, hurry: AbortSignal) => Promise<T>;
 
 /** One lock per data set, with three priorities. Work is never cancelled for a waiter that has the same `aim`. */
 export interface SetLocks {
@@ -12,11 +13,15 @@ export interface SetLocks {
   urgent<T>(set: DataSetId, signal: AbortSignal, work: Work<T>, aim?: string): Promise<T>;
 }
 
+interface Holder {
+  readonly done: Promise<unknown>;
+  readonly cancel: AbortController;
+  readonly hurry: AbortController;
+  readonly aim: string | undefined;
+}
+
 export function createSetLocks(): SetLocks {
-  const holders = new Map<
-    DataSetId,
-    { readonly done: Promise<unknown>; readonly cancel: AbortController; readonly aim: string | undefined }
-  >();
+  const holders = new Map<DataSetId, Holder>();
 
   async function enter<T>(
     kind: keyof SetLocks,
@@ -26,17 +31,17 @@ export function createSetLocks(): SetLocks {
     aim: string | undefined,
   ): Promise<T> {
     for (let held = holders.get(set); held !== undefined; held = holders.get(set)) {
-      if (kind !== 'run' && (aim === undefined || held.aim !== aim)) held.cancel.abort();
+      if (kind !== 'run') (aim !== undefined && held.aim === aim ? held.hurry : held.cancel).abort();
       await held.done;
       signal.throwIfAborted();
     }
-    const cancel = new AbortController();
-    const doing = work(kind === 'urgent' ? signal : AbortSignal.any([signal, cancel.signal]));
+    const [cancel, hurry] = [new AbortController(), new AbortController()];
+    const doing = work(kind === 'urgent' ? signal : AbortSignal.any([signal, cancel.signal]), hurry.signal);
     const done = doing.then(
       () => holders.delete(set),
       () => holders.delete(set),
     );
-    holders.set(set, { done, cancel, aim });
+    holders.set(set, { done, cancel, hurry, aim });
     return await doing;
   }
 

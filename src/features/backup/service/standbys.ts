@@ -1,14 +1,14 @@
-import { availableParallelism } from 'node:os';
-import { standbyCheckMs } from '../../../core/backup/recovery-estimate.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
 import { backupOf, type DataSetId, newestBackup } from '../../../model/backups.ts';
-import { unlessPostponed } from './background-gate.ts';
+import { unlessPostponed, untilInterrupted } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 import { isInUse, removeData } from './orphaned-data.ts';
 import { prefetchData } from './restore.ts';
 import type { Refresh } from './reuse-checks.ts';
 import { couldTakeOver, isLarge, isWithinLimit } from './standby-policy.ts';
 import { hasRoom } from './standby-space.ts';
+import { isCloseTo } from './standby-status.ts';
 
 // Warm standbys. A machine that holds a slot's newest backup and could run the slot keeps that backup restored. After a
 // failover, only the changes since then remain to be restored.
@@ -22,21 +22,12 @@ const SCRUB_MS = 3_600_000;
 const FIRST_SCRUB_MS = 300_000;
 /** How long a standby stays after this machine last could have taken over. */
 const GRACE_MS = 60_000;
-/** A standby whose backup has grown by more than this factor counts as missing. */
-const NEW_FACTOR = 1.5;
 
 const newestOf = ({ peer }: BackupContext, set: DataSetId) => newestBackup(peer.state().dataSets.get(set));
-const isCloseTo = (refreshed: Refresh | undefined, sizeBytes: number): refreshed is Refresh =>
-  refreshed !== undefined && sizeBytes <= NEW_FACTOR * refreshed.sizeBytes;
-
-/** For each data set that this machine could take over: the time to make its standby usable, or null without one. */
-export const standbyTimes = (ctx: BackupContext): { set: DataSetId; ms: number | null }[] =>
-  [...ctx.reuse.candidates].map(([set, { refreshed }]) => {
-    const backup = newestOf(ctx, set);
-    if (backup === undefined || !isCloseTo(refreshed, backup.sizeBytes)) return { set, ms: null };
-    const checkMs = standbyCheckMs(backup, ctx.reuse.scrubs.get(set), availableParallelism());
-    return { set, ms: Math.round(refreshed.ms + checkMs) };
-  });
+function isAwaited(ctx: BackupContext, set: DataSetId): boolean {
+  const owner = ownerOf(ctx.peer.state(), set);
+  return owner !== undefined && isInUse(ctx, { set, taskId: owner.task.id });
+}
 
 /** Returns a function that refreshes the standbys that are due. Work on a large one continues after it has returned. */
 export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
@@ -53,12 +44,13 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
     const isNew = !isCloseTo(reuse.candidates.get(set)?.refreshed, sizeBytes);
     let refreshed: Refresh | undefined;
     try {
-      await prefetchData(ctx, set, s, 'run');
+      await prefetchData(ctx, set, s, 'run', (progress) => reuse.building.set(set, { since: clock.mono(), progress }));
       // The time that its creation took says nothing about later refreshes.
       refreshed = { sizeBytes, ms: isNew ? 0 : clock.mono() - begun };
     } catch (error) {
       log.debug({ set, error: String(error) }, 'standby data is not available here now');
     }
+    reuse.building.delete(set);
     const candidate = reuse.candidates.get(set);
     if (candidate !== undefined) candidate.refreshed = refreshed;
     const now = clock.mono();
@@ -75,7 +67,7 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
   async function scrub(set: DataSetId, s: AbortSignal): Promise<void> {
     const begun = clock.mono();
     try {
-      await prefetchData(ctx, set, s, 'scrub');
+      await prefetchData(ctx, set, untilInterrupted(ctx.gate, s), 'scrub');
       scrubsAt.set(set, clock.mono() + SCRUB_MS);
     } finally {
       scrubsIdleUntil = clock.mono() + IDLE_FACTOR * (clock.mono() - begun);
@@ -106,7 +98,9 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
       const refreshed = reuse.candidates.get(set)?.refreshed;
       reuse.candidates.set(set, { until: clock.mono() + GRACE_MS, refreshed });
     }
-    if (reuse.background !== undefined && !reuse.candidates.has(reuse.background.set)) reuse.background.cancel.abort();
+    const { background } = reuse;
+    if (background !== undefined && !reuse.candidates.has(background.set) && !isAwaited(ctx, background.set))
+      background.cancel.abort();
     // The longest overdue first, because large ones are refreshed one at a time.
     for (const set of sets.sort((a, b) => (idleUntil.get(a) ?? 0) - (idleUntil.get(b) ?? 0))) {
       signal.throwIfAborted();

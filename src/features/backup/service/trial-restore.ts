@@ -3,7 +3,7 @@ import { type BackupRecord, type DataSetRecord, newestBackup, type VerifiedResto
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { isThere } from '../../../services/api/task-data.ts';
-import { unlessPostponed } from './background-gate.ts';
+import { unlessPostponed, untilInterrupted } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 
 // Verifies a backup by restoring it into a scratch directory on one of its holders.
@@ -82,6 +82,8 @@ export function createTrials(
   let running: Promise<void> | undefined;
 
   async function next(): Promise<void> {
+    // A standby shortens a failover, so it goes first.
+    await ctx.reuse.background?.done;
     const set = nextTrial(peer.state(), peer.self, isThere(peer), clock.wall(), MAX_AUTOMATIC_BYTES);
     if (set === undefined) return;
     const begun = clock.mono();
@@ -90,7 +92,9 @@ export function createTrials(
       const { availableBytes } = await ctx.blobs.usage(signal);
       const sizeBytes = newestBackup(set)?.sizeBytes ?? 0;
       if (sizeBytes < availableBytes)
-        await unlessPostponed(ctx.gate, { kind: 'trial', set: set.id, sizeBytes }, () => tryRestore(ctx, set, signal));
+        await unlessPostponed(ctx.gate, { kind: 'trial', set: set.id, sizeBytes }, () =>
+          tryRestore(ctx, set, untilInterrupted(ctx.gate, signal)),
+        );
     } catch (error) {
       if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'trial restore postponed');
     } finally {

@@ -16,7 +16,7 @@ const hasParts = ({ parts }: LocalStamp, wanted: readonly DataPart[]): boolean =
 
 /**
  * If the stamp is that of a standby of another backup, brings it to `base` in place. Returns the stamp as it is afterwards:
- * of `base`, unchanged if this is not possible, or incomplete if the update failed midway.
+ * of `base`, unchanged if this is not possible, or incomplete if the update failed midway or the files are not worth reusing.
  */
 export async function updateStandby(
   ctx: BackupContext,
@@ -41,7 +41,7 @@ export async function updateStandby(
   const result = await ctx.trees
     .update(request, signal)
     .catch((error: unknown) => log.warn({ set, error: String(error) }, 'a standby could not be updated'));
-  if (result === undefined) return incomplete;
+  if (result === undefined || result.isMostlyNew) return incomplete;
   if (result.refused !== undefined) {
     await local.write(stamp);
     signal.throwIfAborted();
