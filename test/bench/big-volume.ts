@@ -11,7 +11,7 @@ import type { WhatIfView } from '../../src/services/api/schemas-data.ts';
 import { MIDDLE_FILE, requireFiles, writeFiles } from './big-volume-files.ts';
 import { measureRunning } from './big-volume-running.ts';
 import { OurCluster } from './ours.ts';
-import { type BenchReport, type Comparison, limit, type Series } from './report.ts';
+import { type BenchReport, type Comparison, compare, limit, type Series } from './report.ts';
 import { type BenchContext, onHosts } from './rig.ts';
 
 export const BIG_VOLUME_PARTS = ['standby', 'no-standby', 'early', 'building', 'running'] as const;
@@ -76,6 +76,7 @@ export async function benchBigVolume(context: BenchContext): Promise<BenchReport
       comparisons.push(limit(`${part}: factor between ${by} and the real time`, factors, ESTIMATE_FACTOR));
     }
   }
+  const [building, plain] = ['building', 'no-standby'].map((part) => series.find(({ subject }) => subject === part));
   return {
     name: 'big-volume',
     setting: [
@@ -84,7 +85,9 @@ export async function benchBigVolume(context: BenchContext): Promise<BenchReport
       'times until the start event of another engine; every recovered file is compared',
     ],
     series,
-    comparisons,
+    comparisons: [...comparisons, compare('building: no standby', building, plain, 'smaller', 1)].filter(
+      (one) => one !== undefined,
+    ),
   };
 }
 
@@ -96,7 +99,9 @@ function withTask<T>(context: BenchContext, part: Part, work: (scene: Scene) => 
     try {
       await cluster.form();
       const command = ['sh', '-c', `touch /data/log; ${APPEND}`];
-      await cluster.fleet.submit({ name: TASK, image: BUSYBOX_IMAGE, command, volumes: ['data:/data'] });
+      // These two are compared. A second holder's standby would take half of the shared cores from the first.
+      const policy = part === 'building' || part === 'no-standby' ? { backup: { copies: 1 } } : {};
+      await cluster.fleet.submit({ name: TASK, image: BUSYBOX_IMAGE, command, volumes: ['data:/data'], ...policy });
       return await work(scene);
     } finally {
       cluster.close();

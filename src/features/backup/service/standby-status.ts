@@ -31,9 +31,8 @@ function statusOf({ peer, reuse, clock }: BackupContext, set: DataSetId) {
   const done = building.progress();
   const percent = STEP_PERCENT * Math.floor((100 * done) / STEP_PERCENT);
   if (percent === 0) return undefined;
-  // Files that are taken from an earlier standby are checked too.
-  const checked = isCloseTo(refreshed, sizeBytes) ? 1 : done;
-  return { sizeBytes, percent, ms: standbyRestMs(done, clock.mono() - building.since, cores) + checked * checkMs };
+  // The whole check, because the part that is written may have all the small files, or the rest may be reused.
+  return { sizeBytes, percent, ms: standbyRestMs(done, clock.mono() - building.since, cores) + checkMs };
 }
 
 /** For each data set that this machine could take over: the time to make its standby usable, or null without one. */
