@@ -25,7 +25,7 @@ const SOAK = ['test/soak/**/*.test.ts'];
 
 /** These need an idle machine, assert latencies, or start an engine outside a lab: they run one at a time. */
 const SOAK_ALONE = [
-  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,prepared-successor,release-upgrade,rollout,stock-machine,wordpress}.test.ts',
+  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,wordpress}.test.ts',
 ];
 
 const inSoak = (files: string[]): string[] => (process.env.TASKORG_TEST_SOAK === '1' ? files : []);

@@ -7,7 +7,6 @@ import { createExitHandlers } from './exit-handlers.ts';
 import { publishHostFacts } from './host-facts.ts';
 import type { HostWatch } from './host-watch.ts';
 import { createAgentLog } from './log.ts';
-import { prepareSuccessors } from './successors.ts';
 import { startPeerServices } from './peer-services.ts';
 import { createAgentPeer } from './peer.ts';
 import { loadSettings, NO_ENFORCEMENT } from './settings.ts';
@@ -114,7 +113,6 @@ export async function startAgent(
     onHostChanged,
   });
   created.resolve(features);
-  notices.subscribe(prepareSuccessors({ peer, features: features.all, clock: adapters.clock, log }));
   const others = await startPeerServices({
     announce: settings.announce,
     adapters,

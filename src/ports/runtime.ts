@@ -14,12 +14,6 @@ export interface Runtime {
   /** Image present / command usable, volumes created. Idempotent. Throws image_missing (hint says how to load it). */
   prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void>;
   /**
-   * Does what it can of the start of a replica that is not assigned here yet, without running a process or touching its data. No
-   * listing shows the result. `start` uses it only if it gets an equal replica. Otherwise it is undone, at the latest when `signal`
-   * aborts or by the next agent.
-   */
-  createAhead?(replica: DesiredReplica, signal: AbortSignal): Promise<void>;
-  /**
    * Creates and starts. `register` is called after the replica's cgroup or pid is known to be about to exist and before any
    * of its processes run, so that boot can kill it. A replica of the same id that already runs is returned as it is.
    * `signal` aborted: nothing is left behind running. `ready`: all of its volumes come from a backup and are in place when it resolves; no

@@ -1,5 +1,5 @@
-import type { DesiredReplica, ReconcileEvent } from '../core/reconcile/types.ts';
 import type { StandbyFact } from '../model/facts.ts';
+import type { ReconcileEvent } from '../core/reconcile/types.ts';
 import type { NodeId } from '../model/ids.ts';
 import type { TaskSpec } from '../model/task-spec.ts';
 import type { MachineCheck } from '../ports/machine-check.ts';
@@ -26,17 +26,6 @@ export interface FeatureService extends RpcHandler {
   onApiReady?(): Promise<void>;
   /** Throws if a submitted spec cannot work. For checks that take time; `before` is the spec that it replaces. */
   verifySpec?(spec: TaskSpec, before: TaskSpec | undefined): Promise<void>;
-  /**
-   * This machine will probably be assigned this replica soon: the slot's machine is silent, or the slot is being moved. The old
-   * replica may still run, so write nothing to its data. `signal` aborts when the slot stays or goes elsewhere, and after 30 s in
-   * any case. The start may begin at any time, also without this call. A rejection is only logged.
-   */
-  onExpected?(replica: DesiredReplica, signal: AbortSignal): Promise<void>;
-  /**
-   * What `preStart` will make of an expected replica, so that its container can be created ahead; undefined if that cannot be told
-   * yet. A container for which the two differ is created again. The rules of `onExpected` apply.
-   */
-  preStartAhead?(replica: DesiredReplica, signal: AbortSignal): Promise<DesiredReplica | undefined>;
   readonly preStart?: PreStartHook;
   readonly beforeEnd?: BeforeEndHook;
   /** What the runtimes report about this machine's replicas, just before reconciliation hears it. Must not throw. */

@@ -18,7 +18,6 @@ import { BASE_SPEC, replicaFrom, LOOP, nextEvent, run, runtimeContract, text } f
 import { sandboxContract } from './sandbox-contract.ts';
 import { imageSettingsContract } from './image-settings-contract.ts';
 import { keptFilesContract } from './kept-files-contract.ts';
-import { preparedContract } from './prepared-contract.ts';
 import { lacks, skipWithoutEngine } from '../fixtures/prerequisites.ts';
 
 const engine = await testEngine([
@@ -54,12 +53,14 @@ else {
 
   runtimeContract('docker', () => ({ open: () => open(), spec }));
   imageSettingsContract({ socketPath, owner, spec });
-  const containersOf = async (task: string): Promise<{ Id: string; State: string }[]> => {
-    const filters = encodeURIComponent(JSON.stringify({ label: [`org.task-org.task=${task}`] }));
-    return (await api.call('GET', `/containers/json?all=1&filters=${filters}`)) as { Id: string; State: string }[];
-  };
-  keptFilesContract({ open: () => open(), spec, containers: async (task) => (await containersOf(task)).length });
-  preparedContract({ open: () => open(), spec, containers: containersOf });
+  keptFilesContract({
+    open: () => open(),
+    spec,
+    containers: async (task) => {
+      const filters = encodeURIComponent(JSON.stringify({ label: [`org.task-org.task=${task}`] }));
+      return ((await api.call('GET', `/containers/json?all=1&filters=${filters}`)) as unknown[]).length;
+    },
+  });
   sandboxContract('docker', () => ({
     open: async () => openDockerSandbox({ ...owner, socketPath, log: SILENT_LOG }),
     machine: () => open(),

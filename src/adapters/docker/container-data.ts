@@ -35,14 +35,13 @@ export async function volumeDirectory(
   );
 }
 
-/** The directory of a volume inside the replica's replicated volume. Undefined without one. */
-export const replicatedPath = ({ dataRoot, spec, slot }: DesiredReplica, name: string): string | undefined =>
-  dataRoot && partDirectory(dataRoot, dataSetOf(spec.name, slot), `volume/${name}`);
-
-/** Like `replicatedPath`, and creates the directory if it is missing. */
-export async function replicatedDirectory(replica: DesiredReplica, name: string): Promise<string | undefined> {
-  const dir = replicatedPath(replica, name);
-  if (dir === undefined) return undefined;
+/** The directory of a volume inside the replica's replicated volume, created if it is missing. Undefined without one. */
+export async function replicatedDirectory(
+  { dataRoot, spec, slot }: DesiredReplica,
+  name: string,
+): Promise<string | undefined> {
+  if (dataRoot === undefined) return undefined;
+  const dir = partDirectory(dataRoot, dataSetOf(spec.name, slot), `volume/${name}`);
   // The engine's mode for a new volume, whatever the umask.
   if ((await mkdir(dir, { recursive: true })) !== undefined) await chmod(dir, 0o755);
   return dir;

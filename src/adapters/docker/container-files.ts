@@ -5,7 +5,7 @@ import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { upperOf } from './container-layer.ts';
 import { ownContainers } from './container-listing.ts';
 import type { ContainerRemovals } from './container-removal.ts';
-import { isPrepared, isRunning, LABEL, type Owner, readLabels } from './container-spec.ts';
+import { isRunning, LABEL, type Owner, readLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 import { isEngineOutage } from './engine-outage.ts';
@@ -51,10 +51,9 @@ export async function findInheritance(
   const ofSlot = { [LABEL.task]: replica.taskId, [LABEL.slot]: String(replica.slot) };
   const earlier: string[] = [];
   // The engine lists the newest first.
-  for (const summary of (await ownContainers(api, owner, signal, ofSlot)).toReversed()) {
-    const { Id, Labels, State } = summary;
+  for (const { Id, Labels, State } of (await ownContainers(api, owner, signal, ofSlot)).toReversed()) {
     const name = readLabels(Labels)?.replicaId;
-    if (name === undefined || isPrepared(summary)) continue;
+    if (name === undefined) continue;
     if (name === replicaId && isRunning(State) && !state.ended.has(Id) && !removals.has(Id)) return undefined;
     stopped.register(Id, name);
     if (await stopped.keep(Id)) earlier.push(Id);

@@ -1,6 +1,6 @@
 import type { ObservedReplica } from '../../core/reconcile/types.ts';
 import { ownContainers } from './container-listing.ts';
-import { isPrepared, LABEL, type Owner, readLabels } from './container-spec.ts';
+import { LABEL, type Owner, readLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 
@@ -11,10 +11,9 @@ export interface NamedContainer extends Pick<ObservedReplica, 'taskId' | 'slot' 
 /** The containers, running or not, that were created without their slot's host name, with the name that they have. */
 export async function unnamedContainers(api: EngineApi, owner: Owner, signal: AbortSignal): Promise<NamedContainer[]> {
   const found: NamedContainer[] = [];
-  for (const summary of await ownContainers(api, owner, signal)) {
-    const { Id, Labels } = summary;
+  for (const { Id, Labels } of await ownContainers(api, owner, signal)) {
     const replica = readLabels(Labels);
-    if (replica === undefined || Labels[LABEL.hostname] || isPrepared(summary)) continue;
+    if (replica === undefined || Labels[LABEL.hostname]) continue;
     const { Config } = await dockerClient(api, { signal }).getContainer(Id).inspect();
     found.push({ ...replica, handle: Id, hostname: Config.Hostname });
   }

@@ -35,8 +35,6 @@ export const LABEL = {
   layer: `${PREFIX}layer`,
   /** Its slot's host name, if it was created with that. */
   hostname: `${PREFIX}hostname`,
-  /** Not empty if it was created before its replica was assigned. */
-  prepared: `${PREFIX}prepared`,
 } as const;
 
 const LOG_MAX_SIZE = '10m';
@@ -78,10 +76,6 @@ export const branchName = (replicaId: ReplicaId, containerId: string): string =>
   `${BRANCH}${replicaId.replaceAll(/[^A-Za-z0-9_.-]/g, '-')}-${containerId.slice(0, 12)}`;
 export const isBranch = (summary: ContainerSummary): boolean =>
   summary.Names?.some((name) => name.startsWith(`/${BRANCH}`)) === true;
-
-/** Created ahead, and never started (prepared-containers.ts). */
-export const isPrepared = ({ Labels, State }: ContainerSummary): boolean =>
-  State === 'created' && Boolean(Labels[LABEL.prepared]);
 
 /** Volumes belong to a slot of a cluster's task: they move with it, and two clusters on one engine do not meet. */
 export const volumeName = (owner: Owner, replica: DesiredReplica, name: string): string =>
@@ -137,7 +131,6 @@ export function containerBody(
       [LABEL.specVersion]: String(replica.specVersion),
       [LABEL.replica]: formatReplicaId(replica),
       [LABEL.hostname]: replica.hostname ?? '',
-      [LABEL.prepared]: '',
       [LABEL.gpus]: replica.gpuIds?.join(',') ?? '',
       ...(pins === undefined ? {} : { [LABEL.cpuset]: pins }),
       ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, replica, LAYER_VOLUME) } : {}),

@@ -22,7 +22,7 @@ import {
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
-import { type ContainerBody, readHealthLabel, withImageHealth } from './image-health.ts';
+import { readHealthLabel, withImageHealth } from './image-health.ts';
 import { resolveMounts, withSelinuxLabels } from './shared-mounts.ts';
 import { coresToPin } from '../../model/reservations.ts';
 import { withContainerOptions } from './container-options.ts';
@@ -40,16 +40,12 @@ export interface StartDependencies {
   /** Kills and removes. Rejects only if the engine is gone and the container is proven dead. */
   readonly remove: (containerId: string, cause?: unknown) => Promise<void>;
   readonly inheritance: Inheritance | undefined;
-  /** The replica's container, if it was created ahead. */
-  readonly prepared: Created | undefined;
 }
-
-export type CreateDependencies = Pick<StartDependencies, 'api' | 'engine' | 'owner' | 'log' | 'imageMounts'>;
 
 /** Characters of the engine's warnings that are shown with the task. */
 const WARNING_LIMIT = 1024;
 
-export interface Created {
+interface Created {
   readonly id: string;
   readonly running?: ObservedReplica;
   /** For example, about a limit that the kernel cannot enforce. */
@@ -81,8 +77,8 @@ export async function startContainer(
 ): Promise<ObservedReplica> {
   const { api, engine, state } = deps;
   const replicaId = formatReplicaId(replica);
-  if (deps.prepared === undefined) signal.throwIfAborted();
-  const made = deps.prepared ?? (await createContainer(deps, replica));
+  signal.throwIfAborted();
+  const made = await createContainer(deps, replica);
   if (made.running) {
     // The supervisor of a restarted agent may not know it.
     await register(engine.cgroups.target(made.id));
@@ -124,7 +120,23 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
   // A sandbox does not know which cores the machine's replicas are pinned to, so it uses a share of all cores.
   const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(replica.spec), replica.spec.cpuset);
   const body = containerBody(owner, replica, pins, deps.untilReady === undefined, deps.imageMounts);
-  const create = (): Promise<Created> => sendCreate(deps, replica, body, deps.inheritance);
+  const create = async (): Promise<Created> => {
+    const asked = withContainerOptions(body, replica.spec, replica.joined);
+    const complete = await withImageHealth(
+      api,
+      engine.usesSelinux ? withSelinuxLabels(asked, replica) : asked,
+      replica.spec,
+    );
+    const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({
+      method: 'POST',
+      path: '/containers/create',
+      query: { name },
+      body: deps.inheritance?.withHostname(complete) ?? complete,
+    });
+    if (!Warnings?.length) return { id: Id };
+    deps.log.warn({ copyId: replicaId, warnings: Warnings }, 'the engine created the container with warnings');
+    return { id: Id, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
+  };
   try {
     await resolveMounts(api, owner, replica, body, deps.imageMounts);
     return await create();
@@ -148,37 +160,6 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
     engine.pins.release(replicaId);
     throw error;
   }
-}
-
-/** For prepared-containers.ts. Fails if the replica has a container already. */
-export async function createAhead(deps: CreateDependencies, replica: DesiredReplica): Promise<Created> {
-  const { api, owner, imageMounts } = deps;
-  const body = containerBody(owner, replica, undefined, false, imageMounts);
-  await resolveMounts(api, owner, replica, body, imageMounts, true);
-  return await sendCreate(deps, replica, { ...body, Labels: { ...body.Labels, [LABEL.prepared]: 'true' } });
-}
-
-async function sendCreate(
-  { api, engine, owner, log }: CreateDependencies,
-  replica: DesiredReplica,
-  body: ContainerBody,
-  inheritance?: Inheritance,
-): Promise<Created> {
-  const asked = withContainerOptions(body, replica.spec, replica.joined);
-  const complete = await withImageHealth(
-    api,
-    engine.usesSelinux ? withSelinuxLabels(asked, replica) : asked,
-    replica.spec,
-  );
-  const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({
-    method: 'POST',
-    path: '/containers/create',
-    query: { name: containerName(owner, replica) },
-    body: inheritance?.withHostname(complete) ?? complete,
-  });
-  if (!Warnings?.length) return { id: Id };
-  log.warn({ copyId: formatReplicaId(replica), warnings: Warnings }, 'the engine created the container with warnings');
-  return { id: Id, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
 }
 
 function isOf(owner: Owner, replicaId: string, container: Inspection): boolean {

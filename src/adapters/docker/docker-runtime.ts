@@ -1,6 +1,6 @@
 import type { DataPart } from '../../model/backups.ts';
 import { imageFor } from '../../model/image-pin.ts';
-import { formatReplicaId, type ReplicaName } from '../../core/reconcile/replica-id.ts';
+import type { ReplicaName } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -44,7 +44,6 @@ import { type ContainerRuntimeState, openEngine } from './engine-state.ts';
 import { ImageCheck } from './image-check.ts';
 import { ImageVolumes } from './image-volumes.ts';
 import { PendingStarts } from './pending-starts.ts';
-import { PreparedContainers } from './prepared-containers.ts';
 import { isKeptStopped, StoppedContainers } from './stopped-containers.ts';
 import { RecentIds } from './waiting.ts';
 import { containerEndpoint } from './container-address.ts';
@@ -95,7 +94,6 @@ class DockerRuntime implements Runtime {
   /** Containers whose end was asked for: it is told by the answer, not by an event. */
   readonly #ending = new RecentIds(BOOT_LIMITS.replicas);
   readonly #pauses: ContainerPauses;
-  readonly #prepared: PreparedContainers;
   readonly #starting: PendingStarts;
   readonly #stops: ContainerStops;
   readonly #closing = new AbortController();
@@ -110,15 +108,7 @@ class DockerRuntime implements Runtime {
     this.#imageVolumes = new ImageVolumes(api, options);
     this.#stopped = new StoppedContainers(api);
     this.#removals = new ContainerRemovals(api, this.#closing.signal, this.#stopped);
-    this.#prepared = new PreparedContainers({
-      api,
-      engine: (signal) => this.#opened(signal),
-      owner: options,
-      imageVolumes: this.#imageVolumes,
-      log: options.log,
-    });
     this.#starting = new PendingStarts({
-      prepared: this.#prepared,
       api,
       engine: (signal) => this.#opened(signal),
       owner: options,
@@ -161,13 +151,6 @@ class DockerRuntime implements Runtime {
 
   async prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void> {
     await this.#images.need(imageFor(replica.spec, process.arch), signal);
-  }
-
-  async createAhead(replica: DesiredReplica, signal: AbortSignal): Promise<void> {
-    await this.prepare(replica, signal);
-    const replicaId = formatReplicaId(replica);
-    if (this.#starting.has(replicaId) || this.#state.containers.has(replicaId)) return;
-    await this.#prepared.prepare(replica, signal);
   }
 
   start(
@@ -225,8 +208,7 @@ class DockerRuntime implements Runtime {
   }
 
   async #summaries(signal: AbortSignal, more?: Readonly<Record<string, string>>): Promise<ContainerSummary[]> {
-    const listing = ownContainers(this.#api, this.#o, signal, more).then((own) => this.#prepared.without(own));
-    const all = await this.#do('listing', listing);
+    const all = await this.#do('listing', ownContainers(this.#api, this.#o, signal, more));
     this.#stopped.learn(all.filter(({ Id }) => !this.#removals.has(Id)));
     void this.keepStopped(this.#stopped.keeps);
     return all.filter((summary) => !isKeptStopped(summary));

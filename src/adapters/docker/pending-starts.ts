@@ -14,7 +14,6 @@ import { isEngineOutage } from './engine-outage.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import type { ImageCheck } from './image-check.ts';
 import type { ImageVolumes } from './image-volumes.ts';
-import type { PreparedContainers } from './prepared-containers.ts';
 import { StartSlots } from './start-slots.ts';
 import type { StoppedContainers } from './stopped-containers.ts';
 import type { RecentIds } from './waiting.ts';
@@ -31,7 +30,6 @@ export interface PendingStartsDependencies {
   readonly imageVolumes: ImageVolumes;
   readonly removals: ContainerRemovals;
   readonly stopped: StoppedContainers;
-  readonly prepared: PreparedContainers;
   /** Hears of the containers of starts that fail. */
   readonly ending: RecentIds;
   readonly log: Log;
@@ -102,11 +100,8 @@ export class PendingStarts {
         });
       leave = await this.#slots.acquire(signal);
       await unlessAborted(removals.waitForConflicts(replicaId, replica), signal);
+      const imageMounts = await this.#deps.imageVolumes.mounts(replica, signal);
       const inheritance = await findInheritance(this.#deps, replica, signal);
-      // A successor of a kept container has that one's host name.
-      if (inheritance !== undefined) await this.#deps.prepared.discard(replicaId);
-      const prepared = await this.#deps.prepared.take(replica);
-      const imageMounts = prepared === undefined ? await this.#deps.imageVolumes.mounts(replica, signal) : [];
       const remove = (id: string, cause?: unknown): Promise<void> => {
         ending.add(id);
         // An engine that did not answer may yet carry out the start. Only the removal of the container rules that out.
@@ -114,7 +109,7 @@ export class PendingStarts {
         return removals.surely(id, engine.cgroups.target(id));
       };
       return await startContainer(
-        { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove, inheritance, prepared },
+        { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove, inheritance },
         replica,
         register,
         signal,

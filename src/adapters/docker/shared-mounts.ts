@@ -3,33 +3,26 @@ import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { resolveSubPath } from '../data-dir/sub-path.ts';
-import { replicatedDirectory, replicatedPath, volumeDirectory } from './container-data.ts';
+import { replicatedDirectory, volumeDirectory } from './container-data.ts';
 import { type ImageMount, type Owner, volumeLabels, volumeName } from './container-spec.ts';
 import type { EngineApi } from './engine-api.ts';
 import type { ContainerBody } from './image-health.ts';
 
 const ENGINE_TIMEOUT_MS = 30_000;
 
-/** Whether `resolveMounts` made this engine volume, which holds no data itself. */
-export const isBindVolume = (name: string): boolean => /--shared-[0-9a-f]{16}$/.test(name);
-
-/**
- * Rewrites, in a container's create request, the mounts of its group's volumes, of replicated ones and of parts of volumes.
- * `isAhead`: its replicated volume is not mounted yet, so neither we nor the engine may touch its directories.
- */
+/** Rewrites, in a container's create request, the mounts of its group's volumes, of replicated ones and of parts of volumes. */
 export async function resolveMounts(
   api: EngineApi,
   owner: Owner,
   replica: DesiredReplica,
   body: object,
   imageMounts: readonly ImageMount[],
-  isAhead = false,
 ): Promise<void> {
   const { Mounts } = (body as { HostConfig: { Mounts: Record<string, unknown>[] } }).HostConfig;
   const adopted = imageMounts.map((mount) => ({ ...mount, readOnly: false, subPath: undefined }));
   for (const { name, path, readOnly, subPath } of [...replica.spec.volumes, ...adopted]) {
     const inGroup = replica.sharedVolumes?.get(name) ?? imageMounts.find((mount) => mount.path === path)?.directory;
-    const shared = inGroup ?? (await (isAhead ? replicatedPath : replicatedDirectory)(replica, name));
+    const shared = inGroup ?? (await replicatedDirectory(replica, name));
     const at = Mounts.findIndex((mount) => mount.Target === path);
     const plain = Mounts[at];
     if (subPath !== undefined) {
@@ -42,7 +35,7 @@ export async function resolveMounts(
       // A volume rather than a bind, so that the engine fills it from the image while it is empty.
       const DriverConfig = { Name: 'local', Options: { type: 'none', o: 'bind', device: shared } };
       const Source = volumeName(owner, replica, `-shared-${hash('sha256', shared).slice(0, 16)}`);
-      Mounts[at] = { ...plain, Source, VolumeOptions: { Labels: volumeLabels(owner), DriverConfig, NoCopy: isAhead } };
+      Mounts[at] = { ...plain, Source, VolumeOptions: { Labels: volumeLabels(owner), DriverConfig } };
     }
   }
   // Once a container that owns a group is no longer replicated, this is an engine volume, which `docker volume prune` would remove.

@@ -30,7 +30,6 @@ export function createContainerService(ctx: FeatureContext, betweenBackups: Betw
   });
   return {
     checks: [expiry],
-    preStartAhead: async (replica) => withSlotHostname(peer.state(), replica),
     preStart: async (replica) => withSlotHostname(peer.state(), replica),
     start: () => {
       ctx.notices.subscribe(hostnames.check);

@@ -114,7 +114,6 @@ export function createHostAccessService({
     problems: () => [allowList.problem() ?? [], revokedProblem()].flat(),
     onStream: (_from, method, payload, stream) =>
       method === METHOD_INSPECT ? answerSurvey(payload, stream, allowList.entries()) : undefined,
-    preStartAhead: async (replica) => ({ ...replica, spec: await enforceAllowList(replica.spec, allowList.entries()) }),
     preStart: async (replica) => ({
       ...replica,
       spec: await enforceAllowList(replica.spec, allowList.entries(), (bind) => checkCreation(replica.spec, bind)),

@@ -81,7 +81,6 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
       [...refusals, ...(reconciler?.problems ?? [])]
         .slice(0, MAX_PROBLEMS)
         .map((problem) => NETWORK_PROBLEM_PREFIX + problem),
-    preStartAhead: async (replica, signal) => (reconciler ? await reconciler.attachAhead(replica, signal) : replica),
     preStart: async (replica, { signal, beforeRun }) => {
       if (reconciler !== undefined) return reconciler.attach(replica, signal, beforeRun);
       if (replica.spec.address === undefined) return replica;

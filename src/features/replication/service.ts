@@ -84,8 +84,6 @@ export function createReplicationService(
     ...replica,
     dataRoot: dataRootOf(ctx.dataDir, setOf(replica)),
   });
-  const preStart = async (replica: DesiredReplica): Promise<DesiredReplica> =>
-    replica.spec.replication === undefined ? replica : withRoot(replica);
   const statuses: VolumeStatuses = {
     statuses: () => volumes.link?.statuses() ?? [],
     statusesOn: async (nodes) => (await running()).statusesOn(nodes),
@@ -102,14 +100,7 @@ export function createReplicationService(
       // The container can be created only once its directories exist.
       bringsAll: async (replica, signal) => !isConcerned(replica) && (await backup.hooks.bringsAll(replica, signal)),
     },
-    preStartAhead: preStart,
-    preStart,
-    onExpected: async (replica) => {
-      const { id, primary } = recordOf(replica) ?? {};
-      // In a move the primary goes on writing, and leaves nothing to replay.
-      if (id !== undefined && primary !== undefined && ctx.driver.peer.members().get(primary)?.status !== 'alive')
-        await volumes.link?.call('prefetch', { id });
-    },
+    preStart: async (replica) => (replica.spec.replication === undefined ? replica : withRoot(replica)),
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
     views: {
       ...replicationViews(ctx.driver.peer, statuses),

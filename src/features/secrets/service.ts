@@ -87,11 +87,6 @@ export function createSecretService({
 
   return {
     routes: secretRoutes,
-    // Not with files, which the start may be writing at the same time.
-    preStartAhead: async (replica) =>
-      referencesOf(replica.spec).every(({ env }) => env !== undefined)
-        ? await deliver(replica, SWEEP_EVERY_MS)
-        : undefined,
     preStart: (replica) => deliver(replica, SWEEP_EVERY_MS),
     withSecrets: (replica, work) =>
       deliver(replica, Number.POSITIVE_INFINITY)

@@ -3,7 +3,9 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { replicatedVolumes } from '../../../src/core/state/replicated-volumes.ts';
 import { copyDir } from '../../../src/features/replication/server/copy-layout.ts';
+import { prefetchCopiesOf } from '../../../src/features/replication/service/prefetch-copies.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import { overwrite } from '../../fixtures/overwrite.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -58,4 +60,15 @@ describe.skipIf(lacks('linux'))('a prefetch', () => {
     await prefetch();
     await expect(takeOver()).rejects.toThrow('blocks that were written last are damaged');
   });
+});
+
+test('a machine prefetches a few of the copies that it has in sync with a dead primary', () => {
+  const volume = (id: string, primary: string, other: string) =>
+    [id, { id, primary, inSync: [primary, other] }] as const;
+  const ours = ['1', '2', '3', '4', '5'].map((id) => volume(id, 'dead', 'self'));
+  const all = new Map([volume('alive', 'other', 'self'), volume('elsewhere', 'dead', 'other'), ...ours]);
+  vi.spyOn(replicatedVolumes, 'all').mockReturnValueOnce(all as never);
+  const call = vi.fn(async () => {});
+  prefetchCopiesOf({ driver: { peer: { self: 'self', state: () => ({}) } }, link: { call } } as never, 'dead' as never);
+  expect(call.mock.calls).toEqual(['1', '2', '3', '4'].map((id) => ['prefetch', { id }]));
 });

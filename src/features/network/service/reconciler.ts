@@ -1,8 +1,7 @@
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { PeerNotice } from '../../../core/peer/types.ts';
-import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
-import type { DesiredReplica, ReplicaId } from '../../../core/reconcile/types.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskId } from '../../../model/ids.ts';
@@ -42,16 +41,6 @@ const RESERVATION_MS = 5000;
 const JOIN_TIMEOUT_MS = 20_000;
 const JOIN_RETRY_MS = 500;
 
-interface Reservation {
-  readonly taskId: TaskId;
-  readonly address: string;
-  readonly at: number;
-  /** Resolves when its rules have been applied, or could not be. */
-  readonly applied: Promise<void>;
-  /** Set while it is kept for a replica that is only expected. */
-  readonly ahead?: { readonly replicaId: ReplicaId; readonly signal: AbortSignal } | undefined;
-}
-
 const cannotStart = (message: string): TaskOrgError => new TaskOrgError('runtime_failed', message, { retryable: true });
 
 export async function openReconciler(ctx: FeatureContext): Promise<Reconciler> {
@@ -73,7 +62,7 @@ export class Reconciler {
   readonly #dnsRedirect = new DnsRedirect(() => this.#changed());
   readonly #engineResolver: EngineResolver;
   /** Addresses given to containers that are not in the facts yet, by slot. */
-  readonly #starting = new Map<string, Reservation>();
+  readonly #starting = new Map<string, { taskId: TaskId; address: string; at: number }>();
   #replicas: readonly ServiceReplica[];
   /** Replica addresses in the rules, and those of them in rotation. */
   #routed: { all: ReadonlySet<string>; ready: ReadonlySet<string> };
@@ -153,15 +142,22 @@ export class Reconciler {
     signal: AbortSignal,
     beforeRun?: (step: () => Promise<void>) => void,
   ): Promise<DesiredReplica> {
-    const { spec, taskId } = replica;
+    const { spec, taskId, slot } = replica;
     if (spec.address !== undefined)
       await deviceFor(spec.address).catch((error: unknown) => {
         throw cannotStart(`address ${spec.address}: ${messageOf(error)}`);
       });
     if (networkMode(spec) !== 'bridge') return replica;
-    const reservation = this.#takeOver(replica) ?? (await this.#reserve(replica, signal));
-    if (reservation !== undefined) {
-      const { applied } = reservation;
+    let bridge = this.#topology() && (await this.#link.bridge.inspect());
+    if (bridge === undefined) {
+      await this.#join(signal);
+      bridge = this.#topology() && (await this.#link.bridge.inspect());
+    }
+    const topology = this.#topology();
+    if (topology !== undefined && bridge !== undefined) {
+      const address = this.#allocate(topology.subnet, [...bridge.containers.keys()]);
+      this.#starting.set(`${taskId}/${slot}`, { taskId, address, at: this.#ctx.clock.mono() });
+      const applied = this.#syncRules().then(() => (spec.hostname === undefined ? undefined : this.#syncHostnames()));
       // While rules can be applied, the container is created meanwhile.
       if (beforeRun === undefined || !this.#hasAppliedRules || this.#rulesError !== undefined) await applied;
       else
@@ -169,8 +165,9 @@ export class Reconciler {
           await applied;
           if (this.#rulesError !== undefined) throw cannotStart(`its network rules: ${this.#rulesError}`);
         });
-      const attached = this.#rulesError === undefined ? await this.#withAddress(replica, reservation) : undefined;
-      if (attached !== undefined) return attached;
+      const hostnames = hostnamesOf(this.#ctx.driver.peer.state().tasks.values());
+      const network = { name: topology.names.bridge, address, dns: topology.gateway, hostnames };
+      if (this.#rulesError === undefined) return { ...replica, spec: await this.#withUsablePorts(spec), network };
     }
     // Without a VIP, the TCP proxy serves its ingress ports.
     const needsIngress = spec.ports.some(isIngress) && vipOf(this.#ctx.driver.peer.state(), taskId) !== undefined;
@@ -178,54 +175,6 @@ export class Reconciler {
     throw cannotStart(
       `this machine is not on the service network: ${this.#link.problems[0] ?? this.#rulesError ?? 'it is still joining'}`,
     );
-  }
-
-  /** Like `attach`, for a replica that is only expected. Its start gets the same address, unless `signal` has aborted. */
-  async attachAhead(replica: DesiredReplica, signal: AbortSignal): Promise<DesiredReplica | undefined> {
-    if (networkMode(replica.spec) !== 'bridge') return replica;
-    const reservation = this.#topology() && (await this.#reserve(replica, signal, true));
-    return reservation && (await this.#withAddress(replica, reservation));
-  }
-
-  /** Undefined if this machine is not on the service network, or if the start has overtaken a reservation that `isAhead`. */
-  async #reserve(replica: DesiredReplica, signal: AbortSignal, isAhead = false): Promise<Reservation | undefined> {
-    const { spec, taskId, slot } = replica;
-    let bridge = this.#topology() && (await this.#link.bridge.inspect());
-    if (bridge === undefined) {
-      await this.#join(signal);
-      bridge = this.#topology() && (await this.#link.bridge.inspect());
-    }
-    const topology = this.#topology();
-    const earlier = this.#starting.get(`${taskId}/${slot}`);
-    if (topology === undefined || bridge === undefined || (isAhead && earlier && !earlier.ahead)) return undefined;
-    const prepared = isAhead ? undefined : this.#takeOver(replica);
-    if (prepared !== undefined) return prepared;
-    const reservation = {
-      taskId,
-      address: this.#allocate(topology.subnet, [...bridge.containers.keys()]),
-      at: this.#ctx.clock.mono(),
-      applied: this.#syncRules().then(() => (spec.hostname === undefined ? undefined : this.#syncHostnames())),
-      ahead: isAhead ? { replicaId: formatReplicaId(replica), signal } : undefined,
-    };
-    this.#starting.set(`${taskId}/${slot}`, reservation);
-    return reservation;
-  }
-
-  #takeOver(replica: DesiredReplica): Reservation | undefined {
-    const key = `${replica.taskId}/${replica.slot}`;
-    const [held, topology] = [this.#starting.get(key), this.#topology()];
-    if (held?.ahead?.replicaId !== formatReplicaId(replica) || !topology || !contains(topology.subnet, held.address))
-      return undefined;
-    this.#starting.set(key, { ...held, at: this.#ctx.clock.mono(), ahead: undefined });
-    return held;
-  }
-
-  async #withAddress(replica: DesiredReplica, { address }: Reservation): Promise<DesiredReplica | undefined> {
-    const topology = this.#topology();
-    if (topology === undefined) return undefined;
-    const hostnames = hostnamesOf(this.#ctx.driver.peer.state().tasks.values());
-    const network = { name: topology.names.bridge, address, dns: topology.gateway, hostnames };
-    return { ...replica, spec: await this.#withUsablePorts(replica.spec), network };
   }
 
   /** Tries them again first. */
@@ -367,10 +316,9 @@ export class Reconciler {
       replicas.filter(({ state }) => state === 'preparing' || state === 'starting').map((c) => `${c.taskId}/${c.slot}`),
     );
     const reported = new Set(addressesOf(this.#replicas));
-    for (const [slot, { address, at, ahead }] of this.#starting) {
-      const isOver = ahead ? ahead.signal.aborted : !underWay.has(slot) && clock.mono() - at > RESERVATION_MS;
-      if (reported.has(address) || isOver) this.#starting.delete(slot);
-    }
+    for (const [slot, { address, at }] of this.#starting)
+      if (reported.has(address) || (!underWay.has(slot) && clock.mono() - at > RESERVATION_MS))
+        this.#starting.delete(slot);
   }
 
   async #applyRules(topology: Topology, services: readonly Service[]): Promise<void> {

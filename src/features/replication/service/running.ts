@@ -11,6 +11,7 @@ import { IdleCopies } from './idle-copies.ts';
 import { Leftovers } from './leftovers.ts';
 import { MountReconciler } from './mount-reconciler.ts';
 import { Mounter } from './mounter.ts';
+import { prefetchCopiesOf } from './prefetch-copies.ts';
 import { answer, ask } from './remote.ts';
 import type { ServerLink } from './server-link.ts';
 import { prepareVolume, type Start } from './start.ts';
@@ -78,7 +79,9 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
       return { key: offer.key, route: await routeFor(connection, link.take) };
     },
   };
-  const unsubscribe = deps.notices.subscribe(({ type }) => {
+  const unsubscribe = deps.notices.subscribe((notice) => {
+    const { type } = notice;
+    if (notice.type === 'member' && notice.change.to === 'dead') prefetchCopiesOf(ctx, notice.change.id);
     if (type === 'records-changed' || type === 'replicas-changed' || type === 'member') reconcileIn(DEBOUNCE_MS);
   });
   const rounds = startRounds(
