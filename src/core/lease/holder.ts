@@ -72,7 +72,8 @@ function trim(kept: Map<string, unknown> | Set<string>): void {
 export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): LeaseHolder {
   let ordinary = config;
   const entries = new Map<string, Entry>();
-  const releases = new Map<string, LeaseKey>();
+  /** `firstSeq`: renewals before it did not carry the release, so their answers are no echo of it. */
+  const releases = new Map<string, Pick<Entry, 'key' | 'firstSeq'>>();
   /** Keys released in this life: never renewed again, whatever is desired; desired once more, they are said again. */
   const obituaries = new Set<string>();
   /** Send times of renewals younger than a lease: at most leaseMs / renewEveryMs plus the immediate ones. */
@@ -139,7 +140,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       type: 'lease-renew',
       seq,
       leases,
-      released: [...releases.values()],
+      released: Array.from(releases.values(), ({ key }) => key),
       ...(patient ? { patient } : {}),
     };
     seq++;
@@ -170,7 +171,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
    */
   const applyRefusal = (key: LeaseKey, seqOf: number): void => {
     const text = leaseText(key);
-    releases.delete(text);
+    if (seqOf >= (releases.get(text)?.firstSeq ?? 0)) releases.delete(text);
     const e = entries.get(text);
     if (e !== undefined && e.firstSeq >= 0 && seqOf >= e.firstSeq) e.answeredSeq = Math.max(e.answeredSeq, seqOf);
   };
@@ -189,7 +190,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       for (const key of keys) {
         const text = leaseText(key);
         if (obituaries.has(text)) {
-          releases.set(text, key);
+          if (!releases.has(text)) releases.set(text, { key, firstSeq: seq });
           fresh = true;
           continue;
         }
@@ -223,7 +224,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       // A released replica is dead, so the message that releases its lease must not also renew it.
       if (e !== undefined) entries.delete(text);
       if (releases.has(text)) return effects;
-      releases.set(text, key);
+      releases.set(text, { key, firstSeq: seq });
       obituaries.add(text);
       trim(releases);
       trim(obituaries);

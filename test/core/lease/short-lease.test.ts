@@ -116,3 +116,15 @@ describe('the holder', () => {
     ]);
   });
 });
+
+test('the refusal of an earlier renewal does not keep a release from being sent', () => {
+  const holder = createLeaseHolder(CONFIG, { firstSeq: 0 });
+  const refusal = (seq: number) => ({ type: 'lease-ack', seq, acked: [], refused: [key(5)] }) as const;
+  holder.master(B, ms(0));
+  holder.desired([key(5)], ms(100));
+  expect(holder.released(key(5), ms(105))).toEqual([]);
+  holder.onAck(B, refusal(0), ms(110));
+  expect(holder.tick(ms(120))).toMatchObject([{ message: { seq: 1, released: [key(5)] } }]);
+  holder.onAck(B, refusal(1), ms(130));
+  expect(holder.tick(ms(5000))).toEqual([]);
+});
