@@ -50,6 +50,8 @@ export interface Member {
   /** Of a pair, the higher id pings a little later, so that one ping serves both. */
   readonly slackMs: number;
   nextProbeAt: number;
+  /** Its last sign of life was the answer to a ping of this peer's, whose turn it is to ping. */
+  isPinged: boolean;
   /** Its part of `view.delayMs`. The other is this peer's own. */
   observedDelayMs: number;
   /** When its next sign of life is expected. Undefined if a gap would say nothing about its speed. */
@@ -160,6 +162,7 @@ export function newMember(ctx: Context, id: NodeId): Member {
     monitored: false,
     slackMs: ctx.self < id ? 0 : Math.ceil(ctx.config.probeIntervalMs / 10),
     nextProbeAt: ctx.now + FIRST_CONTACT_MS + ctx.rng.int(0, ctx.config.probeIntervalMs),
+    isPinged: false,
     observedDelayMs: 0,
     expectedAt: undefined,
     pingDeadline: undefined,

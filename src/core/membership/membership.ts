@@ -26,6 +26,7 @@ import {
   judge,
   overhear,
   probe,
+  probeEarly,
 } from './probing.ts';
 import { nextMeanLateMs } from './delay.ts';
 import { announce, piggyback, pushPull, selfUpdate } from './dissemination.ts';
@@ -170,6 +171,7 @@ class SwimMembership implements Membership {
       case 'heard': {
         const m = ctx.members.get(event.peer);
         if (m?.view.connected === true) overhear(ctx, m);
+        probeEarly(ctx);
         return;
       }
       case 'boot-ack': {
@@ -254,6 +256,7 @@ class SwimMembership implements Membership {
         return;
       case 'ack':
         this.#voice(m, message.incarnation);
+        m.isPinged = m.slackMs === 0;
         takeUpdates(ctx, m.id, message.updates);
         return;
       case 'ping-req': {
@@ -302,6 +305,7 @@ class SwimMembership implements Membership {
       if (!m.monitored && m.check === undefined && m.waiters.length === 0 && m.gossipAt === undefined)
         ctx.active.delete(m);
     }
+    probeEarly(ctx);
     if (ctx.unpublished.size > 0 && now >= ctx.publishAt) publishBatch(ctx);
     if (now >= this.#syncAt) {
       this.#scheduleSync();

@@ -41,6 +41,7 @@ export function hear(ctx: Context, m: Member): void {
   m.view.lastHeardAt = ctx.now as MonoMs;
   meet(ctx, m, 'first contact');
   m.pingDeadline = undefined;
+  m.isPinged = false;
   m.nextProbeAt = ctx.now + ctx.probeIntervalMs + m.slackMs;
   if (m.view.connected) m.view.hint = 'none';
   answerWaiters(ctx, m, true);
@@ -90,6 +91,19 @@ export function probe(ctx: Context, m: Member): void {
     m.pingDeadline ??= ctx.now + ackTimeoutMs(ctx);
     ping(ctx, m);
   } else inquire(ctx, m);
+}
+
+/**
+ * Sends the pings that are nearly due. A wake-up costs an idle agent more than a message does, so they join one that happens anyway.
+ * Followers thereby fall in step with the master's heartbeat.
+ */
+export function probeEarly(ctx: Context): void {
+  if (!ctx.fullMesh) return;
+  for (const m of ctx.active) {
+    const isWaiting = m.isPinged && m.check === undefined && m.pingDeadline === undefined;
+    if (isWaiting && m.monitored && m.view.status === 'alive' && m.nextProbeAt - ctx.now <= ctx.probeIntervalMs / 6)
+      probe(ctx, m);
+  }
 }
 
 export function inquire(ctx: Context, m: Member): void {

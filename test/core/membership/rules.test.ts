@@ -294,7 +294,10 @@ describe('timeouts follow observed delay', () => {
     expect(patienceMs(late(new Bench(), 20, 700)) - usualMs).toBeCloseTo(1000, -2);
     const recovered = late(new Bench(), 20, 700);
     recovered.pass(300_000, [B, C, D]);
-    expect(patienceMs(recovered)).toBeCloseTo(usualMs, -2);
+    // Its ping may go out early, with those of the others.
+    const earlierMs = usualMs - patienceMs(recovered);
+    expect(earlierMs).toBeGreaterThanOrEqual(0);
+    expect(earlierMs).toBeLessThanOrEqual(config.probeIntervalMs / 6);
   });
 
   it("another peer's claim does not shorten the allowance", () => {
@@ -504,5 +507,30 @@ describe('monitors (neighbours on a ring)', () => {
     expect(neighboursOf(A, ringOf([A]), 4)).toEqual([]);
     expect(neighboursOf(A, ringOf([A, B, C]), 4).sort()).toEqual([B, C]);
     expect(neighboursOf(peers[3] as NodeId, ring, 3)).toHaveLength(3);
+  });
+});
+
+describe('pings that are nearly due', () => {
+  const pinged = (effects: readonly MembershipEffect[]) => sends(effects, 'ping').map((e) => 'to' in e && e.to);
+  /** B sends heartbeats; C and D have just answered pings. */
+  function followerAfter(ms: number) {
+    const bench = new Bench();
+    bench.pass(60_000, [B, C, D]);
+    bench.ack(C);
+    bench.ack(D);
+    bench.step({ type: 'heard', peer: B });
+    bench.now += ms;
+    return bench;
+  }
+  it('go out with a heartbeat, once', () => {
+    const bench = followerAfter(350);
+    expect(pinged(bench.step({ type: 'heard', peer: B }))).toEqual([C, D]);
+    expect(pinged(bench.step({ type: 'heard', peer: B }))).toEqual([]);
+  });
+  it('do not go out earlier, however many messages arrive', () => {
+    expect(pinged(followerAfter(330).step({ type: 'heard', peer: B }))).toEqual([]);
+  });
+  it('are not sent to a member whose own messages replace them', () => {
+    expect(pinged(followerAfter(350).step({ type: 'heard', peer: C }))).toEqual([D]);
   });
 });
