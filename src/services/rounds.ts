@@ -1,6 +1,12 @@
 import type { MonoMs } from '../model/ids.ts';
 import type { Clock } from '../ports/clock.ts';
 
+const SECOND_MS = 1000;
+
+/** Pauses of a second or more end on the nearest whole second, so that the rounds of an idle agent share one wake-up. */
+const aligned = (now: MonoMs, pauseMs: number): MonoMs =>
+  (pauseMs < SECOND_MS ? now + pauseMs : Math.round((now + pauseMs) / SECOND_MS) * SECOND_MS) as MonoMs;
+
 /**
  * Runs `round` repeatedly, with `pauseMs` before each run, or `retryMs` after a failure. `stop` aborts `signal` and waits for the
  * current run, whose failure is not reported.
@@ -13,7 +19,7 @@ export function startRounds(
   const closing = new AbortController();
   const { signal } = closing;
   let running = Promise.resolve();
-  const schedule = (ms: number) => clock.at((clock.mono() + ms) as MonoMs, () => void (running = run()));
+  const schedule = (ms: number) => clock.at(aligned(clock.mono(), ms), () => void (running = run()));
   let cancelTimer = schedule(pauseMs);
 
   async function run(): Promise<void> {

@@ -37,3 +37,22 @@ it('pauses between rounds, longer after a failure, and waits for the last round 
   expect(await stopping).toBe('stopped');
   expect({ errors, timers: timers.size }).toEqual({ errors: ['first'], timers: 0 });
 });
+
+it.each([
+  [5020, 1000, 6000],
+  [5700, 3000, 9000],
+  [5020, 999, 6019],
+])('at %i ms, ends a pause of %i ms at %i', (now, pauseMs, due) => {
+  const timers: number[] = [];
+  const at = (time: number) => {
+    timers.push(time);
+    return () => {};
+  };
+  const clock = { mono: () => monoMs(now), wall: () => wallMs(0), at };
+  startRounds(
+    { clock, pauseMs },
+    async () => {},
+    () => {},
+  );
+  expect(timers).toEqual([due]);
+});
