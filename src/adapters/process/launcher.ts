@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { constants as fileFlags, readFileSync } from 'node:fs';
 import { type FileHandle, open, writeFile } from 'node:fs/promises';
 import { constants } from 'node:os';
 import { join } from 'node:path';
@@ -7,6 +7,7 @@ import type { Writable } from 'node:stream';
 import { TaskOrgError } from '../../model/errors.ts';
 import { setOomScore } from '../host/oom.ts';
 import { usualPriority } from '../host/priority.ts';
+import { APPEND, posixSpawn, REPLACE } from './posix-spawn.ts';
 import { listProcesses } from './proc-fs.ts';
 
 // A process replica is a small shell, the launcher, in a session of its own, and the command as its child. The launcher lives
@@ -77,6 +78,34 @@ export async function launchReplica(dir: string, options: LaunchOptions): Promis
   }
 }
 
+/** Like `launchReplica`, without a fork. Undefined where that is not possible, as for another user. */
+export async function launchWithoutFork(dir: string, options: LaunchOptions): Promise<LaunchedReplica | undefined> {
+  if (options.uid !== null || options.gid !== null || options.before !== undefined) return undefined;
+  const spawned = await posixSpawn({
+    ...options,
+    argv: shellWords(LAUNCHER, options),
+    files: [
+      [0, options.stdinFile ?? '/dev/null', fileFlags.O_RDONLY],
+      [1, join(dir, 'stdout.log'), APPEND],
+      [2, join(dir, 'stderr.log'), APPEND],
+      [4, join(dir, EXIT_FILE), REPLACE],
+    ],
+  });
+  if (spawned === undefined) return undefined;
+  const { pid, send, exited } = spawned;
+  usualPriority(pid);
+  setOomScore(pid, options.oomScore);
+  return { pid, exited, open: () => send('go\n') };
+}
+
+const shellWords = (script: string, { argv }: LaunchOptions): string[] => [
+  '/bin/sh',
+  '-c',
+  script,
+  'task-org-copy',
+  ...argv,
+];
+
 /** Starts a further command beside a replica, its output piped, waiting at its gate. */
 export function launchBeside(options: LaunchOptions & { readonly interactive: boolean }): Promise<Launched> {
   return launch(GATE, [options.interactive ? 'pipe' : 'ignore', 'pipe', 'pipe', 'pipe'], options);
@@ -88,7 +117,7 @@ async function launch(
   options: LaunchOptions,
 ): Promise<Launched> {
   const { before = [] } = options;
-  const [program = '', ...words] = [...before, '/bin/sh', '-c', script, 'task-org-copy', ...options.argv];
+  const [program = '', ...words] = [...before, ...shellWords(script, options)];
   const isUser = before.length > 0;
   const child = spawn(program, words, {
     cwd: options.cwd,

@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { type LaunchedReplica, launchReplica } from './launcher.ts';
 
 // A fork copies the page tables of its process, and blocks it meanwhile. For the agent that costs more than a short job itself, so
-// during a burst of jobs a small process, the spawner, starts their launchers.
+// during a burst of jobs that posix_spawn cannot start, a small process, the spawner, starts their launchers.
 
 type LaunchArguments = Parameters<typeof launchReplica>;
 

@@ -10,7 +10,7 @@ import { type ReplicaRecord, storedEnv, writeRecord } from './replica-record.ts'
 import type { CpuPins } from './cpu-pins.ts';
 import type { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
-import { type LaunchedReplica, launchReplica } from './launcher.ts';
+import { type LaunchedReplica, launchReplica, launchWithoutFork } from './launcher.ts';
 import { inNewNetwork } from './own-network.ts';
 import { bootId, readProcStat } from './proc-fs.ts';
 import { targetOf } from './process-replica.ts';
@@ -79,7 +79,10 @@ export async function startReplica(
       ...before,
       stdinFile: desired.stdinFile,
     };
-    const launched = await (spec.job === undefined ? launchReplica(dir, options) : ctx.spawner.launch(dir, options));
+    const launched =
+      spec.job === undefined
+        ? await launchReplica(dir, options)
+        : ((await launchWithoutFork(dir, options)) ?? (await ctx.spawner.launch(dir, options)));
     const startTicks = readProcStat(launched.pid)?.startTicks ?? 0;
     target = { type: 'process-group', pgid: launched.pid, startTicks };
     const record: ReplicaRecord = {
