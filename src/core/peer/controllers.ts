@@ -1,5 +1,5 @@
 import type { Command } from '../../model/commands.ts';
-import { type MonoMs, monoMs, type NodeId, type Term } from '../../model/ids.ts';
+import { type MonoMs, monoMs, type NodeId, type TaskId, type Term } from '../../model/ids.ts';
 import type { ConsensusView } from '../consensus/types.ts';
 import type { SlotKey } from '../lease/types.ts';
 import type { ClusterView } from '../master/cluster-view.ts';
@@ -29,7 +29,10 @@ export interface ControllerResult {
   readonly wakeAt?: MonoMs;
 }
 
-export type ControllerStep = (ctx: ControllerContext, now: MonoMs) => ControllerResult;
+export type SlotEnd = Extract<Command, { type: 'slot.end' }>;
+
+/** `ending`: tasks whose ends the controller has gathered. They enter the log just before the step's commands. */
+export type ControllerStep = (ctx: ControllerContext, now: MonoMs, ending?: ReadonlySet<TaskId>) => ControllerResult;
 
 export interface LeaderController {
   readonly name: string;
@@ -40,6 +43,11 @@ export interface LeaderController {
    * changed, and never while commands that it returned are still unapplied. They can be lost or refused, so it must decide again.
    */
   create(): ControllerStep;
+  /**
+   * Whether this report waits for the next step, so that one round of replication carries both. Only for tasks with one slot.
+   * A report that waits is lost with the leadership, and its machine repeats it.
+   */
+  gathers?(state: ClusterState, end: SlotEnd): boolean;
 }
 
 /** Changes within this time are handled by one step. */
@@ -54,11 +62,14 @@ interface Running {
   notBefore: number;
   /** Log index of its last command. */
   awaits: number;
+  readonly gathered: Map<TaskId, SlotEnd>;
 }
 
 export interface Controllers {
   /** Membership or facts changed. */
   invalidate(): void;
+  /** True if a controller will propose the command with its next step. */
+  gather(command: Command): boolean;
   evaluate(): void;
   nextWake(): MonoMs | undefined;
 }
@@ -78,14 +89,27 @@ export function createControllers(
   let seenIndex = -1;
 
   const isWaiting = (one: Running): boolean => one.awaits > ctx.state().applied;
+  const earliest = (one: Running): MonoMs => monoMs(Math.max(ctx.now(), one.notBefore));
 
   function invalidate(): void {
     for (const one of running)
-      one.dueAt = one.controller.isActive(ctx.state()) ? monoMs(Math.max(ctx.now(), one.notBefore)) : undefined;
+      one.dueAt = one.gathered.size > 0 || one.controller.isActive(ctx.state()) ? earliest(one) : undefined;
+  }
+
+  function gather(command: Command): boolean {
+    if (command.type !== 'slot.end') return false;
+    const one = running.find(({ controller }) => controller.gathers?.(ctx.state(), command));
+    if (one === undefined) return false;
+    one.gathered.set(command.taskId, command);
+    one.dueAt = earliest(one);
+    return true;
   }
 
   function run(one: Running): void {
-    const { commands = [], prefetch = [], wakeAt } = one.step(deps.context(leaderSince), ctx.now());
+    const result = one.step(deps.context(leaderSince), ctx.now(), new Set(one.gathered.keys()));
+    const { prefetch = [], wakeAt } = result;
+    const commands = [...one.gathered.values(), ...(result.commands ?? [])];
+    one.gathered.clear();
     for (const order of prefetch) deps.prefetch(order);
     one.notBefore = ctx.now() + MIN_INTERVAL_MS;
     one.dueAt = wakeAt === undefined ? undefined : monoMs(Math.max(wakeAt, one.notBefore));
@@ -110,11 +134,13 @@ export function createControllers(
       dueAt: undefined,
       notBefore: 0,
       awaits: 0,
+      gathered: new Map(),
     }));
   }
 
   return {
     invalidate,
+    gather,
     evaluate: () => {
       followLeadership();
       if (seenIndex !== ctx.state().applied) invalidate();

@@ -149,7 +149,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     members: membership.members,
     rng,
   });
-  const proposals = createProposals(ctx, requests, leaderRole);
+  const proposals = createProposals(ctx, requests, leaderRole, (command): boolean => controllers.gather(command));
   const submissions = createSubmissions(ctx, options.pending, requests, leaderRole);
   const reads = createReads(ctx, requests, {
     lease: (id, ok) => dispatch.leaderRole(leaderRole.onReadReady(id, ok, now, state)),

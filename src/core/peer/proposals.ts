@@ -29,6 +29,9 @@ const isMasterOnly = (catalog: Catalog, command: Command): boolean =>
   MASTER_ONLY.has(command.type) ||
   (command.type === 'setting.set' && command.key === VERSION_SETTING);
 
+/** The request id of a report. */
+const NO_REPLY = 0;
+
 export interface Proposals {
   propose(commands: readonly Command[], origin: Origin): void;
   changeVoters(voters: readonly NodeId[]): void;
@@ -43,7 +46,12 @@ export interface Proposals {
   resultFromMaster(message: Extract<ControlMessage, { type: 'propose-result' }>): void;
 }
 
-export function createProposals(ctx: PeerContext, requests: Requests, leaderRole: LeaderRole): Proposals {
+export function createProposals(
+  ctx: PeerContext,
+  requests: Requests,
+  leaderRole: LeaderRole,
+  gather: (command: Command) => boolean,
+): Proposals {
   /** This term's assignments on their way: they bar lease renewals of their slots (core/lease). */
   const assigning = new Map<number, Command>();
   const assigningAt = new Map<LogIndex, Command>();
@@ -129,8 +137,9 @@ export function createProposals(ctx: PeerContext, requests: Requests, leaderRole
 
   function report(command: Command): void {
     const leader = ctx.leader();
-    if (leader === ctx.self) propose([command], { kind: 'master' });
-    else if (leader !== null) control(ctx, leader, { type: 'propose', requestId: 0, command });
+    if (leader === ctx.self) {
+      if (!gather(command)) propose([command], { kind: 'master' });
+    } else if (leader !== null) control(ctx, leader, { type: 'propose', requestId: NO_REPLY, command });
   }
 
   return {
@@ -203,6 +212,7 @@ export function createProposals(ctx: PeerContext, requests: Requests, leaderRole
             ? 'busy'
             : undefined;
       if (refusal === undefined) {
+        if (message.requestId === NO_REPLY && gather(message.command)) return;
         forwarded.set(from, waiting + 1);
         propose([message.command], { kind: 'peer', peer: from, requestId: message.requestId });
       } else

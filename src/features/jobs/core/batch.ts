@@ -1,6 +1,7 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { Prepared } from '../../../core/scheduling/types.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
+import type { TaskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { JobRecord, JobSpec, SchedulerSettings } from '../model.ts';
 import { takenName } from './attempts.ts';
@@ -120,12 +121,18 @@ export interface Start {
   readonly assignments: readonly Assignment[];
 }
 
-export function planBatch(view: ClusterView, memory: BatchMemory, time: BatchTime): Start[] {
+/** `ending`: tasks that will be gone when the starts are applied. */
+export function planBatch(
+  view: ClusterView,
+  memory: BatchMemory,
+  time: BatchTime,
+  ending?: ReadonlySet<TaskId>,
+): Start[] {
   const { state } = view;
   const settings = settingsOf(state);
   const cursors = openCursors(state, memory, time).sort(byTurn(settings));
   if (cursors.length === 0) return [];
-  const [bins, withoutJobs] = [binsOf(view), binsWithoutJobs(view)];
+  const [bins, withoutJobs] = [binsOf(view, (id) => !ending?.has(id)), binsWithoutJobs(view)];
   reserveForServices(view, bins, withoutJobs);
   const tasksOf = ({ spec, job }: Cursor): Prepared[] => prepareTasks(spec.tasks, job.avoid);
   const isPossible = (cursor: Cursor): boolean => {
