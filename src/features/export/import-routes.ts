@@ -13,8 +13,7 @@ import { Uploaded } from '../job-files/schemas.ts';
 import type { JobFilesService } from '../job-files/service.ts';
 import { type MountService, SEED_PART } from '../mounts/service.ts';
 import { FRAMES_TYPE, readImage, readSnapshot } from './import-frames.ts';
-import { FramesBody } from './snapshot-routes.ts';
-import { commitRoutes, type SnapshotDeps, stagingRoutes } from './snapshot-routes.ts';
+import { commitRoutes, FramesBody, type SnapshotDeps, stagingRoutes } from './snapshot-routes.ts';
 
 export type ExportDeps = SnapshotDeps & Pick<JobFilesService, 'upload'> & Pick<MountService, 'replaceParts'>;
 export type ExportApiContext = ApiContext & ExportDeps;
