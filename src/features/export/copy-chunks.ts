@@ -4,7 +4,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import { chunkDigest, chunkIdOf } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { nodeId } from '../../model/ids.ts';
-import { free } from '../../storage/chunks/free.ts';
+import { free, freeAnySize } from '../../storage/chunks/free.ts';
 import { Sealing } from '../../storage/chunks/sealing.ts';
 import { decodeIndex, idsOf } from '../../storage/snapshots/snapshot-format.ts';
 import { describeImage, wholeImage } from '../images/client.ts';
@@ -68,7 +68,7 @@ export function openCopier(client: ApiClient, writer: RepositoryWriter, options:
         await writing(writer.add(chunk));
         await onPlain(plain, chunk.id);
         free(plain);
-        free(chunk.stored);
+        freeAnySize(chunk.stored);
       }
     }
     const visitLevel = (below: readonly Uint8Array[], level: number): Promise<void> =>
@@ -89,7 +89,7 @@ export function openCopier(client: ApiClient, writer: RepositoryWriter, options:
       count += 1;
       bytes += chunk.stored.length;
       await writing(writer.add(chunk));
-      free(chunk.stored);
+      freeAnySize(chunk.stored);
       options.onChunk(Math.round(((missing.length - count) * bytes) / count));
     }
     await writing(writer.addList(list, ids));

@@ -7,3 +7,10 @@ export function free(bytes: Uint8Array): void {
   const { buffer } = bytes;
   if (buffer instanceof ArrayBuffer && buffer.byteLength > Buffer.poolSize) buffer.transfer(0);
 }
+
+/** Like `free`, but also releases a small buffer that has its memory to itself, as one from `readFile` does. */
+export function freeAnySize(bytes: Uint8Array): void {
+  const { buffer, length } = bytes;
+  if (buffer instanceof ArrayBuffer && length > 0 && length === buffer.byteLength) buffer.transfer(0);
+  else free(bytes);
+}
