@@ -234,6 +234,9 @@ async function measureOneCommand({ record }: Run, { cluster, tree }: Bed, trial:
     record(OURS, `${row}, one command: time`, 's', await secondsOf(() => cli(cluster, 'offsite', 'now', 's3')));
     await untilIdle(cluster);
   }
+  const into = join(cluster.dir, 'restored');
+  await cli(cluster, 'offsite', 'cp', 's3', 'data:work/tree', into);
+  await mustRun(['diff', '-rq', tree.path, into], { timeoutMs: TIMEOUT_MS });
 }
 
 const memoryMetric = (bytes: number): string => `memory at ${Math.round(bytes / 1e6)} MB`;

@@ -1,7 +1,8 @@
 import { randomBytes } from 'node:crypto';
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import type { ApiClient } from '../../../src/client/api-client.ts';
 import { openRepository, parseRecoveryKey } from '../../../src/features/export/client.ts';
+import { pendingChunks } from '../../../src/features/export/pending-chunks.ts';
 import type { Snapshot } from '../../../src/features/offsite/model.ts';
 import { type Call, NEVER, type RunJob } from '../../../src/features/offsite/runner/protocol.ts';
 import { runSteps } from '../../../src/features/offsite/runner/steps.ts';
@@ -10,6 +11,8 @@ import { TaskOrgError } from '../../../src/model/errors.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { memoryStore } from '../../fixtures/memory-store.ts';
 import { RECOVERY_KEY } from './site.ts';
+
+vi.mock('../../../src/features/export/pending-chunks.ts', () => ({ pendingChunks: vi.fn(() => []) }));
 
 const keeping = (keep: number) => readSettings({ keep }, DEFAULT_SETTINGS, { wall: 0, findNode: nodeId });
 
@@ -28,9 +31,9 @@ async function target() {
   const request = { clusterId: 'ours', dataKeys: [dataKey], given: parseRecoveryKey(RECOVERY_KEY) };
   await (await repository.keyFor(request)).initialise?.();
   const recorded: Snapshot[] = [];
-  const call = async (one: Call): Promise<void> => void (one.type === 'snapshot' && recorded.push(one.snapshot));
+  const record = async (one: Call): Promise<void> => void (one.type === 'snapshot' && recorded.push(one.snapshot));
 
-  function run(kind: RunJob['kind'], fields: Partial<RunJob> = {}) {
+  function run(kind: RunJob['kind'], fields: Partial<RunJob> = {}, call = record) {
     const { clusterId = 'ours' } = fields;
     const view = { clusterId, at: Date.now(), dataKeys: [dataKey.toString('base64url')] };
     const client = { get: async () => ({ ...view, settings: [], tasks: [], removed: [] }) } as unknown as ApiClient;
@@ -60,6 +63,25 @@ it('tells damage to an old snapshot from damage to the newest, and removes it by
   expect(await run('prune', { remove: [old], isDamaged: true })).toMatchObject({ check: { problems: [] } });
   await expect(run('prune', { remove: manifests() })).rejects.toThrow('is the newest');
   expect(manifests()).toHaveLength(2);
+});
+
+it('records the new snapshot before it removes an expired one', async () => {
+  const { manifests, run } = await target();
+  const expired = manifests();
+  const left: string[][] = [];
+  const call = async ({ type }: Call): Promise<void> => void (type === 'snapshot' && left.push(manifests()));
+  await run('backup', { settings: keeping(1) }, call);
+  expect(left).toEqual([[...expired, ...manifests()]]);
+  expect(manifests()).toHaveLength(1);
+});
+
+it('uploads during the backups only where unused data is pruned and the bandwidth is not limited', async () => {
+  const { run } = await target();
+  await run('backup', { dataDir: 'data', mayDelete: false });
+  await run('backup', { dataDir: 'data', settings: { ...keeping(9), bytesPerSecond: 1e6 } });
+  expect(pendingChunks).not.toHaveBeenCalled();
+  await run('backup', { dataDir: 'data' });
+  expect(pendingChunks).toHaveBeenCalledOnce();
 });
 
 it('recovers from a full target once fewer snapshots are to be kept', async () => {
