@@ -11,7 +11,6 @@ import { type ChunkCopier, openCopier } from './copy-chunks.ts';
 import { exportJobInputs, exportSeeds, exportSlots, type Gap, olderData, type Work } from './export-data.ts';
 import { exportImages, withImagesOf } from './export-images.ts';
 import { type ExportedTask, type Manifest, MAX_LACKS } from './manifest.ts';
-import { pendingChunks } from './pending-chunks.ts';
 import type { Repository } from './repository/types.ts';
 import type { ExportView, Scope } from './view.ts';
 import { stacksIn } from './restore-selection.ts';
@@ -32,12 +31,10 @@ export interface ExportOptions extends Scope {
   readonly images: boolean;
   /** The data directory of the client's peer, if it is on this machine. Chunks are then read without the peer's API. */
   readonly dataDir?: string | undefined;
-  /** Copies what the store in `dataDir` writes during the backups. The export may not need all of it, so the caller must prune. */
-  readonly copiesEarly?: boolean;
   readonly signal?: AbortSignal;
   /** `totalBytes` is an estimate that changes. */
   readonly progress: { step(text: string): void; moved(bytes: number, totalBytes: number): void };
-  /** Gets the snapshots to be copied before their indexes are read. If one expires, it is called again with all that remain. */
+  /** Gets the snapshots to be copied before any is read. If one expires, it is called again with all that remain. */
   onRoots?(roots: readonly HeldRoot[]): Promise<void>;
   /** Throw to end the export without a manifest. */
   beforeCommit?(): Promise<void>;
@@ -87,8 +84,6 @@ export async function writeExport(
   });
   let copier: ChunkCopier | undefined;
   try {
-    if (options.copiesEarly && dataDir !== undefined)
-      for await (const chunk of pendingChunks(dataDir, backingUp)) await writer.add(chunk);
     const failedBackups = await backingUp;
     const now = await client.get<ExportView>(path, signal);
     // Another cluster's data needs that cluster's keys, so it cannot be carried over.

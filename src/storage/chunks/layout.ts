@@ -7,7 +7,7 @@ import { type StoreHost, THIS_MACHINE } from './host.ts';
 // The store's directory:
 //   xy/ID           a complete, durable chunk. Its shard xy is the two characters before the last of its id (the last has only
 //                   8 values), so up to 1024 directories fill evenly
-//   write/OWNER/N   being written by one thread, whose flush renames it into place. N counts up. Off-site runs read these files
+//   write/OWNER/N   being written by one thread, whose flush renames it into place
 //   sweep/ID        being checked a last time by the collector
 //   spoiled/ID      quarantined: its bytes did not match its id
 

@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
 import { exportToDirectory } from '../../../src/features/export/export-to-directory.ts';
@@ -26,10 +26,10 @@ function temporary(): string {
   return dir;
 }
 
-async function begin(packBytes?: number) {
+async function begin() {
   const cluster = fakeCluster();
   const store = memoryStore();
-  const repository = openRepository(store, new AbortController().signal, packBytes);
+  const repository = openRepository(store, new AbortController().signal);
   const { key, initialise } = await repository.keyFor({ clusterId: 'c1', dataKeys: [DATA_KEY], given: undefined });
   await initialise?.();
   const run = (options: Partial<ExportOptions> = {}) => {
@@ -44,7 +44,7 @@ async function begin(packBytes?: number) {
       all.set(id, Buffer.from(stored));
     return all;
   };
-  return { ...cluster, store, repository, key, run, manifest, chunksOf };
+  return { ...cluster, store, repository, run, manifest, chunksOf };
 }
 
 describe('chunks', () => {
@@ -111,67 +111,6 @@ describe('chunks', () => {
       [[newer.root, other.root], 0],
     ]);
     expect((await manifest()).tasks[0]?.data[0]?.root).toBe(newer.root);
-  });
-});
-
-describe('chunks that a backup has written before it ends', () => {
-  /** Starts an export whose backup has written `pending`, and resolves once they are stored. Each pack has one chunk. */
-  async function duringBackup(options: Partial<ExportOptions> = {}) {
-    const bed = await begin(200);
-    const { addTask, chunks, client, content, key, repository, run, store } = bed;
-    const slot = addTask('db');
-    const pending = Array.from({ length: 40 }, () => content());
-    const dataDir = temporary();
-    const dir = join(layoutOf(join(dataDir, 'chunks')).write, 'thread');
-    mkdirSync(dir, { recursive: true });
-    for (const [i, id] of pending.entries()) writeFileSync(join(dir, String(i)), chunks.get(id) as Uint8Array);
-    const backingUp = Promise.withResolvers<void>();
-    vi.spyOn(client, 'json').mockReturnValueOnce(backingUp.promise);
-    const packs = (): Buffer[] =>
-      [...store.objects].flatMap(([name, bytes]) => (name.startsWith('packs/') ? [Buffer.from(bytes)] : []));
-    const stored = (): ChunkId[] =>
-      pending.filter((id) => packs().some((pack) => pack.includes(Buffer.from(chunks.get(id) as Uint8Array))));
-    const exported = run({ dataDir, copiesEarly: true, ...options });
-    // The last file may be unfinished, and the pack of the one before it is not full yet.
-    await vi.waitUntil(() => stored().length === pending.length - 2, { timeout: 10_000 });
-    expect([...store.objects.keys()].filter((name) => name.startsWith('manifests/'))).toEqual([]);
-    const prune = () => repository.prune({ clusterId: 'c1', key, keep: (all) => all });
-    return { ...bed, slot, pending, backingUp, exported, stored, prune };
-  }
-
-  it('are not read again, and those that it does not need are pruned', async () => {
-    const { slot, pending, backingUp, exported, stored, prune, backup, asked, chunksOf } = await duringBackup();
-    const needed = pending.slice(10);
-    slot.backup = backup(needed);
-    backingUp.resolve();
-    expect((await exported).problems).toEqual([]);
-    expect(pending.filter((id) => asked.includes(id))).toEqual(pending.slice(-1));
-    await prune();
-    expect(stored()).toEqual(needed);
-    expect([...(await chunksOf(slot.backup.root as ChunkId)).keys()]).toEqual(expect.arrayContaining(needed));
-  });
-
-  it('are pruned if the backup fails', async () => {
-    const { slot, backingUp, exported, stored, prune, manifest } = await duringBackup();
-    backingUp.reject(new TaskOrgError('busy', 'it changes too fast'));
-    expect((await exported).problems).toEqual(['db.0: as of its last backup: it changes too fast']);
-    expect((await manifest()).tasks[0]?.data[0]?.root).toBe(slot.backup?.root);
-    await prune();
-    expect(stored()).toEqual([]);
-  });
-
-  it('make no snapshot if the export is cancelled, and serve the next one', async () => {
-    const stop = new AbortController();
-    const { slot, pending, backingUp, exported, repository, backup, asked, run } = await duringBackup({
-      signal: stop.signal,
-    });
-    stop.abort(new Error('stop'));
-    backingUp.reject(stop.signal.reason);
-    await expect(exported).rejects.toThrow('stop');
-    expect(await repository.snapshots()).toMatchObject({ sound: [], broken: [] });
-    slot.backup = backup(pending);
-    expect((await run()).problems).toEqual([]);
-    expect(pending.filter((id) => asked.includes(id))).toEqual(pending.slice(-1));
   });
 });
 

@@ -1,8 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { expect, it, vi } from 'vitest';
+import { expect, it } from 'vitest';
 import type { ApiClient } from '../../../src/client/api-client.ts';
 import { openRepository, parseRecoveryKey } from '../../../src/features/export/client.ts';
-import { pendingChunks } from '../../../src/features/export/pending-chunks.ts';
 import type { Snapshot } from '../../../src/features/offsite/model.ts';
 import { type Call, NEVER, type RunJob } from '../../../src/features/offsite/runner/protocol.ts';
 import { runSteps } from '../../../src/features/offsite/runner/steps.ts';
@@ -11,8 +10,6 @@ import { TaskOrgError } from '../../../src/model/errors.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { memoryStore } from '../../fixtures/memory-store.ts';
 import { RECOVERY_KEY } from './site.ts';
-
-vi.mock('../../../src/features/export/pending-chunks.ts', () => ({ pendingChunks: vi.fn(() => []) }));
 
 const keeping = (keep: number) => readSettings({ keep }, DEFAULT_SETTINGS, { wall: 0, findNode: nodeId });
 
@@ -73,15 +70,6 @@ it('records the new snapshot before it removes an expired one', async () => {
   await run('backup', { settings: keeping(1) }, call);
   expect(left).toEqual([[...expired, ...manifests()]]);
   expect(manifests()).toHaveLength(1);
-});
-
-it('uploads during the backups only where unused data is pruned and the bandwidth is not limited', async () => {
-  const { run } = await target();
-  await run('backup', { dataDir: 'data', mayDelete: false });
-  await run('backup', { dataDir: 'data', settings: { ...keeping(9), bytesPerSecond: 1e6 } });
-  expect(pendingChunks).not.toHaveBeenCalled();
-  await run('backup', { dataDir: 'data' });
-  expect(pendingChunks).toHaveBeenCalledOnce();
 });
 
 it('recovers from a full target once fewer snapshots are to be kept', async () => {

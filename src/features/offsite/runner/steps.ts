@@ -64,8 +64,6 @@ async function backUp(work: Work): Promise<Snapshot> {
     key: parseRecoveryKey(job.recoveryKey),
     images: job.settings.images,
     dataDir: job.dataDir,
-    // Unused chunks would stay in an append-only target for good, and would delay a limited upload.
-    copiesEarly: job.mayDelete && job.settings.bytesPerSecond === undefined,
     progress: {
       step: (step) => agent.advance({ step: clip(step) }),
       moved: (bytes, totalBytes) => agent.advance({ bytes, totalBytes: Math.round(totalBytes) }),
