@@ -39,6 +39,11 @@ switch (role) {
     serveCode(parentPort, options);
     break;
   }
+  case 'upload': {
+    const { serveUpload } = await import('../features/job-files/worker.ts');
+    serveUpload(parentPort, options);
+    break;
+  }
   case 'sealing': {
     const { runSealingHelper } = await import('../storage/chunks/parallel-sealer.ts');
     runSealingHelper(options as Parameters<typeof runSealingHelper>[0]);

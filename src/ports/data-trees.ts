@@ -177,6 +177,12 @@ export interface TreeChange {
   readonly wasBytes: number;
 }
 
+/**
+ * The chunks of large files that are durable in the store already, by marker: a random UUID. On disk, such a file has its size and
+ * metadata, but only the marker at its start.
+ */
+export type StoredContents = ReadonlyMap<string, readonly { readonly chunk: ChunkId; readonly length: number }[]>;
+
 export interface CaptureRequest {
   /** Names the data set, which selects its scan cache on this machine. */
   readonly set: string;
@@ -185,6 +191,8 @@ export interface CaptureRequest {
   readonly previous: ChunkId | null;
   /** Captures only these entries of a part, named as in TreeFile without the part. List their directories too. Needs `previous: null`. */
   readonly paths?: readonly string[] | undefined;
+  /** Only for data that nothing writes. */
+  readonly stored?: StoredContents | undefined;
   /**
    * `use` examines only what changed since `previous`, where events prove that the rest has not. `keep` examines everything, and
    * goes on collecting events. Only for data that its writer cannot reach by another name.

@@ -1,7 +1,7 @@
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
-import type { BlobService } from '../../storage/blobs/types.ts';
+import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import type { FeatureContext } from '../context.ts';
 import { uploads } from '../jobs/core.ts';
 import { setUploadHolders } from './core/uploads.ts';
@@ -20,7 +20,7 @@ export interface JobFilesService extends FeatureService {
 
 export function createJobFilesService(
   ctx: FeatureContext,
-  blobs: BlobService,
+  blobs: AgentBlobs,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
 ): JobFilesService {
   const { peer } = ctx.driver;

@@ -25,6 +25,7 @@ export interface TarEntry {
   readonly mtime: Date;
   /** With holes. */
   readonly sizeBytes: number;
+  readonly isSparse?: boolean;
   readonly xattrs: readonly Xattr[];
   /** The data without holes, in ascending order. Valid until the next entry is requested. */
   readonly content: AsyncIterable<{ readonly offset: number; readonly bytes: Uint8Array }>;
@@ -164,6 +165,7 @@ async function* readEntry(input: Input, header: Buffer, records: Records): Async
     gid: whole(field('gid', 8), 2 ** 32 - 1),
     mtime: new Date(Math.abs(seconds) <= MAX_TIME_SECONDS ? seconds * 1000 : 0),
     sizeBytes,
+    isSparse: dataBytes < sizeBytes,
     xattrs: xattrsIn(records),
     content: content(),
   };

@@ -54,11 +54,14 @@ const COMPARED_AGAIN_BYTES = 1536 * 1024 * 1024;
 /** Above this many files, one flush of the file system is cheaper than one per file. */
 const MANY_FILES = 64;
 const MAX_LISTED_CHANGES = 10_000;
+/** Of a marker in `StoredContents`. */
+const MARKER_BYTES = 36;
 
 export interface CaptureJob {
   readonly parts: readonly DataPart[];
   readonly previous: ChunkId | null;
   readonly paths?: readonly string[] | undefined;
+  readonly stored?: CaptureRequest['stored'];
   readonly tracking?: CaptureRequest['tracking'];
   readonly listsChanges?: boolean | undefined;
   readonly cachePath: string;
@@ -268,6 +271,10 @@ export class CaptureRun {
     const read = readerOf(fd);
     if (size <= PACKED_BYTES)
       return this.#contents.pack(this.#small.subarray(0, read(this.#small.subarray(0, size), 0)), node.content);
+    const stored = this.#job.stored?.get(
+      this.#small.toString('latin1', 0, read(this.#small.subarray(0, MARKER_BYTES), 0)),
+    );
+    if (stored) return { pieces: stored.map((piece) => ({ ...piece, from: 0, tag: undefined })), digest: undefined };
     const before = this.#contents.isFragmented(node.content, size) ? undefined : node.content;
     return this.#contents.storeStretches(this.#contents.compare(fd, node.stat, before), read);
   }

@@ -78,6 +78,7 @@ class DirectoryTrees implements DataTrees {
       parts: request.parts,
       previous: request.previous,
       paths: request.paths,
+      stored: request.stored,
       tracking: request.tracking,
       listsChanges: request.listsChanges,
       cachePath: this.#cachePath(request.set),

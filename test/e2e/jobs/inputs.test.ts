@@ -1,4 +1,5 @@
 import { execFile, spawn } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { chmodSync, mkdirSync, readdirSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -46,11 +47,13 @@ async function logsOf(job: string): Promise<string> {
 test.concurrent('a script gets its arguments, its standard input and exact copies of its inputs', async () => {
   write('tree/a b/-ü\n.txt', 'odd');
   write('tree/secret', 'mine');
+  write('tree/large', randomBytes(3_000_000));
   writeFileSync(Buffer.concat([Buffer.from(`${local}/tree/`), Buffer.from([0xff, 0xfe])]), 'not UTF-8');
   chmodSync(join(local, 'tree/secret'), 0o400);
   mkdirSync(join(local, 'tree/empty'), 0o750);
   symlinkSync('../../outside', join(local, 'tree/link'));
-  const describe = "find tree -printf '%p %y %m %l\\n' | sort | cksum; cat tree/secret tree/a*/*; echo";
+  const describe =
+    "find tree -printf '%p %y %m %l\\n' | sort | cksum; cksum tree/large; cat tree/secret tree/a*/*; echo";
   write('src/show.sh', `${describe}; echo "$@"; cat; ls -A`);
   await output('echo piped | task-org job submit --name show src/show.sh one --input tree/ --wait -- --two');
   expect(await logsOf('show')).toBe(`${await output(describe)}one --two\npiped\nshow.sh\ntree\n`);

@@ -9,6 +9,7 @@ import { buildTar, type TarEntry } from '../../../src/chaos/scenario/hosts/image
 import { isScript } from '../../../src/features/job-files/cli/script.ts';
 import { checkInputs } from '../../../src/features/job-files/client/inputs.ts';
 import { prepareInputs } from '../../../src/features/job-files/client/upload.ts';
+import { openLargeFiles } from '../../../src/features/job-files/service/large-files.ts';
 import { unpackUpload } from '../../../src/features/job-files/service/unpack-upload.ts';
 import { parseJobDocument } from '../../../src/features/jobs/document.ts';
 import { parsed } from '../jobs/bed.ts';
@@ -107,9 +108,13 @@ describe('an upload', () => {
     mkdirSync(join(parent, 'work'));
     const limits = { sizeBytes: 1000, entries: 2 };
     const archive = Readable.from([buildTar([...entries])]);
-    await expect(unpackUpload(archive, join(parent, 'work'), new AbortController().signal, limits)).rejects.toThrow(
-      message,
+    const { signal } = new AbortController();
+    const large = openLargeFiles(
+      { dir: join(dir, 'chunks'), dataKeys: [], quotaBytes: null, ballastBytes: null },
+      () => {},
+      signal,
     );
+    await expect(unpackUpload(archive, join(parent, 'work'), large, signal, limits)).rejects.toThrow(message);
     expect(readdirSync(parent)).toEqual(['work']);
   });
 });

@@ -9,10 +9,12 @@ import { formatBytes } from '../../../model/human-units.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { CaptureRequest } from '../../../ports/data-trees.ts';
+import type { AgentBlobs } from '../../../storage/blobs/open-blobs.ts';
 import type { BlobService, StoredSnapshot } from '../../../storage/blobs/types.ts';
 import type { FeatureContext } from '../../context.ts';
 import { COPIES } from '../core/repair.ts';
 import { FILES_PART, INPUT_LIMITS } from '../model.ts';
+import { openLargeFiles } from './large-files.ts';
 import { removeTree } from './remove-tree.ts';
 import { type SnapshotRecords, startRepair } from './repair.ts';
 import { tasksDirectory } from './work-directory.ts';
@@ -50,7 +52,7 @@ export interface Snapshots {
   stop(): Promise<void>;
 }
 
-export function createSnapshots(ctx: FeatureContext, blobs: BlobService): Snapshots {
+export function createSnapshots(ctx: FeatureContext, blobs: AgentBlobs): Snapshots {
   const { peer } = ctx.driver;
   const kept: SnapshotRecords[] = [];
   const all = () => kept.flatMap((records) => [...records.list()]);
@@ -58,6 +60,8 @@ export function createSnapshots(ctx: FeatureContext, blobs: BlobService): Snapsh
   const uploadSlots = new StartSlots(INPUT_LIMITS.concurrentUploads);
   const downloads = new Map<ChunkId, Download>();
   const writes = new Set<{ readonly since: number }>();
+  /** The chunks that each upload has stored so far. Its client may stall, so it must not count as a write, which stops collection. */
+  const uploading = new Set<ChunkId[]>();
   let unsubscribe = (): void => {};
   let repair: ReturnType<typeof startRepair> | undefined;
 
@@ -65,6 +69,7 @@ export function createSnapshots(ctx: FeatureContext, blobs: BlobService): Snapsh
     // The directory outlasts the records and the agent, because the last job's chunks are collected after its record is gone.
     inUse: () => existsSync(tasksDirectory(ctx.dataDir)),
     isWriting: () => [...writes].some(({ since }) => ctx.clock.mono() - since > LONG_WRITE_MS),
+    chunks: () => [...uploading].flat(),
     snapshots: async () => ({
       roots: new Set(all().map(({ root }) => root)),
       held: new Set(all().flatMap(({ root, holders }) => (holders.includes(peer.self) ? root : []))),
@@ -80,12 +85,16 @@ export function createSnapshots(ctx: FeatureContext, blobs: BlobService): Snapsh
     markInUse().catch(() => {}); // Repeated by the next start.
   }
 
-  async function store(dir: string, signal: AbortSignal, paths?: CaptureRequest['paths']): Promise<StoredFiles> {
+  async function store(
+    dir: string,
+    signal: AbortSignal,
+    what: Pick<CaptureRequest, 'paths' | 'stored'>,
+  ): Promise<StoredFiles> {
     const write = { since: ctx.clock.mono() };
     writes.add(write);
     try {
       await markInUse();
-      const request = { set: SCAN_CACHE, parts: [{ name: FILES_PART, path: dir }], previous: null, paths };
+      const request = { set: SCAN_CACHE, parts: [{ name: FILES_PART, path: dir }], previous: null, ...what };
       const { root, files, sizeBytes } = await blobs.trees.capture(request, signal);
       return { root, files, sizeBytes, holders: await replicate(ctx, blobs, root, signal) };
     } finally {
@@ -100,10 +109,14 @@ export function createSnapshots(ctx: FeatureContext, blobs: BlobService): Snapsh
       .inScratch([], async (_, scratch) => {
         const dir = `${scratch}/${FILES_PART}`;
         await mkdir(dir);
+        const chunks: ChunkId[] = [];
+        uploading.add(chunks);
         try {
-          await unpackUpload(archive, dir, signal);
-          return await store(dir, signal);
+          await markInUse();
+          const large = openLargeFiles(blobs.chunkOptions, (more) => chunks.push(...more), signal);
+          return await store(dir, signal, { stored: await unpackUpload(archive, dir, large, signal) });
         } finally {
+          uploading.delete(chunks);
           await removeTree(dir);
         }
       })
@@ -129,7 +142,7 @@ export function createSnapshots(ctx: FeatureContext, blobs: BlobService): Snapsh
   }
 
   return {
-    store,
+    store: (dir, signal, paths) => store(dir, signal, { paths }),
     storeArchive,
     fetch,
     restore: async (snapshot, dir, signal, onProgress) => {
