@@ -24,8 +24,8 @@ export const createUpload =
   };
 
 /**
- * Frees each piece that has a buffer of its own when the next is requested. Left to the garbage collector, the pieces would make it scan the agent's whole
- * heap again and again, which takes as long as encrypting them.
+ * Frees each piece that has a buffer of its own when the next is requested. Left to the garbage collector, the pieces would make it
+ * scan the agent's whole heap again and again, which takes as long as encrypting them.
  */
 async function* freedAfterUse(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   for await (const piece of body) {
