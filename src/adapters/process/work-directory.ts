@@ -1,4 +1,4 @@
-import { readlinkSync, lstatSync, realpathSync } from 'node:fs';
+import { existsSync, readlinkSync, lstatSync, realpathSync } from 'node:fs';
 import { chown, mkdir, rename, rm, symlink } from 'node:fs/promises';
 import { dirname, join, relative, resolve } from 'node:path';
 import { parseReplicaId } from '../../core/reconcile/replica-id.ts';
@@ -56,6 +56,10 @@ export async function prepareEnvironment(
   env.TASKORG_WORKDIR = work;
   const cwd = resolve(work, spec.workdir);
   if (cwd === work || cwd.startsWith(`${work}/`)) await makeFor(cwd, user);
+  else if (!existsSync(cwd))
+    throw new TaskOrgError('runtime_failed', `the workdir ${cwd} does not exist on this machine`, {
+      hint: 'create it there, or use a relative path',
+    });
   return { cwd, env };
 }
 
