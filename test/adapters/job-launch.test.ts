@@ -1,7 +1,10 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, it } from 'vitest';
+import { Level } from 'level';
+import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest';
 import { launchReplica, launchWithoutFork, readExit } from '../../src/adapters/process/launcher.ts';
+import { prepareEnvironment } from '../../src/adapters/process/work-directory.ts';
+import type { DesiredReplica } from '../../src/core/reconcile/types.ts';
 import { Machine } from '../contract/runtime-process-bed.ts';
 
 let m: Machine;
@@ -35,6 +38,24 @@ it('gives a command the same surroundings with and without a fork', async () => 
     outputs.push(readFileSync(join(m.dataDir, 'stdout.log'), 'utf8'));
   }
   expect(outputs[1]).toBe(outputs[0]);
+});
+
+it.for([launchReplica, launchWithoutFork])('%o passes on no file of an open database', async (launch) => {
+  const database = new Level(join(m.dataDir, 'db'));
+  await database.open();
+  onTestFinished(() => database.close());
+  const launched = await launch(m.dataDir, optionsOf('ls /proc/self/fd'));
+  launched?.open();
+  await launched?.exited;
+  expect(readFileSync(join(m.dataDir, 'stdout.log'), 'utf8')).toBe('0\n1\n2\n3\n');
+});
+
+it('names a workdir that does not exist', async () => {
+  const spec = { name: 'a', workdir: '/no/such', volumes: [] };
+  const replica = { taskId: 't', slot: 0, generation: { term: 1, index: 1 }, spec } as unknown as DesiredReplica;
+  await expect(prepareEnvironment(m.dataDir, replica, [], { uid: null, gid: null })).rejects.toThrow(
+    'the workdir /no/such does not exist',
+  );
 });
 
 it('leaves no descriptor and no zombie after a failed start or a launcher that is killed at its gate', async () => {

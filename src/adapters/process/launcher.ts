@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
 import { constants as fileFlags, readFileSync } from 'node:fs';
 import { type FileHandle, open, writeFile } from 'node:fs/promises';
 import { constants } from 'node:os';
@@ -9,6 +9,7 @@ import { setOomScore } from '../host/oom.ts';
 import { usualPriority } from '../host/priority.ts';
 import { APPEND, posixSpawn, REPLACE } from './posix-spawn.ts';
 import { listProcesses } from './proc-fs.ts';
+import { spawnGated } from './spawn-gated.ts';
 
 // A process replica is a small shell, the launcher, in a session of its own, and the command as its child. The launcher lives
 // on without the agent and notes the exit code. It runs nothing before the gate opens: until then the replica can be put into
@@ -119,7 +120,7 @@ async function launch(
   const { before = [] } = options;
   const [program = '', ...words] = [...before, ...shellWords(script, options)];
   const isUser = before.length > 0;
-  const child = spawn(program, words, {
+  const child = spawnGated(program, words, {
     cwd: options.cwd,
     env: options.env,
     // setsid(): leader of its own session and group

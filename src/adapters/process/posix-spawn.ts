@@ -6,7 +6,7 @@ import { isMainThread } from 'node:worker_threads';
 // Node starts a program with fork(2), which copies the page tables of the whole process on the event loop's thread. posix_spawn(3)
 // copies nothing, and here it runs on the thread pool, with the opening of the child's files.
 
-/** POSIX_SPAWN_SETSIGDEF, _SETSIGMASK and _SETSID, in glibc and musl. */
+/** POSIX_SPAWN_SETSIGDEF, _SETSIGMASK and _SETSID. */
 const SPAWN_FLAGS = 0x04 | 0x08 | 0x80;
 const O_CLOEXEC = 0o2000000;
 const WNOHANG = 1;
@@ -50,6 +50,7 @@ function loadLibc() {
     destroy: call('_file_actions_destroy'),
     addOpen: call('_file_actions_addopen', 'int', 'str', 'int', 'uint'),
     addDup2: call('_file_actions_adddup2', 'int', 'int'),
+    addCloseFrom: call('_file_actions_addclosefrom_np', 'int'),
     addChdir: call('_file_actions_addchdir_np', 'str'),
     spawn: promisify(call('', 'str', 'void *', 'void *', 'const char **', 'const char **').async),
     pipe2: library.func('int pipe2(void *, int)'),
@@ -65,12 +66,12 @@ function reap(pid: number): void {
   children.delete(pid);
 }
 
-/** Starts a program in a session of its own. Undefined, with nothing started, on any failure: Node's `spawn` then works or says why not. */
+/** Starts a program in a session of its own, with no other descriptors. Undefined, with nothing started, on any failure: Node's `spawn` then works or says why not. */
 export async function posixSpawn({ argv, cwd, env, files }: SpawnOptions): Promise<Spawned | undefined> {
   try {
     if (libc === undefined) libc = process.platform === 'linux' && isMainThread ? loadLibc() : null;
   } catch {
-    // No koffi, or a C library before glibc 2.29.
+    // No koffi, or no glibc 2.34.
     libc = null;
   }
   const variables = Object.entries(env).map(([name, value]) => `${name}=${value}`);
@@ -79,12 +80,13 @@ export async function posixSpawn({ argv, cwd, env, files }: SpawnOptions): Promi
   if (!libc || [cwd, ...argv, ...variables].some((text) => text.includes('\0'))) return undefined;
   if (libc.pipe2(pipe, O_CLOEXEC) !== 0) return undefined;
   const [readEnd = -1, writeEnd = -1] = pipe;
-  const { init, destroy, addOpen, addDup2, addChdir, spawn, attributes } = libc;
+  const { init, destroy, addOpen, addDup2, addCloseFrom, addChdir, spawn, attributes } = libc;
   const [actions, result] = [Buffer.alloc(STRUCT_BYTES), Buffer.alloc(4)];
   const hasStarted =
     init(actions) === 0 &&
     addDup2(actions, readEnd, GATE_FD) === 0 &&
     files.every(([fd, path, flags]) => addOpen(actions, fd, path, flags, 0o600) === 0) &&
+    addCloseFrom(actions, Math.max(GATE_FD, ...files.map(([fd]) => fd)) + 1) === 0 &&
     addChdir(actions, cwd) === 0 &&
     (await spawn(result, argv[0], actions, attributes, [...argv, null], [...variables, null]).catch(() => -1)) === 0;
   destroy(actions);

@@ -37,6 +37,12 @@ describe.skipIf(lacks('sandbox', 'program:g++', 'program:python3'))('compile-and
 
   it('judges each case in a sandbox of its own', () => expectCases(at(1)));
 
+  it("gives a program none of the agent's open files", async () => {
+    const { id } = await at(1).run(script('ls /proc/self/fd'));
+    // The last is the directory that `ls` reads.
+    expect(await at(1).text(id)).toBe('0\n1\n2\n3\n');
+  });
+
   it('shows a program one core and its memory limit', async () => {
     const text =
       'nproc; getconf _NPROCESSORS_ONLN; cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/*/memory.limit_in_bytes';

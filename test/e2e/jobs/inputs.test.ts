@@ -44,6 +44,12 @@ async function logsOf(job: string): Promise<string> {
   return stdout + stderr;
 }
 
+test.concurrent("a job gets none of the agent's open files", async () => {
+  await output('task-org job submit --name descriptors --wait -- ls /proc/self/fd </dev/null');
+  // The last is the directory that `ls` reads.
+  expect(await logsOf('descriptors')).toBe('0\n1\n2\n3\n');
+});
+
 test.concurrent('a script gets its arguments, its standard input and exact copies of its inputs', async () => {
   write('tree/a b/-ü\n.txt', 'odd');
   write('tree/secret', 'mine');

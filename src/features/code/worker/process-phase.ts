@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import type { ChildProcessWithoutNullStreams } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, statSync } from 'node:fs';
@@ -16,6 +16,7 @@ import {
   removeCgroup,
   removeParentCgroup,
 } from '../../../adapters/process/replica-cgroup.ts';
+import { spawnGated } from '../../../adapters/process/spawn-gated.ts';
 import { OOM_SCORE } from '../../../model/oom-score.ts';
 import { bubblewrapArgs, NOBODY, UNPRIVILEGED } from '../bubblewrap.ts';
 import { COLLECT_OUTPUTS } from './output-files.ts';
@@ -111,13 +112,13 @@ async function supervise(
 ): Promise<PhaseOutput> {
   const { phase, input, keep } = request;
   const wrapper = [WRAPPER, 'sh', phase.command, ...(keep === 'all' ? ['true'] : ['false', ...keep])];
-  const child = spawn('/bin/sh', ['-c', GATE, 'sh', ...prefix, '/bin/sh', '-c', ...wrapper], {
+  const child = spawnGated('/bin/sh', ['-c', GATE, 'sh', ...prefix, '/bin/sh', '-c', ...wrapper], {
     ...UNPRIVILEGED,
     env: { ...UNPRIVILEGED.env, ...runtimeEnvironment(phase) },
     cwd,
     detached: true,
     stdio: ['pipe', 'pipe', 'pipe', 'pipe', 'pipe'],
-  });
+  }) as ChildProcessWithoutNullStreams;
   await once(child, 'spawn');
   const pid = child.pid ?? 0;
   const hasCpuCounter = cgroupUsage(cgroups).cpuMs !== undefined;
