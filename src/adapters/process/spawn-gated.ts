@@ -1,13 +1,16 @@
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
-import { constants, lstatSync, readdirSync, statSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { readText } from '../host/sysfs.ts';
 
 // LevelDB opens its files without O_CLOEXEC, and Node passes such descriptors on. A user's program could then write to the records,
 // whatever its user or sandbox.
 
 const F_SETFD = 2;
 const FD_CLOEXEC = 1;
-const ATTEMPTS = 3;
+const O_CLOEXEC = 0o2000000;
+/** A descriptor that appears so many times is the shell's own, such as an emulator's or a preloaded library's. */
+const RETRIES = 5;
 
 let fcntl: ((...args: unknown[]) => unknown) | undefined;
 
@@ -30,13 +33,14 @@ function closeAllOnExec(): boolean {
   }
 }
 
-/** Others do not count, because a shell reads its libraries and duplicates its pipes. */
-function hasWritableFile(pid: number, first: number): boolean {
-  const QUIET = { throwIfNoEntry: false };
-  const isWritableFile = (link: string): boolean =>
-    ((lstatSync(link, QUIET)?.mode ?? 0) & constants.S_IWUSR) !== 0 && statSync(link, QUIET)?.isFile() === true;
+/** What a shell opens or duplicates by itself has O_CLOEXEC, which an inherited descriptor cannot have. */
+function hasInherited(pid: number, first: number): boolean {
+  const flagsOf = (fd: number): number =>
+    Number.parseInt(/^flags:\s*(\d+)/m.exec(readText(`/proc/${pid}/fdinfo/${fd}`) ?? '')?.[1] ?? '', 8);
   try {
-    return descriptorsOf(pid, first).some((fd) => isWritableFile(`/proc/${pid}/fd/${fd}`));
+    return descriptorsOf(pid, first)
+      .map(flagsOf)
+      .some((flags) => !Number.isNaN(flags) && (flags & O_CLOEXEC) === 0);
   } catch {
     // It has exited.
     return false;
@@ -52,12 +56,11 @@ export function spawnGated(
   args: readonly string[],
   options: SpawnOptions & { readonly stdio: readonly ('ignore' | 'pipe' | number)[] },
 ): ChildProcess {
-  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
-    const isChecked = closeAllOnExec();
+  for (let retry = 0; ; retry++) {
+    const isChecked = closeAllOnExec() && retry < RETRIES;
     const child = spawn(program, args, options);
-    if (!isChecked || child.pid === undefined || !hasWritableFile(child.pid, options.stdio.length)) return child;
+    if (!isChecked || child.pid === undefined || !hasInherited(child.pid, options.stdio.length)) return child;
     child.kill('SIGKILL');
     for (const pipe of child.stdio) pipe?.destroy();
   }
-  throw new Error(`${program} inherited open files in ${ATTEMPTS} attempts to start it`);
 }
