@@ -18,7 +18,8 @@ const clock = {
 } as unknown as Clock;
 const pass = (seconds: number) => vi.advanceTimersByTimeAsync(seconds * 1000);
 
-beforeEach(() => void vi.useFakeTimers());
+// On a whole second, as the rounds are.
+beforeEach(() => void vi.useFakeTimers({ now: 0 }));
 afterEach(() => void vi.useRealTimers());
 
 function monitored(...checks: Partial<MachineCheck>[]) {
