@@ -1,6 +1,7 @@
 import { readFileSync, readlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import { readText } from '../../adapters/host/sysfs.ts';
+import { readText, writeText } from '../../adapters/host/sysfs.ts';
+import { cgroupMounts, cgroupsOf, directoryOf } from '../../adapters/process/cgroup-fs.ts';
 import { listProcesses, readProcStat } from '../../adapters/process/proc-fs.ts';
 import { removeClusterCgroups } from '../../adapters/process/replica-cgroup.ts';
 import { commandLine, signalPid } from './hosts/processes.ts';
@@ -42,10 +43,20 @@ export async function killPeer(rootPid: number | undefined, dataDir: string): Pr
   const deadline = atMs + SWEEP_TIMEOUT_MS;
   for (let left = processesOfPeer(rootPid, dataDir); left.length > 0; left = processesOfPeer(rootPid, dataDir)) {
     for (const pid of left) signalPid(pid, 'SIGKILL');
+    for (const pid of left) thawReplica(pid);
     if (Date.now() > deadline) throw new Error(`processes of the peer in ${dataDir} do not die: ${left.join(', ')}`);
     await delay(2);
   }
   return atMs;
+}
+
+/** On cgroup v1, a replica that its peer had frozen dies only when it is thawed. */
+function thawReplica(pid: number): void {
+  const group = cgroupsOf(pid)?.get('freezer');
+  if (!group?.includes('/taskorg-')) return;
+  const mount = cgroupMounts().find(({ controllers }) => controllers.includes('freezer'));
+  const dir = mount && directoryOf(mount, group);
+  if (dir !== undefined) writeText(`${dir}/freezer.state`, 'THAWED');
 }
 
 /** After all peers of a local cluster were killed, and before their data directories are deleted. */
