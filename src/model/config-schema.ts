@@ -265,7 +265,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
   membership: section(
     'Failure detection (SWIM with Lifeguard). Shorter times detect sooner and raise more false alarms.',
     {
-      probeInterval: duration('400ms', 10, HOUR, 'Longest time between two probes of one member.'),
+      probeInterval: duration('400ms', 10, HOUR, 'Usual time between two probes of one member.'),
       ackTimeout: duration(
         '250ms',
         10,
