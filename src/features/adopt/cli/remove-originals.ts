@@ -1,19 +1,19 @@
+import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { ignoreEngineError } from '../../../adapters/docker/engine-api.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { ignoreEnoent, ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
-import { isWithin } from '../../../model/host-access.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { print, printWarnings } from '../../../terminal/output.ts';
 import { loadProjectTools } from '../../compose/client.ts';
 import type { StackDetail } from '../../compose/schemas.ts';
-import { hasChangedSince } from '../../mounts/client.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
 import { isRunning, listContainers, nameOf } from '../docker/inventory.ts';
 import { realPathOf } from '../plan/find-mounts.ts';
 import { findProject } from '../plan/find-project.ts';
+import { existedAt, reasonToKeep } from '../plan/originals.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { requireLocalPeer, withJournal } from './local-move.ts';
 
@@ -38,16 +38,19 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
         hint: `task-org backup now ${unprotected.name}`,
       });
     const project = loadProject({ ...found.options, profiles: ['*'] });
-    const containers = found.containers
-      .filter(({ service }) => stack.tasks.some((task) => task.service === service))
-      .map((one) => one.container);
-    const others = all.filter(({ Id }) => !containers.some((one) => one.Id === Id));
-    const running = all.find((info) => !others.includes(info) && isRunning(info));
+    const own = all.filter(({ Id }) =>
+      found.containers.some(
+        ({ service, container }) => container.Id === Id && stack.tasks.some((task) => task.service === service),
+      ),
+    );
+    const running = own.find(isRunning);
     if (running !== undefined)
       throw new TaskOrgError('refused', `Docker runs ${nameOf(running)} again, and may have newer data`, {
         hint: 'find out which side has the data that you want',
       });
-    const volumes = [...new Set(containers.flatMap(({ Mounts }) => Mounts.flatMap(({ Name }) => Name ?? [])))];
+    const adopted = own.filter((info) => existedAt(info, adoption.at));
+    const others = all.filter((info) => !adopted.includes(info));
+    const volumes = [...new Set(adopted.flatMap(({ Mounts }) => Mounts.flatMap(({ Name }) => Name ?? [])))];
     const folders =
       adoption.choices?.binds.flatMap(({ path, as }) => (as === 'volume' ? resolve(project.directory, path) : [])) ??
       [];
@@ -63,22 +66,18 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     ];
     const data = [];
     for (const candidate of candidates) {
-      const path = await realPathOf(candidate.path);
-      const user = others.find(({ Mounts }) =>
-        Mounts.some(({ Source }) => isWithin(Source, path) || isWithin(Source, candidate.path)),
-      );
-      const hasChanged = await hasChangedSince(Buffer.from(path), adoption.at).catch(ignoreEnoent);
-      if (user !== undefined) printWarnings([`${candidate.name} stays: the container ${nameOf(user)} mounts it`]);
-      else if (hasChanged) printWarnings([`${candidate.name} stays: it has changed since the adoption`]);
-      else if (hasChanged !== undefined) data.push({ ...candidate, path });
+      if (!existsSync(candidate.path)) continue;
+      const reason = await reasonToKeep(candidate, { adoptedAt: adoption.at, adopted, others });
+      if (reason !== undefined) printWarnings([`${candidate.name} stays: ${reason}`]);
+      else data.push({ ...candidate, path: await realPathOf(candidate.path) });
     }
-    const items = [...containers.map(({ Name }) => ({ kind: 'container', name: Name.slice(1) })), ...data];
+    const items = [...adopted.map((info) => ({ kind: 'container', name: nameOf(info) })), ...data];
     for (const { kind, name: item } of items)
       print(flags.format === 'json' ? JSON.stringify({ kind, name: item }) : escapeLine(`${kind} ${item}`));
     if (flags.dryRun || items.length === 0) return;
     await confirm(`Delete these? The cluster then has the only data of ${name}.`, flags.yes);
     interrupted.throwIfAborted();
-    for (const { Id } of containers) await engine().getContainer(Id).remove();
+    for (const { Id } of adopted) await engine().getContainer(Id).remove();
     for (const { kind, name: item, path } of data)
       await (kind === 'volume' ? engine().getVolume(item).remove() : rm(path, { recursive: true }));
     // The engine refuses to remove one that is in use.

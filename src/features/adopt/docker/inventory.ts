@@ -13,7 +13,11 @@ export interface ServiceContainer {
   readonly image: Docker.ImageInspectInfo;
 }
 
-export const projectOf = ({ Labels }: Docker.ContainerInfo): string | undefined => Labels?.[`${COMPOSE}project`];
+/** An image that Compose has built passes the project's label on to every container, but not these others. */
+export const projectOf = (info: Docker.ContainerInfo): string | undefined =>
+  isOurs(info) || ['oneoff', 'container-number'].some((key) => info.Labels?.[`${COMPOSE}${key}`] !== undefined)
+    ? info.Labels[`${COMPOSE}project`]
+    : undefined;
 export const nameOf = ({ Names, Id }: Docker.ContainerInfo): string =>
   Names.find((name) => name.lastIndexOf('/') === 0)?.slice(1) ?? Id;
 export const isRunning = ({ State }: Docker.ContainerInfo): boolean =>
