@@ -2,8 +2,10 @@ import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from 'node:
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { isServiceOf } from '../../../src/features/adopt/docker/inventory.ts';
 import { judgeStart } from '../../../src/features/adopt/moves/judge-start.ts';
 import { type BindContext, decideFates, type FoundBind } from '../../../src/features/adopt/plan/bind-fates.ts';
+import { expectData } from '../../../src/features/adopt/plan/copies.ts';
 import { compareMounts } from '../../../src/features/adopt/plan/find-mounts.ts';
 import { load } from '../compose/project.ts';
 
@@ -17,8 +19,20 @@ describe('the fate of a bind', () => {
   };
   const read = { isWritten: false };
   const fates = async (binds: FoundBind[], ctx: Partial<BindContext> = {}) => {
-    const measure = async (path: string) => ({ files: 1, bytes: path.includes('large') ? 2 * GIB : 1, recentFiles: 0, recentBytes: 0 });
-    const all = await decideFates(binds, { files: ['/shop/compose.yaml'], leave: [], others: [], maxBytes: () => 10 * GIB, measure, ...ctx });
+    const measure = async (path: string) => ({
+      files: 1,
+      bytes: path.includes('large') ? 2 * GIB : 1,
+      recentFiles: 0,
+      recentBytes: 0,
+    });
+    const all = await decideFates(binds, {
+      files: ['/shop/compose.yaml'],
+      leave: [],
+      others: [],
+      maxBytes: () => 10 * GIB,
+      measure,
+      ...ctx,
+    });
     return binds.map((one) => all.find((fate) => fate.bind === one)?.as).join();
   };
   const other = (realPath: string, isWritten: boolean) => ({ others: [{ container: 'c', realPath, isWritten }] });
@@ -30,7 +44,11 @@ describe('the fate of a bind', () => {
     ["the project's folder, with data in it", [bind('.'), bind('data')], 'copy,copy'],
     ['binds in a folder', [bind('data/conf', read), bind('data'), bind('data/a')], 'inside,volume,inside'],
     ['a written folder in one that is read', [bind('/srv/a', read), bind('/srv/a/b')], 'volume,inside'],
-    ["the machine's own", [bind('/', read), bind('/home', read), bind('/home/a/b'), bind('/dev/dri')], 'host,host,volume,host'],
+    [
+      "the machine's own",
+      [bind('/', read), bind('/home', read), bind('/home/a/b'), bind('/dev/dri')],
+      'host,host,volume,host',
+    ],
     ['sockets and shares', [bind('a.sock', { kind: 'special' }), bind('nas', { isOnNetwork: true })], 'host,host'],
     ['a share in a folder', [bind('data'), bind('data/nas', { isOnNetwork: true })], 'host,host'],
     ['a folder without space', [bind('large'), bind('data')], 'host,volume', { maxBytes: () => GIB }],
@@ -53,7 +71,11 @@ describe("a project's files and its containers", () => {
     ]);
 
   it('agree, apart from the volumes of the image', async () => {
-    const mounts = [named, { ...anonymous, Destination: '/cache' }, { ...anonymous, Name: 'b'.repeat(64), Destination: '/image' }];
+    const mounts = [
+      named,
+      { ...anonymous, Destination: '/cache' },
+      { ...anonymous, Name: 'b'.repeat(64), Destination: '/image' },
+    ];
     expect(await compare(['db:/db/', '/cache'], ...mounts)).toEqual([{ service: 'db', target: '/image' }]);
   });
 
@@ -66,8 +88,16 @@ describe("a project's files and its containers", () => {
   });
 
   it.each([
-    [['./other:/db'], { Type: 'bind', Source: '/shop/data', Destination: '/db' }, 'has /shop/data at /db, but the Compose file says /shop/other'],
-    [['db:/db'], { ...anonymous, Destination: '/db' }, 'has an anonymous volume at /db, but the Compose file says shop_db'],
+    [
+      ['./other:/db'],
+      { Type: 'bind', Source: '/shop/data', Destination: '/db' },
+      'has /shop/data at /db, but the Compose file says /shop/other',
+    ],
+    [
+      ['db:/db'],
+      { ...anonymous, Destination: '/db' },
+      'has an anonymous volume at /db, but the Compose file says shop_db',
+    ],
     [[], named, 'has shop_db at /db, but the Compose file says nothing'],
     [['db:/db', 'db:/new'], named, 'has nothing at /new'],
   ])('differ in %j', async (volumes, mount, message) => {
@@ -75,16 +105,58 @@ describe("a project's files and its containers", () => {
   });
 });
 
+describe("a project's containers", () => {
+  const fromImage = { 'com.docker.compose.project': 'shop', 'com.docker.compose.service': 'app' };
+
+  it('do not include one that docker run started from an image of the project', () => {
+    expect(isServiceOf('shop', { Labels: fromImage } as never)).toBe(false);
+    expect(isServiceOf('shop', { Labels: { ...fromImage, 'com.docker.compose.oneoff': 'False' } } as never)).toBe(true);
+  });
+});
+
+describe('a project without containers', () => {
+  const holdings = [
+    { task: 'a', volume: 'db', dockerName: 'shop_db' },
+    { task: 'a', volume: 'folder' },
+    { task: 'a', volume: 'anonymous' },
+  ];
+  const copy = (volume: string, files?: number) => ({
+    task: 'a',
+    volume,
+    ...(files !== undefined && { source: '/x', size: { files } }),
+  });
+  const check =
+    (...copies: object[]) =>
+    () =>
+      expectData('shop', { draft: { holdings } } as never, copies as never);
+
+  it('is taken if its data is here', () => {
+    expect(check(copy('db', 5), copy('folder', 0), copy('anonymous'))).not.toThrow();
+  });
+
+  it('is refused on another machine or in another clone', () => {
+    expect(check(copy('db'), copy('folder', 5))).toThrow('no volume shop_db');
+    expect(check(copy('db', 1), copy('folder', 0))).toThrow('none of its volumes or folders has files');
+  });
+});
+
 describe('the start of an adopted service', () => {
   const judge = (progress: string, slot: object, mustBeHealthy = true) => {
     const slots = [{ state: 'running', health: 'none', restarts: 0, startedAt: 0, ...slot }];
-    return judgeStart([{ name: 'a', mustBeHealthy }], [{ name: 'a', service: 'a', error: '', progress, slots } as never], 10_000).kind;
+    return judgeStart(
+      [{ name: 'a', mustBeHealthy }],
+      [{ name: 'a', service: 'a', error: '', progress, slots } as never],
+      10_000,
+    ).kind;
   };
 
   it('needs a passed check, or two seconds without one', () => {
     expect(judge('ready', { health: 'healthy', startedAt: 9900 })).toBe('up');
     expect([judge('ready', { startedAt: 9000 }), judge('ready', { startedAt: 8000 })]).toEqual(['waiting', 'up']);
-    expect([judge('started', { health: 'starting' }), judge('ready', { state: 'finished' })]).toEqual(['waiting', 'up']);
+    expect([judge('started', { health: 'starting' }), judge('ready', { state: 'finished' })]).toEqual([
+      'waiting',
+      'up',
+    ]);
   });
 
   it('fails for a service that is unhealthy, keeps exiting or is gone', () => {

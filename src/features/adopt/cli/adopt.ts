@@ -35,17 +35,20 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
       'refused',
       `nothing was changed: the cluster has data of ${newer.name} that may be newer than Docker's`,
       {
-        hint: "to go on with the cluster's data, run task-org up; to go on with Docker's, add --replace-data",
+        hint: "to go on with the cluster's data, run task-org up (after an eject: task-org adopt on that machine); to go on with Docker's, add --replace-data",
       },
     );
   await confirm(`Adopt ${plans.map(({ name }) => name).join(', ')}?`, flags.yes);
   if (flags.address !== undefined)
     say(`the cluster has the address ${(await setClusterAddress(client, flags.address)).address}`);
   for (const [i, plan] of plans.entries()) {
-    const result = await withJournal(client, peer, plan.name, (ctx, interrupted) =>
-      moveIn(ctx, peer, plan, flags, interrupted),
-    );
+    const { isInterrupted, ...result } = await withJournal(client, peer, plan.name, async (ctx, interrupted) => ({
+      ...(await moveIn(ctx, peer, plan, flags, interrupted)),
+      isInterrupted: interrupted.aborted,
+    }));
     if (isJson) print(JSON.stringify({ ...views[i], ...result }));
+    else if (!views[i]?.services.some(({ starts }) => starts))
+      print(`${plan.name} is in the cluster, and stays stopped.`);
     else
       print(
         `${plan.name} runs in the cluster${result.downtimeMs ? `; it was down for ${(result.downtimeMs / 1000).toFixed(1)} s` : ''}.`,
@@ -53,6 +56,9 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
     note(
       `Docker's containers and data stay, and do not start by themselves. To delete them: task-org adopt --remove-originals ${plan.name}`,
     );
+    const rest = plans.slice(i + 1).map(({ name }) => name);
+    if (isInterrupted && rest.length > 0)
+      throw new TaskOrgError('aborted', `interrupted; still under Docker: ${rest.join(', ')}`);
   }
   if ((await readClusterAddress(client)).isRecommended) note(ADDRESS_OFFER);
 }

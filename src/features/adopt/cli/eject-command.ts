@@ -10,7 +10,7 @@ export function ejectCommand(program: Command): void {
     .option('-p, --project-name <name>', 'project name; by default from the file or its directory')
     .option('--profile <name>', 'enable a profile (repeatable)', collect, [])
     .option('--env-file <file>', 'variables to use instead of .env (repeatable)', collect, [])
-    .option('--dry-run', 'print the plan, and change nothing')
+    .option('--dry-run', 'only back up the stack, and print the plan')
     .option('--leave <name>', 'go on without data that eject has named as an obstacle (repeatable)', collect, [])
     .option('--no-start', "create Docker's containers without starting them")
     .option('--force', 'eject a stack again, with the data that it had when it was ejected')

@@ -82,7 +82,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     else for (const { label, path } of result.older) print(escapeLine(`the older files of ${label} are in ${path}`));
     if (result.failure !== undefined) throw notStarted(name, result);
     if (!isJson) print(`${name} ${flags.start ? 'runs under Docker' : 'is ready; docker compose up -d starts it'}`);
-    say('the cluster keeps its backups; task-org down -v deletes them');
+    say(`the cluster keeps its backups; task-org compose -p ${name} down -v deletes them`);
   };
   await (flags.dryRun ? run() : withJournal(client, peer, name, run));
 }

@@ -61,6 +61,23 @@ export async function planCopies(
   return copies;
 }
 
+/** Without containers, nothing else shows that this is the machine and the folder with the project's data. */
+export function expectData(name: string, { draft }: Prepared, copies: readonly Copy[]): void {
+  const [missing] = copies.flatMap(({ task, volume, source }) => {
+    const { dockerName } = draft.holdings.find((one) => one.task === task && one.volume === volume) ?? {};
+    return source === undefined ? (dockerName ?? []) : [];
+  });
+  // A directory counts as one file.
+  if (missing === undefined && copies.some(({ size }) => (size?.files ?? 0) > 1)) return;
+  throw new TaskOrgError(
+    'not_found',
+    `Docker has no containers of ${name} on this machine, and ${missing ? `no volume ${missing}` : 'none of its volumes or folders has files'}`,
+    {
+      hint: 'run this on the machine and in the folder where the project ran; if this is the place, run docker compose create first',
+    },
+  );
+}
+
 const isSamePath = (a: string, b: string): boolean => a.replace(/\/+$/, '') === b;
 
 /** Undefined if Docker has no such volume. */

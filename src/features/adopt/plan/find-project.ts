@@ -78,7 +78,14 @@ async function nameOfThisFolder(all: readonly Docker.ContainerInfo[], files: Fil
       hint: 'name one: task-org adopt PROJECT',
     });
   if (here[0] !== undefined) return here[0];
-  const name = findProjectName(localOptions(files));
+  let name: string;
+  try {
+    name = findProjectName(localOptions(files));
+  } catch (cause) {
+    if (!(cause instanceof TaskOrgError) || cause.details.length > 0) throw cause;
+    const hint = "run this in the project's folder, or name the project: task-org adopt PROJECT";
+    throw new TaskOrgError(cause.code, cause.message, { cause, hint });
+  }
   const elsewhere = labelOf(
     all.find((info) => isServiceOf(name, info)),
     'working_dir',

@@ -16,7 +16,7 @@ import { driftOf } from '../docker/drift.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
 import type { LocalPeer } from '../schemas.ts';
 import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
-import { type Copy, planCopies } from './copies.ts';
+import { type Copy, expectData, planCopies } from './copies.ts';
 import { compareMounts, findBinds, mountsOfOthers } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
 import { freeBytesAt, listMachines, type Machine, maxFolderBytes, RESERVE_BYTES } from './space.ts';
@@ -95,6 +95,7 @@ export async function planAdoption(
   const prepared = await translate();
   expectVariablesSet(prepared, containers);
   const copies = await planCopies(prepared, containers, ctx);
+  if (containers.length === 0) expectData(found.name, prepared, copies);
   if (earlier === 'none') await expectSpace(peer, copies);
   const request = {
     imageIds: Object.fromEntries(containers.map(({ service, container }) => [service, container.Image])),
