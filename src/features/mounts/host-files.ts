@@ -48,8 +48,9 @@ export interface Writer {
 /** With `isRequired`, task-org's own containers count too, and an engine that is there must answer. */
 export async function findWriters(paths: readonly string[], isRequired: boolean): Promise<Writer[]> {
   if (paths.length === 0) return [];
-  const { askEngine, isTaskContainer } = await import('./local-engine.ts');
-  const running = (await askEngine(isRequired, (docker) => docker.listContainers())) ?? [];
+  const { askEngine, isTaskContainer, withMountSources } = await import('./local-engine.ts');
+  const running =
+    (await askEngine(isRequired, async (docker) => withMountSources(docker, await docker.listContainers()))) ?? [];
   const writers: Writer[] = [];
   const spellings = async (path: string): Promise<string[]> => [path, await realpath(path).catch(() => path)];
   for (const { Names, Mounts } of running.filter((one) => isRequired || !isTaskContainer(one))) {

@@ -58,6 +58,17 @@ export async function askEngine<T>(isRequired: boolean, ask: (docker: Docker) =>
   }
 }
 
+/** The engine lists no source for a volume that only the image declares. */
+export async function withMountSources(
+  docker: Docker,
+  containers: Docker.ContainerInfo[],
+): Promise<Docker.ContainerInfo[]> {
+  const lacking = containers.flatMap(({ Mounts }) => Mounts).filter(({ Name, Source }) => Name && !Source);
+  const volumes = lacking.length === 0 ? [] : ((await docker.listVolumes()).Volumes ?? []);
+  for (const mount of lacking) mount.Source = volumes.find(({ Name }) => Name === mount.Name)?.Mountpoint ?? '';
+  return containers;
+}
+
 export const isTaskContainer = ({ Labels }: Docker.ContainerInfo): boolean =>
   Labels?.['org.task-org.task'] !== undefined;
 
