@@ -27,6 +27,8 @@ const ATTEMPTS = 3;
 const PENDING_MS = 60_000;
 const WATCH_MS = 250;
 const PROGRESS_MS = 3000;
+/** The last copy's timeout, so that a stalled volume does not keep the project down: this, plus so many times the pass before. */
+const LAST_COPY = { baseMs: 120_000, passes: 10 };
 
 export interface CopiedData {
   /** The version of the holders that has the files. */
@@ -45,15 +47,14 @@ export async function copyAhead(
   const holders = (): Promise<Holders> =>
     whileUnavailable(() => client.get(`/v1/stacks/${plan.name}/adoption/holders`, signal));
   const stack = (): Promise<StackDetail> => whileUnavailable(() => client.get(`/v1/stacks/${plan.name}`, signal));
-  const guarded = <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> =>
-    whileDiskLasts(peer.dataDir, signal, work);
   let basis = '';
   const attempt = async (): Promise<CopiedData> => {
     const mounted = await awaitHolders(holders, stack);
     basis = mounted.basis;
     const mirrors = await openMirrors(plan, mounted);
+    let ms = 0;
     for (let pass = 1, lastMs = Infinity; mirrors.length > 0 && pass <= PASSES.max; pass++) {
-      const ms = await guarded((within) => copyAll(mirrors, pass, within));
+      ms = await whileDiskLasts(peer.dataDir, signal, (within) => copyAll(mirrors, pass, within));
       if (pass === 1) await protect(client, plan, stack, signal);
       else if (ms < PASSES.quickMs || ms > PASSES.gain * lastMs) break;
       lastMs = ms;
@@ -61,7 +62,9 @@ export async function copyAhead(
     await protect(client, plan, stack, signal);
     if ((await holders()).basis !== basis) throw new TaskOrgError('busy', 'a volume was mounted again during the copy');
     const finish = async (): Promise<void> => {
-      for (const { mirror } of mirrors) await guarded((within) => mirror.finish(within));
+      const timeoutMs = LAST_COPY.baseMs + LAST_COPY.passes * ms;
+      for (const { mirror } of mirrors)
+        await whileDiskLasts(peer.dataDir, signal, (within) => mirror.finish(within), timeoutMs);
       await backUpUnreplicated(client, plan, signal);
     };
     return { basis, finish };
@@ -139,11 +142,18 @@ async function whileDiskLasts<T>(
   dataDir: string,
   signal: AbortSignal,
   work: (signal: AbortSignal) => Promise<T>,
+  timeoutMs = Infinity,
 ): Promise<T> {
   const stop = new AbortController();
   const within = AbortSignal.any([signal, stop.signal]);
   const watch = async (): Promise<never> => {
-    while ((await freeBytesAt(dataDir)) > RESERVE_BYTES) await delay(WATCH_MS, undefined, { signal: within });
+    for (const deadline = performance.now() + timeoutMs; (await freeBytesAt(dataDir)) > RESERVE_BYTES; ) {
+      if (performance.now() > deadline)
+        throw new TaskOrgError('timeout', `the copy has not ended in ${Math.round(timeoutMs / 1000)} s`, {
+          hint: 'task-org status shows whether a volume waits for another machine; then run this again',
+        });
+      await delay(WATCH_MS, undefined, { signal: within });
+    }
     throw new TaskOrgError('disk_full', `the disk of ${dataDir} is nearly full`, {
       hint: 'free some space, and run this again',
     });

@@ -53,7 +53,10 @@ export async function withJournal<T>(
       hint: 'wait for it, and try again',
     });
   const interruption = new AbortController();
-  const interrupt = (): void => interruption.abort(new TaskOrgError('aborted', 'interrupted'));
+  const interrupt = (): void => {
+    interruption.abort(new TaskOrgError('aborted', 'interrupted'));
+    say('interrupted; ending this step safely. After another Ctrl-C the peer does that');
+  };
   try {
     const ctx = { client, journal, say };
     await client.json('POST', '/v1/moves/watch');
