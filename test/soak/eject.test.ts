@@ -274,6 +274,19 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
       expect(await sh(TARGET, 'shop', 'ls; docker compose ps -aq')).toBe('compose.yaml\n');
     });
 
+    it('stays in the cluster if a container exits after the database has started, which no client has reached', async () => {
+      const failing = JSON.stringify({
+        services: { files: { command: "sh -c 'sleep 1; echo no licence; exit 3'", restart: 'no' } },
+      });
+      const said = await sh(
+        TARGET,
+        'shop',
+        `cat >/tmp/bad.yaml <<'END'\n${failing}\nEND\ntask-org eject -y -f compose.yaml -f /tmp/bad.yaml && exit 1; true`,
+      );
+      expect(said).toMatch(/exited with code 3: no licence.*stays in the cluster/s);
+      expect(await expectOneSide()).toBe('cluster');
+    });
+
     it('moves out, and in again', async () => {
       report(await sh(TARGET, 'shop', 'task-org eject -y'));
       expect(await expectOneSide()).toBe('docker');
@@ -314,18 +327,13 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
         const { exited, logFile } = await ejectUntil(step);
         await lab.disk(TARGET, 'fill');
         await exited;
-        const output = readFileSync(logFile, 'utf8');
-        report(output);
-        // Once the database has started under Docker, there is no way back, and it needs space there.
-        const isWithDocker = /stays with Docker|runs under Docker/.test(output);
+        report(readFileSync(logFile, 'utf8'));
         const answers = async (host: number): Promise<boolean> => (await sql('select 1', host)).code === 0;
         try {
-          if (!isWithDocker)
-            await until('one side answers', WAIT_MS, async () => (await answers(FIRST)) || (await answers(TARGET)));
+          await until('one side answers', WAIT_MS, async () => (await answers(FIRST)) || (await answers(TARGET)));
         } finally {
           await lab.disk(TARGET, 'free');
         }
-        if (isWithDocker) await sh(TARGET, 'shop', 'docker compose up -d');
         await moveInAgain(await expectOneSide());
       },
     );

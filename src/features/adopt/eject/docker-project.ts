@@ -1,13 +1,13 @@
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer } from 'node:net';
-import { setTimeout as delay } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import type Docker from 'dockerode';
 import { pollUntil } from '../../../driver/retry.ts';
 import { hasErrno, TaskOrgError } from '../../../model/errors.ts';
 import { COMPOSE, engine, isOurs } from '../docker/containers.ts';
 import { isServiceOf, listContainers, projectOf } from '../docker/inventory.ts';
+import { closePorts, publishedPorts } from './closed-ports.ts';
 import type { EjectMove } from './schemas.ts';
 
 // Docker's side of an eject: the project's containers, and Docker Compose.
@@ -17,6 +17,8 @@ const PORT_WAIT_MS = 15_000;
 const REMOVAL_WAIT_MS = 60_000;
 /** A container that cannot use its data or settings usually exits within this time. */
 const STEADY_MS = 2000;
+/** Services often exit and restart while their database starts. */
+const RESTARTS_MS = 30_000;
 const MAX_OUTPUT_BYTES = 16 * 1024 * 1024;
 
 type Container = Docker.ContainerInspectInfo;
@@ -60,9 +62,9 @@ export const inspectContainers = async (stack: string, { services }: EjectMove):
 export const hasStarted = ({ State }: Container): boolean => Date.parse(State.StartedAt) > 0;
 
 /** Whether something outside the project may have reached it. */
-export const wasExposed = (stack: string, container: Container): boolean =>
+export const wasExposed = (stack: string, container: Container, arePortsClosed: boolean): boolean =>
   hasStarted(container) &&
-  (Object.keys(container.HostConfig.PortBindings ?? {}).length > 0 ||
+  ((publishedPorts(container).length > 0 && !arePortsClosed) ||
     Object.keys(container.NetworkSettings.Networks).some((name) => name !== 'none' && !name.startsWith(`${stack}_`)));
 
 async function isFree(port: number, host: string | undefined): Promise<boolean> {
@@ -75,27 +77,49 @@ async function isFree(port: number, host: string | undefined): Promise<boolean> 
   return !isTaken;
 }
 
-/** Returns why the project does not run, if it does not. A port that is taken is found before any container starts. */
+/** Returns why the project does not run, if it does not. The caller must open its ports afterwards. */
 export async function startProject(stack: string, move: EjectMove, signal?: AbortSignal): Promise<string | undefined> {
   const containers = await inspectContainers(stack, move);
   if (containers.length === 0) return 'its containers were removed';
-  for (const { HostConfig } of containers.some(hasStarted) ? [] : containers)
-    for (const [port, bindings] of Object.entries<Docker.PortBinding[] | null>(HostConfig.PortBindings ?? {}))
-      for (const { HostIp, HostPort } of port.endsWith('/tcp') ? (bindings ?? []) : [])
-        if (
-          Number(HostPort) > 0 &&
-          !(await pollUntil(() => isFree(Number(HostPort), HostIp), { everyMs: 50, timeoutMs: PORT_WAIT_MS }))
-        )
-          return `another program has the port ${HostPort}`;
+  const isFirstStart = !containers.some(hasStarted);
+  for (const { protocol, ip, port } of isFirstStart ? containers.flatMap(publishedPorts) : [])
+    if (
+      protocol === 'tcp' &&
+      Number(port) > 0 &&
+      !(await pollUntil(() => isFree(Number(port), ip), { everyMs: 50, timeoutMs: PORT_WAIT_MS }))
+    )
+      return `another program has the port ${port}`;
   // Compose would start the cluster's stopped containers too, which have its labels. The peer removes them.
   const areGone = async (): Promise<boolean> =>
     !(await listContainers()).some((one) => isOurs(one) && projectOf(one) === stack);
   if (!(await pollUntil(areGone, { everyMs: 50, timeoutMs: REMOVAL_WAIT_MS })))
     return "the cluster's containers are still there";
+  if (isFirstStart) await closePorts(stack, containers);
   const failure = await runCompose(move.compose, ['start'], signal).catch((error: Error) => error.message);
   signal?.throwIfAborted();
-  if (failure !== undefined) return failure;
-  await delay(STEADY_MS, undefined, { signal });
-  const failed = (await inspectContainers(stack, move)).find(({ State }) => State.ExitCode !== 0);
-  return failed && `${failed.Name.slice(1)} has exited with code ${failed.State.ExitCode}`;
+  return failure ?? (await awaitSteady(stack, move, signal));
+}
+
+/** Returns which container keeps exiting, if one does. */
+async function awaitSteady(stack: string, move: EjectMove, signal?: AbortSignal): Promise<string | undefined> {
+  const isUnsteady = ({ State }: Container): boolean =>
+    State.Restarting ||
+    (State.Running ? Math.abs(Date.now() - Date.parse(State.StartedAt)) < STEADY_MS : State.ExitCode !== 0);
+  let unsteady: Container | undefined;
+  const isDecided = async (): Promise<boolean> => {
+    unsteady = (await inspectContainers(stack, move)).find(isUnsteady);
+    return !unsteady?.State.Running;
+  };
+  await pollUntil(isDecided, { everyMs: 100, timeoutMs: RESTARTS_MS, ...(signal && { signal }) });
+  if (unsteady === undefined) return undefined;
+  const { Name, Id, State } = unsteady;
+  const log = await engine()
+    .getContainer(Id)
+    .logs({ stdout: true, stderr: true, tail: 1 })
+    .catch(() => '');
+  // Without a terminal, each line has a header of 8 bytes.
+  const last = String(unsteady.Config.Tty ? log : log.slice(8))
+    .trim()
+    .slice(0, 300);
+  return `${Name.slice(1)} ${State.Running ? 'keeps exiting' : `has exited with code ${State.ExitCode}`}${last && `: ${last}`}`;
 }

@@ -2,6 +2,7 @@ import { rm, rmdir } from 'node:fs/promises';
 import { hasErrno } from '../../../model/errors.ts';
 import { engine } from '../docker/containers.ts';
 import type { SettleContext } from '../moves/context.ts';
+import { arePortsClosed, openPorts } from './closed-ports.ts';
 import { hasStarted, inspectContainers, startProject, wasExposed } from './docker-project.ts';
 import type { EjectMove, EjectOutcome } from './schemas.ts';
 import { moveFiles } from './switch-files.ts';
@@ -37,8 +38,10 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
   if (isEjected && move.start) say(`starting ${stack} under Docker`);
   const failure = isEjected && move.start ? await startProject(stack, move, signal) : undefined;
   const containers = await inspectContainers(stack, move);
-  const mayHaveWrites = containers.some((one) => (isEjected ? wasExposed(stack, one) : hasStarted(one)));
+  const isClosed = await arePortsClosed(stack);
+  const mayHaveWrites = containers.some((one) => (isEjected ? wasExposed(stack, one, isClosed) : hasStarted(one)));
   if ((isEjected && failure === undefined) || (mayHaveWrites && move.step === 'filling')) {
+    await openPorts(stack);
     await end('started');
     const older: EjectResult['older'][number][] = [];
     for (const { label, staging, aside } of move.copies) {
@@ -59,6 +62,7 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
     await engine()
       .getContainer(Id)
       .remove({ force: true, v: move.step === 'copying' });
+  await openPorts(stack);
   if (isEjected) await end('failed');
   if (move.step === 'filling') {
     await moveFiles(move.copies, 'destination', 'source');

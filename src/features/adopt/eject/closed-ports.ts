@@ -1,0 +1,51 @@
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import type Docker from 'dockerode';
+import { hasErrno } from '../../../model/errors.ts';
+
+// Keeps clients from a project's published ports while Docker starts it, so that a failed start has taken no write.
+
+const TIMEOUT_MS = 20_000;
+/** Ahead of connection tracking, and so of Docker's address translation. */
+const PRIORITY = -310;
+
+const tableOf = (stack: string): string => `inet task-org-eject-${stack}`;
+const nft = (commands: string): Promise<unknown> =>
+  promisify(execFile)('nft', [commands], { timeout: TIMEOUT_MS, env: { PATH: `${process.env.PATH}:/usr/sbin:/sbin` } });
+
+export const publishedPorts = ({ HostConfig }: Docker.ContainerInspectInfo) =>
+  Object.entries<Docker.PortBinding[] | null>(HostConfig.PortBindings ?? {}).flatMap(([target, bindings]) =>
+    (bindings ?? []).map(({ HostIp, HostPort = '' }) => ({
+      protocol: target.split('/')[1],
+      ip: HostIp,
+      port: HostPort,
+    })),
+  );
+
+/** Call it before any of the containers has started. Does nothing without nftables, or if Docker chooses a port. */
+export async function closePorts(stack: string, containers: readonly Docker.ContainerInspectInfo[]): Promise<void> {
+  const ports = containers.flatMap(publishedPorts);
+  const isFixed = ({ protocol = '', port }: (typeof ports)[number]): boolean =>
+    /^(tcp|udp) [1-9]\d*(-\d+)?$/.test(`${protocol} ${port}`);
+  if (ports.length === 0 || !ports.every(isFixed)) return;
+  const rules = ports.map(({ protocol, port }) => `${protocol} dport ${port} fib daddr type local drop;`).join(' ');
+  const chains = ['prerouting', 'output'].map(
+    (hook) => `chain at_${hook} { type filter hook ${hook} priority ${PRIORITY}; ${rules} };`,
+  );
+  // After a failure, arePortsClosed is false.
+  await nft(`table ${tableOf(stack)} { ${chains.join(' ')} }`).catch(() => {});
+}
+
+/** If so, they have been closed since `closePorts`: a reboot or a reload of the firewall removes the table. */
+export const arePortsClosed = (stack: string): Promise<boolean> =>
+  nft(`list table ${tableOf(stack)}`).then(
+    () => true,
+    (error: { code?: unknown }) => {
+      if (hasErrno(error, 'ENOENT') || typeof error.code === 'number') return false;
+      throw error;
+    },
+  );
+
+export async function openPorts(stack: string): Promise<void> {
+  if (await arePortsClosed(stack)) await nft(`delete table ${tableOf(stack)}`);
+}
