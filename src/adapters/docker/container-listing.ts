@@ -3,9 +3,15 @@ import { wallMs } from '../../model/ids.ts';
 import { type ContainerSummary, isBranch, LABEL, type Owner, ownLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
+import { isEngineSlow } from './engine-outage.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 
 const INSPECTS_AT_ONCE = 16;
+/**
+ * The engine does not answer about a container that was frozen during an exec, such as a health check. The listing must not wait for
+ * that: only after it can the container be thawed or killed.
+ */
+const RUNNING_INSPECT_MS = 5000;
 
 /** All replica containers, running or not. `more`: further labels that they must have. */
 export async function ownContainers(
@@ -39,8 +45,10 @@ export async function learnStarts(
   const unknown = summaries.filter((s) => s.State !== 'created' && !startedAt.has(s.Id));
   const next = async (): Promise<void> => {
     for (let s = unknown.pop(); s; s = unknown.pop()) {
+      const isRunning = s.State === 'running' || s.State === 'paused';
       try {
-        const { State, Config } = (await dockerClient(api, { signal }).getContainer(s.Id).inspect()) as {
+        const options = { signal, ...(isRunning && { timeoutMs: RUNNING_INSPECT_MS }) };
+        const { State, Config } = (await dockerClient(api, options).getContainer(s.Id).inspect()) as {
           Config?: { StopSignal?: string };
           State: { StartedAt: string; Pid: number };
         };
@@ -49,7 +57,8 @@ export async function learnStarts(
         if (Config?.StopSignal) stopSignals.set(s.Id, Config.StopSignal);
         if (!cgroups.learnt && State.Pid > 0) cgroups.learn(s.Id, State.Pid);
       } catch (error) {
-        if (!(error instanceof EngineError)) throw error; // removed meanwhile
+        const wasRemoved = error instanceof EngineError;
+        if (!wasRemoved && !(isRunning && isEngineSlow(error) && !signal.aborted)) throw error;
       }
     }
   };

@@ -1,8 +1,13 @@
 import { PassThrough } from 'node:stream';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import type { EngineApi } from '../../../src/adapters/docker/engine-api.ts';
+import { containerBody } from '../../../src/adapters/docker/container-spec.ts';
+import { createDockerRuntime } from '../../../src/adapters/docker/docker-runtime.ts';
+import type { Call, EngineApi } from '../../../src/adapters/docker/engine-api.ts';
 import { followEvents } from '../../../src/adapters/docker/engine-events.ts';
+import { TaskOrgError } from '../../../src/model/errors.ts';
 import { clusterId, nodeId } from '../../../src/model/ids.ts';
+import { SILENT_LOG } from '../../../src/ports/log.ts';
+import { BASE_SPEC, replicaFrom } from '../../contract/runtime-contract.ts';
 
 test('an engine that keeps its event stream open but answers no ping is down', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
@@ -24,4 +29,21 @@ test('an engine that keeps its event stream open but answers no ping is down', a
   await vi.advanceTimersByTimeAsync(10_000);
   await following;
   expect(onEvent).toHaveBeenCalledWith({ type: 'down', reason: 'the engine hangs' });
+});
+
+test('a running container about which the engine does not answer is listed, so that it can be killed', async () => {
+  const owner = { clusterId: clusterId('c'), nodeId: nodeId('n') };
+  const { Labels } = containerBody(owner, replicaFrom({ ...BASE_SPEC, runtime: 'docker', image: 'i' }), undefined);
+  const shown = { Id: 'frozen', Labels, State: 'running', Status: 'Up 2 seconds' };
+  const call = async ({ path }: Call) => {
+    if (path === '/containers/frozen/json') throw new TaskOrgError('no_runtime', 'no answer');
+    return path === '/containers/json' ? [shown] : {};
+  };
+  const runtime = createDockerRuntime({ ...owner, log: SILENT_LOG }, { api: { call } as unknown as EngineApi });
+  onTestFinished(() => runtime.close());
+  const signal = AbortSignal.timeout(50_000);
+  expect(await runtime.list(signal)).toMatchObject([{ handle: 'frozen', running: true, startedAt: null }]);
+  // The start of one that has ended tells an exit from a restart of the engine.
+  Object.assign(shown, { State: 'exited', Status: 'Exited (0) 1 second ago' });
+  await expect(runtime.list(signal)).rejects.toThrow('no answer');
 });
