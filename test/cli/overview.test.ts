@@ -41,3 +41,11 @@ it('status does not count a frozen task as running', () => {
   const frozen = task({ error: 'it waits', slots: [{ error: 'it waits', cause: { kind: 'frozen' } }] });
   expect(status(true, 'alive', [frozen])).toMatchObject({ tasks: { frozen: 1 }, problems: [{ problem: 'it waits' }] });
 });
+
+it('status does not count the copy of an unfinished adoption as running, or as data at risk', () => {
+  const holder = task({ state: 'copying', stack: 'shop', data: { ...data, copies: 0 } });
+  expect(status(true, 'alive', [holder])).toMatchObject({
+    tasks: { copying: 1 },
+    problems: [{ kind: 'task', next: 'task-org adopt shop' }],
+  });
+});

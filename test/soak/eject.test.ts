@@ -150,7 +150,10 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
       ),
     ).toBe('always\nok\n');
     expect(await sh(TARGET, 'mix', `${eject} -y`)).toContain('ejected already');
-    expect(await sh(FIRST, 'mix', 'task-org up -d && exit 1; true')).toMatch('was ejected');
+    expect(await sh(FIRST, 'mix', 'task-org up -d && exit 1; true')).toMatch('was ejected, and Docker on node2');
+    expect(await sh(FIRST, 'mix', 'docker compose create; task-org adopt -y && exit 1; true')).toMatch(
+      'Docker on node2 has the present data',
+    );
     expect(await sh(FIRST, 'mix', 'task-org eject -y && exit 1; true')).toMatch('--force');
     await sh(TARGET, 'mix', 'docker compose down; umount disk');
   });

@@ -55,12 +55,16 @@ function machineProblems({ name, status, condition, faults = [] }: NodeView, has
   return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
 }
 
-function taskProblems({ name, state, error, update, managed }: TaskView): Problem[] {
+function taskProblems({ name, state, error, update, managed, stack }: TaskView): Problem[] {
   const about = { kind: 'task', name, next: `task-org why ${name}` } as const;
   const need = name === ADDRESS_TASK ? "it holds the cluster's address" : 'the domains need it';
   if (managed && state === 'stopped')
     return [{ ...about, problem: `stopped, although ${need}`, next: `task-org start ${name}` }];
   if (state === 'stopped' || state === 'finished') return [];
+  if (state === 'copying')
+    return [
+      { ...about, problem: 'its adoption is not complete, so only Docker can run it', next: `task-org adopt ${stack}` },
+    ];
   if (state !== 'running' || error)
     return [{ ...about, problem: state === 'running' ? error : `${state}${error && `: ${error}`}` }];
   if (update?.status !== 'failed' && update?.status !== 'paused') return [];

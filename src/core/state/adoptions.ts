@@ -67,8 +67,8 @@ const NOT_RUNNABLE = { copying: 'has only a part of its data', failed: 'went bac
 
 /** Why the stack's services must not run: Docker has the present data. */
 export function whyNotRunnable(state: ClusterState, stack: string | undefined): string | undefined {
-  const phase = stack === undefined ? undefined : adoptions.get(state, stack)?.phase;
-  if (phase === undefined || phase === 'starting' || phase === 'adopted') return undefined;
-  const next = `task-org adopt ${stack} moves it in; task-org compose -p ${stack} down -v deletes the cluster's copy`;
-  return `stack ${stack} ${NOT_RUNNABLE[phase]}, and Docker has its present data. ${next}`;
+  const { phase, node } = (stack !== undefined && adoptions.get(state, stack)) || {};
+  if (node === undefined || phase === undefined || phase === 'starting' || phase === 'adopted') return undefined;
+  const next = `There, task-org adopt ${stack} moves it in; task-org compose -p ${stack} down -v deletes the cluster's copy`;
+  return `stack ${stack} ${NOT_RUNNABLE[phase]}, and Docker on ${state.peers.get(node)?.name ?? node} has its present data. ${next}`;
 }

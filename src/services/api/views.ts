@@ -1,3 +1,4 @@
+import { adoptionPhase } from '../../core/state/adoptions.ts';
 import { groupOwner } from '../../core/state/groups.ts';
 import { isReproducible } from '../../model/task-mounts.ts';
 import { owesHandOver } from '../../core/backup/hand-over.ts';
@@ -249,6 +250,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
   const started = slots.map((s) => s.startedAt).filter((s) => s !== null);
   const wanted = wantedSlots({ managed: task.spec.managed, slots });
   const faulty = slots.find(({ fault }) => fault);
+  const state = taskState(task, slots);
   return {
     id: task.id,
     name: task.spec.name,
@@ -256,7 +258,8 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     command: [...task.spec.command, ...task.spec.args],
     runtime: task.spec.runtime,
     node: [...new Set(wanted.map((s) => s.node).filter((n) => n !== null))].join(','),
-    state: taskState(task, slots),
+    // While a stack's data is copied in, its tasks only hold the volumes.
+    state: state === 'running' && adoptionPhase(l.peer.state(), task.spec) === 'copying' ? 'copying' : state,
     generation: slots[0]?.generation ?? '',
     desired: task.desired,
     error: wanted.map((s) => s.error).find((e) => e !== '') ?? (faulty ? `${faulty.node}: ${faulty.fault?.cause}` : ''),

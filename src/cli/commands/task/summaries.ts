@@ -29,6 +29,7 @@ export const hasData = ({ data, unprotected = [], slots }: TaskView): boolean =>
 /** The most urgent risk, if there is any. */
 export function dataRiskOf(task: TaskView): DataRisk | undefined {
   const { data, unprotected = [] } = task;
+  if (task.state === 'copying') return undefined;
   const name = task.group ?? task.name;
   const risk = (label: string, problem: string, next: string): DataRisk => ({
     label,

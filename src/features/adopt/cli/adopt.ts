@@ -30,12 +30,20 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
   }
   if (flags.dryRun || plans.length === 0) return;
   const newer = plans.find(({ earlier }) => earlier === 'unknown');
+  if (newer?.dockerOn !== undefined && !flags.replaceData)
+    throw new TaskOrgError(
+      'refused',
+      `nothing was changed: Docker on ${newer.dockerOn} has the present data of ${newer.name}`,
+      {
+        hint: `run task-org adopt there; to go on with this machine's older data, stop the project there and add --replace-data`,
+      },
+    );
   if (newer !== undefined && !flags.replaceData)
     throw new TaskOrgError(
       'refused',
       `nothing was changed: the cluster has data of ${newer.name} that may be newer than Docker's`,
       {
-        hint: "to go on with the cluster's data, run task-org up (after an eject: task-org adopt on that machine); to go on with Docker's, add --replace-data",
+        hint: "to go on with the cluster's data, run task-org up; to go on with Docker's, add --replace-data",
       },
     );
   await confirm(`Adopt ${plans.map(({ name }) => name).join(', ')}?`, flags.yes);

@@ -15,7 +15,7 @@ import { realPathOf } from '../plan/find-mounts.ts';
 import { findProject } from '../plan/find-project.ts';
 import { existedAt, reasonToKeep } from '../plan/originals.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
-import { requireLocalPeer, withJournal } from './local-move.ts';
+import { requireLocalPeer, say, withJournal } from './local-move.ts';
 
 // `adopt --remove-originals`: deletes what Docker has left of an adopted project, if the cluster has all of it.
 
@@ -85,5 +85,6 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     for (const { Id, Name } of await engine().listNetworks({ filters }))
       if (!others.some((info) => Name in (info.NetworkSettings?.Networks ?? {})))
         await engine().getNetwork(Id).remove().catch(ignoreEngineError);
+    say('these are deleted');
   });
 }

@@ -46,7 +46,12 @@ export const ejectStack = defineCommand({
     replacements.put(change, attempt, { ...replacement, start: [] });
     // Every machine closes the ports of changed tasks.
     for (const { id } of tasks) change.tasks.add(id);
-    addEvent(change, 'stack.ejected', stack, `stack ${stack} was ejected to Docker`);
+    addEvent(
+      change,
+      'stack.ejected',
+      stack,
+      `stack ${stack} was ejected to Docker on ${state.peers.get(by)?.name ?? by}`,
+    );
     return OK;
   },
 });

@@ -9,6 +9,7 @@ import { showProgress } from '../../../terminal/progress.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
 import { requireLocalPeer, say, whileUnavailable, withJournal } from '../cli/local-move.ts';
 import type { SettleContext } from '../moves/context.ts';
+import { machineName } from '../plan/space.ts';
 import { createProject, findOldContainers } from './create-project.ts';
 import { findCompose } from './docker-project.ts';
 import { type EjectPlan, planEject } from './plan.ts';
@@ -45,9 +46,13 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
           : `${name} is ejected already; docker compose up -d starts it`,
       );
     if (adoption?.phase === 'ejected' && !flags.force)
-      throw new TaskOrgError('refused', `${name} was ejected on another machine, whose Docker may have newer data`, {
-        hint: 'if that machine is gone for good, add --force to get the data as it was then',
-      });
+      throw new TaskOrgError(
+        'refused',
+        `${name} was ejected on ${await machineName(client, adoption.node)}, whose Docker may have newer data`,
+        {
+          hint: 'if that machine is gone for good, add --force to get the data as it was then',
+        },
+      );
     if (adoption !== undefined && adoption.phase !== 'adopted' && adoption.phase !== 'ejected')
       throw new TaskOrgError('refused', `the adoption of ${name} is not complete, so Docker has its data`, {
         hint: 'task-org adopt',

@@ -37,6 +37,7 @@ export async function handOver(ctx: HandOver): Promise<void> {
   };
   for (let pass = 0; pass < AHEAD.passes; pass++) {
     const begun = api.clock.mono();
+    report({ text: 'taking a backup to copy from' });
     await backUpRunning(ctx);
     await copyAll(false);
     if (api.clock.mono() - begun < AHEAD.quickMs) break;

@@ -19,7 +19,7 @@ import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
 import { type Copy, expectData, planCopies } from './copies.ts';
 import { compareMounts, findBinds, mountsOfOthers } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
-import { freeBytesAt, listMachines, type Machine, maxFolderBytes, RESERVE_BYTES } from './space.ts';
+import { freeBytesAt, listMachines, type Machine, machineName, maxFolderBytes, RESERVE_BYTES } from './space.ts';
 
 // Everything that can be decided and checked while Docker runs the project. Changes nothing.
 
@@ -44,6 +44,8 @@ export interface Plan extends FoundProject {
   readonly sharedNetworks: readonly string[];
   /** What the cluster has of the project. `outdated`: from before it went back to Docker. `unknown`: it may be newer than Docker's. */
   readonly earlier: 'none' | 'partial' | 'outdated' | 'unknown';
+  /** The other machine to whose Docker the project went last. */
+  readonly dockerOn: string | undefined;
 }
 
 export async function planAdoption(
@@ -128,6 +130,10 @@ export async function planAdoption(
     others,
     sharedNetworks,
     earlier,
+    dockerOn:
+      earlier === 'unknown' && (adoption?.phase === 'ejected' || adoption?.phase === 'failed')
+        ? await machineName(client, adoption.node)
+        : undefined,
   };
 }
 
@@ -145,7 +151,7 @@ async function earlierData(
       'already_exists',
       `the cluster has a stack ${name} already${phase ? ', which was adopted' : ''}`,
       {
-        hint: `task-org compose -p ${name} ps shows it; to replace it by Docker's project, run task-org compose -p ${name} down first`,
+        hint: `task-org compose -p ${name} ps shows it; ${phase ? "Docker's data is older, so there is nothing to do" : `to replace it by Docker's project, run task-org compose -p ${name} down first`}`,
       },
     );
   return (await projectVolumes(client, name)).length > 0 ? 'unknown' : 'none';

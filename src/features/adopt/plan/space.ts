@@ -20,6 +20,9 @@ export async function freeBytesAt(path: string): Promise<number> {
   return bavail * bsize;
 }
 
+export const machineName = async (client: ApiClient, node: string): Promise<string> =>
+  (await client.get<Listing<NodeView>>('/v1/nodes')).items.find(({ id }) => id === node)?.name ?? node;
+
 /** The live machines that can hold data: this one, and then those with the most space. */
 export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<[Machine, ...Machine[]]> {
   const { items } = await client.get<Listing<NodeView>>('/v1/nodes');

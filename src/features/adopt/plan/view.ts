@@ -143,6 +143,11 @@ async function differencesOf(plan: Plan): Promise<string[]> {
   const withLayer = containers.filter(({ container }) => (container.SizeRw ?? 0) > 0);
   const hasData = draft.holdings.some(({ backedUp }) => backedUp);
   return [
+    ...(plan.dockerOn === undefined
+      ? []
+      : [
+          `Docker on ${plan.dockerOn} has NEWER DATA of ${plan.name}, which stays behind; stop the project there, or it runs twice`,
+        ]),
     ...(containers.length === 0
       ? [`Docker has no containers of ${plan.name} here; check that this is the machine with its data`]
       : []),
