@@ -151,9 +151,6 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
     ).toBe('always\nok\n');
     expect(await sh(TARGET, 'mix', `${eject} -y`)).toContain('ejected already');
     expect(await sh(FIRST, 'mix', 'task-org up -d && exit 1; true')).toMatch('was ejected, and Docker on node2');
-    expect(await sh(FIRST, 'mix', 'docker compose create; task-org adopt -y && exit 1; true')).toMatch(
-      'Docker on node2 has the present data',
-    );
     expect(await sh(FIRST, 'mix', 'task-org eject -y && exit 1; true')).toMatch('--force');
     await sh(TARGET, 'mix', 'docker compose down; umount disk');
   });
@@ -294,6 +291,9 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
       report(await sh(TARGET, 'shop', 'task-org eject -y'));
       expect(await expectOneSide()).toBe('docker');
       expect((await sql("create extension amcheck; select msg from verify_heapam('rows')")).stdout).toBe('');
+      expect(await sh(FIRST, 'shop', 'task-org adopt -y && exit 1; true')).toMatch(
+        'Docker on node2 has the present data',
+      );
       await moveInAgain('docker');
       expect(await expectOneSide()).toBe('cluster');
     });

@@ -63,7 +63,10 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
       .getContainer(Id)
       .remove({ force: true, v: move.step === 'copying' });
   await openPorts(stack);
-  if (isEjected) await end('failed');
+  if (isEjected) {
+    await end('failed');
+    say(`Docker could not start ${stack}, so the cluster runs it again`);
+  }
   if (move.step === 'filling') {
     await moveFiles(move.copies, 'destination', 'source');
     await journal.write({ ...move, step: 'restoring' });
