@@ -11,6 +11,7 @@ import { clusterVersion } from '../../model/cluster-version.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
+import { nextMachine, waitForUnsure } from './core-sequence.ts';
 import { Detail, MachineState, Sha256, UPGRADE_VERSION as since, UpgradePlan, UpgradeState } from './model.ts';
 
 // The records of an upgrade, and the order of its machines. README.md has the rules.
@@ -137,7 +138,7 @@ export const setMachine = defineCommand({
 });
 
 const chooseMachine: ControllerStep = (ctx) => {
-  const { state, self, isAlive, condition } = ctx;
+  const { state, self, isAlive } = ctx;
   const id = latestUpgrade(state)?.id ?? 0;
   const stamp = { by: self, at: ctx.wall };
   const set = (node: NodeId, from: MachineState, next: MachineState) => ({
@@ -148,12 +149,10 @@ const chooseMachine: ControllerStep = (ctx) => {
   const [preparing] = machinesIn(state, 'preparing');
   const waiting = machinesIn(state, 'waiting');
   if (!preparing && waiting.length === 0) return { commands: [endUpgrade.create(stamp, { id, state: 'done' })] };
-  // A machine that is away for a moment comes back, or is given up, before another one restarts.
-  const unsure = [...state.peers.keys()].map(condition).find((one) => one.kind === 'unsure');
-  if (unsure) return unsure.until === undefined ? {} : { wakeAt: unsure.until };
+  const wait = waitForUnsure(ctx);
+  if (wait) return wait;
   if (preparing) return isAlive(preparing) ? {} : set(preparing, 'preparing', 'waiting');
-  const ready = waiting.filter((node) => isAlive(node) && state.peers.get(node)?.maintenance === undefined);
-  const next = ready.find((node) => node !== self) ?? ready[0];
+  const next = nextMachine(ctx, waiting);
   return next === undefined ? {} : set(next, 'waiting', 'preparing');
 };
 
