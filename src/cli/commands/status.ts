@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { ADDRESS_OFFER, ADDRESS_TASK, readClusterAddress } from '../../features/domains/client.ts';
 import { describeFault } from '../../model/machine-faults.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
-import type { ClusterView, NodeView, TaskList, TaskView } from '../../services/api/schemas.ts';
+import type { ClusterView, NodeView, SlotView, TaskList, TaskView } from '../../services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import { type Listing, print } from '../../terminal/output.ts';
 import { cutToWidth } from '../../terminal/table.ts';
@@ -14,6 +14,7 @@ interface Problem {
   readonly name: string;
   readonly problem: string;
   readonly next: string;
+  readonly failoverWaits?: readonly SlotView['failoverWait'][];
 }
 
 interface Status {
@@ -55,8 +56,14 @@ function machineProblems({ name, status, condition, faults = [] }: NodeView, has
   return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
 }
 
-function taskProblems({ name, state, error, update, managed, stack }: TaskView): Problem[] {
-  const about = { kind: 'task', name, next: `task-org why ${name}` } as const;
+function taskProblems({ name, state, error, update, managed, stack, slots }: TaskView): Problem[] {
+  const failoverWaits = slots.flatMap(({ failoverWait }) => failoverWait ?? []);
+  const about = {
+    kind: 'task',
+    name,
+    next: `task-org why ${name}`,
+    ...(failoverWaits.length > 0 && { failoverWaits }),
+  } as const;
   const need = name === ADDRESS_TASK ? "it holds the cluster's address" : 'the domains need it';
   if (managed && state === 'stopped')
     return [{ ...about, problem: `stopped, although ${need}`, next: `task-org start ${name}` }];

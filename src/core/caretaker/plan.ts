@@ -8,6 +8,7 @@ import { taskAt } from '../../model/task-update.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { slotText } from '../lease/keys.ts';
 import { type Condition, conditionOf, createFleet } from '../master/fleet.ts';
+import { conditionFor } from '../master/trial-wait.ts';
 import { placeOnCluster } from '../master/place-on-cluster.ts';
 import { hasEnded, isLive, longestRunning } from '../master/provisional.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
@@ -143,7 +144,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
   ): { readonly why: string; readonly about: NodeId | null } | { readonly waits: string } {
     const { state } = slot;
     if (state.kind !== 'assigned') return { why: 'it has no machine on this side', about: null };
-    const there = condition(state.node);
+    const there = conditionFor({ state: ctx.state, condition }, { task, slot }, state.node);
     const name = nameOf(ctx, state.node);
     if (there.kind === 'unsure') {
       if (there.until !== undefined) until(there.until);

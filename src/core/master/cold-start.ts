@@ -54,7 +54,7 @@ function awaitLastMachine(master: MasterState, ctx: MasterContext, { task, slot 
   // Placement chooses only among in-sync copies, and each of them has the newest data.
   if (node === undefined || data.kind === 'replicated') return false;
   const isBound = mayWait && !slot.saved;
-  const condition = master.condition(ctx, node, now);
+  const condition = master.conditionFor(ctx, { task, slot }, node, now);
   if (condition.kind === 'lost' && (condition.removed || !isBound)) return false;
   if (condition.kind === 'ok') {
     const since = Math.max(master.masterSince, ctx.members.get(node)?.since ?? 0);

@@ -1,11 +1,12 @@
 import type { NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
+import type { MemberView } from '../membership/types.ts';
 import { reserve } from '../scheduling/scheduling.ts';
 import type { Candidate } from '../scheduling/types.ts';
 import { isOfEpoch } from './recovery.ts';
 import { hostAccessOf } from '../state/host-grants.ts';
-import type { MasterContext } from './types.ts';
+import type { FailoverWait, MasterContext } from './types.ts';
 
 // The master's view of machines: the condition of each, and the resources reserved on it. Reservations are updated slot
 // by slot from the records and from proposals in flight, so that a placement never has to read all tasks.
@@ -13,13 +14,18 @@ import type { MasterContext } from './types.ts';
 export type Condition =
   | { readonly kind: 'ok' }
   /** Suspected, restarting or briefly silent. Its slots stay where they are; `until` is when that may change. */
-  | { readonly kind: 'unsure'; readonly until: MonoMs | undefined }
-  | {
+  | (OnTrial & { readonly kind: 'unsure'; readonly until: MonoMs | undefined; readonly awaits?: FailoverWait['kind'] })
+  | (OnTrial & {
       readonly kind: 'lost';
       readonly why: string;
       /** Removed from the cluster, so it cannot return. */
       readonly removed: boolean;
-    };
+    });
+
+interface OnTrial {
+  /** Set while the silent machine may still roll back a new release. Decide about a slot with `conditionFor` (trial-wait.ts). */
+  readonly trialUntil?: MonoMs;
+}
 
 /** How long the tasks of a peer that announced a restart wait for it. */
 export const RESTART_WAIT_MS = 45_000;
@@ -36,17 +42,23 @@ export function conditionOf(
   if (peer === undefined) return { kind: 'lost', why: 'was removed from the cluster', removed: true };
   if (node === self) return { kind: 'ok' };
   const member = ctx.members.get(node);
-  if (member?.status !== 'alive') {
-    const [waitMs = peer.maintenance === 'restart' ? RESTART_WAIT_MS : undefined] = ctx.state.catalog.hooks.flatMap(
-      (hook) => hook.trialMs?.(ctx.state, node) ?? [],
-    );
-    const backBy = monoMs((member?.since ?? masterSince) + (waitMs ?? 0));
-    if (waitMs !== undefined && now < backBy) return { kind: 'unsure', until: backBy };
-  }
-  const until = monoMs((member?.since ?? masterSince) + agentDownMs);
-  switch (member?.status) {
-    case 'alive':
-      return { kind: 'ok' };
+  if (member?.status === 'alive') return { kind: 'ok' };
+  const since = member?.since ?? masterSince;
+  const [trialMs] = ctx.state.catalog.hooks.flatMap((hook) => hook.trialMs?.(ctx.state, node) ?? []);
+  const trial = trialMs !== undefined && now < since + trialMs && { trialUntil: monoMs(since + trialMs) };
+  if (peer.maintenance === 'restart' && now < since + RESTART_WAIT_MS)
+    return { kind: 'unsure', until: monoMs(since + RESTART_WAIT_MS), awaits: 'restart', ...trial };
+  return { ...silentCondition(member?.status, since, now, agentDownMs), ...trial };
+}
+
+function silentCondition(
+  status: Exclude<MemberView['status'], 'alive'> | undefined,
+  since: MonoMs,
+  now: MonoMs,
+  agentDownMs: number,
+): Condition {
+  const until = monoMs(since + agentDownMs);
+  switch (status) {
     case 'suspect':
       return { kind: 'unsure', until: undefined };
     case 'dead':
@@ -57,7 +69,7 @@ export function conditionOf(
     case undefined: {
       if (now < until) return { kind: 'unsure', until };
       const why =
-        member === undefined ? 'has never been seen by this master' : `has had no agent for ${agentDownMs / 1000} s`;
+        status === undefined ? 'has never been seen by this master' : `has had no agent for ${agentDownMs / 1000} s`;
       return { kind: 'lost', why, removed: false };
     }
   }

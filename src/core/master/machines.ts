@@ -10,9 +10,11 @@ import { trackFaults } from './reported-faults.ts';
 /** Call when a machine's membership status or record may have changed. */
 export function evaluateNode(master: MasterState, ctx: MasterContext, id: NodeId, now: MonoMs): void {
   const condition = master.condition(ctx, id, now);
-  if (condition.kind === 'unsure' && condition.until !== undefined) master.wakes.set(`n${id}`, condition.until);
+  const trialUntil = condition.kind === 'ok' ? undefined : condition.trialUntil;
+  const until = (condition.kind === 'unsure' ? condition.until : undefined) ?? trialUntil;
+  if (until !== undefined) master.wakes.set(`n${id}`, until);
   const peer = ctx.state.peers.get(id);
-  const state = `${condition.kind} ${peer?.availability} ${peer?.maintenance} ${peer?.witness} ${JSON.stringify(peer?.labels)}`;
+  const state = `${condition.kind} ${until} ${peer?.availability} ${peer?.maintenance} ${peer?.witness} ${JSON.stringify(peer?.labels)}`;
   master.leadershipDirty = true;
   if (master.nodeStates.get(id) === state) return;
   master.touchSlotsOn(id);

@@ -7,11 +7,13 @@ import { createWakeQueue } from '../lease/wake-queue.ts';
 import type { PlaceOptions } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest, Rejection } from '../scheduling/types.ts';
 import { hasLost } from '../state/provisional.ts';
+import type { TaskSlot } from '../state/types.ts';
 import { createAvoidance } from './avoidance.ts';
 import type { MasterConfig } from './config.ts';
 import { type Condition, conditionOf, createFleet } from './fleet.ts';
 import { createEpochBar } from './recovery.ts';
-import type { MasterContext } from './types.ts';
+import { conditionFor } from './trial-wait.ts';
+import type { FailoverWait, MasterContext } from './types.ts';
 
 /** Machines named in one waiting reason. */
 const MAX_REJECTIONS = 32;
@@ -66,7 +68,10 @@ export class MasterState {
   >();
   /** Where a waiting slot's data is being prefetched. Survives a new term, as reports arrive from the election on. */
   readonly ahead = new Map<string, NodeId>();
-  readonly waiting = new Map<TaskId, { reason: string; rejections: readonly Rejection[]; slots: Set<number> }>();
+  readonly waiting = new Map<
+    TaskId,
+    { reason: string; rejections: readonly Rejection[]; slots: Set<number>; failovers?: readonly FailoverWait[] }
+  >();
   /** Machines that no running peer had seen when this term began, until they are back (cold-start.ts). */
   readonly unseenNodes = new Set<NodeId>();
   masterSince: MonoMs = monoMs(0);
@@ -115,6 +120,10 @@ export class MasterState {
     return conditionOf(node, this.self, ctx, this.masterSince, now, this.config.agentDownMs);
   }
 
+  conditionFor(ctx: MasterContext, slot: TaskSlot, node: NodeId, now: MonoMs): Condition {
+    return conditionFor({ state: ctx.state, condition: (id) => this.condition(ctx, id, now) }, slot, node);
+  }
+
   /** After a forced recovery has settled: the time by which every lease of an earlier epoch has expired. */
   barredUntil(ctx: Pick<MasterContext, 'granter'>): number {
     return this.epochBar.settledAt() + ctx.granter.waitMs;
@@ -144,10 +153,17 @@ export class MasterState {
   }
 
   /** Records why a slot has no machine, for `Master.waiting`. */
-  wait(task: TaskRecord, slot: SlotRecord, reason: string, rejections: readonly Rejection[]): void {
+  wait(
+    task: TaskRecord,
+    slot: SlotRecord,
+    reason: string,
+    rejections: readonly Rejection[],
+    failover?: FailoverWait,
+  ): void {
     const entry = this.waiting.get(task.id) ?? { reason, rejections, slots: new Set<number>() };
     entry.reason = reason;
     if (rejections.length > 0) entry.rejections = rejections.slice(0, MAX_REJECTIONS);
+    if (failover) entry.failovers = [...(entry.failovers ?? []), failover];
     entry.slots.add(slot.slot);
     this.waiting.set(task.id, entry);
   }

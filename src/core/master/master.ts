@@ -208,9 +208,6 @@ export function createMaster(
       return at === NEVER ? undefined : monoMs(at);
     },
     inFlight: () => master.inFlight.size,
-    waiting: () =>
-      new Map(
-        [...master.waiting].map(([id, w]) => [id, { reason: w.reason, rejections: w.rejections, slots: [...w.slots] }]),
-      ),
+    waiting: () => new Map([...master.waiting].map(([id, w]) => [id, { ...w, slots: [...w.slots] }])),
   };
 }

@@ -1,12 +1,13 @@
 import type { NodeFacts, ReplicaFact } from '../../model/facts.ts';
 import { compareGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
-import type { NodeId } from '../../model/ids.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { Move, SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { longestRunning, type ProvisionalReplica } from './provisional.ts';
 import type { Condition } from './fleet.ts';
 import type { FaultVerdict } from './reported-faults.ts';
+import type { FailoverWait } from './types.ts';
 import type { MoveCause } from '../../model/cause.ts';
 import { closeCause, type Explanation, explainMove } from '../state/causes.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -53,6 +54,8 @@ export type Need =
   | { readonly kind: 'nothing' }
   /** Nothing can be done now. `reason` is shown to users. */
   | { readonly kind: 'wait'; readonly reason: string }
+  /** The slot stays on `node`, which is expected back by `until`. */
+  | { readonly kind: 'await'; readonly node: NodeId; readonly awaits: FailoverWait['kind']; readonly until: MonoMs }
   | Relocation
   | Adoption
   /** The committed replica still runs, so provisional ones up to `generation` must stop. */
@@ -159,7 +162,11 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
   if (view.provisional.length > 0 && condition.kind === 'ok') return settleProvisional(view, node, name);
   if (exclusive && view.slot.generation.epoch < view.epoch) return move(because('recovered'), 'always');
   if (exclusive && view.released) return move(because('lease-released'), 'always');
-  if (condition.kind === 'unsure') return NOTHING;
+  if (condition.kind === 'unsure') {
+    const { awaits, until } = condition;
+    const hasDeadline = awaits !== undefined && until !== undefined && view.task.spec.onNodeLoss !== 'wait';
+    return hasDeadline ? { kind: 'await', node, awaits, until } : NOTHING;
+  }
   // A member moves only with its group's owner.
   if (view.task.spec.group !== undefined) return NOTHING;
   const bound = whyBoundToMachine(view.task);

@@ -23,7 +23,8 @@ export function closeLeaseUnlessStopping({ master, ctx, now }: Pass, task: TaskR
   if (node === undefined) return false;
   const key = { taskId: task.id, slot: slot.slot, generation };
   const canStop =
-    master.condition(ctx, node, now).kind !== 'lost' && generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
+    master.conditionFor(ctx, { task, slot }, node, now).kind !== 'lost' &&
+    generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
   // The members of its group stop first.
   const membersMs = Math.max(0, ...membersOf(ctx.state, task.spec.name).map(longestGraceMs));
   const until = canStop

@@ -19,6 +19,7 @@ import { provisionalOf, type ProvisionalReplica, REPORT_MS } from './provisional
 import { exclusiveBar } from './recovery.ts';
 import { blockedHere, type Adoption, type Fencing, needOf, type Relocation, replicaOf } from './slots.ts';
 import { closeLeaseUnlessStopping } from './stop-grace.ts';
+import { describeFailoverWait } from './trial-wait.ts';
 import type { MasterContext } from './types.ts';
 import { isUnrenewed } from './unrenewed.ts';
 import { groupOutage, ownerDestination } from './groups.ts';
@@ -107,7 +108,7 @@ function evaluateSlot(pass: Pass, task: TaskRecord, slot: SlotRecord, text: stri
     barred: exclusiveBar(ctx) !== undefined || now < master.barredUntil(ctx),
     settled: now >= since + REPORT_MS,
     state: ctx.state,
-    condition: (id) => master.condition(ctx, id, now),
+    condition: (id) => master.conditionFor(ctx, { task, slot }, id, now),
     unrenewed: unrenewedOn !== undefined,
     nameOf: (id) => nameOf(ctx, id),
     draining: (id) => isDrainedFrom(ctx, task, id),
@@ -125,6 +126,11 @@ function evaluateSlot(pass: Pass, task: TaskRecord, slot: SlotRecord, text: stri
     case 'wait':
       master.wait(task, slot, need.reason, []);
       break;
+    case 'await': {
+      const failover = { slot: slot.slot, kind: need.awaits, until: Math.round(ctx.wall + need.until - now) };
+      master.wait(task, slot, describeFailoverWait(failover, nameOf(ctx, need.node)), [], failover);
+      break;
+    }
     case 'place':
       requestPlacement(master, { task, slot, text, need, dry: false }, toPlace);
       break;
@@ -223,7 +229,7 @@ export function unsavedOn(
   const limit = node === undefined ? undefined : evacuationLimit(ctx, task, slot);
   if (limit !== undefined && limit.leftMs > 0) master.wakes.setEarlier(`t${task.id}`, now + limit.leftMs);
   else if (limit?.outcome === 'fail-over') return undefined;
-  return node === undefined || master.condition(ctx, node, now).kind === 'lost' ? undefined : node;
+  return node === undefined || master.conditionFor(ctx, { task, slot }, node, now).kind === 'lost' ? undefined : node;
 }
 
 const describe = (ctx: MasterContext, { node, fact }: ProvisionalReplica): string => {

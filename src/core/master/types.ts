@@ -44,9 +44,18 @@ export interface MasterMark {
   readonly all?: boolean;
 }
 
+/** A slot stays on its silent machine, which announced a restart or tries a new release. It fails over at `until`. */
+export interface FailoverWait {
+  readonly slot: number;
+  readonly kind: 'restart' | 'upgrade';
+  /** Epoch ms, by the master's clock. */
+  readonly until: number;
+}
+
 /** Why slots of a task have no machine: kept in memory by the master, not logged. */
 export interface Waiting {
   readonly reason: string;
   readonly rejections: readonly Rejection[];
   readonly slots: readonly number[];
+  readonly failovers?: readonly FailoverWait[];
 }

@@ -112,7 +112,7 @@ export interface ApplyHook {
   neverYields?(task: TaskRecord): boolean;
   /** The shipped files that this feature's records name, whether or not a task mounts them now. */
   seedsInUse?(state: ClusterState): readonly string[];
-  /** While a machine tries a new release: how long its tasks wait for its peer. */
+  /** While a machine tries a new release: how long the tasks that would lose data by moving wait for its peer. */
   trialMs?(state: ClusterState, node: NodeId): number | undefined;
   /** The machine may run an earlier release than its facts say, now or soon. */
   holdsVersion?(state: ClusterState, node: NodeId): boolean;

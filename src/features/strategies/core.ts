@@ -50,6 +50,7 @@ const controller: LeaderController = {
       for (const node of ctx.state.peers.keys()) {
         const condition = ctx.condition(node);
         if (condition.kind === 'unsure' && condition.until !== undefined) timers.of('').wakeIn(condition.until - now);
+        if (condition.kind !== 'ok' && condition.trialUntil) timers.of('').wakeIn(condition.trialUntil - now);
       }
       started = timers.started;
       const wakeAt = timers.wakeAt();

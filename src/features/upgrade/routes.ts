@@ -57,8 +57,10 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
     const cluster = driver.clusterView();
     const items = members().flatMap(({ nodeId, name }) => {
       const machine = upgradeMachines.get(peer.state(), nodeId);
-      const presence = ({ ok: 'online', unsure: 'expected', lost: 'offline' } as const)[cluster.condition(nodeId).kind];
-      return machine ? { name, state: machine.state, detail: machine.detail, presence } : [];
+      const condition = cluster.condition(nodeId);
+      const isOff = condition.kind === 'lost' && condition.trialUntil === undefined;
+      const presence = condition.kind === 'ok' ? 'online' : isOff ? 'offline' : 'expected';
+      return machine ? ({ name, state: machine.state, detail: machine.detail, presence } as const) : [];
     });
     return { id, release: release.id, state, timeoutMs, items };
   }

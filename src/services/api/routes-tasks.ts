@@ -236,12 +236,14 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
           ),
         ),
       );
+      const failoverWaits = view.slots.flatMap(({ failoverWait }) => failoverWait ?? []);
       const noMajority = explainNoMajority(peer, task.spec);
       return {
         id: task.id,
         name: task.spec.name,
         now: cause ? `${view.state}: ${cause}` : view.state,
         rejections: (viewWaiting(l, task)?.rejections ?? []).map((r) => r.reason),
+        ...(failoverWaits.length > 0 && { failoverWaits }),
         ...(noMajority !== undefined && { noMajority }),
         ...(faults.size > 0 && { faults: [...faults] }),
         ...(view.data?.error && { backup: view.data.error }),

@@ -48,6 +48,16 @@ export const NodeView = Type.Object({
 });
 export type NodeView = Static<typeof NodeView>;
 
+const FailoverWaitView = Type.Object(
+  {
+    slot: Type.Number(),
+    node: Type.String(),
+    kind: Type.String({ description: 'restart: its peer announced one. upgrade: it tries a new release' }),
+    until: Type.Number({ description: "epoch ms, by the master's clock" }),
+  },
+  { description: 'the slot waits for its silent machine, and fails over at the deadline' },
+);
+
 export const SlotView = Type.Object({
   slot: Type.Number(),
   node: Nullable(Type.String()),
@@ -64,6 +74,7 @@ export const SlotView = Type.Object({
   ),
   handle: Type.String(),
   fault: Type.Optional(FaultView),
+  failoverWait: Type.Optional(FailoverWaitView),
   restore: Type.Optional(RestoreReportView),
   replication: Type.Optional(ReplicationView),
   ports: Type.Array(
@@ -259,6 +270,7 @@ export const WhyView = Type.Object({
   faults: Type.Optional(
     Type.Array(Type.String(), { description: 'machine: cause and remedy of a fault that affects it' }),
   ),
+  failoverWaits: Type.Optional(Type.Array(FailoverWaitView)),
   noMajority: Type.Optional(
     Type.String({ description: 'why this peer has no majority, and what follows for the task' }),
   ),

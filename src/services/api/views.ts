@@ -2,6 +2,7 @@ import { adoptionPhase } from '../../core/state/adoptions.ts';
 import { groupOwner } from '../../core/state/groups.ts';
 import { isReproducible } from '../../model/task-mounts.ts';
 import { owesHandOver } from '../../core/backup/hand-over.ts';
+import { describeFailoverWait } from '../../core/master/trial-wait.ts';
 import type { Waiting } from '../../core/master/types.ts';
 import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
@@ -198,6 +199,8 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
   const replica = placed?.fact;
   const provisional = replica?.generation.provisional !== undefined;
   const { state, error } = provisional ? replica : slotState(l, task, slot, replica);
+  const awaited = slot.state.kind === 'assigned' && !provisional ? nodeName(l.peer, slot.state.node) : undefined;
+  const wait = l.waiting.get(task.id)?.failovers?.find((one) => one.slot === slot.slot);
   const node = provisional
     ? (placed?.node ?? null)
     : state === 'pending' || slot.state.kind === 'pending'
@@ -218,6 +221,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     exitCode: ended ? (slot.state as { exitCode: number | null }).exitCode : (replica?.exitCode ?? null),
     restarts: replica?.restarts ?? 0,
     error,
+    ...(wait && awaited && { error: describeFailoverWait(wait, awaited), failoverWait: { ...wait, node: awaited } }),
     ...(cause && { cause }),
     handle: replica?.handle ?? '',
     ...(fault && { fault: viewFault(fault) }),

@@ -25,6 +25,11 @@ const checkAnswer = checker(
       id: Type.String(),
       reason: Type.String(),
       slots: Type.Array(Type.Integer()),
+      failovers: Type.Optional(
+        Type.Array(
+          Type.Object({ slot: Type.Integer(), kind: Type.Enum(['restart', 'upgrade']), until: Type.Number() }),
+        ),
+      ),
       rejections: Type.Array(
         Type.Object({
           node: Type.String(),
@@ -58,6 +63,7 @@ export function createWaitingTasks(deps: { readonly peer: Peer; readonly transpo
           id,
           reason: w.reason,
           slots: [...w.slots],
+          ...(w.failovers && { failovers: w.failovers }),
           rejections: q.task === null ? w.rejections.filter(({ cause }) => cause).slice(0, 1) : w.rejections,
         })),
       );
@@ -68,9 +74,9 @@ export function createWaitingTasks(deps: { readonly peer: Peer; readonly transpo
       const options = { payload: encode({ task }), timeoutMs: ASK_TIMEOUT_MS };
       const answer = (await tryAsk(transport, master, METHOD_WAITING, checkAnswer, options)) ?? [];
       return new Map(
-        answer.map((a) => [
-          taskId(a.id),
-          { reason: a.reason, slots: a.slots, rejections: a.rejections.map((r) => ({ ...r, node: nodeId(r.node) })) },
+        answer.map(({ id, ...a }) => [
+          taskId(id),
+          { ...a, rejections: a.rejections.map((r) => ({ ...r, node: nodeId(r.node) })) },
         ]),
       );
     },

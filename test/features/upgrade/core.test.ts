@@ -104,17 +104,19 @@ test('waits while a machine is suspected, and passes over one that dies before i
   expect(site.cancel().ok).toBe(true);
 });
 
-test('the tasks of a machine on trial wait through the timeout and the rollback, but not for ever', () => {
+test('a silent machine is on trial through the timeout and the rollback, but not for ever', () => {
   const site = started();
   site.step();
   site.report('n2', 'restarting');
   for (const node of ['n2', 'n3']) site.set(node, 'dead');
-  const conditions = () => ['n2', 'n3'].map((node) => site.context.condition(nodeId(node)).kind);
+  const conditions = () => ['n2', 'n3'].map((node) => site.context.condition(nodeId(node)));
+  const lost = { kind: 'lost', why: 'is dead', removed: false };
+  const trialUntil = site.now + TIMEOUT_MS + 2 * RESTART_WAIT_MS;
   site.now += TIMEOUT_MS + RESTART_WAIT_MS;
-  expect(conditions()).toEqual(['unsure', 'lost']);
+  expect(conditions()).toEqual([{ ...lost, trialUntil }, lost]);
   expect([site.cancel().ok, site.start().ok]).toEqual([false, false]);
   site.now += RESTART_WAIT_MS;
-  expect(conditions()).toEqual(['lost', 'lost']);
+  expect(conditions()).toEqual([lost, lost]);
 });
 
 test('the cluster version waits for a trial, and for a machine that rolled back', () => {

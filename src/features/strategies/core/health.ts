@@ -1,4 +1,5 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { conditionFor } from '../../../core/master/trial-wait.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
@@ -24,7 +25,8 @@ export const startOf = ({ fact }: LiveReplica): string => `${fact.taskId}/${fact
 /** A machine that is only suspected keeps its last report. */
 export function replicaOf(clusterView: ClusterView, task: TaskRecord, record: SlotRecord): LiveReplica | undefined {
   const { slot, state, generation } = record;
-  if (state.kind === 'pending' || clusterView.condition(state.node).kind === 'lost') return undefined;
+  if (state.kind === 'pending' || conditionFor(clusterView, { task, slot: record }, state.node).kind === 'lost')
+    return undefined;
   const fact = clusterView.facts
     .get(state.node)
     ?.copies.find((one) => one.taskId === task.id && one.slot === slot && sameGeneration(one.generation, generation));
@@ -108,7 +110,7 @@ function placementProblem(
   let loss = '';
   for (const slot of open) {
     if (!('node' in slot.state)) continue;
-    const condition = clusterView.condition(slot.state.node);
+    const condition = conditionFor(clusterView, { task, slot }, slot.state.node);
     const machine = peerName(state, slot.state.node);
     if (condition.kind !== 'lost' && slot.state.kind === 'assigned') return ['starting', `is assigned to ${machine}`];
     if (condition.kind === 'lost') loss = `ran on ${machine}, which ${condition.why}, and `;
