@@ -2,30 +2,17 @@ import type { KnownPeer } from '../core/peer/topology.ts';
 import type { PeerDriver } from '../driver/peer-driver.ts';
 import { type NodeId, wallMs } from '../model/ids.ts';
 import { encodeToken } from '../model/token.ts';
-import type { SupervisorLink } from '../ports/boot.ts';
 import type { JoinGrant, JoinRequest } from '../ports/transport.ts';
 import { expectOk } from '../services/api/context.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { tokenAddresses } from './member-addresses.ts';
+import { confirmDeadlines } from './supervisors.ts';
 
 // How a machine comes into the cluster through this peer: a token for people, and the admission that it is good for.
-
-const BARRIER_ID = 'admission-barrier';
 
 export interface Admission {
   makeToken(options: { readonly expiresMs: number; readonly uses: number }): Promise<string>;
   admit(request: JoinRequest): Promise<JoinGrant>;
-}
-
-/**
- * Resolves once the supervisor and its guard have every deadline sent so far. The supervisor takes messages in order and answers a
- * registration when all is written down, so an empty one serves as a barrier.
- */
-async function confirmDeadlines(boot: SupervisorLink): Promise<void> {
-  if ([...boot.registered().values()].every((deadline) => deadline === undefined)) return;
-  // Sends the deadlines that are still batched.
-  boot.forget(BARRIER_ID);
-  await boot.register(BARRIER_ID, false, []).finally(() => boot.forget(BARRIER_ID));
 }
 
 export function createAdmission(driver: PeerDriver, adapters: AgentAdapters, announce: readonly string[]): Admission {

@@ -1,5 +1,6 @@
 import { execFile } from 'node:child_process';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { DepartureKind } from '../core/peer/types.ts';
 import type { PeerDriver } from '../driver/peer-driver.ts';
 import type { Maintenance } from '../model/records.ts';
 import type { Log } from '../ports/log.ts';
@@ -27,7 +28,7 @@ export async function reasonOfStop(env: NodeJS.ProcessEnv, timeoutMs = SYSTEMCTL
 }
 
 /** Resolves when the peer may leave. The core limits how long that takes (core/peer/departure.ts). */
-export async function depart(driver: PeerDriver, kind: Maintenance, log: Log): Promise<void> {
+export async function depart(driver: PeerDriver, kind: DepartureKind, log: Log): Promise<void> {
   log.info({}, kind === 'shutdown' ? 'shutting down: stopping and backing up tasks' : 'stopping the peer; tasks stay');
   driver.post({ type: 'depart', kind });
   while (!driver.peer.isReadyToLeave()) await sleep(POLL_MS);

@@ -120,7 +120,7 @@ export function createExitHandlers(deps: {
       // After a failure, the restart withdraws the announced departure.
       let code = EXIT_AGAIN;
       try {
-        await depart(deps.driver(), 'restart', log);
+        await depart(deps.driver(), 'leave', log);
         // The removal closes our connections, so its answer may be lost.
         const answered = requestRemoval().catch(async (error: unknown) => {
           await sleep(REMOVAL_NOTICE_MS);

@@ -2,6 +2,7 @@ import type { PeerNotice } from '../core/peer/types.ts';
 import { parseReplicaId } from '../core/reconcile/replica-id.ts';
 import { keepsContainer } from '../core/state/restarts.ts';
 import { runHealthCheck } from '../driver/health-check.ts';
+import { coalesce } from '../driver/coalesce.ts';
 import { createPeerDriver, type PeerDriver } from '../driver/peer-driver.ts';
 import type { ReconcileEvent } from '../core/reconcile/types.ts';
 import { createRuntimeDriver, type RuntimeDriver } from '../driver/runtime-driver.ts';
@@ -15,6 +16,7 @@ import { restoredPeer } from './restore.ts';
 import type { LoadedSettings } from './settings.ts';
 import { GpuReader } from '../adapters/host/devices.ts';
 import type { BeforeEndHook, DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
+import { confirmDeadlines } from './supervisors.ts';
 
 export interface AgentPeer {
   readonly driver: PeerDriver;
@@ -35,6 +37,8 @@ interface AgentPeerDeps {
   readonly preStart: PreStartHook;
   readonly beforeEnd: () => Promise<readonly BeforeEndHook[]>;
   readonly onReplicaEvent: (event: ReconcileEvent) => void;
+  /** Brings what features derive from lease deadlines up to date. */
+  readonly applyDeadlines: () => Promise<unknown>;
   /** A runtime began or ceased to answer. */
   readonly onAvailable: () => void;
 }
@@ -97,6 +101,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
         return runtimeDriver;
       },
       onNotice,
+      confirmDeadlines: coalesce(async () => void (await Promise.all([confirmDeadlines(link), deps.applyDeadlines()]))),
       onRejoin: (epochId) => void exits.rejoin(epochId).catch((error: unknown) => exits.fatal(error, 'the epoch file')),
       onFatal: (error) => exits.fatal(error, 'the store failed; this peer stops so that it acknowledges nothing more'),
       onCredentialsChanged: () => credentials.refresh(driver.peer.state()),

@@ -83,6 +83,7 @@ export async function startAgent(
       if (features) tell(features);
       else void created.promise.then(tell);
     },
+    applyDeadlines: async () => Promise.all((await created.promise).all.map((feature) => feature.applyDeadlines?.())),
     onAvailable: onHostChanged,
   });
   await peer.driver.ready;

@@ -18,6 +18,8 @@ export interface Supervisors {
   useSecrets(secrets: readonly Uint8Array[]): void;
 }
 
+const BARRIER_ID = 'deadline-barrier';
+
 const NO_BOOT: SupervisorLink = {
   register: async () => {},
   deadline: () => {},
@@ -44,6 +46,17 @@ export function createSupervisors(
     fenceProblems: () => fenceProblems(own),
     useSecrets,
   };
+}
+
+/**
+ * Resolves once the supervisor and its guard have every deadline sent so far. The supervisor takes messages in order and answers a
+ * registration when all is written down, so an empty one serves as a barrier.
+ */
+export async function confirmDeadlines(boot: SupervisorLink): Promise<void> {
+  if ([...boot.registered().values()].every((deadline) => deadline === undefined)) return;
+  // Sends the deadlines that are still batched.
+  boot.forget(BARRIER_ID);
+  await boot.register(BARRIER_ID, false, []).finally(() => boot.forget(BARRIER_ID));
 }
 
 function fenceProblems(own: IpcSupervisorLink | undefined): readonly string[] {

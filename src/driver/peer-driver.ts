@@ -43,6 +43,8 @@ export interface PeerDriverDependencies {
   /** The store failed; nothing may be acknowledged any more. */
   readonly onFatal: (error: unknown) => void;
   readonly onCredentialsChanged: () => void;
+  /** Resolves when all that enforces leases on this machine has the deadlines sent so far. */
+  readonly confirmDeadlines: () => Promise<void>;
   /** A forced recovery has superseded this peer's log: it must restart in the given epoch. */
   readonly onRejoin: (epochId: string) => void;
 }
@@ -206,6 +208,11 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
         const prefix = `${effect.key.taskId}.${effect.key.slot}.${formatGeneration(effect.key.generation)}.`;
         return runtimes.deadline(prefix, effect.deadline, effect.stopAllowanceMs);
       }
+      case 'confirm-deadlines':
+        return void deps.confirmDeadlines().then(
+          () => post({ type: 'deadlines-confirmed', kind: effect.kind }),
+          (error: unknown) => deps.log.warn({ error: String(error) }, 'lease deadlines not confirmed; retrying'),
+        );
       case 'fetch-entries':
         return catchUp.fetchEntries(effect.from, effect.to, effect.peers);
       case 'fetch-snapshot':

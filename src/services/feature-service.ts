@@ -30,6 +30,8 @@ export interface FeatureService extends RpcHandler {
   readonly beforeEnd?: BeforeEndHook;
   /** What the runtimes report about this machine's replicas, just before reconciliation hears it. Must not throw. */
   onReplicaEvent?(event: ReconcileEvent): void;
+  /** For what lasts as long as a lease: resolves when it follows the supervisor's present deadlines, longer or shorter. */
+  applyDeadlines?(): Promise<void>;
   /** What does not work on this machine, and what to do about it. Call `onHostChanged` after a change. */
   problems?(): readonly string[];
   /** Read whenever this machine's facts are published. */

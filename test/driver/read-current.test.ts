@@ -44,6 +44,7 @@ test('a read asked while there is no master is answered as soon as there is one,
       prober: { probe: nothing, onAck: nothing } as never,
       log: SILENT_LOG,
       runtimes: () => ({ run: nothing, deadline: nothing, stop: async () => {}, available: () => [] }) as never,
+      confirmDeadlines: async () => {},
       onNotice: nothing,
       onFatal: (error) => {
         throw error;

@@ -13,6 +13,7 @@ import { createRng } from '../../src/model/random.ts';
 
 // `npm run simulate`: many seeds of the random campaign, on all cores, until the cluster-hours asked for are reached. A broken
 // invariant ends it with the seed that replays it.
+import { type FaultName, faultNamed } from './faults.ts';
 
 const USAGE = `Usage: npm run simulate -- [options]
 
@@ -21,6 +22,7 @@ const USAGE = `Usage: npm run simulate -- [options]
   --seed TEXT      first part of every seed (default: the date)
   --seconds N      simulated seconds under faults per seed (default 1800)
   --fault-every S  seconds between faults, on average (default 10)
+  --favour FAULT   one kind of fault, by its name in faults.ts, comes 30 times as often
   --nat SHARE      share of the seeds that have machines behind NAT (default 0.3)
   --at-most S      begin no further seed after S real seconds, however few hours that makes
   --min-seeds N    fail if fewer seeds of the random campaign complete (default 1)
@@ -47,6 +49,7 @@ interface Settings {
   readonly seed: string;
   readonly seconds: number;
   readonly faultEveryMs: number;
+  readonly favour: readonly FaultName[];
   readonly natShare: number;
 }
 
@@ -64,6 +67,7 @@ function runSeed(settings: Settings, seed: string): CampaignResult {
     ...(settings.machines === undefined ? {} : { machines: settings.machines }),
     seconds: settings.seconds,
     faultEveryMs: settings.faultEveryMs,
+    favour: settings.favour,
     tasks: 6,
     replicated: createRng(`${seed}/replicated`).next() < 0.5,
     nat: createRng(`${seed}/topology`).next() < settings.natShare,
@@ -90,7 +94,7 @@ function work(): void {
 
 /** What a seed alone does not say. */
 const replayFlags = (s: Settings): string =>
-  `--machines ${s.machines ?? 'mixed'} --seconds ${s.seconds} --fault-every ${s.faultEveryMs / 1000} --nat ${s.natShare}`;
+  `--machines ${s.machines ?? 'mixed'} --seconds ${s.seconds} --fault-every ${s.faultEveryMs / 1000} --nat ${s.natShare}${s.favour.map((name) => ` --favour ${name}`).join('')}`;
 
 /** One hash over the traces of all seeds, whatever the order in which they ended. */
 function traceOf(traces: ReadonlyMap<string, string>): string {
@@ -263,6 +267,7 @@ const { values, positionals } = parseArgs({
     seed: { type: 'string', default: new Date().toISOString().slice(0, 10) },
     seconds: { type: 'string' },
     'fault-every': { type: 'string', default: '10' },
+    favour: { type: 'string', multiple: true, default: [] },
     nat: { type: 'string', default: '0.3' },
     workers: { type: 'string', default: String(availableParallelism()) },
     replay: { type: 'string' },
@@ -283,6 +288,7 @@ const settings: Settings = {
   seed: values.seed,
   seconds: Number(values.seconds ?? (values['replay-check'] === undefined ? 1800 : REPLAY_CHECK_SECONDS)),
   faultEveryMs: Number(values['fault-every']) * 1000,
+  favour: values.favour.map(faultNamed),
   natShare: Number(values.nat),
 };
 const knownDefects = Object.keys(values.chunks ? CHUNK_DEFECTS : values.volumes ? VOLUME_DEFECTS : DEFECTS);

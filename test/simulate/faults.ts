@@ -198,6 +198,18 @@ const reportedFault: Fault = (world, rng, victim) => {
 };
 const cleanStop: Fault = (_world, rng, victim) =>
   stopCleanly(victim, rng.next() < 0.5 ? 'restart' : 'shutdown', rng.int(500, 20_000));
+/** A planned restart, often of the master. Before, during or just after it, the master changes and the network splits. */
+const troubledRestart: Fault = (world, rng, victim, limits) => {
+  const restarted = rng.next() < 0.4 ? (world.leader() ?? victim) : victim;
+  const downMs = rng.next() < 0.8 ? rng.int(500, 8000) : rng.int(30_000, 55_000);
+  stopCleanly(restarted, 'restart', downMs);
+  for (const fault of rng.shuffle([isolate, isolate, split, deposed, killAgent, crash]).slice(0, 2))
+    world.after(rng.pick([0, rng.int(0, downMs), downMs]) ?? 0, () =>
+      world.after(rng.int(0, rng.next() < 0.5 ? 100 : 5000), () => {
+        if (world.faultsOn && restarted.powered) fault(world, rng, restarted, limits);
+      }),
+    );
+};
 const join: Fault = (world, _rng, _victim, limits) => {
   if (limits.joining <= world.tally.joins) return;
   world.tally.joins += 1;
@@ -232,9 +244,14 @@ const FAULTS = {
   drain: [60, drain],
   join: [30, join],
   cleanStop: [50, cleanStop],
+  troubledRestart: [40, troubledRestart],
   reportedFault: [40, reportedFault],
 } as const satisfies Record<string, readonly [number, Fault]>;
 export type FaultName = keyof typeof FAULTS;
+export function faultNamed(name: string): FaultName {
+  if (!Object.hasOwn(FAULTS, name)) throw new Error(`no fault ${name}; there are: ${Object.keys(FAULTS).join(', ')}`);
+  return name as FaultName;
+}
 /** So much more often come those that are asked for. */
 const FAVOUR = 30;
 

@@ -21,6 +21,7 @@ const GROUND: Partial<Record<Defect, Partial<CampaignOptions>>> = {
   'forget-submissions': { favour: ['majorityDown', 'blackout'] },
   'clock-without-suspend': { favour: ['freeze'] },
   'short-lease-held-long': { replicated: true },
+  'restart-lease-kept': { favour: ['troubledRestart'] },
   'never-thaws': { favour: ['switchOutage'] },
   'restart-thaws': { favour: ['agentDown'] },
   'torn-entry': { favour: ['crashInWrite'] },

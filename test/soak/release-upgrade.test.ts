@@ -61,8 +61,8 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
 
     async function expectUndisturbed(version: string): Promise<void> {
       await expectInstalled(version);
-      // The example gives redis 2 s and then answers 503. On a busy machine, a restart freezes redis for longer.
-      await cluster.expectNoFailedWrite('status 503');
+      await cluster.expectNoFailedWrite();
+      expect(await cluster.taskOrg(1, 'events')).not.toContain('slot.frozen');
       expect(await startedContainers()).toEqual(containers);
       await expectStored();
     }

@@ -232,6 +232,8 @@ export class SimAgent {
         if (effect.deadline === undefined) return;
         this.renewals.check(this.#event, effect.deadline);
         return machine.boot.set(effect.key, effect.deadline, effect.stopAllowanceMs);
+      case 'confirm-deadlines':
+        return machine.post({ type: 'deadlines-confirmed', kind: effect.kind });
       case 'fetch-entries':
         return world.network.fetchEntries(machine, effect.from, effect.to, effect.peers);
       case 'fetch-snapshot':

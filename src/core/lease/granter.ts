@@ -66,6 +66,8 @@ export interface GranterDeps {
   readonly pendingAssign: (slot: SlotKey) => boolean;
   /** Deadline of a lease of this slot that this machine holds without a renewal (single-machine.ts). */
   readonly heldHereUntil?: (slot: SlotKey) => MonoMs | undefined;
+  /** See restart-ends.ts. */
+  readonly restartLeaseUntil?: (slot: SlotKey, node: NodeId | null) => MonoMs;
   /** The length of the generation's short lease in the applied records; undefined for an ordinary lease. */
   readonly shortLeaseMs?: (key: LeaseKey) => number | undefined;
   /** Called for each newly released key, so that the master can reconsider the task. */
@@ -280,7 +282,8 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
       const closed = closing.get(slotText(key));
       if (closed === undefined || !sameGeneration(closed.key.generation, key.generation)) return undefined;
       if (closed.node !== null && released.has(releaseText(key, closed.node))) return monoMs(0);
-      return monoMs(Math.max(closed.notBefore, deps.heldHereUntil?.(key) ?? 0));
+      const restartEnd = deps.restartLeaseUntil?.(key, closed.node) ?? 0;
+      return monoMs(Math.max(closed.notBefore, deps.heldHereUntil?.(key) ?? 0, restartEnd));
     },
     isReleased: (key, node) => released.has(releaseText(key, node)),
   };

@@ -15,6 +15,8 @@ const RELEASED_KEPT = 1024;
 const RENEW_GAP_MS = 20;
 /** With leases that last this many more renewals, a renewal is `patient`: the master may answer a heartbeat later. */
 const PATIENT_RENEWALS = 3;
+/** An adopted deadline is shortened only this long after the first answer: an agent that has just started is busy. */
+const SETTLE_MS = 1000;
 
 export type HolderEffect =
   | { readonly type: 'send'; readonly to: NodeId; readonly message: RenewMessage }
@@ -32,6 +34,12 @@ export interface LeaseHolder {
   released(key: LeaseKey, now: MonoMs): HolderEffect[];
   /** Adopts a deadline that the supervisor kept across an agent restart. Call before `desired`, in the same turn. */
   adopt(key: LeaseKey, deadline: MonoMs, now: MonoMs, shortLeaseMs?: number): HolderEffect[];
+  /** Each of these leases lasts until `deadline` once a renewal that is sent from now on is acknowledged. */
+  extend(keys: readonly LeaseKey[], deadline: MonoMs, now: MonoMs): HolderEffect[];
+  /** Whether the master has answered for every lease that is to be extended. */
+  isExtended(): boolean;
+  /** Whether a deadline of an earlier agent, which may be an extended one, is still to come. */
+  hasAdoptedDeadline(now: MonoMs): boolean;
   /** Later renewals are numbered from here at least: the master may have seen higher numbers before a rollback. */
   skipTo(firstSeq: number): void;
   onAck(from: NodeId, message: RenewAckMessage, now: MonoMs): HolderEffect[];
@@ -50,6 +58,8 @@ interface Entry {
   deadline: MonoMs | undefined;
   /** The terms of the latest deadline, if they are those of a short lease. */
   short?: LeaseConfig | undefined;
+  /** The end of a restart lease, for renewals from `firstSeq` on. */
+  extension?: { readonly firstSeq: number; readonly deadline: MonoMs };
 }
 
 export interface HolderOptions {
@@ -66,6 +76,9 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   const everReleased = new Set<string>();
   /** Send times of renewals younger than a lease: at most leaseMs / renewEveryMs plus the immediate ones. */
   const sent = new Map<number, { readonly at: number; readonly to: NodeId }>();
+  /** Adopted deadlines that neither an acknowledgement nor a release has replaced. */
+  const adoptedUntil = new Map<string, MonoMs>();
+  let settledAt: number | undefined;
   let seq = options.firstSeq;
   let master: NodeId | null = null;
   let nextRenewAt: number | undefined;
@@ -142,12 +155,18 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   };
 
   const applyAck = (key: LeaseKey, acked: number, sentAt: number, now: number, short?: LeaseConfig): HolderEffect[] => {
-    const held = entries.get(leaseText(key));
+    const text = leaseText(key);
+    const held = entries.get(text);
     if (held === undefined || !held.wanted || held.firstSeq < 0 || acked < held.firstSeq || acked <= held.answeredSeq)
       return [];
     held.answeredSeq = acked;
-    const deadline = monoMs(sentAt + holderLeaseMs(short ?? ordinary));
-    if (now >= fenceAt(deadline, short) || (held.deadline !== undefined && deadline <= held.deadline)) return [];
+    settledAt ??= now + SETTLE_MS;
+    const extended = held.extension && acked >= held.extension.firstSeq ? held.extension.deadline : 0;
+    const deadline = monoMs(Math.max(extended, sentAt + holderLeaseMs(short ?? ordinary)));
+    const isLater = held.deadline === undefined || deadline > held.deadline;
+    const mayShorten = adoptedUntil.has(text) && now >= settledAt && held.extension === undefined;
+    if (now >= fenceAt(deadline, short) || !(isLater || mayShorten)) return [];
+    adoptedUntil.delete(text);
     const first = held.deadline === undefined;
     held.deadline = deadline;
     held.short = short;
@@ -213,6 +232,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       const entry = entries.get(text);
       // A released replica is dead, so the message that releases its lease must not also renew it.
       if (entry !== undefined) entries.delete(text);
+      adoptedUntil.delete(text);
       if (releases.has(text)) return effects;
       releases.set(text, { key, firstSeq: seq });
       everReleased.add(text);
@@ -226,9 +246,10 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       const effects = expire(now);
       const short = shortTerms(shortLeaseMs);
       const adopted = { type: 'lease', key, deadline, ...allowanceOf(short), reason: 'adopted' } as const;
+      const text = leaseText(key);
+      if (deadline > now) adoptedUntil.set(text, deadline);
       // Expired: it grants nothing, but tells reconciliation that the supervisor has the replica fenced.
       if (now >= fenceAt(deadline, short)) return [...effects, adopted];
-      const text = leaseText(key);
       const entry: Entry = entries.get(text) ?? {
         key,
         wanted: false,
@@ -244,6 +265,18 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       effects.push(adopted);
       return effects;
     },
+    extend(keys, deadline, now) {
+      for (const key of keys) {
+        const entry = entries.get(leaseText(key));
+        if (entry !== undefined) entry.extension = { firstSeq: seq, deadline };
+      }
+      return [...expire(now), ...renew(now)];
+    },
+    isExtended: () =>
+      [...entries.values()].every(
+        ({ wanted, extension, answeredSeq }) => !wanted || extension === undefined || answeredSeq >= extension.firstSeq,
+      ),
+    hasAdoptedDeadline: (now) => [...adoptedUntil.values()].some((deadline) => deadline > now),
     onAck(from, message, now) {
       const effects = expire(now);
       const renewal = sent.get(message.seq);

@@ -62,6 +62,7 @@ export function withSingleMachineLeases(inner: LeaseHolder, options: Options): S
     desired: (keys, now) => visible(inner.desired(keys, now)),
     master: (node, now) => visible(inner.master(node, now)),
     tick: (now) => visible(inner.tick(now)),
+    extend: (keys, deadline, now) => visible(inner.extend(keys, deadline, now)),
     released: (key, now) => [...limit(key, now), ...visible(inner.released(key, now))],
     adopt: (key, deadline, now, shortLeaseMs) =>
       deadline >= NO_DEADLINE ? [extend(key, 'adopted')] : visible(inner.adopt(key, deadline, now, shortLeaseMs)),

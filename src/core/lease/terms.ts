@@ -1,5 +1,7 @@
-import { durationMs } from '../../model/ids.ts';
+import { durationMs, type NodeId } from '../../model/ids.ts';
 import type { ClusterRecord, LeaseTerms } from '../../model/records.ts';
+import { RESTART_LEASE_MS, restartLeaseIds } from '../state/restart-leases.ts';
+import type { ClusterState } from '../state/types.ts';
 import { DEFAULT_LEASE_CONFIG, type LeaseConfig } from './types.ts';
 
 // Lease terms (length and clock rate error) must be safe even if machines have different settings. The founder fixes
@@ -12,6 +14,14 @@ export const recordedTerms = ({ leaseMs, clockRateError }: LeaseConfig): { reado
     : { lease: { leaseMs, clockRateError } };
 
 export const termsOf = (cluster: ClusterRecord | undefined): LeaseTerms => cluster?.lease ?? DEFAULT_LEASE_CONFIG;
+
+/** The longest lease that `node`, or any machine, may hold now. */
+export const longestLeaseMs = (state: ClusterState, node?: NodeId): number =>
+  Math.max(termsOf(state.cluster).leaseMs, restartLeaseIds(state, node).length > 0 ? RESTART_LEASE_MS : 0);
+
+/** A replica that is no longer renewed is surely fenced after this long. */
+export const fencedWithinMs = (state: ClusterState, node?: NodeId): number =>
+  longestLeaseMs(state, node) + termsOf(state.cluster).leaseMs;
 
 /** The terms for leases that this machine holds. */
 export const asHolder = (own: LeaseConfig, agreed: LeaseTerms): LeaseConfig => ({

@@ -11,7 +11,7 @@ import type { Proposals } from './proposals.ts';
 // an ordinary failure: the announcement only delays failover, the vote moves by joint consensus, and leases are
 // enforced throughout.
 
-/** Time limit for the announcement and the change of voters together. */
+/** Time limit for the announcement, the restart lease and the change of voters together. */
 const ANNOUNCE_MS = 5000;
 /** The limit while there is no master to announce to; an election takes less than this. */
 const NO_MASTER_MS = 1500;
@@ -38,6 +38,7 @@ interface Parts {
   readonly facts: () => ReadonlyMap<NodeId, NodeFacts>;
   readonly replicas: () => readonly ReplicaFact[];
   readonly stopReplicas: () => void;
+  readonly hasRestartLease: () => boolean;
 }
 
 const isActive = ({ state }: ReplicaFact): boolean =>
@@ -87,7 +88,8 @@ export function createDeparture(ctx: PeerContext, parts: Parts): Departure {
     const isAnnounced = !isSupported || announce();
     if (phase === 'announcing') {
       const isLate = ctx.now() >= since + (ctx.leader() === null ? NO_MASTER_MS : ANNOUNCE_MS);
-      if (!isSupported || isLate || (isAnnounced && isVoteSettled(ctx, parts))) {
+      const isCovered = kind === 'shutdown' || parts.hasRestartLease();
+      if (!isSupported || isLate || (isAnnounced && isCovered && isVoteSettled(ctx, parts))) {
         phase = kind === 'shutdown' ? 'stopping' : 'ready';
         if (phase === 'stopping') parts.stopReplicas();
       }

@@ -17,6 +17,7 @@ import type { Links } from './links.ts';
 import type { Proposals } from './proposals.ts';
 import type { Reads } from './reads.ts';
 import { clientFailure, type Requests } from './requests.ts';
+import type { RestartLease } from './restart-lease.ts';
 import type { RollbackDetector } from './rollback.ts';
 import type { LeaderSearch } from './leader-search.ts';
 import type { Submissions } from './submissions.ts';
@@ -58,6 +59,7 @@ export function createEventRouter(
     readonly caretaking: Caretaking;
     readonly controllers: Controllers;
     readonly departure: Departure;
+    readonly restartLease: RestartLease;
     readonly rollback: RollbackDetector;
     readonly memberStep: (event: MembershipEvent) => void;
     readonly onSnapshot: (event: Extract<PeerEvent, { type: 'snapshot-installed' }>) => void;
@@ -147,6 +149,7 @@ export function createEventRouter(
     at = earlier(at, epochs.nextWake());
     at = earlier(at, parts.controllers.nextWake());
     at = earlier(at, parts.departure.nextWake());
+    at = earlier(at, parts.restartLease.nextWake());
     return earlier(at, search.nextWake());
   }
 
@@ -213,7 +216,10 @@ export function createEventRouter(
       case 'rejoin':
         return epochs.ordered(event.epochId);
       case 'depart':
-        return parts.departure.begin(event.kind);
+        if (event.kind === 'restart') parts.restartLease.begin();
+        return parts.departure.begin(event.kind === 'leave' ? 'restart' : event.kind);
+      case 'deadlines-confirmed':
+        return parts.restartLease.confirmed(event.kind);
       case 'leave':
         memberStep({ type: 'leave' });
         return ctx.stepConsensus({ type: 'step-down', reason: 'leaving' });

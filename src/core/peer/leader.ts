@@ -2,6 +2,7 @@ import type { Command } from '../../model/commands.ts';
 import type { MonoMs, NodeId, TaskId, Term } from '../../model/ids.ts';
 import { createLeaseGranter, type GranterEffect } from '../lease/granter.ts';
 import { shortLeaseMsOf, slotText } from '../lease/keys.ts';
+import { createRestartEnds, type RestartEnds } from '../lease/restart-ends.ts';
 import { termsOf } from '../lease/terms.ts';
 import type { RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
 import { createMaster } from '../master/master.ts';
@@ -24,6 +25,7 @@ export type LeaderRoleEffect =
 export type LeaderRoleContext = Omit<MasterContext, 'granter' | 'evidenceOf'>;
 
 export interface LeaderRole {
+  readonly restartEnds: RestartEnds;
   mark(what: MasterMark): void;
   evaluate(ctx: LeaderRoleContext, now: MonoMs): LeaderRoleEffect[];
   memberChanged(change: MemberChange): void;
@@ -58,10 +60,12 @@ export function createLeaderRole(
   const released = new Set<TaskId>();
   const evidenceOf = (node: NodeId): readonly string[] => evidence.get(node) ?? [];
 
+  const restartEnds = createRestartEnds(config.lease);
   const granter = createLeaseGranter(config.lease, {
     leading: () => ledTerm(),
     pendingAssign: (slot) => assigning.has(slotText(slot)),
     heldHereUntil,
+    restartLeaseUntil: restartEnds.until,
     shortLeaseMs: (key) => records && shortLeaseMsOf(records, key),
     onReleased: (key) => void released.add(key.taskId),
   });
@@ -71,9 +75,11 @@ export function createLeaderRole(
     effects.map((e) => (e.type === 'read-index' ? e : { type: 'lease-message', to: e.to, message: e.message }));
 
   return {
+    restartEnds,
     mark: (what) => master.mark(what),
     evaluate: (ctx, now) => {
       master.follow(ctx.state.cluster, now);
+      if (restartEnds.follow(ctx.state, now)) master.mark({ all: true });
       const leads = ctx.consensus.role === 'leader';
       if (!leads && !leading) return [];
       leading = leads;

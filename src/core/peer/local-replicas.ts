@@ -58,6 +58,12 @@ export interface LocalReplicas {
   incidentApplied(report: IncidentReport, now: MonoMs): void;
   /** Stops every replica gracefully, and starts none from now on. */
   shutDown(state: ClusterState, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
+  /** The leases that are valid now. */
+  leased(): LeaseKey[];
+  /** This and the next two are the lease holder's. */
+  extend(keys: readonly LeaseKey[], deadline: MonoMs, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
+  isExtended(): boolean;
+  hasAdoptedDeadline(now: MonoMs): boolean;
   /** See lease/single-machine.ts. */
   heldUntil(slot: SlotKey): MonoMs | undefined;
   tick(now: MonoMs, wall: WallMs): LocalReplicasEffect[];
@@ -263,6 +269,10 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         isShuttingDown = true;
         updateDesired(state);
       }),
+    leased: () => holder.held().flatMap(({ key, deadline }) => (deadline === undefined ? [] : key)),
+    extend: (keys, deadline, at, wallAt) => turn(at, wallAt, () => hold(holder.extend(keys, deadline, now))),
+    isExtended: holder.isExtended,
+    hasAdoptedDeadline: holder.hasAdoptedDeadline,
     heldUntil: holder.heldUntil,
     setIncarnation: (incarnation) => holder.skipTo(incarnation * SEQS_PER_INCARNATION),
     setLeader: (leader, at, wallAt) =>

@@ -33,6 +33,7 @@ import { createMemberSync } from './member-sync.ts';
 import { createProposals } from './proposals.ts';
 import { createReads } from './reads.ts';
 import { createRequests } from './requests.ts';
+import { createRestartLease, leasesToAdopt, restartLeaseExpiry } from './restart-lease.ts';
 import { createRollbackDetector, firstFactsVersion } from './rollback.ts';
 import { createSubmissions } from './submissions.ts';
 import { createTopology } from './topology.ts';
@@ -125,7 +126,10 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     config,
     seed: `${options.seed}/workshop`,
     incarnation: options.incarnation,
-    adopted: options.adoptedLeases.map((lease) => ({ ...lease, shortLeaseMs: shortLeaseMsOf(state, lease.key) })),
+    adopted: leasesToAdopt(options, state, startedAt).map((lease) => ({
+      ...lease,
+      shortLeaseMs: shortLeaseMsOf(state, lease.key),
+    })),
     isOnlyVoter: () => memberSync.voting().every((id) => id === self),
   });
   const dispatch: EffectDispatch = createEffectDispatch(ctx, epochs, () => ({
@@ -178,7 +182,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       { since, now, wall, agentDownMs },
     );
 
-  const controllers = createControllers(ctx, [versionController, ...features.flatMap((one) => one.controllers ?? [])], {
+  const ownControllers = [versionController, restartLeaseExpiry(leaderRole.restartEnds)];
+  const controllers = createControllers(ctx, [...ownControllers, ...features.flatMap((one) => one.controllers ?? [])], {
     prefetch: ({ slot, node }) => {
       leaderRole.mark({ ahead: { slot, node } });
       if (node !== null) ctx.emit({ type: 'notify', notice: { type: 'prefetch', slot, node } });
@@ -187,7 +192,14 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     propose: (commands) => proposals.propose(commands, { kind: 'master' }),
   });
 
+  const restartLease = createRestartLease(ctx, {
+    id: `${self}-${options.incarnation}-${createRng(`${options.seed}/restart`).int(0, 2 ** 31)}`,
+    leases: localReplicas,
+    extend: (keys, deadline) => dispatch.localReplicas(localReplicas.extend(keys, deadline, now, wall)),
+    report: proposals.report,
+  });
   const departure = createDeparture(ctx, {
+    hasRestartLease: restartLease.isInPlace,
     proposals,
     isCurrent: localReplicas.current,
     isAlive: (id) => membership.view(id)?.status === 'alive',
@@ -353,6 +365,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     reads,
     caretaking,
     departure,
+    restartLease,
     rollback,
     controllers,
     memberStep,
@@ -387,6 +400,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       eventRouter.receive(event);
       dispatch.leaderRole(leaderRole.evaluate(leaderContext(), now));
       caretaking.evaluate();
+      restartLease.evaluate();
       departure.evaluate();
       controllers.evaluate();
       const effects = out;

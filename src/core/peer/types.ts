@@ -49,6 +49,11 @@ export interface ClientProposal {
   readonly command: Command;
 }
 
+/** `leave`: the peer leaves the cluster. It is announced as a restart, but its replicas do not stay. */
+export type DepartureKind = Maintenance | 'leave';
+/** `extended`: those of a restart lease. */
+export type DeadlineKind = 'extended' | 'ordinary';
+
 export type PeerEvent =
   | { readonly type: 'tick'; readonly lateMs: number }
   | ({ readonly type: 'message'; readonly from: NodeId } & ChannelMessage)
@@ -78,7 +83,9 @@ export type PeerEvent =
   | { readonly type: 'client-proposals'; readonly proposals: readonly ClientProposal[] }
   | { readonly type: 'client-read'; readonly requestId: number }
   /** Prepares a clean stop; `leave` follows once the peer `isReadyToLeave`. */
-  | { readonly type: 'depart'; readonly kind: Maintenance }
+  | { readonly type: 'depart'; readonly kind: DepartureKind }
+  /** The answer to `confirm-deadlines`. */
+  | { readonly type: 'deadlines-confirmed'; readonly kind: DeadlineKind }
   | { readonly type: 'leave' }
   /** An operator orders this peer to leave its epoch for another reachable one. */
   | { readonly type: 'rejoin'; readonly epochId: string };
@@ -122,6 +129,8 @@ export type PeerEffect =
   | { readonly type: 'runtime'; readonly effect: RuntimeEffect }
   /** A lease's new deadline, for the supervisor. Undefined: expired; the supervisor fences by the deadline it has. */
   | ({ readonly type: 'lease-deadline' } & LeaseDeadline)
+  /** Asks for `deadlines-confirmed` once all that enforces leases on this machine has the deadlines sent so far. */
+  | { readonly type: 'confirm-deadlines'; readonly kind: DeadlineKind }
   | {
       readonly type: 'fetch-entries';
       readonly from: LogIndex;

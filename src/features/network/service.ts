@@ -119,6 +119,7 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
         ? Promise.resolve(encodeCbor(reconciler?.isConnected() ?? false))
         : undefined;
     },
+    applyDeadlines: async () => reconciler?.applyDeadlines(),
     closedPorts: async () => reconciler?.closedPorts() ?? [],
     routes: (app, api) => networkRoutes(app, api, directory, requireFreeRange, dockerNetworks),
     problems: () =>

@@ -48,6 +48,7 @@ describe('planted defects', () => {
     ['early-acceptance', 'accepted means committed'],
     ['lease-from-receipt', 'lease counts from sending'],
     ['boot-asleep', 'exclusive run inside its lease'],
+    ['restart-lease-kept', 'no grant before expiry'],
     ['starts-twice', 'exclusive runs once'],
     ['clings-to-data', 'restored data descends from the newest backup'],
   ])('%s is found by the invariant "%s"', (defect, rule) => {

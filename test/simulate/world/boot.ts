@@ -1,4 +1,6 @@
 import { type Lease, type RunningReplica, SimBoot } from '../../../src/chaos/sim/boot.ts';
+import { leaseText } from '../../../src/core/lease/keys.ts';
+import type { LeaseKey } from '../../../src/core/lease/types.ts';
 import { monoMs } from '../../../src/model/ids.ts';
 import type { Machine } from './machine.ts';
 
@@ -24,6 +26,10 @@ export class Boot extends SimBoot {
     if (world.has('restart-thaws')) for (const name of this.leases.keys()) this.thaw(name);
     if (!world.has('eternal-adoption')) return kept;
     return kept.map(({ key }) => ({ key, deadline: monoMs(this.#machine.now() + 3_600_000) }));
+  }
+  override set(key: LeaseKey, deadline: number, allowanceMs?: number): void {
+    const kept = this.#machine.world.has('restart-lease-kept') ? this.leases.get(leaseText(key))?.deadline : undefined;
+    super.set(key, Math.max(deadline, kept ?? 0), allowanceMs);
   }
   override powerOff(): void {
     if (!this.#machine.world.has('leases-outlive-power')) super.powerOff();

@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { termsOf } from '../../../core/lease/terms.ts';
+import { fencedWithinMs } from '../../../core/lease/terms.ts';
 import type { ReplicaId } from '../../../core/reconcile/types.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { pausesOf } from '../../../driver/pause-watch.ts';
@@ -64,7 +64,7 @@ class GroupWriters {
     const { peer, clock } = this.#ctx;
     const members = this.#members(group);
     if (members.size === 0) return;
-    const fencedAt = clock.mono() + 2 * termsOf(peer.state().cluster).leaseMs;
+    const fencedAt = clock.mono() + fencedWithinMs(peer.state(), peer.self);
     const isSilent = ({ kind }: Runtime): boolean => !peer.facts().get(peer.self)?.runtimes.includes(kind);
     while (
       peer.replicas().some((c) => members.has(c.taskId) && mayWrite(c)) ||

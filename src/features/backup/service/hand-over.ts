@@ -1,5 +1,5 @@
 import { isDataToHandOver, owedHere, type OwedSlot } from '../../../core/backup/hand-over.ts';
-import { termsOf } from '../../../core/lease/terms.ts';
+import { fencedWithinMs } from '../../../core/lease/terms.ts';
 import type { TakenBackup } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { SlotRecord } from '../../../model/records.ts';
@@ -71,5 +71,5 @@ function hasNoWriter(ctx: BackupContext, { set, task, slot }: OwedSlot): boolean
   if (!isExclusive(task.spec) || renews) return false;
   const since = unleasedSince.get(slot) ?? clock.mono();
   unleasedSince.set(slot, since);
-  return clock.mono() - since > 2 * termsOf(peer.state().cluster).leaseMs;
+  return clock.mono() - since > fencedWithinMs(peer.state(), peer.self);
 }

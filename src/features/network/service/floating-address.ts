@@ -70,13 +70,15 @@ export class FloatingAddress {
   readonly #deps: Dependencies;
   readonly #timer = setInterval(() => void this.sync(), RENEW_MS);
   #device: string | undefined;
-  #expiresAt = 0;
+  /** When the kernel's lifetime ends. Infinite while that of the previous agent applies. */
+  #expiresAt: number;
   #announceAt = 0;
 
   /** `isClaimed`: by the previous agent. */
   constructor(address: string, isClaimed: boolean, deps: Dependencies) {
     this.#address = address;
     this.isClaimed = isClaimed;
+    this.#expiresAt = isClaimed ? Number.POSITIVE_INFINITY : 0;
     this.#deps = deps;
   }
 
@@ -90,6 +92,12 @@ export class FloatingAddress {
     }
     if (wasClaimed !== this.isClaimed || problem !== this.problem) this.#deps.onChange();
   });
+
+  /** A lease becomes shorter when a restart of the peer is over. */
+  outlastsLease(): boolean {
+    const { now, deadline } = this.#deps;
+    return this.#expiresAt > now() && this.#expiresAt + KERNEL_DELAY_MS > (deadline() ?? 0);
+  }
 
   /** After a partition has healed, neighbours may still know an earlier holder. */
   announceSoon(): void {
@@ -106,9 +114,10 @@ export class FloatingAddress {
     this.#device ??= await this.#claim();
     const device = this.#device;
     const startedAt = now();
-    if (startedAt < notBefore()) return;
-    const seconds = addressLifetime(deadline() ?? 0, startedAt);
-    if (seconds === 0 || startedAt + seconds * 1000 < this.#expiresAt + RENEW_MS / 2) return;
+    const seconds = startedAt < notBefore() ? 0 : addressLifetime(deadline() ?? 0, startedAt);
+    const isTooLong = this.outlastsLease();
+    if (seconds === 0) return isTooLong ? this.#delete() : undefined;
+    if (!isTooLong && startedAt + seconds * 1000 < this.#expiresAt + RENEW_MS / 2) return;
     const name = `${device}${FLOATING_LABEL}`;
     const label = name.length > MAX_LABEL ? [] : ['label', name];
     const lifetime = ['valid_lft', String(seconds), 'preferred_lft', String(seconds)];
@@ -135,6 +144,10 @@ export class FloatingAddress {
   }
 
   async #release(): Promise<void> {
+    if (this.isClaimed && this.#device === undefined) {
+      const place = await locate(this.#address);
+      if (typeof place === 'object' && place.isPresent) this.#device = place.device;
+    }
     await this.#delete();
     this.#device = undefined;
     this.isClaimed = false;

@@ -1,5 +1,5 @@
 import { leaseText, shortLeaseMsOf } from '../../../core/lease/keys.ts';
-import { termsOf } from '../../../core/lease/terms.ts';
+import { longestLeaseMs, termsOf } from '../../../core/lease/terms.ts';
 import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { FeatureContext } from '../../context.ts';
@@ -40,7 +40,8 @@ export class FloatingAddresses {
     this.#followAssignments(services);
     const local = services.filter(({ replicas }) => replicas.some(({ node }) => node === transport.self));
     this.#wanted = new Set(local.flatMap(({ spec }) => spec.address ?? []));
-    for (const address of this.#wanted) {
+    // An inherited address that is no longer wanted is deleted below: under a restart lease it would last for long.
+    for (const address of [...this.#wanted, ...this.#inherited]) {
       if (this.#held.has(address)) continue;
       const held = new FloatingAddress(address, this.#inherited.includes(address), {
         now: () => clock.mono(),
@@ -60,6 +61,14 @@ export class FloatingAddresses {
     }
   }
 
+  /** Gives each address the lifetime that its lease has now. Throws if one may outlast its lease. */
+  async applyDeadlines(services: readonly Service[]): Promise<void> {
+    await this.sync(services);
+    await Promise.all([...this.#held.values()].map((held) => held.sync()));
+    const late = [...this.#held].find(([, held]) => held.outlastsLease());
+    if (late) throw new Error(late[1].problem ?? `the address ${late[0]} outlasts its lease`);
+  }
+
   announce(): void {
     for (const held of this.#held.values()) held.announceSoon();
   }
@@ -71,7 +80,7 @@ export class FloatingAddresses {
   /** Leases of different tasks do not exclude each other, so an address that changes owner rests for one lease. */
   #followOwners(services: readonly Service[]): void {
     const now = this.#ctx.clock.mono();
-    const { leaseMs } = termsOf(this.#ctx.driver.peer.state().cluster);
+    const leaseMs = longestLeaseMs(this.#ctx.driver.peer.state());
     const current = new Map(services.flatMap(({ id, spec }) => (spec.address ? [[spec.address, id] as const] : [])));
     for (const [address, { task, notBefore }] of this.#owners) {
       if (task === undefined && notBefore < now) this.#owners.delete(address);

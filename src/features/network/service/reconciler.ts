@@ -202,6 +202,10 @@ export class Reconciler {
     return this.#ingress.closed;
   }
 
+  applyDeadlines(): Promise<void> {
+    return this.#floating.applyDeadlines(this.directory());
+  }
+
   /** Leaves the kernel as it is, so traffic goes on. */
   async stop(): Promise<void> {
     this.#isStopped = true;

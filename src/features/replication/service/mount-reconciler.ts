@@ -1,4 +1,4 @@
-import { termsOf } from '../../../core/lease/terms.ts';
+import { fencedWithinMs } from '../../../core/lease/terms.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { activeVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
@@ -163,11 +163,12 @@ export class MountReconciler {
     // It was being filled, so no replica has used it.
     if (volume !== undefined && volume.active === undefined) return false;
     const { slot } = partsOfDataSet(set);
-    const { tasks, cluster } = driver.peer.state();
+    const { tasks } = driver.peer.state();
+    const fencedMs = fencedWithinMs(driver.peer.state(), driver.peer.self);
     // A runtime that has not answered may run a replica that this agent has not seen, until that is fenced.
     const answering = driver.peer.facts().get(driver.peer.self)?.runtimes ?? [];
     const mayHideOne = runtimes.size === 0 || [...runtimes].some((kind) => !answering.includes(kind));
-    if (mayHideOne && clock.mono() < unwantedSince + graceMs + 2 * termsOf(cluster).leaseMs) return true;
+    if (mayHideOne && clock.mono() < unwantedSince + graceMs + fencedMs) return true;
     const isUser = (id: TaskId, number: number): boolean =>
       // After a restart of the agent, a replica whose task has been removed could be anybody's.
       tasks.has(id)

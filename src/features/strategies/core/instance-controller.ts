@@ -1,4 +1,4 @@
-import { termsOf } from '../../../core/lease/terms.ts';
+import { fencedWithinMs } from '../../../core/lease/terms.ts';
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { lastHolder } from '../../../core/state/apply-slots.ts';
 import type { Command, CommandMeta } from '../../../model/commands.ts';
@@ -94,7 +94,7 @@ function nextToStop(clusterView: ClusterView, instance: Instance, timers: Timers
       if (holder !== undefined) return clusterView.condition(holder).kind !== 'ok';
       return slot.generation.g > 0 && [...state.peers.keys()].some((node) => clusterView.condition(node).kind !== 'ok');
     });
-  const fenceMs = tasks.filter(isUnconfirmed).map(({ spec }) => spec.stopGraceMs + 2 * termsOf(state.cluster).leaseMs);
+  const fenceMs = tasks.filter(isUnconfirmed).map(({ spec }) => spec.stopGraceMs + fencedWithinMs(state));
   return timers.passed('fence', Math.max(0, ...fenceMs)) ? [] : undefined;
 }
 

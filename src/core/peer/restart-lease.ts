@@ -1,0 +1,129 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { NO_DEADLINE } from '../../model/boot-protocol.ts';
+import type { Command } from '../../model/commands.ts';
+import { type MonoMs, monoMs } from '../../model/ids.ts';
+import { holderLeaseMs } from '../lease/keys.ts';
+import type { RestartEnds } from '../lease/restart-ends.ts';
+import { asHolder, termsOf } from '../lease/terms.ts';
+import type { LeaseKey } from '../lease/types.ts';
+import {
+  beginRestartLease,
+  endRestartLease,
+  RESTART_LEASE_MS,
+  RESTART_LEASE_VERSION,
+  restartLeaseIds,
+  restartLeases,
+} from '../state/restart-leases.ts';
+import type { ClusterState } from '../state/types.ts';
+import { later, type PeerContext } from './context.ts';
+import type { LeaderController } from './controllers.ts';
+import type { LocalReplicas } from './local-replicas.ts';
+import type { PeerOptions } from './options.ts';
+import type { DeadlineKind } from './types.ts';
+
+// Keeps this machine's exclusive replicas running through a planned restart of its peer. The stopping agent commits a
+// restart lease and extends their deadlines; the next agent shortens them again and ends it.
+// ../lease/README.md ("Restart leases") has the safety argument.
+
+const RETRY_MS = 500;
+
+export interface RestartLease {
+  /** This agent is going to stop, and its replicas stay. */
+  begin(): void;
+  /** Whether the supervisor has the extended deadlines, or none are needed. */
+  isInPlace(): boolean;
+  /** The answer to the effect `confirm-deadlines`. */
+  confirmed(kind: DeadlineKind): void;
+  /** Call after every event. */
+  evaluate(): void;
+  nextWake(): MonoMs | undefined;
+}
+
+interface Parts {
+  /** Unique to this run of the agent. */
+  readonly id: string;
+  readonly leases: Pick<LocalReplicas, 'leased' | 'isExtended' | 'hasAdoptedDeadline'>;
+  readonly extend: (keys: readonly LeaseKey[], deadline: MonoMs) => void;
+  /** Proposes without awaiting a reply. */
+  readonly report: (command: Command) => void;
+}
+
+export function createRestartLease(ctx: PeerContext, { id, leases, extend, report }: Parts): RestartLease {
+  /** Fixed before the record is proposed. */
+  let wanted: { readonly keys: readonly LeaseKey[]; readonly deadline: MonoMs } | undefined;
+  let isRecorded = false;
+  let confirmed: DeadlineKind | undefined;
+  let lastTry: { readonly step: string; readonly at: number } | undefined;
+  let wakeAt: MonoMs | undefined;
+
+  /** Runs a new step at once, and repeats the same one at intervals. */
+  function attempt(step: string, work: () => void): void {
+    if (lastTry?.step === step && ctx.now() < lastTry.at + RETRY_MS) return;
+    lastTry = { step, at: ctx.now() };
+    work();
+  }
+  const confirm = (kind: DeadlineKind): void => attempt(kind, () => ctx.emit({ type: 'confirm-deadlines', kind }));
+  const stamp = () => ({ by: ctx.self, at: ctx.wall() });
+
+  function take({ keys, deadline }: NonNullable<typeof wanted>): void {
+    if (!isRecorded && restartLeases.get(ctx.state(), id) !== undefined) {
+      isRecorded = true;
+      extend(keys, deadline);
+    }
+    if (!isRecorded) attempt('begin', () => report(beginRestartLease.create(stamp(), { id })));
+    else if (leases.isExtended()) confirm('extended');
+  }
+
+  function giveBack(earlier: readonly string[]): void {
+    if (confirmed === 'ordinary')
+      attempt('end', () => {
+        for (const one of earlier) report(endRestartLease.create(stamp(), { id: one }));
+      });
+    else if (!leases.hasAdoptedDeadline(ctx.now())) confirm('ordinary');
+  }
+
+  return {
+    begin() {
+      const state = ctx.state();
+      const keys = leases.leased();
+      if (wanted || keys.length === 0 || state.peers.size < 2 || !clusterSupports(state, RESTART_LEASE_VERSION)) return;
+      const { clockRateError } = asHolder(ctx.config.lease, termsOf(state.cluster));
+      wanted = { keys, deadline: monoMs(Math.floor(ctx.now() + RESTART_LEASE_MS * (1 - clockRateError))) };
+    },
+    isInPlace: () => wanted === undefined || confirmed === 'extended',
+    confirmed(kind) {
+      if (confirmed !== 'extended') confirmed = kind;
+    },
+    evaluate() {
+      wakeAt = undefined;
+      if (confirmed === 'extended' || (wanted === undefined && restartLeases.all(ctx.state()).size === 0)) return;
+      const earlier = restartLeaseIds(ctx.state(), ctx.self);
+      if (wanted === undefined && earlier.length === 0) return;
+      if (wanted === undefined) giveBack(earlier);
+      else take(wanted);
+      wakeAt = later(ctx, RETRY_MS);
+    },
+    nextWake: () => wakeAt,
+  };
+}
+
+/** A peer that has joined another epoch lacks its restart lease's record, and so may that epoch: its deadlines become ordinary ones. */
+export function leasesToAdopt(options: PeerOptions, state: ClusterState, now: MonoMs): PeerOptions['adoptedLeases'] {
+  if (restartLeaseIds(state, options.self).length > 0) return options.adoptedLeases;
+  const latest = monoMs(Math.floor(now) + holderLeaseMs(options.config.lease));
+  return options.adoptedLeases.map((lease) =>
+    lease.deadline > latest && lease.deadline < NO_DEADLINE ? { ...lease, deadline: latest } : lease,
+  );
+}
+
+/** Deletes the records of restart leases that have run out because their peer did not return. */
+export const restartLeaseExpiry = ({ byId }: RestartEnds): LeaderController => ({
+  name: 'restart-leases',
+  isActive: (state) => restartLeases.all(state).size > 0,
+  create: () => (ctx, now) => {
+    const over = [...byId].filter(([, end]) => end <= now);
+    if (over.length > 0)
+      return { commands: over.map(([id]) => endRestartLease.create({ by: ctx.self, at: ctx.wall }, { id })) };
+    return byId.size === 0 ? {} : { wakeAt: monoMs(Math.min(...byId.values())) };
+  },
+});
