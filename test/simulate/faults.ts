@@ -198,17 +198,20 @@ const reportedFault: Fault = (world, rng, victim) => {
 };
 const cleanStop: Fault = (_world, rng, victim) =>
   stopCleanly(victim, rng.next() < 0.5 ? 'restart' : 'shutdown', rng.int(500, 20_000));
-/** A planned restart, often of the master. Before, during or just after it, the master changes and the network splits. */
+/** A planned restart of a peer that holds a lease. As it stops, while it is away or just after, the master changes or the network splits. */
 const troubledRestart: Fault = (world, rng, victim, limits) => {
-  const restarted = rng.next() < 0.4 ? (world.leader() ?? victim) : victim;
-  const downMs = rng.next() < 0.8 ? rng.int(500, 8000) : rng.int(30_000, 55_000);
+  const holders = world.machines.filter((m) => [...m.replicas.values()].some(({ interval }) => interval));
+  const restarted = rng.pick(holders) ?? victim;
+  const downMs = rng.next() < 0.85 ? rng.int(500, 4000) : rng.int(30_000, 55_000);
   stopCleanly(restarted, 'restart', downMs);
-  for (const fault of rng.shuffle([isolate, isolate, split, deposed, killAgent, crash]).slice(0, 2))
-    world.after(rng.pick([0, rng.int(0, downMs), downMs]) ?? 0, () =>
-      world.after(rng.int(0, rng.next() < 0.5 ? 100 : 5000), () => {
-        if (world.faultsOn && restarted.powered) fault(world, rng, restarted, limits);
-      }),
-    );
+  for (const [share, afterMs, faults] of [
+    [0.25, rng.int(0, 100), [isolate, split, deposed, killAgent, crash]],
+    [0.4, rng.int(0, downMs), [isolate, split, deposed, crash]],
+    [0.8, downMs + rng.int(0, 4000), [isolate, isolate, isolate, split, deposed, killAgent, cleanStop]],
+  ] as const)
+    world.after(afterMs, () => {
+      if (rng.next() < share && world.faultsOn && restarted.powered) rng.pick(faults)?.(world, rng, restarted, limits);
+    });
 };
 const join: Fault = (world, _rng, _victim, limits) => {
   if (limits.joining <= world.tally.joins) return;
