@@ -28,8 +28,21 @@ export async function reasonOfStop(env: NodeJS.ProcessEnv, timeoutMs = SYSTEMCTL
 }
 
 /** Resolves when the peer may leave. The core limits how long that takes (core/peer/departure.ts). */
-export async function depart(driver: PeerDriver, kind: DepartureKind, log: Log): Promise<void> {
+export async function depart(
+  driver: PeerDriver,
+  kind: DepartureKind,
+  log: Log,
+  moveTasks?: (signal: AbortSignal) => Promise<void>,
+): Promise<void> {
   log.info({}, kind === 'shutdown' ? 'shutting down: stopping and backing up tasks' : 'stopping the peer; tasks stay');
   driver.post({ type: 'depart', kind });
-  while (!driver.peer.isReadyToLeave()) await sleep(POLL_MS);
+  const { isMovingTasks, isReadyToLeave } = driver.peer;
+  while (!isMovingTasks() && !isReadyToLeave()) await sleep(POLL_MS);
+  if (kind === 'shutdown' && isMovingTasks() && moveTasks !== undefined) {
+    const overdue = new AbortController();
+    void moveTasks(overdue.signal).finally(() => driver.post({ type: 'tasks-moved' }));
+    while (isMovingTasks()) await sleep(POLL_MS);
+    overdue.abort();
+  }
+  while (!isReadyToLeave()) await sleep(POLL_MS);
 }

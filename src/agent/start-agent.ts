@@ -157,7 +157,7 @@ export async function startAgent(
   };
   return {
     finished: exits.finished,
-    depart: (kind) => depart(peer.driver, kind, log),
+    depart: (kind) => depart(peer.driver, kind, log, features.backup.moveForShutdown),
     stop,
   };
 }

@@ -50,7 +50,7 @@ export function causeOfFailedStart(error: TaskOrgError): ReplicaCause | undefine
   return error.code === 'image_missing' && !hasCode(error.cause, 'disk_full') ? { kind: 'image-missing' } : undefined;
 }
 
-/** `detail`: how the machine was lost, its error, or the target of an operator's move. */
+/** `detail`: how the machine was lost, why it is emptied, its error, or the target of an operator's move. */
 export function describeMove(cause: MoveCause, machine: string, detail = ''): string {
   switch (cause.kind) {
     case 'lost':
@@ -70,7 +70,7 @@ export function describeMove(cause: MoveCause, machine: string, detail = ''): st
     case 'operator':
       return `an operator moves it${detail && ` to ${detail}`}`;
     case 'drain':
-      return `${machine} is being drained`;
+      return `${machine} ${detail || 'is being drained'}`;
     case 'group':
       return `it follows its group`;
     case 'fault':

@@ -21,6 +21,8 @@ export class SimEngine {
   up = true;
   /** How long a graceful stop takes; undefined: a random part of a second. */
   stopMs: number | undefined;
+  /** The same for a start. */
+  startMs: number | undefined;
   /** Survive the agent, not the machine. */
   readonly replicas = new Map<ReplicaId, RunningReplica>();
 
@@ -65,7 +67,7 @@ export class SimEngine {
       this.begin(
         effect.replicaId,
         effect.replica,
-        START_MS[0] + this.#machine.rng.next() * (START_MS[1] - START_MS[0]),
+        this.startMs ?? START_MS[0] + this.#machine.rng.next() * (START_MS[1] - START_MS[0]),
       );
     } else if (effect.type === 'stop') {
       soon(

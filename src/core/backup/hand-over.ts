@@ -6,6 +6,8 @@ import type { SlotKey } from '../lease/types.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { ReplicaId } from '../reconcile/types.ts';
 import { nextBase } from '../state/apply-data.ts';
+import { dataSetLocation } from '../state/data-location.ts';
+import { isShuttingDown } from '../state/shutdown.ts';
 import { epochIdOf } from '../state/epoch-id.ts';
 import type { ClusterState } from '../state/types.ts';
 import { type DataStamp, canReuseLocalData } from './start.ts';
@@ -46,6 +48,17 @@ export function owedAfter(view: LocalView, replicaId: ReplicaId): OwedSlot | und
   const owed = replica && owedHere(view, replica);
   if (replica === undefined || owed === undefined) return undefined;
   return sameGeneration(replica.generation, owed.slot.grewFrom ?? owed.slot.generation) ? owed : undefined;
+}
+
+/**
+ * Whether a replicated volume can be handed over without a final backup: an intact in-sync copy is on another machine
+ * that is alive and stays up, so the last writes are on two disks and the backup can follow there.
+ */
+export function hasStayingCopy(view: LocalView, set: DataSetId, isAlive: (node: NodeId) => boolean): boolean {
+  const data = dataSetLocation(view.state(), set);
+  const stays = (node: NodeId): boolean => node !== view.self && isAlive(node) && !isShuttingDown(view.state(), node);
+  // Otherwise an operator has chosen a backup, which a final one must not replace.
+  return data.kind !== 'replicated' || data.intact.some(stays);
 }
 
 /** Whether the local data is what the slot's replica wrote, or what it would have reused had it started. */

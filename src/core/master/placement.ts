@@ -20,6 +20,7 @@ import { placeOnCluster } from './place-on-cluster.ts';
 import { claimOf, describeEviction, inPlacementOrder, residentsOf } from './preemption.ts';
 import { groupOutage, unfencedMember, withRunningMembers } from './groups.ts';
 import { keepsContainers } from '../state/restarts.ts';
+import { isShuttingDown } from '../state/shutdown.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
@@ -159,7 +160,8 @@ function proposePlacement(pass: Pass, item: PendingPlacement, result: Extract<Pl
   const { task, slot, need } = item;
   // The scheduler counted the group's members too, but they are assigned after their owner.
   if (membersOf(ctx.state, task.spec.name).length > 0) master.fleet.discardReservation(result.node);
-  if (need.drain && need.about !== null) {
+  // A machine that shuts down stops its replicas together, so their moves must not wait for each other.
+  if (need.drain && need.about !== null && !isShuttingDown(ctx.state, need.about)) {
     const move = master.drains.get(need.about);
     if (move !== undefined && move.text !== item.text) {
       master.fleet.discardReservation(result.node);

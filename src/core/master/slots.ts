@@ -10,6 +10,7 @@ import type { FaultVerdict } from './reported-faults.ts';
 import type { FailoverWait } from './types.ts';
 import type { MoveCause } from '../../model/cause.ts';
 import { closeCause, type Explanation, explainMove } from '../state/causes.ts';
+import { isShuttingDown } from '../state/shutdown.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Decides what one slot (a numbered instance of a task) needs; `tasks.ts` acts on the result. `g` is the slot's
@@ -180,6 +181,9 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
     need.kind === 'fence' && view.task.spec.backup !== undefined ? { ...need, evacuate: true } : need;
   if (fault !== undefined) return evacuate(move(because('cannot-run', fault), 'if-placeable'));
   if (wanted?.diskError) return evacuate({ ...move(because('disk-error'), 'if-placeable'), fromFault: true });
+  // A machine that shuts down asks for the moves of its tasks with data itself.
+  if (isShuttingDown(view.state, node) && (wanted !== undefined || view.draining(node)))
+    return move(because('drain', 'is shutting down'), 'if-placeable', true);
   if (wanted !== undefined)
     return move(because('operator', wanted.to === null ? '' : view.nameOf(wanted.to)), 'if-placeable');
   if (view.draining(node)) return move(because('drain'), 'if-placeable', true);

@@ -220,6 +220,8 @@ export function createEventRouter(
         return parts.departure.begin(event.kind === 'leave' ? 'restart' : event.kind);
       case 'deadlines-confirmed':
         return parts.restartLease.confirmed(event.kind);
+      case 'tasks-moved':
+        return parts.departure.moved();
       case 'leave':
         memberStep({ type: 'leave' });
         return ctx.stepConsensus({ type: 'step-down', reason: 'leaving' });

@@ -422,6 +422,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     pending: () => submissions.pending,
     leader: (): NodeId | null => leader,
     rollbacks: rollback.count,
+    isMovingTasks: departure.isMoving,
     isReadyToLeave: departure.isReady,
     waiting: () => leaderRole.waiting(),
     replicas: () => localReplicas.facts(),

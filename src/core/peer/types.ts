@@ -86,6 +86,8 @@ export type PeerEvent =
   | { readonly type: 'depart'; readonly kind: DepartureKind }
   /** The answer to `confirm-deadlines`. */
   | { readonly type: 'deadlines-confirmed'; readonly kind: DeadlineKind }
+  /** The agent's answer to `isMovingTasks`: what still runs here may be stopped. */
+  | { readonly type: 'tasks-moved' }
   | { readonly type: 'leave' }
   /** An operator orders this peer to leave its epoch for another reachable one. */
   | { readonly type: 'rejoin'; readonly epochId: string };

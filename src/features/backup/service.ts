@@ -25,11 +25,13 @@ import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
 import { standbyFacts } from './service/standby-status.ts';
 import { type AgentDrills, type DrillDeps, openDrills } from './service/start-drills.ts';
+import type { ApiContext } from '../../services/api/context.ts';
 import { resumeAbandoned } from '../../services/api/replace-data.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { MovedVolumes } from './routes/context.ts';
 import { runPrefetches } from './service/prefetch.ts';
+import { moveForShutdown } from './service/shutdown.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
 export { backUpSlot, pinBackup } from './routes/backup-now.ts';
@@ -45,6 +47,8 @@ export interface BackupService extends FeatureService {
   readonly dataChecks: ReuseChecks['counts'];
   /** Restores a replica's data before its start, and backs it up after its stop. */
   readonly hooks: DataHooks;
+  /** Copies the data of this machine's replicas while they run, and moves those that can move. Never throws. */
+  moveForShutdown(signal: AbortSignal): Promise<void>;
   readonly volumeData: VolumeData;
   readonly groupWriters: Pick<ReturnType<typeof groupWriters>, 'start' | 'untilStopped'>;
   /** Takes a data set's lock, cancelling background work that holds it. */
@@ -102,11 +106,13 @@ export async function createBackupService(
     if (type === 'replicas-changed' || type === 'tasks-changed') scheduler.replicasChanged();
   });
   runPrefetches(deps, remote);
+  const started = Promise.withResolvers<ApiContext>();
   return {
     drills,
     remote,
     dataChecks: ctx.reuse.counts,
     hooks: scheduler,
+    moveForShutdown: async (signal) => await moveForShutdown(await started.promise, signal),
     volumeData: createVolumeData(ctx, scheduler, reporter),
     groupWriters: groupWriters(ctx),
     withLock: ctx.locks.urgent,
@@ -117,7 +123,10 @@ export async function createBackupService(
     routes: (app, api) => backupRoutes(app, { ...api, movedVolumes, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>
       remote.onRequest(method, payload, signal) ?? coverage.onRequest(method, payload, from),
-    start: (api) => resumeAbandoned(api, closing.signal),
+    start: (api) => {
+      started.resolve(api);
+      return resumeAbandoned(api, closing.signal);
+    },
     stop: async () => {
       closing.abort();
       await Promise.all([scheduler.stop(), maintenance.stop(), liveChecks.stop(), drills.stop()]);

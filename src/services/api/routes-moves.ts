@@ -102,10 +102,15 @@ function expectDataGoesAlong(state: ClusterState, task: TaskRecord): void {
 }
 
 /** Whether the slot is taken from its machine soon. */
-async function leaves({ driver, clock }: ApiContext, task: TaskId, { slot, generation }: SlotRecord): Promise<boolean> {
+export async function leaves(
+  { driver, clock }: ApiContext,
+  task: TaskId,
+  { slot, generation }: SlotRecord,
+  timeoutMs = LEAVES_MS,
+): Promise<boolean> {
   const isThere = (): boolean => {
     const now = driver.peer.state().tasks.get(task)?.slots[slot];
     return now?.state.kind === 'assigned' && sameGeneration(now.generation, generation);
   };
-  return (await pollUntil(() => !isThere(), { everyMs: LOOK_MS, timeoutMs: LEAVES_MS, clock })) ?? false;
+  return (await pollUntil(() => !isThere(), { everyMs: LOOK_MS, timeoutMs, clock })) ?? false;
 }

@@ -158,6 +158,75 @@ describe('a shutdown', () => {
     expect([holder.powered, starts.length]).toEqual([false, 1]);
   });
 
+  test.each([0, 1, 2])('of machine %i hands its lease on without a wait, also as the master', (index) => {
+    const { world, holder, ends, wait } = started(3);
+    const leaving = world.machines[index] as Machine;
+    if (leaving !== holder) world.propose(holder, { type: 'slot.move', taskId: DB, slot: 0, to: leaving.id });
+    wait(STOP_MS + 3000);
+    leaving.engine.stopMs = 3000;
+    const before = ends.length;
+    stopCleanly(leaving, 'shutdown', 600_000);
+    while (ends.length === before) wait(10);
+    wait(1000);
+    expect(world.machines.filter((m) => m.replicas.size > 0)).toHaveLength(1);
+  });
+
+  test.each([
+    [8000, true],
+    [60_000, false],
+  ])('waits for a successor that takes %i ms to start: %s', (startMs, waits) => {
+    const { world, holder, starts, wait } = started(3);
+    for (const m of world.machines) m.engine.startMs = startMs;
+    stopCleanly(holder, 'shutdown', 600_000);
+    while (holder.powered) wait(100);
+    expect(starts.length > 0).toBe(waits);
+  });
+
+  test('moves tasks without data all at once', () => {
+    const { world, first, holder, wait } = started(3);
+    world.submit(first, makeSpec('web', false, 30));
+    wait(5000);
+    const assignedHere = () => holder.peer?.state().assignments.get(holder.id)?.size;
+    expect(assignedHere()).toBeGreaterThan(5);
+    stopCleanly(holder, 'shutdown', 600_000);
+    wait(300);
+    expect(assignedHere()).toBe(1);
+  });
+
+  test.each(['stop', 'keep'] as const)(
+    'lets a task with data run until it is moved (onPartition: %s)',
+    (onPartition) => {
+      const { world, holder, starts, ends, wait } = started(3, { onPartition }, '1h');
+      holder.engine.stopMs = 100;
+      stopCleanly(holder, 'shutdown', 600_000, 120_000);
+      wait(60_000);
+      expect(ends).toEqual([]);
+      world.propose(holder, { type: 'slot.move', taskId: DB, slot: 0, to: null });
+      wait(1500);
+      expect([starts.length, holder.powered]).toEqual([1, true]);
+      expect(holder.peer?.state().tasks.get(DB)?.decisions.at(-1)?.reason).toContain('is shutting down');
+    },
+  );
+
+  test.each([10_000, 140_000, 400_000])('ends in 10 minutes if copying never does (stop grace: %i ms)', (graceMs) => {
+    const { holder, starts, ends, wait } = started(3, { stopGraceMs: durationMs(graceMs) }, '1h');
+    holder.engine.stopMs = graceMs - 1000;
+    stopCleanly(holder, 'shutdown', 3_600_000, Number.POSITIVE_INFINITY);
+    // Leaves the time of a final backup.
+    wait(600_000 - 135_000);
+    expect(ends[0]).toBeGreaterThan(graceMs);
+    expect([holder.powered, starts.length]).toEqual([false, 1]);
+  });
+
+  test('of all machines keeps the majority while one of them copies its data', () => {
+    const { world, holder, ends, wait } = started(3, {}, '1h');
+    for (const m of world.machines) stopCleanly(m, 'shutdown', 600_000, m === holder ? 250_000 : 0);
+    wait(250_000 + STOP_MS - 1000);
+    expect([ends.length, world.tally.leaseExpiries, world.machines.every((m) => m.powered)]).toEqual([0, 0, true]);
+    wait(10_000);
+    expect([ends.length, world.machines.some((m) => m.powered)]).toEqual([1, false]);
+  });
+
   test('leaves a task that waits for its machine unassigned elsewhere', () => {
     const { holder, starts, wait } = started(3, { onNodeLoss: 'wait' });
     stopCleanly(holder, 'shutdown', 20_000);

@@ -1,6 +1,9 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { partDirectory } from '../../../src/adapters/data-dir/data-root.ts';
+import { openLocalData } from '../../../src/adapters/data-dir/local-data.ts';
+import { replicatedVolumes, type VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { handOverOwed } from '../../../src/features/backup/service/hand-over.ts';
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
@@ -135,4 +138,60 @@ it('a last backup does not overtake the one that is being recorded', async () =>
   setImmediate(answer.resolve);
   await calledOff;
   expect(await before).toMatchObject({ root: cluster.newest?.root });
+});
+
+describe('a slot with a replicated volume', () => {
+  const TARGET = nodeId('target');
+
+  /** Moves the data into a volume, writes once more, and stops the replica. Returns the steps of its hand-over. */
+  async function stopOnVolume(volume: Partial<VolumeRecord> = {}, canBackUp = true): Promise<string[]> {
+    const root = join(cluster.machines.dir, 'mounted');
+    const path = partDirectory(root, SET, 'volume/data');
+    mkdirSync(path, { recursive: true });
+    writeFileSync(join(path, 'n'), 'in the volume');
+    const stamps = await openLocalData(root, running.log);
+    for (const stamp of await running.local.stamps()) await stamps.write(stamp);
+    const record = { inSync: [SOURCE, TARGET], active: { chosen: '' }, ...volume } as VolumeRecord;
+    replicatedVolumes.put({ state: cluster.records.latest, puts: new Map() } as never, SET, record);
+    const steps: string[] = [];
+    const volumes = { rootOf: () => root, isRecovering: () => false, close: async () => void steps.push('unmount') };
+    const propose: BackupContext['propose'] = (command) => {
+      if (command.type === 'backup.commit' && !canBackUp) return Promise.reject(new Error('no holder'));
+      steps.push(command.type);
+      return running.propose(command);
+    };
+    await stop({ ...running, volumes, propose }, true);
+    return steps;
+  }
+
+  it('is handed over without a backup', async () => {
+    move();
+    expect(await stopOnVolume()).toEqual(['unmount', 'slot.release']);
+  });
+
+  it.each<[string, Partial<VolumeRecord>, boolean]>([
+    ['is not in sync', { inSync: [SOURCE] }, false],
+    ['is damaged', { damage: { nodes: [TARGET], reason: 'a bad block' } }, false],
+    ['is on a machine that has begun to shut down', {}, true],
+  ])('is backed up first if the other copy %s', async (_name, volume, shutsDown) => {
+    move();
+    if (shutsDown) cluster.records.commit({ type: 'peer.update', nodeId: TARGET, patch: { maintenance: 'shutdown' } });
+    expect(await stopOnVolume(volume)).toEqual(['backup.commit', 'unmount', 'slot.release']);
+    expect(await foundByNextReplica()).toBe('in the volume');
+  });
+
+  it('is released although that backup fails', async () => {
+    move();
+    expect(await stopOnVolume({ inSync: [SOURCE] }, false)).toEqual(['unmount', 'slot.release']);
+  });
+
+  it('gets its final backup when it is stopped', async () => {
+    cluster.records.commit({
+      type: 'task.desire',
+      taskId: cluster.records.task.id,
+      desired: 'stopped',
+      restart: false,
+    });
+    expect(await stopOnVolume()).toEqual(['backup.commit']);
+  });
 });

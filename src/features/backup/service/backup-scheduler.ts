@@ -12,7 +12,7 @@ import { backUp } from './back-up.ts';
 import { requireNotBranch, unsavedGroupData } from './final-backup.ts';
 import { instantNow } from './instant.ts';
 import { isEvacuated } from './evacuation.ts';
-import { handOver } from './hand-over.ts';
+import { handOver, handOverVolume } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { shortcutsFor } from './large-data.ts';
@@ -289,7 +289,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const timeoutMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataWorkMs : FINAL_BACKUP_TIMEOUT_MS;
       const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(timeoutMs)]);
       await ctx.locks.urgent(set, signal, async (s) => {
-        if (owed !== undefined && isInVolume(ctx, set)) return await handOver(ctx, owed, s);
+        if (owed !== undefined && isInVolume(ctx, set)) return await handOverVolume(ctx, owed, s);
         // Its data may never have been restored. An empty or partial backup would take the place of the newest.
         const found = await dataOf(ctx, set).local.stamp(set);
         const hasData = of?.hasStarted === true || (found !== undefined && found.partial !== true);

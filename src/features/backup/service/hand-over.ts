@@ -1,9 +1,10 @@
-import { isDataToHandOver, owedHere, type OwedSlot } from '../../../core/backup/hand-over.ts';
+import { hasStayingCopy, isDataToHandOver, owedHere, type OwedSlot } from '../../../core/backup/hand-over.ts';
 import { fencedWithinMs } from '../../../core/lease/terms.ts';
 import type { TakenBackup } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { SlotRecord } from '../../../model/records.ts';
 import { isExclusive } from '../../../model/task-spec.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import { commit } from '../../../services/commit.ts';
 import { backUp } from './back-up.ts';
 import { extendOnProgress, isEvacuated } from './evacuation.ts';
@@ -11,7 +12,7 @@ import { groupWriters } from './group-writers.ts';
 import { isInUse } from './orphaned-data.ts';
 import { type BackupContext, commandMeta, epochIdFor } from './context.ts';
 import { trustedStamp } from './trusted-stamp.ts';
-import { isInVolume } from './volume-context.ts';
+import { dataOf, isInVolume } from './volume-context.ts';
 
 // The last step of a planned move, on the machine that the slot leaves. `core/backup/hand-over.ts` has the rule.
 
@@ -27,7 +28,7 @@ export async function handOver(ctx: BackupContext, owed: OwedSlot, signal: Abort
     return { type: 'slot.release', ...commandMeta(ctx), ...key, reason, ...(backup && { backup }) };
   };
   if (isInVolume(ctx, set)) {
-    // The next machine has an in-sync copy, so it needs no backup.
+    // Only a machine with an in-sync copy can continue, so the release never depends on a backup.
     await groupWriters(ctx).untilStopped(task.spec.name, signal);
     await ctx.volumes?.close(set, signal);
     return await commit(ctx, `the hand-over of ${set}`, release(undefined, 'its replicated volume is closed'));
@@ -40,6 +41,20 @@ export async function handOver(ctx: BackupContext, owed: OwedSlot, signal: Abort
   }
   // Nothing was written since the newest backup.
   if (!isReleased) await commit(ctx, `the hand-over of ${set}`, release());
+}
+
+/** For a replica that has just stopped. It still counts as present, so its volume stays mounted during the backup. */
+export async function handOverVolume(ctx: BackupContext, owed: OwedSlot, signal: AbortSignal): Promise<void> {
+  const { set, task } = owed;
+  await groupWriters(ctx).untilStopped(task.spec.name, signal);
+  try {
+    const volume = hasStayingCopy(ctx.peer, set, isThere(ctx.peer)) ? undefined : dataOf(ctx, set);
+    const stamp = await volume?.local.stamp(set);
+    if (volume !== undefined && stamp !== undefined) await backUp(volume, stamp, undefined, signal);
+  } catch (error) {
+    ctx.log.warn({ set, error: String(error) }, 'the last backup of a replicated volume failed');
+  }
+  await handOver(ctx, owed, signal);
 }
 
 /** Performs outstanding hand-overs: the one at the stop failed, the agent died, or no replica had started. */

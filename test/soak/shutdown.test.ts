@@ -1,0 +1,148 @@
+import { readFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
+import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
+import { cli } from '../fixtures/cluster.ts';
+import { fleetOnHosts } from '../fixtures/fleet.ts';
+import { createHostLab } from '../fixtures/host-lab.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
+
+// Shutdowns under clients that write, each followed by a power cut. No periodic backup falls into the test.
+
+const HOSTS = [1, 2, 3];
+const WAIT_MS = 120_000;
+const BULK_BYTES = 300e6;
+const PORTS = { replicated: 8081, 'backed-up': 8082 } as const;
+type Name = keyof typeof PORTS;
+const NAMES = Object.keys(PORTS) as Name[];
+const fixture = (name: string): string => join(import.meta.dirname, '../fixtures', name);
+
+describe.skipIf(lacks('soak', 'lab', 'volumes'))('a shutdown', { timeout: 400_000 }, () => {
+  const prefix = 'toshut';
+  const lab = createHostLab({ hosts: 4, dir: join(tmpdir(), prefix), prefix, subnet: '10.153.0.0/24', docker: false });
+  const CLIENT = 4;
+  const fleet = fleetOnHosts(lab);
+  const logs = new Map<Name, string>();
+  const urlOf = (host: number, name: Name): string => `http://${lab.address(host)}:${PORTS[name]}`;
+  const api = () => fleet.client(HOSTS.find((host) => lab.isUp(host)) ?? 1);
+  const acknowledged = (name: Name): string[][] =>
+    readFileSync(logs.get(name) ?? '', 'utf8')
+      .split('\n')
+      .slice(0, -1)
+      .map((line) => line.split(' '))
+      .filter(([kind]) => kind === 'ok');
+  const inClient = (script: string): Promise<string> =>
+    lab.run(CLIENT, [process.execPath, '--input-type=module', '-e', script], { timeoutMs: WAIT_MS });
+  const backups = async (name: Name) => (await api().backups(name)).items.toSorted((a, b) => b.at - a.at);
+
+  /** The host that acknowledges the next write. */
+  async function hostOf(name: Name): Promise<number> {
+    const before = acknowledged(name).length;
+    const [, , url] = await until(`${name} takes a write`, WAIT_MS, () => acknowledged(name)[before + 1]);
+    return HOSTS.find((host) => urlOf(host, name) === url) ?? 0;
+  }
+
+  async function expectAllWrites(name: Name): Promise<void> {
+    const host = await hostOf(name);
+    const written = acknowledged(name).map(([, upload]) => `content of ${upload}`);
+    const found = new Set(
+      (await inClient(`console.log(await (await fetch('${urlOf(host, name)}')).text())`)).split('\n'),
+    );
+    expect(written.filter((line) => !found.has(line))).toEqual([]);
+  }
+
+  /** Gives the task data that no backup has. Returns its host. */
+  async function writeBulk(name: Name): Promise<number> {
+    const host = await hostOf(name);
+    await inClient(`await fetch('${urlOf(host, name)}/bulk?bytes=${BULK_BYTES}', { method: 'PUT' })`);
+    return host;
+  }
+
+  async function shutDown(host: number): Promise<void> {
+    const program = [process.execPath, peerProgram(), '--data-dir', join(lab.homeInside, 'task-org')];
+    await lab.run(host, [...program, '--shutdown'], { timeoutMs: 300_000 });
+    await lab.kill(host);
+  }
+
+  async function boot(...hosts: number[]): Promise<void> {
+    for (const host of hosts) await lab.start(host);
+    await Promise.all(hosts.map((host) => fleet.restart(host)));
+    await settle();
+  }
+
+  async function settle(): Promise<void> {
+    await fleet.untilAlive(3);
+    await until('the volume is in sync', WAIT_MS, async () => {
+      const { items } = await api().tasks();
+      return items.some(({ slots }) => slots[0]?.replication?.state === 'in-sync');
+    });
+    for (const name of NAMES) await until('a backup', WAIT_MS, async () => (await backups(name)).length > 0);
+  }
+
+  beforeAll(async () => {
+    await lab.up();
+    await fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: '' });
+    for (const name of NAMES) {
+      await fleet.submit({
+        name,
+        runtime: 'process',
+        command: [process.execPath, fixture('append-server.mjs')],
+        env: { PORT: `${PORTS[name]}` },
+        volumes: ['data:/data'],
+        backup: { every: '1h' },
+        ...(name === 'replicated' && { replication: 'sync' }),
+      });
+      const urls = HOSTS.map((host) => urlOf(host, name));
+      logs.set(
+        name,
+        (await lab.spawn(CLIENT, name, [process.execPath, fixture('writing-client.mjs'), ...urls])).logFile,
+      );
+    }
+    await settle();
+  }, 240_000);
+  afterAll(async () => {
+    fleet.close();
+    await lab.down();
+  }, 60_000);
+
+  it('hands a replicated task over without a backup, which follows on the next machine', async () => {
+    const host = await writeBulk('replicated');
+    await shutDown(host);
+    for (const name of NAMES) await expectAllWrites(name);
+    const large = await until('the backup follows', WAIT_MS, async () =>
+      (await backups('replicated')).findLast(({ sizeBytes }) => sizeBytes >= BULK_BYTES),
+    );
+    expect(large.source).not.toBe(`node${host}`);
+    await boot(host);
+  });
+
+  it('copies the data of a backed-up task while that takes writes', async () => {
+    const host = await writeBulk('backed-up');
+    await shutDown(host);
+    for (const name of NAMES) await expectAllWrites(name);
+    const final = (await backups('backed-up')).find(({ source }) => source === `node${host}`);
+    expect(final?.sizeBytes).toBeGreaterThan(BULK_BYTES);
+    expect(final?.newBytes).toBeLessThan(BULK_BYTES / 10);
+    await boot(host);
+  });
+
+  it('of all machines leaves every write in a backup', async () => {
+    for (const name of NAMES) await writeBulk(name);
+    await Promise.all(HOSTS.map(shutDown));
+    const written = NAMES.map((name) => acknowledged(name).map(([, upload]) => `content of ${upload}`));
+    const offAt = Date.now();
+    await boot(...HOSTS);
+    for (const [i, name] of NAMES.entries()) {
+      await expectAllWrites(name);
+      const final = (await backups(name)).find(({ at }) => at < offAt);
+      const file = join(lab.paths(CLIENT).home, `${name}.lines`);
+      const copy = ['volume', 'cp', '--backup', final?.id ?? '', `${name}:/data/lines`, file];
+      expect(await cli(['--data-dir', peerDataDir(lab, 1), ...copy])).toMatchObject({ code: 0 });
+      const saved = new Set(readFileSync(file, 'utf8').split('\n'));
+      expect(written[i]?.filter((line) => !saved.has(line))).toEqual([]);
+    }
+  });
+});
