@@ -25,7 +25,7 @@ const REMOVED_HINT = 'to let it in again, remove its data directory and join wit
 const REMOVAL_NOTICE_MS = 10_000;
 const REMOVED_STOP_MS = 10_000;
 /** Whoever ordered a restart hears of it before the API goes. */
-const ANSWER_FIRST_MS = 200;
+export const ANSWER_FIRST_MS = 200;
 
 export interface ExitHandlers extends Membership {
   /** Resolves with the first exit code that `finish` is given. */

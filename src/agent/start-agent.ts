@@ -1,9 +1,10 @@
 import { hostname } from 'node:os';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { openAdapters } from './adapters.ts';
 import { watchAllowList } from './allow-list.ts';
 import { openApi } from './api.ts';
 import { depart } from './departure.ts';
-import { createExitHandlers } from './exit-handlers.ts';
+import { ANSWER_FIRST_MS, createExitHandlers } from './exit-handlers.ts';
 import { publishHostFacts } from './host-facts.ts';
 import type { HostWatch } from './host-watch.ts';
 import { createAgentLog } from './log.ts';
@@ -12,6 +13,8 @@ import { createAgentPeer } from './peer.ts';
 import { loadSettings, NO_ENFORCEMENT } from './settings.ts';
 import { serviceConfigFile } from '../client/local-peer.ts';
 import { createConfigFile } from '../features/install/service.ts';
+import type { Departure } from '../features/context.ts';
+import { EXIT_AGAIN } from '../model/boot-protocol.ts';
 import { clusterSupports } from '../model/cluster-version.ts';
 import type { Maintenance } from '../model/records.ts';
 import { createNoticeBus } from '../services/api/context.ts';
@@ -90,10 +93,22 @@ export async function startAgent(
   const { clusterId, dataKeys } = credentials.current();
   if (loaded.configFile === serviceConfigFile()) createConfigFile(loaded.configFile);
   const allowList = watchAllowList(loaded, () => loadSettings(argv, env), peer.driver.peer, log);
+  let departed: Promise<void> | undefined;
+  const departure: Departure = {
+    stopTasks: (limitMs) => {
+      // Half of the time is left for stopping and the last backups.
+      const copied = sleep(limitMs / 2);
+      const move = (signal: AbortSignal) => Promise.race([features?.backup.moveForShutdown(signal), copied]);
+      departed = Promise.race([departed ?? depart(peer.driver, 'shutdown', log, move), sleep(limitMs)]);
+      return departed;
+    },
+    withdraw: () => void setTimeout(exits.finish, ANSWER_FIRST_MS, EXIT_AGAIN),
+  };
   features = await createFeatureServices({
     allowList,
     name,
     membership: exits,
+    departure,
     settings,
     dataDir,
     clusterId,
@@ -157,7 +172,7 @@ export async function startAgent(
   };
   return {
     finished: exits.finished,
-    depart: (kind) => depart(peer.driver, kind, log, features.backup.moveForShutdown),
+    depart: (kind) => departed ?? depart(peer.driver, kind, log, features.backup.moveForShutdown),
     stop,
   };
 }

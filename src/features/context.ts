@@ -17,6 +17,14 @@ export interface Membership {
   leave(requestRemoval: () => Promise<void>): Promise<void>;
 }
 
+/** For a feature that takes the machine down. */
+export interface Departure {
+  /** Moves, stops and backs up the tasks as in any shutdown, for at most `limitMs`. The agent's stop then waits for nothing. */
+  stopTasks(limitMs: number): Promise<void>;
+  /** The machine stays up after all: this agent ends, and the next one takes tasks again. */
+  withdraw(): void;
+}
+
 /** This machine's allow-list. It follows the configuration file and the grants in the records while the peer runs. */
 export interface AllowList {
   readonly file: string | undefined;
@@ -37,6 +45,7 @@ export interface FeatureContext {
   readonly allowList: AllowList;
   readonly name: string;
   readonly membership: Membership;
+  readonly departure: Departure;
   readonly dataDir: string;
   readonly clusterId: ClusterId;
   /** Newest first. */

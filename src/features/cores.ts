@@ -9,6 +9,7 @@ import { domainsCore } from './domains/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
 import { offsiteCore } from './offsite/core.ts';
+import { powerCore } from './power/core.ts';
 import { replicationCore } from './replication/core.ts';
 import { rolloutCore } from './rollout/core.ts';
 import { hostAccessCore } from './host-access/core.ts';
@@ -48,4 +49,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   upgradeCore,
   domainsCore,
   adoptCore,
+  powerCore,
 ];

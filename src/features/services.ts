@@ -32,6 +32,7 @@ import { createNetworkService, createReachabilityService } from './network/servi
 import { createLiveRestoreService, createOffsiteService } from './offsite/service.ts';
 import { createWebService } from './web/service.ts';
 import { createPairingService } from './pairing/service.ts';
+import { createPowerService } from './power/service.ts';
 import { createTelemetryService } from './telemetry/service.ts';
 import { createUpgradeService } from './upgrade/service.ts';
 import { createWebhookService } from './webhooks/service.ts';
@@ -127,7 +128,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);
   all.push(jobFiles, createOffsiteService(ctx, blobs), createLiveRestoreService({ blobs, backup }));
   all.push(createStrategyService(ctx), createOneOffService(ctx, mounts.transfers), createUpgradeService(ctx, blobs));
-  all.push(createAdoptService(ctx, replication.withActiveRoot, blobs, images));
+  all.push(createAdoptService(ctx, replication.withActiveRoot, blobs, images), createPowerService(ctx, backup.isSaved));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, replication, mounts, logs: logs.kept, all: [hostAccess, ...all, secrets] };
 }

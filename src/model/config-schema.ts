@@ -152,7 +152,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
   ),
   witness: flag(false, 'Votes, runs nothing. Makes two machines as good as three.'),
   mdns: flag(true, 'Find members and new machines on the LAN.'),
-  remoteUpgrade: flag(true, 'false: task-org cluster upgrade RELEASE skips this machine.'),
+  remoteUpgrade: flag(true, 'false: task-org cluster upgrade RELEASE, reboot and shutdown skip this machine.'),
   logLevel: oneOf(['error', 'warn', 'info', 'debug'], 'info', 'Least severe lines logged.'),
   data: section('Backups kept on this machine, its own tasks and those of others.', {
     quota: size('0', 'Disk quota for backups. 0: half of the disk.'),

@@ -81,7 +81,7 @@ function taskProblems({ name, state, error, update, managed, stack, slots }: Tas
 export function statusOf(
   cluster: ClusterView,
   nodes: readonly NodeView[],
-  { items, offsiteProblems, certificateProblems = [] }: TaskList,
+  { items, offsiteProblems, certificateProblems = [], rebootProblem }: TaskList,
 ): Status {
   const risks = items.flatMap((task): Problem[] => {
     const risk = dataRiskOf(task);
@@ -95,6 +95,9 @@ export function statusOf(
     data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? risks.length : null },
     problems: [
       ...clusterProblems(cluster),
+      ...(rebootProblem
+        ? [{ kind: 'cluster', name: '', problem: rebootProblem, next: 'task-org cluster reboot --status' } as const]
+        : []),
       ...nodes.flatMap((node) => machineProblems(node, cluster.quorum.ok)),
       ...items.flatMap(taskProblems),
       ...risks,

@@ -5,6 +5,7 @@ import type { ProvisionalKey } from '../../model/message-schemas.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { taskAt } from '../../model/task-update.ts';
+import { whyAwaitsMachine } from '../state/descriptors.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { slotText } from '../lease/keys.ts';
 import { type Condition, conditionOf, createFleet } from '../master/fleet.ts';
@@ -143,6 +144,8 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
     until: (at: number) => void,
   ): { readonly why: string; readonly about: NodeId | null } | { readonly waits: string } {
     const { state } = slot;
+    const waits = whyAwaitsMachine(ctx.state, { task, slot }, (id) => condition(id).kind === 'ok');
+    if (waits !== undefined) return { waits };
     if (state.kind !== 'assigned') return { why: 'it has no machine on this side', about: null };
     const there = conditionFor({ state: ctx.state, condition }, { task, slot }, state.node);
     const name = nameOf(ctx, state.node);

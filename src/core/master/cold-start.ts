@@ -6,8 +6,9 @@ import { isExclusive } from '../../model/task-spec.ts';
 import { SAVED_VERSION } from '../backup/record-saved.ts';
 import { lastHolder } from '../state/apply-slots.ts';
 import { dataLocation } from '../state/data-location.ts';
+import { whyAwaitsMachine } from '../state/descriptors.ts';
 import type { TaskSlot } from '../state/types.ts';
-import { type MasterState, nameOf } from './master-state.ts';
+import { type MasterState, nameOf, type Pass } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
 // Makes a slot wait for the machine with its newest data. After a site-wide power cut machines boot at different
@@ -63,6 +64,15 @@ function awaitLastMachine(master: MasterState, ctx: MasterContext, { task, slot 
     if (peer?.availability !== 'active' || isReady(master, ctx, task, node)) return false;
   }
   master.wait(task, slot, `waits for ${nameOf(ctx, node)}, which has its newest data and does not answer`, []);
+  master.wakes.setEarlier(`t${task.id}`, now + RECHECK_MS);
+  return true;
+}
+
+/** Makes a slot wait for a machine that reboots or is switched off on purpose, for as long as a feature says so. */
+export function awaitPlannedReturn({ master, ctx, now }: Pass, { task, slot }: TaskSlot): boolean {
+  const reason = whyAwaitsMachine(ctx.state, { task, slot }, (id) => master.condition(ctx, id, now).kind === 'ok');
+  if (reason === undefined) return false;
+  master.wait(task, slot, reason, []);
   master.wakes.setEarlier(`t${task.id}`, now + RECHECK_MS);
   return true;
 }

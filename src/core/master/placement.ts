@@ -142,6 +142,11 @@ function targetOf(
   const hasLocalFiles = keepsContainers(task.spec) || dataLocation(ctx.state, task, slot).leftBehind.length > 0;
   const stoppedOn = state.kind === 'pending' && hasLocalFiles ? lastHolder(task, slot) : undefined;
   if (stoppedOn !== undefined) return { target: { to: stoppedOn, from: stoppedOn, must: false } };
+  // So does a task whose machine gave its lease back for a reboot, if that machine takes tasks again.
+  const isReleased = closeCause(ctx.state, slot)?.kind === 'lease-released';
+  const group = isReleased ? [task, ...membersOf(ctx.state, task.spec.name)] : [];
+  if (state.kind === 'closed' && group.some((one) => dataLocation(ctx.state, one).leftBehind.length > 0))
+    return { target: { to: state.node, from: state.node, must: false } };
   if (!('move' in state) || state.move === undefined) return {};
   const must = state.kind === 'assigned' && master.condition(ctx, state.node, now).kind === 'ok';
   return { target: { to: state.move.to, from: state.node, must } };

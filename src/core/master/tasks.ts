@@ -12,7 +12,7 @@ import { dataLocation } from '../state/data-location.ts';
 import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { isAddedSlot } from '../state/apply-data.ts';
-import { awaitNewestData } from './cold-start.ts';
+import { awaitNewestData, awaitPlannedReturn } from './cold-start.ts';
 import { mayCloseAt } from './close-delay.ts';
 import { landed, type MasterState, nameOf, type Pass } from './master-state.ts';
 import { provisionalOf, type ProvisionalReplica, REPORT_MS } from './provisional.ts';
@@ -86,7 +86,7 @@ function evaluateSlot(pass: Pass, task: TaskRecord, slot: SlotRecord, text: stri
     master.wakes.setEarlier(`t${task.id}`, inFlight.until);
     return;
   }
-  if (leaveWithOwner(pass, { task, slot, text })) return;
+  if (leaveWithOwner(pass, { task, slot, text }) || awaitPlannedReturn(pass, { task, slot })) return;
   const at = state.kind === 'assigned' ? state.node : undefined;
   const facts = at === undefined ? undefined : ctx.facts.get(at);
   const since = at === undefined ? master.masterSince : Math.max(master.masterSince, ctx.members.get(at)?.since ?? 0);

@@ -87,6 +87,11 @@ export function featureRefusal(state: ClusterState, id: TaskId, spec: TaskSpec):
   return undefined;
 }
 
+/** See `ApplyHook.awaitsMachine`. */
+export function whyAwaitsMachine(...args: Parameters<NonNullable<ApplyHook['awaitsMachine']>>): string | undefined {
+  return args[0].catalog.hooks.flatMap((hook) => hook.awaitsMachine?.(...args) ?? [])[0];
+}
+
 export const seedsOfFeatures = (state: ClusterState): string[] =>
   state.catalog.hooks.flatMap((hook) => (clusterSupports(state, 9) && hook.seedsInUse?.(state)) || []);
 

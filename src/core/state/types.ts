@@ -114,6 +114,10 @@ export interface ApplyHook {
   seedsInUse?(state: ClusterState): readonly string[];
   /** While a machine tries a new release: how long the tasks that would lose data by moving wait for its peer. */
   trialMs?(state: ClusterState, node: NodeId): number | undefined;
+  /** Why the slot stays with a machine that is down on purpose, instead of starting elsewhere without its newest data. */
+  awaitsMachine?(state: ClusterState, slot: TaskSlot, isUp: (node: NodeId) => boolean): string | undefined;
+  /** This feature is taking a machine down, so an upgrade must take none. */
+  hasTurn?(state: ClusterState): boolean;
   /** The machine may run an earlier release than its facts say, now or soon. */
   holdsVersion?(state: ClusterState, node: NodeId): boolean;
 }

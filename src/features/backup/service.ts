@@ -3,7 +3,7 @@ import { isUnderPressure } from '../../adapters/host/pressure.ts';
 import { withDeferredStamps } from '../../adapters/data-dir/deferred-stamps.ts';
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
-import type { ChunkId, TakenBackup } from '../../model/backups.ts';
+import type { ChunkId, DataSetId, TakenBackup } from '../../model/backups.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
@@ -20,6 +20,7 @@ import { createVolumeData, type VolumeData } from './service/volume-data.ts';
 import { ReuseChecks } from './service/reuse-checks.ts';
 import { createSetLocks, type SetLocks } from './service/set-locks.ts';
 import { UnconfirmedBackups } from './service/unconfirmed-backups.ts';
+import { hasLastBackup } from './service/save-stopped.ts';
 import { startsFrom } from './service/starting-data.ts';
 import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
@@ -55,6 +56,8 @@ export interface BackupService extends FeatureService {
   readonly withLock: SetLocks['urgent'];
   /** Whether a replica that is about to start will find exactly that backup. */
   startsFrom(replica: DesiredReplica, root: ChunkId): Promise<boolean>;
+  /** Whether a backup has everything that the slot's stopped replica wrote on this machine. */
+  isSaved(set: DataSetId): Promise<boolean>;
   /** Waits for a data set's lock instead. A restore or a final backup cancels the work. */
   readonly betweenBackups: SetLocks['run'];
   /** Stores a changed copy of a stopped slot's data. The caller records it. */
@@ -117,6 +120,7 @@ export async function createBackupService(
     groupWriters: groupWriters(ctx),
     withLock: ctx.locks.urgent,
     startsFrom: (replica, root) => startsFrom(ctx, replica, root),
+    isSaved: (set) => hasLastBackup(ctx, set),
     betweenBackups: ctx.locks.run,
     captureChange: (...args) => captureChange(ctx, ...args),
     standbys: () => standbyFacts(ctx),

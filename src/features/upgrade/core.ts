@@ -11,8 +11,10 @@ import { clusterVersion } from '../../model/cluster-version.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
-import { nextMachine, waitForUnsure } from './core-sequence.ts';
+import { hasOtherTurn, nextMachine, waitForUnsure } from './core-sequence.ts';
 import { Detail, MachineState, Sha256, UPGRADE_VERSION as since, UpgradePlan, UpgradeState } from './model.ts';
+
+export { nextMachine, waitForUnsure };
 
 // The records of an upgrade, and the order of its machines. README.md has the rules.
 
@@ -43,6 +45,9 @@ export const machinesIn = (state: ClusterState, ...states: MachineState[]): Node
 
 /** For the trial, and then for the previous release to start again. */
 const trialMs = (upgrade: Upgrade): number => upgrade.timeoutMs + 2 * RESTART_WAIT_MS;
+
+export const isUpgrading = (state: ClusterState): boolean =>
+  latestUpgrade(state)?.state === 'running' && machinesIn(state, 'preparing', 'restarting').length > 0;
 
 function deleteFiles(change: Change, keep: UpgradePlan['files'] = []): void {
   for (const sha256 of [...upgradeFiles.all(change.state).keys()].sort())
@@ -127,8 +132,8 @@ export const setMachine = defineCommand({
       return refused('stale', 'the upgrade has moved on');
     if (upgrade.state !== 'running' && before !== 'restarting')
       return refused('stale', `the upgrade is ${upgrade.state}`);
-    if (before === 'waiting' && machinesIn(change.state, 'preparing', 'restarting').length > 0)
-      return refused('stale', 'another machine is being upgraded');
+    if (before === 'waiting' && (isUpgrading(change.state) || hasOtherTurn(change.state)))
+      return refused('stale', 'another machine has its turn');
     upgradeMachines.put(change, node, { state, detail, at: change.at });
     const name = peerName(change.state, node);
     if (state === 'upgraded') addEvent(change, 'peer.upgraded', name, `${name} runs ${upgrade.release.id}`);

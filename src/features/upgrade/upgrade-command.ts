@@ -1,15 +1,13 @@
 import type { ApiClient } from '../../client/api-client.ts';
-import { hasCode, ignoreNotFound, TaskOrgError } from '../../model/errors.ts';
-import { note, printList, printWarnings } from '../../terminal/output.ts';
-import { Poll } from '../../terminal/poll.ts';
+import { ignoreNotFound, TaskOrgError } from '../../model/errors.ts';
+import { followMachines, printMachines } from '../../terminal/machine-turns.ts';
+import { note, printWarnings } from '../../terminal/output.ts';
 import { showProgress } from '../../terminal/progress.ts';
 import { type Artifact, type OpenRelease, openRelease } from '../install/client.ts';
 import { artifactName } from '../install/model.ts';
 import { FILE_TYPE, type InstallationList, type UpgradePlan, type UpgradeView } from './model.ts';
 
 const PATH = '/v1/cluster/upgrade';
-const POLL_MS = 500;
-const ANSWER_MS = 10_000;
 /** Added to the trial's timeout: the peer that this command asks is upgraded too, and may have to roll back. */
 const SILENCE_MS = 120_000;
 
@@ -71,22 +69,13 @@ function isMoving({ state, items }: UpgradeView): boolean {
 
 async function follow(client: ApiClient, first: UpgradeView): Promise<UpgradeView> {
   note(`upgrading to ${first.release}; this goes on without the command`);
-  const poll = new Poll(POLL_MS, first.timeoutMs + SILENCE_MS);
-  for (let view = first; ; await poll.pause()) {
-    try {
-      const next = await client.get<UpgradeView>(PATH, AbortSignal.timeout(ANSWER_MS));
-      // A peer that has just started may not have caught up.
-      if (next.id >= first.id) view = next;
-      poll.restart();
-    } catch (error) {
-      if (poll.isOverdue || hasCode(error, 'unauthorized', 'forbidden')) throw error;
-    }
-    if (view.id !== first.id) throw new TaskOrgError('aborted', `an upgrade to ${view.release} has replaced this one`);
-    for (const { name, state, detail } of view.items)
-      if (state !== 'waiting' && poll.isNew(`${state}${detail}`, name))
-        note(`${name}: ${state}${detail && `: ${detail}`}`);
-    if (!isMoving(view)) return view;
-  }
+  return await followMachines(first, {
+    read: (signal) => client.get<UpgradeView>(PATH, signal),
+    idOf: ({ id }) => id,
+    replacedBy: ({ release }) => `an upgrade to ${release}`,
+    isMoving,
+    silenceMs: first.timeoutMs + SILENCE_MS,
+  });
 }
 
 function detailOf({ state, detail, presence }: UpgradeView['items'][number], upgrade: UpgradeView): string {
@@ -106,16 +95,7 @@ export async function upgradeCommand(
       : await follow(client, await start(client, source, options.timeout * 1000));
   const { release, state } = view;
   const items = view.items.map((one) => ({ ...one, detail: detailOf(one, view), release, upgrade: state }));
-  printList(
-    { items },
-    [
-      { title: 'NODE', value: (row) => row.name },
-      { title: 'STATE', value: (row) => row.state },
-      { title: 'DETAIL', value: (row) => row.detail },
-    ],
-    (row) => row.name,
-    { format: options.format, trunc: false },
-  );
+  printMachines(items, options.format);
   const names = (wanted: string): string[] => items.flatMap((one) => (one.state === wanted ? one.name : []));
   note(`the upgrade to ${release} is ${state}`);
   if (names('skipped').length > 0) printWarnings([`not upgraded: ${names('skipped').join(', ')}`]);

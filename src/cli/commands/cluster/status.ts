@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import { type NetworkStatus, printNetworkSummary } from '../../../features/network/client.ts';
+import { powerCommands } from '../../../features/power/cli.ts';
 import { provisionCommands } from '../../../features/provision/cli.ts';
 import type { ClusterView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
@@ -12,6 +13,7 @@ import { recoveryCommands } from './recover.ts';
 export function clusterCommands(program: Command, restoreCommand: (cluster: Command) => void): void {
   const cluster = program.command('cluster').description('manage the cluster');
   provisionCommands(cluster);
+  powerCommands(cluster);
   recoveryCommands(cluster);
   restoreCommand(cluster);
   rebalanceCommand(cluster);

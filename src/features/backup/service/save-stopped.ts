@@ -2,6 +2,7 @@ import { isDataToHandOver } from '../../../core/backup/hand-over.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { lastHolder } from '../../../core/state/apply-slots.ts';
 import { membersOf } from '../../../core/state/groups.ts';
+import { hasUnsavedWrites } from '../../../core/state/replicated-volumes.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -10,8 +11,9 @@ import { isActive } from '../../../model/records.ts';
 import { backUp } from './back-up.ts';
 import { type BackupContext, epochIdFor, newestOf } from './context.ts';
 import { requireNotBranch } from './final-backup.ts';
-import { isInUse } from './orphaned-data.ts';
+import { isInUse, isSavedHere } from './orphaned-data.ts';
 import { trustedStamp } from './trusted-stamp.ts';
+import { dataOf, isInVolume } from './volume-context.ts';
 
 /**
  * Returns once the newest backup has everything that a stopped slot wrote on this machine. The stop alone does not show that:
@@ -33,6 +35,13 @@ export async function saveStopped(ctx: BackupContext, set: DataSetId, outer: Abo
     const current = { ...stamp, taskId: task.id, generation, epochId: epochIdFor(ctx, generation) };
     requireNotBranch(ctx, set, await backUp(ctx, current, undefined, signal));
   });
+}
+
+export async function hasLastBackup(ctx: BackupContext, set: DataSetId): Promise<boolean> {
+  if (isInVolume(ctx, set) && ctx.volumes?.rootOf(set) === undefined) return !hasUnsavedWrites(ctx.peer.state(), set);
+  const stamp = await dataOf(ctx, set).local.stamp(set);
+  // Without a complete stamp no replica has started here.
+  return stamp === undefined || stamp.partial === true || isSavedHere(ctx, stamp);
 }
 
 /** Each costs a read of its stamp. */

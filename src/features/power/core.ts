@@ -1,0 +1,17 @@
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import { CONTROLLERS } from './core/controllers.ts';
+import { awaitsMachine } from './core/readiness.ts';
+import { COMMANDS, machinesIn, RECORDS } from './core/records.ts';
+import { POWER_VERSION } from './model.ts';
+
+export const powerCore: FeatureCore = {
+  records: RECORDS,
+  commands: COMMANDS,
+  afterApply: {
+    since: POWER_VERSION,
+    run: () => {},
+    awaitsMachine,
+    hasTurn: (state) => machinesIn(state, 'rebooting').length > 0,
+  },
+  controllers: CONTROLLERS,
+};

@@ -1,0 +1,110 @@
+import type { ControllerContext, ControllerStep, LeaderController } from '../../../core/peer/controllers.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
+import type { Command } from '../../../model/commands.ts';
+import { formatDuration } from '../../../model/human-units.ts';
+import { monoMs, type NodeId } from '../../../model/ids.ts';
+import { nextFiring } from '../../jobs/core.ts';
+import { nextMachine, waitForUnsure } from '../../upgrade/core.ts';
+import type { MachineState, Reboot } from '../model.ts';
+import { rebootCost, whyNotBack } from './readiness.ts';
+import {
+  absences,
+  endAbsence,
+  endReboot,
+  fireSchedule,
+  fitted,
+  isUnderWay,
+  latestReboot,
+  machinesIn,
+  rebootMachines,
+  rebootSchedule,
+  setMachine,
+} from './records.ts';
+
+/** No event tells that a peer has caught up, and `rebootCost` is too slow for every change of a fact. */
+const POLL_MS = 500;
+/** Before each turn, so that the tasks that waited for the previous machine have been assigned. */
+const SETTLE_MS = 2000;
+/** The wall clock may jump. */
+const MAX_SLEEP_MS = 60_000;
+
+/** `elapsedMs`: since a machine last changed its state, or this peer became master. */
+function decide(ctx: ControllerContext, { id, timeoutMs }: Reboot, elapsedMs: number): Command | undefined {
+  const { state } = ctx;
+  const stamp = { by: ctx.self, at: ctx.wall };
+  const set = (node: NodeId, next: MachineState, detail: string) =>
+    setMachine.create(stamp, { id, node, state: next, detail: fitted(detail) });
+  const limit = elapsedMs >= timeoutMs && formatDuration(timeoutMs);
+  const [rebooting] = machinesIn(state, 'rebooting');
+  if (rebooting !== undefined) {
+    const why = whyNotBack(ctx, rebooting) ?? 'has not booted again';
+    return limit ? set(rebooting, 'failed', `it is not back after ${limit}: it ${why}`) : undefined;
+  }
+  const [checking, waiting] = [machinesIn(state, 'checking'), machinesIn(state, 'waiting')];
+  const [first] = [...checking, ...waiting];
+  if (first === undefined) return endReboot.create(stamp, { id, state: 'done', reason: '' });
+  if (elapsedMs < SETTLE_MS) return undefined;
+  const next = checking.length > 0 ? undefined : nextMachine(ctx, waiting);
+  if (next === undefined && ctx.condition(first).kind === 'lost') return set(first, 'skipped', 'it is off');
+  const node = next ?? first;
+  const found = next === undefined ? { awaited: 'its answer' } : rebootCost(ctx, next);
+  const cost = 'down' in found && waitForUnsure(ctx) ? { awaited: 'a machine that is suspected or restarting' } : found;
+  if ('down' in cost)
+    return set(node, 'rebooting', cost.down.length > 0 ? `interrupted until it is back: ${cost.down.join(', ')}` : '');
+  const reason = fitted(`${peerName(state, node)} waited ${limit} for ${cost.awaited}`);
+  if (limit) return endReboot.create(stamp, { id, state: 'stopped', reason });
+  const detail = fitted(`it waits for ${cost.awaited}`);
+  const machine = rebootMachines.get(state, node);
+  return machine?.state === 'waiting' && machine.detail !== detail ? set(node, 'waiting', detail) : undefined;
+}
+
+function createSequence(): ControllerStep {
+  let phase = '';
+  let since = 0;
+  let dueAt = 0;
+  return (ctx, now) => {
+    const reboot = latestReboot(ctx.state);
+    if (reboot === undefined || now < dueAt) return { wakeAt: monoMs(dueAt) };
+    dueAt = now + POLL_MS;
+    const current = [reboot.id, ...[...rebootMachines.all(ctx.state).values()].map(({ state }) => state)].join();
+    if (current !== phase) [phase, since] = [current, now];
+    const command = decide(ctx, reboot, now - since);
+    return { commands: command ? [command] : [], wakeAt: monoMs(dueAt) };
+  };
+}
+
+/** The master's facts of a machine must be current before its tasks are placed, so the machine does not end its absence itself. */
+const endAbsences: ControllerStep = (ctx, now) => {
+  const reported = [...absences.all(ctx.state)].flatMap(([id, { backAs }]) => (backAs ? (id as NodeId) : []));
+  const commands = reported
+    .filter((node) => !ctx.state.peers.has(node) || whyNotBack(ctx, node) === undefined)
+    .map((node) => endAbsence.create({ by: ctx.self, at: ctx.wall }, { node }));
+  return { commands, wakeAt: monoMs(now + POLL_MS) };
+};
+
+const fire: ControllerStep = ({ state, self, wall }, now) => {
+  const schedule = rebootSchedule(state);
+  if (schedule === undefined || schedule.nextAt === null) return {};
+  if (wall < schedule.nextAt) return { wakeAt: monoMs(now + Math.min(MAX_SLEEP_MS, schedule.nextAt - wall)) };
+  try {
+    const body = { dueAt: schedule.nextAt, nextAt: nextFiring(schedule, wall) };
+    return { commands: [fireSchedule.create({ by: self, at: wall }, body)] };
+  } catch {
+    // This machine does not know the time zone. The schedule stays due, for another master.
+    return {};
+  }
+};
+
+export const CONTROLLERS: readonly LeaderController[] = [
+  {
+    name: 'absences',
+    isActive: (state) =>
+      absences
+        .all(state)
+        .values()
+        .some(({ backAs }) => backAs !== undefined),
+    create: () => endAbsences,
+  },
+  { name: 'reboot', isActive: isUnderWay, create: createSequence },
+  { name: 'reboot-schedule', isActive: (state) => rebootSchedule(state) !== undefined, create: () => fire },
+];

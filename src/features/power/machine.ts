@@ -1,0 +1,149 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { dataSetLocation } from '../../core/state/data-location.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import { type DataSetId, dataSetOf } from '../../model/backups.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { commit } from '../../services/commit.ts';
+import type { FeatureContext } from '../context.ts';
+import { abilitiesOf, whyNotUp } from './core/readiness.ts';
+import {
+  absences,
+  beginAbsence,
+  fitted,
+  latestReboot,
+  rebootMachines,
+  setMachine,
+  updateAbsence,
+} from './core/records.ts';
+import type { MachineState } from './model.ts';
+import type { System } from './system.ts';
+
+// This machine's part in a reboot or a shutdown. Only a turn in current records, or a live request, takes it down.
+
+/** A shutdown goes on without a master. */
+const RECORD_MS = 3000;
+/** As for any shutdown. */
+const REBOOT_STOP_MS = 600_000;
+/** After the time limit of a shutdown, for the peer that leads it to give the last order. */
+export const ORDER_MS = 15_000;
+/** A machine that still runs this long after its system took the order resumes its work. */
+const GOING_DOWN_MS = 180_000;
+
+/** The backed-up data of the slots that are assigned to a machine. */
+export const dataOn = (state: ClusterState, node: NodeId): DataSetId[] =>
+  [...(state.assignments.get(node)?.values() ?? [])].flatMap(({ taskId, slot }) => {
+    const spec = state.tasks.get(taskId)?.spec;
+    return spec?.backup === undefined ? [] : dataSetOf(spec.name, slot);
+  });
+
+type Context = Pick<FeatureContext, 'driver' | 'clock' | 'log' | 'departure'>;
+
+export class Machine {
+  readonly #ctx: Context;
+  readonly #system: System;
+  readonly #isSaved: (set: DataSetId) => Promise<boolean>;
+  #stopped: Promise<DataSetId[]> | undefined;
+  #ordered: Promise<string | undefined> | undefined;
+  #isShuttingDown = false;
+
+  constructor(ctx: Context, system: System, isSaved: (set: DataSetId) => Promise<boolean>) {
+    this.#ctx = ctx;
+    this.#system = system;
+    this.#isSaved = isSaved;
+  }
+
+  /** Does what the records ask of this machine now. */
+  async step(): Promise<void> {
+    const { driver } = this.#ctx;
+    // The records of an agent that has just started may be old.
+    if (!(await driver.readCurrent()).ok || this.#stopped !== undefined || this.#isShuttingDown) return;
+    const { self: node } = driver.peer;
+    const state = driver.peer.state();
+    const [turn, absence, bootId] = [rebootMachines.get(state, node), absences.get(state, node), this.#system.bootId()];
+    if (turn?.state === 'checking' && latestReboot(state)?.state === 'running') return await this.#check();
+    if (turn?.state === 'rebooting' && absence?.bootId === bootId)
+      return await this.#report('failed', 'its peer restarted, and the machine did not');
+    if (whyNotUp(driver.clusterView(), node) !== undefined) return;
+    if (absence !== undefined) {
+      const back = updateAbsence.create(this.#stamp(), { node, isSaved: absence.isSaved, backAs: bootId });
+      if (absence.backAs !== bootId) await commit(driver, 'the return', back);
+    } else if (turn?.state === 'rebooting') {
+      const skip = turn.bootId === bootId ? this.#system.obstacle() : 'it has rebooted meanwhile';
+      if (skip !== undefined) return await this.#report('skipped', skip);
+      await commit(driver, 'the reboot', this.#absence('reboot'));
+      await this.#stopTasks(REBOOT_STOP_MS);
+      if (!this.#isShuttingDown) await this.#order('reboot');
+    }
+  }
+
+  /** Stops the tasks, and returns the data that lacks its last backup. The machine then switches off, at the latest by itself. */
+  async shutDown(timeoutMs: number): Promise<{ obstacle: string } | { unsaved: DataSetId[] }> {
+    const obstacle = this.#system.obstacle();
+    if (obstacle !== undefined) return { obstacle };
+    this.#isShuttingDown = true;
+    setTimeout(() => void this.switchOff(), timeoutMs + ORDER_MS).unref();
+    await Promise.race([this.#ctx.driver.propose(this.#absence('shutdown')), delay(RECORD_MS)]);
+    return { unsaved: await this.#stopTasks(timeoutMs) };
+  }
+
+  /** Returns why it failed. */
+  async switchOff(): Promise<string | undefined> {
+    return this.#isShuttingDown ? await this.#order('poweroff') : 'its peer has restarted meanwhile';
+  }
+
+  async #check(): Promise<void> {
+    const { id, ifRequired } = latestReboot(this.#ctx.driver.peer.state()) ?? {};
+    const skip =
+      this.#system.obstacle() ??
+      (ifRequired && !(await this.#system.needsReboot()) ? 'its system does not ask for a reboot' : undefined);
+    await this.#report(skip === undefined ? 'waiting' : 'skipped', skip ?? '', id);
+  }
+
+  #stopTasks(limitMs: number): Promise<DataSetId[]> {
+    const { driver, departure } = this.#ctx;
+    const { self: node, state } = driver.peer;
+    const sets = new Set(dataOn(state(), node));
+    const stopping = departure.stopTasks(limitMs);
+    this.#stopped = stopping.then(async () => {
+      const unsaved: DataSetId[] = [];
+      for (const set of new Set([...sets, ...dataOn(state(), node)]))
+        if (!(await this.#isSaved(set).catch(() => false))) unsaved.push(set);
+      // A replicated volume continues from its copies.
+      const isSaved = unsaved.every((set) => dataSetLocation(state(), set).kind === 'replicated');
+      const saved = updateAbsence.create(this.#stamp(), { node, isSaved });
+      await Promise.race([driver.propose(saved), delay(RECORD_MS)]);
+      return unsaved;
+    });
+    return this.#stopped;
+  }
+
+  #order(action: 'reboot' | 'poweroff'): Promise<string | undefined> {
+    const { log, departure } = this.#ctx;
+    this.#ordered ??= this.#system.order(action).then(
+      () => void setTimeout(departure.withdraw, GOING_DOWN_MS).unref(),
+      async ({ message }: Error) => {
+        log.error({ action, error: message }, 'the machine stays up');
+        if (action === 'reboot') await Promise.allSettled([this.#report('failed', message)]);
+        departure.withdraw();
+        return message;
+      },
+    );
+    return this.#ordered;
+  }
+
+  #absence(reason: 'reboot' | 'shutdown') {
+    const { self: node, facts } = this.#ctx.driver.peer;
+    const abilities = abilitiesOf(facts().get(node));
+    return beginAbsence.create(this.#stamp(), { node, reason, bootId: this.#system.bootId(), abilities });
+  }
+
+  async #report(state: MachineState, detail: string, id = latestReboot(this.#ctx.driver.peer.state())?.id ?? 0) {
+    const { driver } = this.#ctx;
+    const body = { id, node: driver.peer.self, state, detail: fitted(detail), bootId: this.#system.bootId() };
+    await commit(driver, 'the reboot', setMachine.create(this.#stamp(), body));
+  }
+
+  #stamp() {
+    return { by: this.#ctx.driver.peer.self, at: this.#ctx.clock.wall() };
+  }
+}

@@ -1,0 +1,119 @@
+import { Type } from 'typebox';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { type ApiContext, expectVersion } from '../../services/api/context.ts';
+import { route, type Routes } from '../../services/api/openapi.ts';
+import { commit } from '../../services/commit.ts';
+import { nextFiring } from '../jobs/core.ts';
+import {
+  absences,
+  endAbsence,
+  endReboot,
+  latestReboot,
+  rebootMachines,
+  rebootSchedule,
+  setSchedule,
+  startReboot,
+} from './core/records.ts';
+import { POWER_VERSION, RebootPlan, RebootSchedule, RebootView, ShutdownPlan, ShutdownView } from './model.ts';
+
+const MIN_INTERVAL_MS = 3_600_000;
+
+function firstFiring(schedule: { cron: string; timezone: string }, wall: number): number {
+  const invalid = (message: string) => new TaskOrgError('invalid_input', message);
+  const next = (cron: string, after: number, problem: string): number | null => {
+    try {
+      return nextFiring({ ...schedule, cron }, after);
+    } catch {
+      throw invalid(problem);
+    }
+  };
+  next('* * * * *', wall, `timezone: expected a time zone such as Europe/Paris, found '${schedule.timezone}'`);
+  const first = next(
+    schedule.cron,
+    wall,
+    `schedule: expected a cron pattern such as '0 4 * * 0', found '${schedule.cron}'`,
+  );
+  if (first === null) throw invalid(`schedule: '${schedule.cron}' matches no future time`);
+  if ((nextFiring(schedule, first) ?? Infinity) - first >= MIN_INTERVAL_MS) return first;
+  throw invalid(`schedule: '${schedule.cron}' matches more often than once an hour`);
+}
+
+export function powerRoutes(
+  app: Routes,
+  api: ApiContext,
+  shutDown: (timeoutMs: number) => Promise<ShutdownView>,
+): void {
+  const { driver, clock } = api;
+  const { state, self } = driver.peer;
+  const stamp = () => ({ by: self, at: clock.wall() });
+
+  function view(): RebootView {
+    const [latest, schedule] = [latestReboot(state()), rebootSchedule(state())];
+    const items = [...state().peers.values()].flatMap(({ nodeId, name }) => {
+      const machine = rebootMachines.get(state(), nodeId);
+      return machine ? { name, state: machine.state, detail: machine.detail } : [];
+    });
+    items.sort((a, b) => a.name.localeCompare(b.name));
+    return { items, ...(latest && { latest }), ...(schedule && { schedule }) };
+  }
+
+  async function change(what: string, command: Parameters<typeof commit>[2]): Promise<RebootView> {
+    expectVersion(api, POWER_VERSION, what);
+    await commit(driver, what, command);
+    return view();
+  }
+
+  app.get('/cluster/reboot', route('viewer', 'The latest reboot of the machines, and the schedule', RebootView), view);
+
+  app.post(
+    '/cluster/reboot',
+    route('admin', 'Reboot the machines one at a time', RebootView, { body: RebootPlan }),
+    ({ body }) => change('the reboot', startReboot.create(stamp(), body)),
+  );
+
+  app.delete('/cluster/reboot', route('admin', 'Reboot no further machine, and give up a failed one', RebootView), () =>
+    change(
+      'cancelling',
+      endReboot.create(stamp(), { id: latestReboot(state())?.id ?? 0, state: 'cancelled', reason: '' }),
+    ),
+  );
+
+  app.put(
+    '/cluster/reboot/schedule',
+    route('admin', 'Reboot the machines on a schedule', RebootView, { body: RebootSchedule }),
+    ({ body }) => {
+      const schedule = { ...body, nextAt: firstFiring(body, clock.wall()) };
+      return change('the schedule', setSchedule.create(stamp(), { schedule }));
+    },
+  );
+
+  app.delete('/cluster/reboot/schedule', route('admin', 'Remove the schedule of reboots', RebootView), () =>
+    change('the schedule', setSchedule.create(stamp(), { schedule: null })),
+  );
+
+  app.post(
+    '/cluster/shutdown',
+    route('admin', 'Stop and back up all tasks, and switch every machine off', ShutdownView, { body: ShutdownPlan }),
+    ({ body }) => {
+      expectVersion(api, POWER_VERSION, 'a shutdown of the cluster', 'run poweroff on all machines at the same time');
+      return shutDown(body.timeoutMs);
+    },
+  );
+
+  app.delete(
+    '/cluster/shutdown',
+    route(
+      'admin',
+      'Let tasks start without the machines that are not back',
+      Type.Object({ nodes: Type.Array(Type.String()) }),
+    ),
+    async () => {
+      const nodes = [...absences.all(state())].flatMap(([id, { reason }]) =>
+        reason === 'shutdown' ? (id as NodeId) : [],
+      );
+      for (const node of nodes) await commit(driver, 'cancelling', endAbsence.create(stamp(), { node }));
+      return { nodes: nodes.flatMap((node) => state().peers.get(node)?.name ?? []) };
+    },
+  );
+}

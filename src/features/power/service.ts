@@ -1,0 +1,48 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import type { DataSetId } from '../../model/backups.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import { absences, isUnderWay, latestReboot, pausesSchedule, rebootMachines, rebootSchedule } from './core/records.ts';
+import { Machine } from './machine.ts';
+import { powerRoutes } from './routes.ts';
+import { answerShutdown, shutDownCluster } from './shutdown.ts';
+import { localSystem } from './system.ts';
+
+const POLL_MS = 500;
+
+export function createPowerService(ctx: FeatureContext, isSaved: (set: DataSetId) => Promise<boolean>): FeatureService {
+  const { self, state } = ctx.driver.peer;
+  const machine = new Machine(ctx, localSystem(ctx), isSaved);
+  let activity: 'idle' | 'following' | 'closed' = 'idle';
+
+  const hasWork = (): boolean =>
+    absences.get(state(), self) !== undefined ||
+    (isUnderWay(state()) && ['checking', 'rebooting'].includes(rebootMachines.get(state(), self)?.state ?? ''));
+
+  async function follow(): Promise<void> {
+    if (activity !== 'idle') return;
+    for (activity = 'following'; activity === 'following' && hasWork(); await delay(POLL_MS))
+      await machine.step().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'reboot postponed'));
+    if (activity === 'following') activity = 'idle';
+  }
+
+  function problemFields() {
+    const reboot = latestReboot(state());
+    if (reboot?.state !== 'stopped') return {};
+    const pause = pausesSchedule(state()) && rebootSchedule(state()) ? '; the schedule is paused' : '';
+    return { rebootProblem: `the reboot stopped: ${reboot.reason}${pause}` };
+  }
+
+  return {
+    views: { problemFields },
+    routes: (app, api) => powerRoutes(app, api, (timeoutMs) => shutDownCluster(ctx, machine, timeoutMs)),
+    onRequest: (method, payload) => answerShutdown(machine, method, payload),
+    start: () => {
+      ctx.notices.subscribe(({ type }) => type === 'records-changed' && void follow());
+      void follow();
+    },
+    stop: () => {
+      activity = 'closed';
+    },
+  };
+}

@@ -1,0 +1,50 @@
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { promisify } from 'node:util';
+import { findCommand } from '../../adapters/process/command-path.ts';
+import { bootId } from '../../adapters/process/proc-fs.ts';
+import { installedService, isRoot } from '../../client/local-peer.ts';
+import type { FeatureContext } from '../context.ts';
+
+/** Of Debian and Ubuntu, and of SUSE. */
+const REBOOT_FILES = ['/run/reboot-required', '/run/reboot-needed'];
+const COMMAND_TIMEOUT_MS = 60_000;
+
+/** This machine's operating system. */
+export interface System {
+  bootId(): string;
+  /** Why the cluster may not reboot it or switch it off. */
+  obstacle(): string | undefined;
+  needsReboot(): Promise<boolean>;
+  /** Resolves once the system has accepted the order. */
+  order(action: 'reboot' | 'poweroff'): Promise<void>;
+}
+
+const run = (program: string, ...args: string[]) => promisify(execFile)(program, args, { timeout: COMMAND_TIMEOUT_MS });
+
+export function localSystem({ settings, dataDir }: Pick<FeatureContext, 'settings' | 'dataDir'>): System {
+  function obstacle(): string | undefined {
+    if (!settings.remoteUpgrade) return 'it has opted out with the setting remoteUpgrade';
+    if (installedService()?.dataDir !== dataDir) return 'its peer was not started as a service; run install.sh on it';
+    if (!isRoot()) return 'its peer does not run as root';
+    if (bootId() === '' || !findCommand('systemctl', process.env.PATH ?? '', '/')) return 'it has no systemd';
+    return undefined;
+  }
+  return {
+    bootId,
+    obstacle,
+    needsReboot: async () =>
+      REBOOT_FILES.some((file) => existsSync(file)) ||
+      // Of Fedora and RHEL.
+      (await run('needs-restarting', '-r').then(
+        () => false,
+        ({ code }) => code === 1,
+      )),
+    order: async (action) => {
+      if (obstacle() !== undefined) throw new Error(obstacle());
+      await run('systemctl', action).catch((cause: Error & { stderr?: string }) => {
+        throw new Error(`systemctl ${action} failed: ${cause.stderr?.trim() || cause.message}`, { cause });
+      });
+    },
+  };
+}
