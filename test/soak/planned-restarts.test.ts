@@ -66,18 +66,16 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:arping', 'program:wg'))
           await stop(host);
           await start(host);
           await cluster.moreWrites();
+          expect(await lab.run(host, ['cat', '/var/lib/task-org/peer.log'])).not.toContain('replica frozen');
+          expect(await cluster.taskOrg(host, 'events')).not.toContain('slot.frozen');
         }
       await cluster.expectNoFailedWrite();
-      expect(await cluster.taskOrg(1, 'events')).not.toContain('slot.frozen');
-      expect(await onEach("cat /var/lib/task-org/peer.log* | grep -c 'replica frozen' || true")).toEqual(
-        HOSTS.map(() => expect.stringMatching(/^0\s*$/)),
-      );
       expect(await containers()).toEqual(before);
 
       const names = cluster.writes('ok').map(({ name }) => name);
       const query = ['psql', '-XAtq', '-h', '127.0.0.1', '-c', 'select name from uploads'];
       const rows = new Set((await compose('exec', 'db', ...query)).split('\n'));
-      const files = new Set((await compose('exec', 'worker', 'ls', '/uploads')).split('\n'));
+      const files = new Set((await compose('exec', 'worker', 'busybox', 'ls', '/uploads')).split('\n'));
       expect(names.filter((name) => !rows.has(name) || !files.has(name))).toEqual([]);
     });
   },

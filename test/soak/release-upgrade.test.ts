@@ -1,7 +1,6 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { retry } from '../../src/driver/retry.ts';
 import { artifactName } from '../../src/features/install/model.ts';
 import { EXAMPLE_NEEDS } from '../fixtures/example-app.ts';
 import { loadExampleImages } from '../fixtures/example-images.ts';
@@ -52,10 +51,8 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
     async function expectStored(): Promise<void> {
       const names = cluster.writes('ok').map(({ name }) => name);
       const query = ['psql', '-XAtq', '-h', '127.0.0.1', '-c', 'select name from uploads'];
-      // An exec fails while its container is frozen.
-      const lines = async (...args: string[]) =>
-        new Set((await retry(() => compose('exec', ...args), { attempts: 3, pauseMs: 2000 })).split('\n'));
-      const [rows, files] = [await lines('db', ...query), await lines('worker', 'ls', '/uploads')];
+      const lines = async (...args: string[]) => new Set((await compose('exec', ...args)).split('\n'));
+      const [rows, files] = [await lines('db', ...query), await lines('worker', 'busybox', 'ls', '/uploads')];
       expect(names.filter((name) => !rows.has(name) || !files.has(name))).toEqual([]);
     }
 
