@@ -1,14 +1,16 @@
 import { readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
 import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
-import { cli } from '../fixtures/cluster.ts';
+import { cli, TestCluster } from '../fixtures/cluster.ts';
 import { fleetOnHosts } from '../fixtures/fleet.ts';
 import { createHostLab } from '../fixtures/host-lab.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
+import { releaseDist } from '../fixtures/releases.ts';
+import { Counter } from '../fixtures/replicated-counter.ts';
 
 // Shutdowns under clients that write, each followed by a power cut. No periodic backup falls into the test.
 
@@ -146,3 +148,28 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))('a shutdown', { timeout: 400_00
     }
   });
 });
+
+it.skipIf(lacks('soak', 'release', 'volumes'))(
+  'a shutdown hands tasks over to machines and a master of 0.4.0',
+  { timeout: 300_000 },
+  async () => {
+    const cluster = new TestCluster();
+    onTestFinished(() => cluster.dispose());
+    cluster.extras.set(1, { programs: releaseDist('0.4.0'), args: ['--set', 'priority=10'] });
+    cluster.extras.set(3, { programs: releaseDist('0.4.0'), args: [] });
+    await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
+    const replicated = await new Counter(cluster, 'db').run();
+    const backedUp = await new Counter(cluster, 'files').run({ replication: 'none', backup: { every: '1h' } });
+    await replicated.inSync();
+    for (const task of [replicated, backedUp])
+      if ((await cluster.task(1, task.name))?.slots[0]?.node !== 'node2')
+        await task.cli('migrate', task.name, '--to', 'node2');
+    await replicated.inSync();
+    expect(await cluster.fleet.master()).toBe(1);
+    const handOvers = async () => (await replicated.cli('events')).split('is free again').length;
+    const before = await handOvers();
+    expect(await cluster.attempt(cluster.dataDir(2), ['--shutdown'])).toMatchObject({ code: 0 });
+    for (const task of [replicated, backedUp]) await task.counts();
+    expect(await handOvers()).toBe(before + 2);
+  },
+);

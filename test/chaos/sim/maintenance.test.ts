@@ -158,19 +158,6 @@ describe('a shutdown', () => {
     expect([holder.powered, starts.length]).toEqual([false, 1]);
   });
 
-  test.each([0, 1, 2])('of machine %i hands its lease on without a wait, also as the master', (index) => {
-    const { world, holder, ends, wait } = started(3);
-    const leaving = world.machines[index] as Machine;
-    if (leaving !== holder) world.propose(holder, { type: 'slot.move', taskId: DB, slot: 0, to: leaving.id });
-    wait(STOP_MS + 3000);
-    leaving.engine.stopMs = 3000;
-    const before = ends.length;
-    stopCleanly(leaving, 'shutdown', 600_000);
-    while (ends.length === before) wait(10);
-    wait(1000);
-    expect(world.machines.filter((m) => m.replicas.size > 0)).toHaveLength(1);
-  });
-
   test.each([
     [8000, true],
     [60_000, false],
