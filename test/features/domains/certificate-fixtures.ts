@@ -8,7 +8,12 @@ import { expect, onTestFinished, vi } from 'vitest';
 import { lookUp } from '../../../src/features/domains/certificates/causes.ts';
 import { CertificateIssuer } from '../../../src/features/domains/certificates/issuer.ts';
 import { certificateRoutes } from '../../../src/features/domains/certificates/routes.ts';
-import { accountThumbprint, certificateFor, failureOf } from '../../../src/features/domains/core/certificates.ts';
+import {
+  accountThumbprint,
+  certificateFor,
+  failureOf,
+  orders,
+} from '../../../src/features/domains/core/certificates.ts';
 import { configureDomains } from '../../../src/features/domains/core/commands.ts';
 import { DOMAINS_VERSION, type DomainSettings, settingsOf } from '../../../src/features/domains/model.ts';
 import type { AskProxies } from '../../../src/features/domains/service/reports.ts';
@@ -23,6 +28,7 @@ import { recordsApi } from '../../fixtures/records-api.ts';
 import { resolverFor } from '../../fixtures/resolver.ts';
 
 const START_MS = 60_000;
+const WAIT_MS = 50_000;
 
 type OnEnd = (cleanUp: () => void | Promise<void>) => void;
 
@@ -92,9 +98,17 @@ export async function certificateCluster(seed = 1, version = DOMAINS_VERSION) {
     );
     onTestFinished(() => issuer.stop());
     const until = (holds: () => unknown) =>
-      expect
-        .poll(async () => holds() || issuer.step().then(() => false), { interval: 20, message: 'the issuer' })
-        .toBeTruthy();
+      vi.waitFor(
+        async () => {
+          if (holds()) return;
+          await issuer.step();
+          const failures = [...orders.all(state)].flatMap(([name, { failure }]) =>
+            failure ? { name, ...failure } : [],
+          );
+          throw new Error(`the issuer did not reach ${holds}: ${JSON.stringify({ failures, warnings })}`);
+        },
+        { interval: 20, timeout: WAIT_MS },
+      );
     return { issuer, until };
   }
 

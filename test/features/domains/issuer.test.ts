@@ -1,4 +1,5 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto';
+import acme from 'acme-client';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { privateKeyOf } from '../../../src/features/domains/certificates/keys.ts';
 import { planCertificates } from '../../../src/features/domains/core/certificate-plan.ts';
@@ -91,12 +92,39 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
     expect([ca.issued(), events()]).toEqual([1, ['certificate.issued']]);
   });
 
+  it('gets the certificate when another master is first both to answer the challenge and to finalize', async () => {
+    const { ca, certificate, events, failure, master } = await shop();
+    const { prototype } = acme.Client;
+    const { completeChallenge, finalizeOrder } = prototype;
+    // Each request is made twice, the first time for the other master.
+    const answer = vi.spyOn(prototype, 'completeChallenge').mockImplementation(async function (this: acme.Client, one) {
+      await completeChallenge.call(this, one);
+      await expect.poll(() => ca.count('set VALID by completed challenge')).toBe(1);
+      return await completeChallenge.call(this, one);
+    });
+    const finalize = vi.spyOn(prototype, 'finalizeOrder').mockImplementation(async function (
+      this: acme.Client,
+      ...args
+    ) {
+      await finalizeOrder.apply(this, args);
+      return await finalizeOrder.apply(this, args);
+    });
+    onTestFinished(() => void vi.restoreAllMocks());
+    await master().until(() => certificate(SHOP) ?? failure(SHOP));
+    for (const request of [answer, finalize]) expect(request.mock.settledResults).toMatchObject([{ type: 'rejected' }]);
+    expect([failure(SHOP), ca.issued(), events()]).toEqual([undefined, 1, ['certificate.issued']]);
+  });
+
   it('renews once at two thirds of the lifetime, and keeps the old certificate through a failure', async () => {
     const { api, ca, call, certificate, events, failure, master } = await shop();
     // Each attempt starts with it.
     const attempts = vi.spyOn(api.driver, 'readCurrent');
+    const reads = vi.spyOn(acme.Client.prototype, 'getAuthorizations');
     const { issuer, until } = master();
     await until(() => certificate(SHOP));
+    // Pebble reuses one in a hundred valid authorizations even when told not to, and the renewal would then not fail.
+    const [authorization] = await (reads.mock.results[0] ?? expect.unreachable()).value;
+    await (reads.mock.contexts[0] as acme.Client).deactivateAuthorization(authorization);
     const first = certificate(SHOP) as NonNullable<ReturnType<typeof certificate>>;
     const twoThirds = Math.floor(first.notBefore + ((first.notAfter - first.notBefore) * 2) / 3);
     await ca.dns('clear-a', { host: SHOP });

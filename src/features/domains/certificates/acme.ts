@@ -59,10 +59,10 @@ export async function finishOrder(
 ): Promise<string> {
   const type = name.startsWith('*') ? 'dns-01' : 'http-01';
   let isAnswered = false;
-  let refusals = 0;
-  // An earlier master's request may have arrived since the order was read, so one refusal only leads to another look.
-  const lookAgain = (error: OrderFailure): undefined => {
-    if (error.kind !== 'ca-refused' || refusals++ > 0) throw error;
+  const refusals = { challenge: 0, finalize: 0 };
+  // Another master may have made the same request since the order was read, so its first refusal only leads to another look.
+  const lookAgain = (request: keyof typeof refusals) => (error: OrderFailure) => {
+    if (error.kind !== 'ca-refused' || refusals[request]++ > 0) throw error;
   };
   const challengeOf = async (order: AcmeOrder) =>
     (await client.getAuthorizations(order))[0]?.challenges.find((one) => one.type === type);
@@ -85,14 +85,14 @@ export async function finishOrder(
         { altNames: [name], ...(name.length <= 64 && { commonName: name }) },
         key,
       );
-      await client.finalizeOrder(order, csr).catch(lookAgain);
+      await client.finalizeOrder(order, csr).catch(lookAgain('finalize'));
     } else if (order.status === 'pending' && !isAnswered) {
       const challenge = await challengeOf(order);
       if (challenge === undefined)
         throw Object.assign(refusal({ detail: `it offers no ${type} challenge` }), { endsOrder: true });
       if (challenge.status === 'pending') {
         if (type === 'dns-01') await steps.publish(await client.getChallengeKeyAuthorization(challenge));
-        isAnswered = (await client.completeChallenge(challenge).catch(lookAgain)) !== undefined;
+        isAnswered = (await client.completeChallenge(challenge).catch(lookAgain('challenge'))) !== undefined;
       }
     }
     await delay(pauseMs, undefined, { ref: false });
