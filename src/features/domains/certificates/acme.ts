@@ -1,6 +1,6 @@
 import { Agent } from 'node:https';
 import { setTimeout as delay } from 'node:timers/promises';
-import { getCACertificates } from 'node:tls';
+import { createSecureContext, getCACertificates } from 'node:tls';
 import acme, { type Client, type Order as AcmeOrder } from 'acme-client';
 import { acmeUrlOf } from '../core/certificate-plan.ts';
 import type { Order } from '../core/certificates.ts';
@@ -15,7 +15,9 @@ const MAX_ANSWER_BYTES = 256 * 1024;
 export async function connect(settings: DomainSettings, accountKey: string): Promise<Client> {
   const { acmeRoot, email } = settings;
   const directoryUrl = acmeUrlOf(settings);
-  const httpsAgent = new Agent(acmeRoot ? { ca: [...getCACertificates(), acmeRoot] } : {});
+  // With `ca` instead, each request would parse all roots again.
+  const secureContext = createSecureContext(acmeRoot ? { ca: [...getCACertificates(), acmeRoot] } : {});
+  const httpsAgent = new Agent({ secureContext });
   // The library's own interceptors sleep as long as a CA asks, and its errors lose the problem's type.
   const { request, response } = acme.axios.interceptors;
   request.clear();
