@@ -1,7 +1,7 @@
-import { syncBuiltinESMExports } from 'node:module';
+import { flushCompileCache, syncBuiltinESMExports } from 'node:module';
 import threads, { type WorkerOptions } from 'node:worker_threads';
 import fc from 'fast-check';
-import { expect } from 'vitest';
+import { afterAll, expect } from 'vitest';
 import '../../src/entry/keep-timeouts.ts';
 
 // Every peer that a test starts inherits this, so that no engine contacts a public registry. Tests of pulling turn it on for
@@ -18,6 +18,9 @@ expect.addEqualityTesters([
       ? Buffer.compare(a, b) === 0
       : undefined,
 ]);
+
+// Node writes compiled code when a process exits, but Vitest kills its workers.
+afterAll(() => flushCompileCache());
 
 const SOURCE_WORKER = new URL('../../src/entry/data-worker.ts', import.meta.url);
 const BUILT_WORKER = new URL('../../dist/data-worker.js', import.meta.url);
