@@ -292,7 +292,11 @@ describe('level store on a damaged disk', () => {
       process.exit();`;
     const output = execFileSync(process.execPath, ['--input-type=module', '-e', limited, dataDir]);
     const stall = ['full', 'freed', 'writable'];
-    expect(JSON.parse(output.toString())).toEqual([...stall, 3, ...stall, 4, 5]);
+    expect(JSON.parse(output.toString())).toBeOneOf([
+      [...stall, 3, ...stall, 4, 5],
+      // Each batch is repeated on its own timer, so the third write may be stored while the first still waits.
+      ['full', 'freed', 3, 'writable', ...stall, 4, 5],
+    ]);
     const { consensus, problems } = await loadAndClose();
     expect([consensus.entries.map(({ index }) => index), consensus.mayVote, problems]).toEqual([
       [1, 2, 3, 4, 5],
