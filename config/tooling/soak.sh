@@ -28,7 +28,7 @@ TASKORG_TEST_SOAK=1 vitest run --config config/tooling/vitest.config.ts --report
 
 if [ $# -eq 0 ]; then
   # The two excluded tests need a newer Node, for setDefaultCACertificates and to run TypeScript without NODE_OPTIONS.
-  config/tooling/oldest-node.sh vitest run --config config/tooling/vitest.config.ts --project 'quick*' \
+  config/tooling/oldest-node.sh vitest run --config config/tooling/vitest.config.ts --project 'quick*' --project 'e2e units*' \
     -t '^(?!.*(a trusted certificate instead|process.*a replica reaches nobody))' \
     test/{oldest-node,storage,adapters,driver,contract,e2e} || failed+=(oldest-node)
 fi

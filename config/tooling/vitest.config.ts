@@ -9,8 +9,28 @@ import { needsIsolation, runsWorkersInline } from './test-isolation.ts';
 
 const ROOT = new URL('../..', import.meta.url).pathname;
 
-/** The few clusters of `npm test`. The ledger's has a real failover. */
-const QUICK_CLUSTERS = ['test/e2e/recovery/ledger.test.ts', 'test/e2e/cli/api.test.ts'];
+/** The one cluster of `npm test`, with a real failover. */
+const QUICK_CLUSTERS = ['test/e2e/recovery/ledger.test.ts'];
+
+/** Unit tests that write much data, simulate for long or start large programs. `npm run test:e2e` runs them, after its clusters. */
+const SLOW_UNITS = [
+  'adapters/level/level-store',
+  'adapters/libp2p/mdns-library',
+  'chaos/sim/{campaign,nat,overload,slow-disks,volumes}',
+  'cli/simulate',
+  'features/{chains,strategies}/simulated',
+  'features/backup/{large-standby,rolled-back,rot,system-calls}',
+  'features/domains/issuer',
+  'features/export/repository/safety',
+  'features/job-files/large-files',
+  'features/jobs/simulation',
+  'fuzz/fuzz',
+  'rewording',
+  'storage/chunks/parallel-sealer',
+  'storage/snapshots/{consistency,integrity,pause,restore-cache,restore-during-download,reusing,tracking,update}',
+  'storage/transfer/chunk-exchange',
+  'tooling/skip-reporter',
+].map((name) => `test/${name}.test.ts`);
 
 /** Contracts that start an engine or an SSH server. */
 const SERVER_CONTRACTS = ['test/contract/{runtime-docker,image-store,object-store}.test.ts'];
@@ -20,7 +40,7 @@ const HOSTS = ['test/e2e/{hosts,web}/*.test.ts'];
 
 /** These come next. Vitest orders files by size, and would leave the last of them running beside an idle processor. */
 const LONG = [
-  'test/e2e/{network-api,cli/basics,data/commands,data/export,data/mounts}.test.ts',
+  'test/e2e/{network-api,cli/basics,data/commands,data/export,data/mounts,data/moves,data/replace-data}.test.ts',
   'test/e2e/upgrade/{features,replication,rolling}.test.ts',
 ];
 
@@ -57,9 +77,20 @@ const E2E_IN_SOAK = [
   'faults/{cloned-disk,records,start}',
   // web/page
   'web/views',
-  // data/export, data/moves, data/replace-data and jobs/outputs
-  'data/{drill,export-images,export-project-files,export-strategies,job-results,preemption,verbs}',
+  // data/secrets and upgrade/rolling restore an export into a new cluster. The unit tests of features/export.
+  'data/{export,export-images,export-project-files,export-strategies,rehearse}',
+  // data/commands restores, imports, regroups and rolls back data under faults. data/moves, data/mounts, hosts/compose-failover,
+  // and the unit tests of features/backup, features/mounts and features/rollout.
+  'data/{drill,moving-in,preemption,regrouping,replace-data,rollout,verbs}',
+  // jobs/inputs, jobs/outputs and network-api, and the unit tests of features/jobs.
+  'data/job-results',
   'hosts/job-files',
+  'jobs/jobs',
+  // upgrade/features sends through a chain, and web/page kills its machine. The unit and simulator tests of features/chains.
+  'chains',
+  // cli/basics, cli/defaults, the contracts of the runtimes, and the unit tests of core/reconcile and the terminal.
+  'cli/terminal',
+  'faults/tasks',
   // cli/readme and recovery/ledger fail over from a backup. data/moves, data/offsite-restore, data/code, and the unit tests of
   // features/backup and features/offsite.
   'data/{damaged-chunks,offsite,revive,stack-backups}',
@@ -86,7 +117,10 @@ const isSoak = process.env.TASKORG_TEST_SOAK === '1';
 const inSoak = (files: string[]): string[] => (isSoak ? files : []);
 
 const others = new Set(globSync([...TIMED, ...ALONE, ...SOAK, 'test/{contract,e2e}/**/*.test.ts'], { cwd: ROOT }));
-const units = globSync('test/**/*.test.ts', { cwd: ROOT }).filter((file) => !others.has(file));
+const slowUnits = globSync(SLOW_UNITS, { cwd: ROOT });
+const quickUnits = globSync('test/**/*.test.ts', { cwd: ROOT }).filter(
+  (file) => !others.has(file) && !slowUnits.includes(file),
+);
 const known = new Map<string, boolean>();
 const isIsolated = (file: string): boolean => needsIsolation(join(ROOT, file), known);
 const isInline = (file: string): boolean => isIsolated(file) && runsWorkersInline(join(ROOT, file), known);
@@ -129,6 +163,18 @@ const project = (name: string, groupOrder: number, options: Options): TestProjec
   },
 });
 
+const unitProjects = (name: string, groupOrder: number, files: string[]): TestProjectInlineConfiguration[] => [
+  project(`${name} isolated`, groupOrder, { include: files.filter((file) => isIsolated(file) && !isInline(file)) }),
+  // These all have the same mock, so they can share a process and its modules.
+  project(`${name} inline workers`, groupOrder, { include: files.filter(isInline), isolate: false }),
+  // Loading the source takes longer than most unit tests. These share a process, in which Node loads it once and without Vite.
+  project(`${name} shared`, groupOrder, {
+    include: files.filter((file) => !isIsolated(file)),
+    isolate: false,
+    ...WITHOUT_VITE,
+  }),
+];
+
 // Workers, peers and commands share compiled code; otherwise each new peer compiles the whole agent again.
 process.env.NODE_COMPILE_CACHE ??= join(ROOT, 'node_modules/.cache/compiled');
 
@@ -138,15 +184,7 @@ export default defineConfig({
     globalSetup: ['config/tooling/leak-check.ts', 'config/tooling/built-workers.mjs'],
     reporters: ['default'],
     projects: [
-      project('quick isolated', 0, { include: units.filter((file) => isIsolated(file) && !isInline(file)) }),
-      // These all have the same mock, so they can share a process and its modules.
-      project('quick inline workers', 0, { include: units.filter(isInline), isolate: false }),
-      // Loading the source takes longer than most unit tests. These share a process, in which Node loads it once and without Vite.
-      project('quick shared', 0, {
-        include: units.filter((file) => !isIsolated(file)),
-        isolate: false,
-        ...WITHOUT_VITE,
-      }),
+      ...unitProjects('quick', 0, quickUnits),
       project('quick processes', 1, {
         include: ['test/contract/**/*.test.ts', ...QUICK_CLUSTERS],
         exclude: SERVER_CONTRACTS,
@@ -159,6 +197,7 @@ export default defineConfig({
         exclude: [...HOSTS, ...LONG, ...QUICK_CLUSTERS, ...WITH_SPIES],
         ...WITHOUT_VITE,
       }),
+      ...unitProjects('e2e units', 2, slowUnits),
       project('soak', 3, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
       project('e2e timed', 4, { include: TIMED, exclude: ALONE }),
       project('e2e alone', 5, { include: [...ALONE, ...inSoak(SOAK_ALONE)], maxWorkers: 1 }),

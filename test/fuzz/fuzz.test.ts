@@ -70,9 +70,10 @@ describe('whole frames of what no honest peer sends', () => {
 });
 
 describe('a member gone bad', () => {
+  const messages = lacks('soak') ? 500 : 1500;
   it('says what fits every schema and is not true; no peer throws, no queue outgrows its limit', () => {
-    const { told } = runHostileMember('test', 1500);
-    expect(told).toBeGreaterThanOrEqual(1500);
+    const { told } = runHostileMember('test', messages);
+    expect(told).toBeGreaterThanOrEqual(messages);
   });
 });
 

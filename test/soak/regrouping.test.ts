@@ -6,7 +6,7 @@ import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { ProcessStack } from '../fixtures/process-stack.ts';
 
-// Volumes that change tasks: replicated ones, and with faults midway. The quick cases are in test/e2e/data/regrouping.test.ts.
+// Volumes that change tasks: replicated ones, and with faults midway. The plain cases are in test/e2e/data/regrouping.test.ts.
 
 let cluster: TestCluster;
 beforeAll(async () => {

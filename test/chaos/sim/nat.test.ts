@@ -11,6 +11,7 @@ import { unsettled } from '../../simulate/settled.ts';
 import type { Machine } from '../../simulate/world/machine.ts';
 import type { NatNetwork } from '../../simulate/world/nat-network.ts';
 import { makeWorld } from '../../simulate/world/world.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 const VM = undefined;
 const TWO_HOMES = [VM, 'a', 'b'];
@@ -101,6 +102,8 @@ describe('the master', () => {
   });
 });
 
+const RELAY_SEEDS = lacks('soak') ? ['a'] : ['a', 'b', 'c'];
+
 describe('failure detection behind NAT', () => {
   test.each([
     ['a restart of the agent', (m: Machine) => m.killAgent(3000)],
@@ -125,7 +128,7 @@ describe('failure detection behind NAT', () => {
   test.each(['power', 'agent', 'cut', 'one leg'] as const)(
     'losing one of two relays (%s) moves no other task',
     (how) => {
-      for (const seed of ['a', 'b', 'c']) {
+      for (const seed of RELAY_SEEDS) {
         const { world, machines, network, wait, deaths, prefer } = cluster([VM, VM, 'a', 'b', 'c'], true, seed);
         const [, , ...homes] = machines;
         prefer(homes[0]);

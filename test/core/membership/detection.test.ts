@@ -7,7 +7,7 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Whole clusters in virtual time. The figures asserted are the project's targets for five machines.
 
-const SEEDS = 60;
+const SEEDS = lacks('soak') ? 20 : 60;
 
 function started(options: Partial<NetworkOptions> & { seed: number }): Network {
   const net = new Network({ peers: 5, ...options });

@@ -183,9 +183,13 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     expect(JSON.parse(exported)).toMatchObject({ problems: [] });
   });
 
-  test('all of it works with one peer upgraded, under a master of the release', async () => {
+  test('a first peer is upgraded, under a master of the release', async () => {
     await upgrade(1);
     await eventually(async () => expect((await cluster.cluster(1)).masterName).toMatch(/node[23]/));
+  });
+
+  // CI works in mixed clusters with the other three releases, and simulates one with this release in upgrade/state-machine.
+  test.skipIf(lacks('soak'))('all of it works with one peer upgraded', async () => {
     for (const node of [1, 3]) await useEverything(node);
     // There and back, so that each release restores what the other backed up.
     await moveData();

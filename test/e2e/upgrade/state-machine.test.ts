@@ -27,8 +27,8 @@ const FROZEN = [
 
 describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 }, (release, frozen) => {
   const version = RELEASES[release];
-  /** Of the simulated clusters. CI has all sizes only for the latest release. */
-  const sizes = release !== FROZEN.at(-1)?.[0] && lacks('soak') ? [3] : [2, 3, 5];
+  /** Of the simulated clusters. CI has more than one size only for the latest release. */
+  const sizes = !lacks('soak') ? [2, 3, 5] : release === FROZEN.at(-1)?.[0] ? [2, 3] : [3];
   let released: Awaited<ReturnType<typeof loadStateMachine>>;
   beforeAll(async () => {
     released = await loadStateMachine(release);
