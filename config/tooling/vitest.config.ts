@@ -70,6 +70,8 @@ const E2E_IN_SOAK = [
   // The other upgrade tests, and the unit tests of features/upgrade, features/install and features/chains.
   'hosts/{compose,release}-upgrade',
   'upgrade/chain-failures',
+  // Real upgrades from the other three releases. For 0.2.0, upgrade/state-machine and model/released check records and messages.
+  'upgrade/features',
   // cli/compose, cli/compose-commands, data/commands, and the unit tests of features/compose.
   'hosts/compose-differential',
   'cli/compose-three-peers',
@@ -86,8 +88,6 @@ const E2E_IN_SOAK = [
   'data/job-results',
   'hosts/job-files',
   'jobs/jobs',
-  // upgrade/features sends through a chain, and web/page kills its machine. The unit and simulator tests of features/chains.
-  'chains',
   // cli/basics, cli/defaults, the contracts of the runtimes, and the unit tests of core/reconcile and the terminal.
   'cli/terminal',
   'faults/tasks',

@@ -15,7 +15,7 @@ import { RELEASES, releaseDist } from '../../fixtures/releases.ts';
 import { PATIENT_LEASES } from '../../fixtures/environment.ts';
 
 // A cluster of release 0.2.0 that uses every feature is upgraded one peer at a time; each test continues from the one before.
-//   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm run test:e2e -- upgrade
+//   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm run soak -- upgrade/features
 
 const NODES = [1, 2, 3];
 const HANDLER = [process.execPath, new URL('../../fixtures/chain-handler.mjs', import.meta.url).pathname];
@@ -183,13 +183,9 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     expect(JSON.parse(exported)).toMatchObject({ problems: [] });
   });
 
-  test('a first peer is upgraded, under a master of the release', async () => {
+  test('all of it works with one peer upgraded, under a master of the release', async () => {
     await upgrade(1);
     await eventually(async () => expect((await cluster.cluster(1)).masterName).toMatch(/node[23]/));
-  });
-
-  // CI works in mixed clusters with the other three releases, and simulates one with this release in upgrade/state-machine.
-  test.skipIf(lacks('soak'))('all of it works with one peer upgraded', async () => {
     for (const node of [1, 3]) await useEverything(node);
     // There and back, so that each release restores what the other backed up.
     await moveData();
