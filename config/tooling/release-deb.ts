@@ -7,7 +7,7 @@ import { gzipSync } from 'node:zlib';
 import { PACKAGE_DIR } from '../../src/adapters/host/own-release.ts';
 import { PACKAGED_SERVICE } from '../../src/client/local-peer.ts';
 import { type Architecture, artifactName } from '../../src/features/install/artifacts.ts';
-import { renderUnit, UNIT } from '../../src/features/install/unit.ts';
+import { NEEDRESTART_FILE, NEEDRESTART_RULE, renderUnit, UNIT } from '../../src/features/install/unit.ts';
 import { PACKAGES } from '../../src/features/provision/packages.ts';
 import { put, readJson, sourceDate } from './release-inputs.ts';
 
@@ -65,6 +65,8 @@ export async function buildDeb(releaseDir: string, arch: Architecture, outDir: s
   const unit = renderUnit(PACKAGED_SERVICE, true);
   const header = '# To give the peer options, run: task-org service install -- OPTIONS';
   put(join(root, 'usr/lib/systemd/system', UNIT), unit.replace(/^#.*/, header));
+  put(join(root, NEEDRESTART_FILE), NEEDRESTART_RULE);
+  put(join(root, 'DEBIAN/conffiles'), `${NEEDRESTART_FILE}\n`);
 
   const signature = ` -- ${MAINTAINER}  ${new Date(date * 1000).toUTCString().replace('GMT', '+0000')}`;
   const changelog = `task-org (${debianVersion}) stable; urgency=medium\n\n  * Release ${id}.\n\n${signature}\n`;

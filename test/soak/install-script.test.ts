@@ -3,6 +3,7 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { NEEDRESTART_FILE } from '../../src/features/install/unit.ts';
 import { PACKAGES } from '../../src/features/provision/packages.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { makeRelease } from '../fixtures/release-artifacts.ts';
@@ -78,7 +79,10 @@ describe.skipIf(lacks('soak', 'root', 'program:apt-get', 'program:busybox', 'pro
       expect(await ok('task-org node inspect $(hostname)')).toContain('attic');
       expect(await ok('pgrep -xf "sleep 6000"; dpkg --verify task-org')).toBe(task);
 
+      await ok(`grep -q override_rc ${NEEDRESTART_FILE}`);
+
       await ok('mkdir -p /opt/task-org/releases/tried && apt-get purge -y task-org');
+      await ok(`test ! -e ${NEEDRESTART_FILE}`);
       expect(await ok('pgrep -f "^sleep 6000|^/usr/lib/task-org" || true')).toBe('');
       expect(await ok(INSTALLED)).toBe('/var/lib/task-org');
       await ok('test -e /var/lib/task-org/cluster.json');
@@ -99,9 +103,10 @@ describe.skipIf(lacks('soak', 'root', 'program:apt-get', 'program:busybox', 'pro
       await ok(install('old', `/mnt/old/*.tar.gz ${PEER}`));
       expect(await ok(install('new'))).toContain('.tar.gz');
       const pid = await ok(PEER_PID);
-      await ok('dpkg --purge task-org');
+      await ok(`dpkg --purge task-org && task-org service update && grep -q override_rc ${NEEDRESTART_FILE}`);
       expect(await ok('/usr/local/bin/task-org --version')).toBe('1.0.1');
       expect(await ok(`task-org node inspect $(hostname) && kill -0 ${pid}`)).toContain('attic');
+      await ok(`task-org service uninstall && test ! -e ${NEEDRESTART_FILE}`);
     });
 
     it('joins when piped to sh, with the options that it has and the token on no command line', async () => {

@@ -24,7 +24,7 @@ import type { ClusterView } from '../../services/api/schemas.ts';
 import { note } from '../../terminal/output.ts';
 import { Poll } from '../../terminal/poll.ts';
 import type { PairingView } from '../pairing/schemas.ts';
-import { removeUneditedConfigFile } from './config-file.ts';
+import { addNeedrestartExemption, removeNeedrestartExemption, removeUneditedConfigFile } from './config-file.ts';
 import { linkRelease } from './release-links.ts';
 import { renderOverride, renderUnit, UNIT } from './unit.ts';
 
@@ -201,8 +201,10 @@ async function writeUnit(service: InstalledService): Promise<void> {
   await systemctl('daemon-reload');
 }
 
-const writeServiceFile = (service: InstalledService): void =>
+function writeServiceFile(service: InstalledService): void {
   replaceFile(serviceFile(), `${JSON.stringify(service, null, 2)}\n`);
+  addNeedrestartExemption();
+}
 
 /** Makes systemd start another command until the next reboot, or with undefined the service's own again. */
 export async function overrideUnit(
@@ -223,14 +225,17 @@ export const withProgram = (service: InstalledService, program: readonly string[
   command: [...program, ...service.command.slice(2)],
 });
 
+/** Records the service for its next start. */
+export async function saveService(service: InstalledService): Promise<void> {
+  if (service.manager === 'systemd') await writeUnit(service);
+  writeServiceFile(service);
+}
+
 /** Gives the service another program, with the same options. Restarts the peer only if it runs another release. */
 export async function updateService(before: InstalledService, program: readonly string[]): Promise<void> {
   const service = withProgram(before, program);
   // The packaged unit needs no copy.
-  if (existsSync(serviceFile()) || !isDeepStrictEqual(before, service)) {
-    if (service.manager === 'systemd') await writeUnit(service);
-    writeServiceFile(service);
-  }
+  if (existsSync(serviceFile()) || !isDeepStrictEqual(before, service)) await saveService(service);
   if (supervisorPid(service.dataDir) === undefined || (await runningRelease(service.dataDir)) === RELEASE) return;
   await stopPeer(service.dataDir, 'SIGTERM');
   await startService(service);
@@ -275,4 +280,5 @@ export async function uninstallService(service: InstalledService): Promise<void>
   rmSync(join(dataDir, 'net.sock'), { force: true });
   rmSync(serviceFile(), { force: true });
   removeUneditedConfigFile();
+  removeNeedrestartExemption();
 }

@@ -1,6 +1,8 @@
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { serviceConfigFile } from '../../client/local-peer.ts';
+import { PACKAGE_DIR } from '../../adapters/host/own-release.ts';
+import { isRoot, serviceConfigFile } from '../../client/local-peer.ts';
+import { NEEDRESTART_FILE, NEEDRESTART_RULE } from './unit.ts';
 
 // The service's configuration file. The peer creates it, so that it also appears after any kind of upgrade. The service's
 // command does not name it, so an earlier release can still run that command.
@@ -16,20 +18,38 @@ const TEMPLATE = `# Settings of this machine's peer. "task-org config show" list
 `;
 
 /** Never replaces a file. Without one, the peer runs on its defaults. */
-export function createConfigFile(path: string): void {
+export function createConfigFile(path: string, text = TEMPLATE, mode = 0o600): void {
   try {
     mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, TEMPLATE, { flag: 'wx', mode: 0o600 });
+    writeFileSync(path, text, { flag: 'wx', mode });
   } catch {
     // It exists, or the directory is read-only.
   }
 }
 
 /** An edited file stays. */
-export function removeUneditedConfigFile(path = serviceConfigFile()): void {
+export function removeUneditedConfigFile(path = serviceConfigFile(), text = TEMPLATE): void {
   try {
-    if (readFileSync(path, 'utf8') === TEMPLATE) rmSync(path);
+    if (readFileSync(path, 'utf8') === text) rmSync(path);
   } catch {
     // There is none.
+  }
+}
+
+/** needrestart leaves users' services alone, and with the .deb the file is dpkg's. */
+const ownsExemption = (): boolean => isRoot() && !existsSync(PACKAGE_DIR);
+
+/** Also where needrestart is not installed yet. */
+export function addNeedrestartExemption(): void {
+  if (ownsExemption()) createConfigFile(NEEDRESTART_FILE, NEEDRESTART_RULE, 0o644);
+}
+
+export function removeNeedrestartExemption(): void {
+  if (!ownsExemption()) return;
+  removeUneditedConfigFile(NEEDRESTART_FILE, NEEDRESTART_RULE);
+  try {
+    for (const dir of [dirname(NEEDRESTART_FILE), dirname(dirname(NEEDRESTART_FILE))]) rmdirSync(dir);
+  } catch {
+    // They hold other files, or do not exist.
   }
 }

@@ -3,6 +3,13 @@ import { EXIT_CONFIGURATION } from '../../model/boot-protocol.ts';
 
 export const UNIT = 'task-org-peer.service';
 
+export const NEEDRESTART_FILE = '/etc/needrestart/conf.d/task-org.conf';
+/** Perl, which needrestart evaluates after its own list of exemptions. The .deb has it as a conffile. */
+export const NEEDRESTART_RULE = `# needrestart must not restart the task-org peer. Some processes of the unit outlive a restart and keep
+# their old libraries, so every later run of apt would restart it again.
+$nrconf{override_rc}{qr(^task-org-peer\\.service$)} = 0;
+`;
+
 /** Quoting as in systemd.syntax(7); `%` starts a specifier. */
 const quote = (word: string): string =>
   /^[\w/.=:,+-]+$/.test(word) ? word : JSON.stringify(word).replaceAll('%', '%%');

@@ -8,7 +8,7 @@ import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { namedDataDir } from '../../../src/cli/peer-data-dir.ts';
 import { checkDisk, checkPorts, checkTools } from '../../../src/features/install/service.ts';
 import { judgeEngine, judgeRclone, judgeReplication } from '../../../src/features/install/model.ts';
-import { renderUnit, UNIT } from '../../../src/features/install/unit.ts';
+import { NEEDRESTART_RULE, renderUnit, UNIT } from '../../../src/features/install/unit.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 const dir = mkdtempSync(join(tmpdir(), 'task-org-install-'));
@@ -35,6 +35,16 @@ it.skipIf(lacks('program:systemd-analyze'))('systemd accepts the unit', () => {
   const { status, stderr } = spawnSync('systemd-analyze', ['verify', join(dir, UNIT)], { encoding: 'utf8' });
   expect(stderr).not.toContain(UNIT);
   expect(status, stderr).toBe(0);
+});
+
+it.skipIf(lacks('program:perl'))("needrestart's rule exempts only the peer, and keeps the other exemptions", () => {
+  const script = `use strict; my %nrconf = (override_rc => { qr(^docker) => 0 }); eval shift; die $@ if $@;
+    for my $unit (@ARGV) { print "$unit " if grep { $unit =~ $_ && !$nrconf{override_rc}{$_} } keys %{$nrconf{override_rc}} }`;
+  const args = ['-e', script, NEEDRESTART_RULE, UNIT, 'docker.service', 'ssh.service', `my-${UNIT}`];
+  expect(spawnSync('perl', args, { encoding: 'utf8' })).toMatchObject({
+    stdout: `${UNIT} docker.service `,
+    stderr: '',
+  });
 });
 
 it.each([
