@@ -23,11 +23,18 @@ const RESERVE_BYTES = 32 * 2 ** 20;
 export const reserveBytesOf = ({ blocks, bsize }: DiskSpace): number =>
   Math.min(RESERVE_BYTES, Math.floor(RESERVE_SHARE * blocks) * bsize);
 
+/** What `data.keepFree: 0` stands for. */
+export const defaultKeepFreeBytes = ({ blocks, bsize }: Pick<DiskSpace, 'blocks' | 'bsize'>): number =>
+  Math.min(0.05 * blocks * bsize, 8 * 2 ** 30);
+
+/** With less free space, the file system is full. */
+export const lowBytesOf = ({ blocks, bsize }: DiskSpace): number => Math.min(LOW_BYTES, LOW_SHARE * blocks * bsize);
+
 /** What the file system has run out of. */
 export function shortageOf(disk: DiskSpace, wasFull = false): 'space' | 'inodes' | undefined {
   const factor = wasFull ? RECOVERY_FACTOR : 1;
   // The released reserve alone must not end the fault.
-  const minBytes = factor * Math.min(LOW_BYTES, LOW_SHARE * disk.blocks * disk.bsize);
+  const minBytes = factor * lowBytesOf(disk);
   if (disk.bavail * disk.bsize < minBytes + (wasFull ? reserveBytesOf(disk) : 0)) return 'space';
   return disk.ffree < factor * Math.min(LOW_INODES, LOW_SHARE * disk.files) ? 'inodes' : undefined;
 }

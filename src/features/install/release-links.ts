@@ -1,4 +1,5 @@
 import {
+  existsSync,
   lstatSync,
   mkdirSync,
   readdirSync,
@@ -27,18 +28,27 @@ function resolved(path: string): string | undefined {
 
 export const isUnpackedRelease = (dir: string): boolean => dirname(dir) === resolved(releasesDir());
 
-/** Deletes the unpacked releases other than the installed one and those named. */
+/** The release that the commands of a tarball's installation run. */
+export const linkedRelease = (): string | undefined => resolved(join(releasesBase(), 'current'));
+
+/** Deletes an unpacked release unless it is the linked one. release.json goes first, because it marks a complete release. */
+export function removeRelease(dir: string): void {
+  if (basename(dir) === basename(linkedRelease() ?? '')) return;
+  if (existsSync(join(dir, 'release.json'))) rmSync(join(dir, 'release.json'));
+  rmSync(dir, { recursive: true, force: true });
+}
+
+/** Deletes the unpacked releases other than the linked one and those named. */
 export function pruneReleases(keep: readonly (string | undefined)[]): void {
-  const kept = [...keep, resolved(join(releasesBase(), 'current'))].map((dir) => dir && basename(dir));
-  for (const name of readdirSync(releasesDir()))
-    if (!kept.includes(name)) rmSync(join(releasesDir(), name), { recursive: true, force: true });
+  const kept = keep.map((dir) => dir && basename(dir));
+  for (const name of readdirSync(releasesDir())) if (!kept.includes(name)) removeRelease(join(releasesDir(), name));
 }
 
 /** Makes an unpacked release the installed one. Keeps the previous one, and never replaces a command that exists. */
 export function linkRelease(dir: string): void {
   if (!isUnpackedRelease(dir)) return;
   const current = join(releasesBase(), 'current');
-  const previous = resolved(current);
+  const previous = linkedRelease();
   if (previous !== dir) {
     rmSync(`${current}.new`, { force: true });
     symlinkSync(dir, `${current}.new`);

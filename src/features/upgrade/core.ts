@@ -1,5 +1,4 @@
 import { Type } from 'typebox';
-import { RESTART_WAIT_MS } from '../../core/master/fleet.ts';
 import type { ControllerStep } from '../../core/peer/controllers.ts';
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { addEvent } from '../../core/state/change.ts';
@@ -12,7 +11,7 @@ import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
 import { hasOtherTurn, nextMachine, waitForUnsure } from './core-sequence.ts';
-import { Detail, MachineState, Sha256, UPGRADE_VERSION as since, UpgradePlan, UpgradeState } from './model.ts';
+import { Detail, MachineState, Sha256, trialMs, UPGRADE_VERSION as since, UpgradePlan, UpgradeState } from './model.ts';
 
 export { nextMachine, waitForUnsure };
 
@@ -42,9 +41,6 @@ export const latestUpgrade = (state: ClusterState): Upgrade | undefined => upgra
 /** Members only: a machine that was removed holds nothing up. */
 export const machinesIn = (state: ClusterState, ...states: MachineState[]): NodeId[] =>
   [...state.peers.keys()].filter((id) => states.includes(upgradeMachines.get(state, id)?.state as MachineState)).sort();
-
-/** For the trial, and then for the previous release to start again. */
-const trialMs = (upgrade: Upgrade): number => upgrade.timeoutMs + 2 * RESTART_WAIT_MS;
 
 export const isUpgrading = (state: ClusterState): boolean =>
   latestUpgrade(state)?.state === 'running' && machinesIn(state, 'preparing', 'restarting').length > 0;

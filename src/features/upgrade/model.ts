@@ -9,6 +9,13 @@ export const FILE_TYPE = 'application/x-task-org-release';
 /** Where a snapshot has its one file. apt-get goes by the extension; tar does not. */
 export const STORED_FILE = { part: 'work', name: 'release.deb' } as const;
 
+export const SPACE_HINT = 'free that space or lower data.keepFree, then upgrade again';
+/** For the previous release to stop and start again. Commands are applied by it, so it must not change. */
+const ROLLBACK_MS = 90_000;
+
+/** How long a machine that tries a release may stay silent. */
+export const trialMs = ({ timeoutMs }: { readonly timeoutMs: number }): number => timeoutMs + ROLLBACK_MS;
+
 export const Sha256 = Type.String({ pattern: '^[0-9a-f]{64}$' });
 export const Detail = Type.String({ maxLength: MAX_DETAIL_LENGTH });
 
@@ -40,6 +47,7 @@ export const Installation = Type.Object({
   release: Detail,
   format: Type.Optional(Type.Enum(FORMATS, { description: 'absent if it cannot be upgraded' })),
   obstacle: Type.Optional(Detail),
+  shortage: Type.Optional(Type.String({ description: 'the disk space that it lacks for an upgrade' })),
 });
 export type Installation = Static<typeof Installation>;
 

@@ -1,16 +1,32 @@
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { mkdir, mkdtemp, readdir, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { PACKAGE_DIR, PROGRAM_DIR, RELEASE, releaseIdOf } from '../../adapters/host/own-release.ts';
-import { isRunning, killNamed, type ProcessName, readProcessFile } from '../../adapters/process/process-file.ts';
+import {
+  isRunning,
+  killNamed,
+  type ProcessName,
+  nameProcess,
+  readProcessFile,
+  writeProcessFile,
+} from '../../adapters/process/process-file.ts';
+import { sendSignal } from '../../adapters/process/send-signal.ts';
 import { type InstalledService, installedService, isRoot } from '../../client/local-peer.ts';
 import { pollUntil } from '../../driver/retry.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { FeatureContext } from '../context.ts';
-import { failureIn, isUnpackedRelease, releasesDir, runningRelease } from '../install/client.ts';
+import {
+  failureIn,
+  isUnpackedRelease,
+  linkedRelease,
+  releasesDir,
+  removeRelease,
+  runningRelease,
+} from '../install/client.ts';
 import type { Format } from '../install/model.ts';
 import type { Installation } from './model.ts';
 
@@ -19,10 +35,15 @@ import type { Installation } from './model.ts';
 const POLL_MS = 200;
 const COMMAND_TIMEOUT_MS = 900_000;
 const MAX_OUTPUT_CHARS = 8000;
+const DPKG_JOURNAL = '/var/lib/dpkg/updates';
 
 /** The release directory that the service starts, which during a trial is not the one that runs. */
 export const serviceDir = (service: InstalledService | undefined): string =>
   dirname(dirname(service?.command[1] ?? ''));
+
+/** While dpkg replaces the package's files, and after it was interrupted, the service starts an unpacked release. */
+const isPackaged = (dir: string): boolean =>
+  isRoot() && (dir === PACKAGE_DIR || (isUnpackedRelease(dir) && !linkedRelease() && existsSync(PACKAGE_DIR)));
 
 export function describeInstallation({
   settings,
@@ -33,7 +54,7 @@ export function describeInstallation({
   if (!settings.remoteUpgrade) return cannot('it has opted out with the setting remoteUpgrade');
   if (service?.dataDir !== dataDir) return cannot('its peer was not started as a service; run install.sh on it');
   const dir = serviceDir(service);
-  if (dir === PACKAGE_DIR && isRoot()) return { release: RELEASE, format: 'deb' };
+  if (isPackaged(dir)) return { release: RELEASE, format: 'deb' };
   if (isUnpackedRelease(dir)) return { release: RELEASE, format: 'tar' };
   return cannot(`it runs from ${dir}, which task-org does not manage; run install.sh on it`);
 }
@@ -56,20 +77,24 @@ export async function run(command: readonly string[], signal?: AbortSignal): Pro
 export async function isInstalled(id: string): Promise<boolean> {
   const dir = serviceDir(installedService());
   if (releaseIdOf(dir) !== id) return false;
-  if (dir !== PACKAGE_DIR) return true;
+  if (dir !== PACKAGE_DIR) return !isPackaged(dir);
   const { stdout } = await promisify(execFile)('dpkg-query', ['-W', '-f', `\${db:Status-Status}`, 'task-org']);
   return stdout === 'installed';
 }
 
-export const aptInstall = (deb: string, ...options: string[]): string[] => [
-  ...'apt-get install -y --reinstall --allow-downgrades --no-install-recommends --no-remove'.split(' '),
-  ...['-o', 'DPkg::Lock::Timeout=300', '-o', 'Dpkg::Options::=--force-confold', ...options, deb],
-];
+export async function aptInstall(deb: string, options: readonly string[] = [], signal?: AbortSignal): Promise<void> {
+  // apt-get refuses to run while dpkg's journal is not empty. If this step leaves a problem, apt-get reports it.
+  if ((await readdir(DPKG_JOURNAL).catch(() => [])).length > 0)
+    await run(['dpkg', '--force-confold', '--configure', '-a'], signal).catch(() => {});
+  const install = 'apt-get install -y --reinstall --allow-downgrades --no-install-recommends --no-remove'.split(' ');
+  const settings = ['-o', 'DPkg::Lock::Timeout=300', '-o', 'Dpkg::Options::=--force-confold'];
+  await run([...install, ...settings, ...options, deb], signal);
+}
 
 /** Unpacks a tarball or .deb durably as `releases/ID`, and returns that directory. */
 export async function unpack(file: string, format: Format, id: string, signal: AbortSignal): Promise<string> {
   // Refuses a held package and missing dependencies now, instead of after the trial.
-  if (format === 'deb') await run(aptInstall(file, '--download-only'), signal);
+  if (format === 'deb') await aptInstall(file, ['--download-only'], signal);
   const target = join(releasesDir(), id);
   const staging = `${target}.new`;
   if (releaseIdOf(target) === id) return target;
@@ -89,10 +114,10 @@ export async function unpack(file: string, format: Format, id: string, signal: A
   }
 }
 
-export async function discardRelease(id: string): Promise<void> {
+export function discardRelease(id: string): void {
   const dir = join(releasesDir(), id);
   const inUse = [PROGRAM_DIR, serviceDir(installedService())].some((one) => basename(one) === id);
-  if (!inUse) await rm(dir, { recursive: true, force: true });
+  if (!inUse) removeRelease(dir);
 }
 
 /** Tells whether the first supervisor or agent that is seen from now on has exited. */
@@ -111,7 +136,10 @@ export function watchPeer(dataDir: string): () => boolean {
 }
 
 /** Starts the release as an empty peer on loopback, so that one that cannot run here interrupts nothing. */
-export async function testStart(dir: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
+export async function testStart(dir: string, pidFile: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
+  // An agent that was killed has left its empty peer running.
+  const left = readProcessFile(pidFile);
+  if (left && isRunning(left)) sendSignal(left.pid, 'SIGTERM');
   const dataDir = await mkdtemp(join(tmpdir(), 'task-org-'));
   const args = ['--data-dir', dataDir, '--listen', '/ip4/127.0.0.1/tcp/0', '--runtime', 'none', '--no-mdns'];
   const child = spawn(join(dir, 'node'), [join(dir, 'dist/task-org-peer.js'), ...args], {
@@ -127,6 +155,7 @@ export async function testStart(dir: string, timeoutMs: number, signal: AbortSig
     .finally(() => (hasEnded = true));
   const hasExited = watchPeer(dataDir);
   try {
+    if (child.pid !== undefined) writeProcessFile(pidFile, nameProcess(child.pid));
     const isUp = async () => (await runningRelease(dataDir)) !== undefined;
     const hasFailed = (): boolean => hasEnded || hasExited() || signal.aborted;
     await pollUntil(async () => hasFailed() || (await isUp()), { everyMs: POLL_MS, timeoutMs });

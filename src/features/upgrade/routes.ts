@@ -32,8 +32,12 @@ const ASK_TIMEOUT_MS = 10_000;
 const COPIES = 2;
 const isInstallation = checker(Installation);
 
-const ownInstallation = async (ctx: FeatureContext): Promise<Installation> =>
-  (await import('./prepare.ts')).describeInstallation(ctx);
+async function ownInstallation(ctx: FeatureContext): Promise<Installation> {
+  const installation = (await import('./prepare.ts')).describeInstallation(ctx);
+  const { findShortage, needsOf } = await import('./space.ts');
+  const shortage = installation.format && findShortage(ctx, needsOf(ctx, installation.format, 2));
+  return { ...installation, ...(shortage && { shortage }) };
+}
 
 export const answerInstallation = (ctx: FeatureContext, method: string): Promise<Uint8Array> | undefined =>
   method === ASK_INSTALLATION ? ownInstallation(ctx).then(encodeCbor) : undefined;
@@ -95,6 +99,8 @@ export function upgradeRoutes(app: Routes, api: ApiContext, ctx: FeatureContext,
         const { sha256 } = request.params;
         const signal = whileWaited(reply);
         const { verified } = await import('../install/client.ts');
+        const { ARCHIVE_BYTES, expectSpace } = await import('./space.ts');
+        expectSpace(ctx, [{ dir: ctx.dataDir, bytes: 2 * ARCHIVE_BYTES }]);
         const { root, holders } = await blobs.inScratch([STORED_FILE.part], async (parts) => {
           const dir = parts[0]?.path ?? '';
           await mkdir(dir, { recursive: true });

@@ -20,6 +20,7 @@ export interface Trial {
 }
 
 export const trialDir = (dataDir: string): string => join(dataDir, 'upgrade');
+export const upgraderFile = (dataDir: string): string => join(dataDir, 'run', 'upgrader.pid');
 const trialFile = (dataDir: string): string => join(trialDir(dataDir), 'trial.json');
 
 export function readTrial(dataDir: string): Trial | undefined {

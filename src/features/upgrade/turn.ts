@@ -11,11 +11,13 @@ import { hasCode } from '../../model/errors.ts';
 import { commit } from '../../services/commit.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
 import type { FeatureContext } from '../context.ts';
+import { releasesDir } from '../install/client.ts';
 import { artifactName } from '../install/model.ts';
 import { latestUpgrade, machinesIn, setMachine, type Upgrade, upgradeFiles, upgradeMachines } from './core.ts';
 import { MAX_DETAIL_LENGTH, type Outcome, STORED_FILE } from './model.ts';
 import { describeInstallation, discardRelease, isInstalled, testStart, unpack } from './prepare.ts';
-import { readTrial, trialDir, writeTrial } from './trial-file.ts';
+import { expectSpace, needsOf, unpackedBytes } from './space.ts';
+import { readTrial, trialDir, upgraderFile, writeTrial } from './trial-file.ts';
 
 // This machine's part in an upgrade. It goes by the records and the trial file alone, so any agent can continue it.
 
@@ -41,17 +43,21 @@ async function prepare(
   if (stored === undefined)
     return { state: 'skipped', detail: `the release lacks ${artifactName(release.version, process.arch, format)}` };
   const root = stored.root as ChunkId;
+  for (const left of [trialDir(ctx.dataDir), join(releasesDir(), `${release.id}.new`)])
+    await rm(left, { recursive: true, force: true });
+  const archives = stored.holders.includes(ctx.driver.peer.self) ? 1 : 2;
+  expectSpace(ctx, needsOf(ctx, format, archives));
   try {
     await blobs.get({ root, holders: [...stored.holders, ...machinesIn(state, 'upgraded')] }, signal);
   } catch (error) {
     if (!hasCode(error, 'not_found', 'unreachable', 'timeout')) throw error;
     return { state: 'preparing', detail: `waiting for a machine that has the release: ${(error as Error).message}` };
   }
-  await rm(trialDir(ctx.dataDir), { recursive: true, force: true });
   await blobs.trees.restore(root, [{ name: STORED_FILE.part, path: trialDir(ctx.dataDir) }], signal);
   const file = join(trialDir(ctx.dataDir), STORED_FILE.name);
+  expectSpace(ctx, needsOf(ctx, format, 0, await unpackedBytes(file, format)));
   const dir = await unpack(file, format, release.id, signal);
-  await testStart(dir, timeoutMs, signal);
+  await testStart(dir, join(ctx.dataDir, 'run', 'upgrade-test.pid'), timeoutMs, signal);
   writeTrial(ctx.dataDir, { id, release: release.id, dir, timeoutMs, ...(format === 'deb' && { deb: file }) });
   return { state: 'restarting', detail: '' };
 }
@@ -64,7 +70,7 @@ export async function takeTurn(
 ): Promise<void> {
   const { driver, dataDir, log } = ctx;
   const { self } = driver.peer;
-  const pidFile = join(dataDir, 'run', 'upgrader.pid');
+  const pidFile = upgraderFile(dataDir);
   let upgraderStarts = 0;
 
   async function followTrial(id: number): Promise<Outcome | undefined> {
@@ -101,7 +107,7 @@ export async function takeTurn(
     if (next.state === 'preparing') await delay(FETCH_RETRY_MS, undefined, { signal });
     else if (next.state !== 'restarting') {
       await rm(trialDir(dataDir), { recursive: true, force: true });
-      if (next.state === 'failed') await discardRelease(upgrade.release.id);
+      if (next.state === 'failed') discardRelease(upgrade.release.id);
     }
   }
 

@@ -1,13 +1,16 @@
 import type { ApiClient } from '../../client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '../../model/errors.ts';
+import { formatDuration } from '../../model/human-units.ts';
 import { followMachines, printMachines } from '../../terminal/machine-turns.ts';
 import { note, printWarnings } from '../../terminal/output.ts';
+import { Poll } from '../../terminal/poll.ts';
 import { showProgress } from '../../terminal/progress.ts';
 import { type Artifact, type OpenRelease, openRelease } from '../install/client.ts';
 import { artifactName } from '../install/model.ts';
-import { FILE_TYPE, type InstallationList, type UpgradePlan, type UpgradeView } from './model.ts';
+import { FILE_TYPE, type InstallationList, SPACE_HINT, trialMs, type UpgradePlan, type UpgradeView } from './model.ts';
 
 const PATH = '/v1/cluster/upgrade';
+const POLL_MS = 500;
 /** Added to the trial's timeout: the peer that this command asks is upgraded too, and may have to roll back. */
 const SILENCE_MS = 120_000;
 
@@ -46,9 +49,27 @@ async function upload(client: ApiClient, artifact: Artifact): Promise<void> {
   (await sending.finally(progress.end)).resume();
 }
 
+/** An upgrade is not replaced while a machine may still roll back, and one that died in its trial cannot say otherwise. */
+async function awaitSilentTrial(client: ApiClient): Promise<void> {
+  for (const poll = new Poll(POLL_MS); ; await poll.pause()) {
+    const view = await client.get<UpgradeView>(PATH).catch(ignoreNotFound);
+    const silent = view?.items.find(({ state, presence }) => state === 'restarting' && presence === 'expected');
+    if (!view || !silent) return;
+    const limit = formatDuration(trialMs(view));
+    if (poll.isNew(silent.name))
+      note(`${silent.name} went silent while trying ${view.release}; waiting up to ${limit} for it`);
+  }
+}
+
 async function start(client: ApiClient, source: string, timeoutMs: number): Promise<UpgradeView> {
   const release = await openRelease(source);
-  const artifacts = chooseArtifacts(release, await client.get<InstallationList>('/v1/cluster/installations'));
+  await awaitSilentTrial(client);
+  const machines = await client.get<InstallationList>('/v1/cluster/installations');
+  const artifacts = chooseArtifacts(release, machines);
+  const shortages = machines.items.flatMap(
+    ({ installation: one }) => (one?.release !== release.id && one?.shortage) || [],
+  );
+  if (shortages.length > 0) throw new TaskOrgError('disk_full', shortages.join('; '), { hint: SPACE_HINT });
   for (const artifact of artifacts) await upload(client, artifact);
   const plan: UpgradePlan = {
     release: { id: release.id, version: release.version, records: release.records },
@@ -80,7 +101,7 @@ async function follow(client: ApiClient, first: UpgradeView): Promise<UpgradeVie
 
 function detailOf({ state, detail, presence }: UpgradeView['items'][number], upgrade: UpgradeView): string {
   if (presence !== 'offline' || upgrade.state !== 'running') return detail;
-  if (state === 'restarting') return 'it has not come back from its restart; the upgrade waits for it';
+  if (state === 'restarting') return 'it has not come back from its restart; to go on without it, upgrade again';
   return state === 'waiting' || state === 'preparing' ? 'it is off, and is upgraded when it returns' : detail;
 }
 

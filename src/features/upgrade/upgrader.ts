@@ -1,7 +1,15 @@
+import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { releaseIdOf } from '../../adapters/host/own-release.ts';
-import { killNamed, type ProcessName, readProcessFile } from '../../adapters/process/process-file.ts';
+import {
+  isRunning,
+  killNamed,
+  nameProcess,
+  type ProcessName,
+  readProcessFile,
+  writeProcessFile,
+} from '../../adapters/process/process-file.ts';
 import { sendSignal } from '../../adapters/process/send-signal.ts';
 import { type InstalledService, installedService, supervisorPid } from '../../client/local-peer.ts';
 import { pollUntil } from '../../driver/retry.ts';
@@ -13,14 +21,15 @@ import {
   overrideUnit,
   pruneReleases,
   runningRelease,
+  saveService,
   whyNotReady,
   withProgram,
 } from '../install/client.ts';
 import type { Outcome } from './model.ts';
 import { aptInstall, isInstalled, run, serviceDir, watchPeer } from './prepare.ts';
-import { readTrial, type Trial, writeTrial } from './trial-file.ts';
+import { readTrial, type Trial, upgraderFile, writeTrial } from './trial-file.ts';
 
-// The upgrader's program: `upgrader.js DATA-DIR`. It outlives the peer that starts it. See README.md.
+// The upgrader's program: `upgrader.js DATA-DIR [--successor]`. It outlives the peer that starts it. See README.md.
 // It must load nothing on demand, because installing a package replaces its files.
 
 const POLL_MS = 200;
@@ -31,6 +40,8 @@ const OBSERVE_MS = 10_000;
 /** A working peer announces its restart, and hands over the only vote. */
 const STOP_MS = 30_000;
 const STOP_BROKEN_MS = 6000;
+/** Long enough for a peer that works to start another upgrader, or to finish stopping. */
+const SUCCESSOR_DELAY_S = 10;
 /** A replica may also end by itself meanwhile. */
 const ENDED_STATES = ['stopping', 'stopped', 'finished', 'failed'];
 
@@ -93,14 +104,18 @@ async function observe(service: InstalledService, trial: Trial, hasExited: () =>
   if ((await runningRelease(dataDir)) !== trial.release) throw new Error('the peer was restarted during the trial');
 }
 
+const onTrialRelease = (service: InstalledService, { dir }: Trial): InstalledService =>
+  withProgram(service, [join(dir, 'node'), join(dir, 'dist/task-org-peer.js')]);
+
 async function tryRelease(service: InstalledService, trial: Trial): Promise<void> {
   if (trial.worked !== undefined) {
+    if (supervisorPid(dataDir) === undefined) throw new Error('the trial was interrupted');
     if ((await awaitRelease(trial)) === trial.release) return await observe(service, trial, watchPeer(dataDir));
     throw new Error('the machine or its peer was restarted during the trial');
   }
   const worked = [...(await readPeer()).parts].flatMap(([part, works]) => (works ? part : []));
   writeTrial(dataDir, { ...trial, worked });
-  const next = withProgram(service, [join(trial.dir, 'node'), join(trial.dir, 'dist/task-org-peer.js')]);
+  const next = onTrialRelease(service, trial);
   await overrideUnit(service, next.command);
   await stopPeer(STOP_MS);
   const hasExited = watchPeer(dataDir);
@@ -109,8 +124,13 @@ async function tryRelease(service: InstalledService, trial: Trial): Promise<void
 }
 
 /** Both ways end in the new release's `service update`, which finds its peer running. */
-async function install({ dir, deb, release }: Trial): Promise<void> {
-  await run(deb ? aptInstall(deb) : [join(dir, 'node'), '--', join(dir, 'dist/task-org.js'), 'service', 'update']);
+async function install(service: InstalledService, trial: Trial): Promise<void> {
+  const { dir, deb, release } = trial;
+  if (deb) {
+    // After a power cut, the package's directory may hold files of both releases.
+    await saveService(onTrialRelease(service, trial));
+    await aptInstall(deb);
+  } else await run([join(dir, 'node'), '--', join(dir, 'dist/task-org.js'), 'service', 'update']);
   if (!(await isInstalled(release))) throw new Error('the service was not updated');
   if (deb) pruneReleases([dir]);
 }
@@ -119,7 +139,7 @@ async function rollBack(service: InstalledService, trial: Trial): Promise<string
   await overrideUnit(service, undefined);
   const previous = releaseIdOf(serviceDir(service));
   const running = await runningRelease(dataDir);
-  if (running === undefined || running === trial.release) {
+  if (running === undefined || (running === trial.release && serviceDir(service) !== trial.dir)) {
     await stopPeer(STOP_BROKEN_MS);
     killNamed(trialPeer);
     // The service may have been uninstalled meanwhile.
@@ -131,17 +151,40 @@ async function rollBack(service: InstalledService, trial: Trial): Promise<string
 
 async function upgrade(service: InstalledService, trial: Trial): Promise<Outcome> {
   try {
-    await tryRelease(service, trial);
-    await install(trial);
+    // The service starts the release only once a trial has passed.
+    if (serviceDir(service) !== trial.dir) await tryRelease(service, trial);
+    await install(service, trial);
     await overrideUnit(service, undefined);
     return { state: 'upgraded', detail: '' };
   } catch (error) {
-    const result = await rollBack(service, trial).catch((cause: Error) => `the rollback failed: ${cause.message}`);
+    const result = await rollBack(installedService() ?? service, trial).catch(
+      (cause: Error) => `the rollback failed: ${cause.message}`,
+    );
     return { state: 'failed', detail: `${(error as Error).message}; ${result}` };
   }
 }
 
+/** If this process dies while the peer is stopped or hangs, no agent replaces it. The shell's input ends at that moment. */
+function startSuccessor() {
+  const script = `read -r _; sleep ${SUCCESSOR_DELAY_S}; exec "$@"`;
+  const command = [process.execPath, ...process.argv.slice(1, 3), '--successor'];
+  return spawn('sh', ['-c', script, 'sh', ...command], { stdio: ['pipe', 'ignore', 'ignore'] }).on('error', () => {});
+}
+
+function takeOver({ worked, outcome }: Trial): boolean {
+  const other = readProcessFile(upgraderFile(dataDir));
+  if (worked === undefined || outcome !== undefined || (other && isRunning(other))) return false;
+  writeProcessFile(upgraderFile(dataDir), nameProcess(process.pid));
+  return true;
+}
+
 const trial = readTrial(dataDir);
 const service = installedService();
-if (trial && service) writeTrial(dataDir, { ...trial, outcome: await upgrade(service, trial) });
+const isSuccessor = process.argv[3] === '--successor';
+if (trial && service && (!isSuccessor || takeOver(trial))) {
+  const successor = isSuccessor ? undefined : startSuccessor();
+  const outcome = await upgrade(service, trial);
+  successor?.kill();
+  writeTrial(dataDir, { ...trial, outcome });
+}
 process.exit(0);

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { defaultKeepFreeBytes } from '../../model/disk-space.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkUsage } from '../../ports/chunk-store.ts';
 import { type Layout, shardsOf } from './layout.ts';
@@ -37,7 +38,7 @@ export function measureUsage(layout: Layout, options: QuotaOptions): ChunkUsage 
   const share = sampled / Math.max(1, shards.length) || 1;
   const disk = layout.host.statfsSync(layout.dir);
   const quotaBytes = options.quotaBytes ?? (disk.blocks * disk.bsize) / 2;
-  const ballastBytes = options.ballastBytes ?? Math.min(0.05 * disk.blocks * disk.bsize, 8 * 1024 ** 3);
+  const ballastBytes = options.ballastBytes ?? defaultKeepFreeBytes(disk);
   const freeBytes = disk.bavail * disk.bsize;
   const usedBytes = Math.round(seenBytes / share);
   return {

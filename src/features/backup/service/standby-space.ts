@@ -1,13 +1,11 @@
 import { dirname } from 'node:path';
 import type { DataPart, DataSize } from '../../../model/backups.ts';
-import type { DiskSpace } from '../../../model/disk-space.ts';
+import { type DiskSpace, defaultKeepFreeBytes } from '../../../model/disk-space.ts';
 import type { BackupContext } from './context.ts';
 
 // Standbys use only spare disk space. One is created if as much again stays spare, and deleted when less than half as much is.
 
-/** Without `data.keepFree`, the chunk store keeps this share free, up to the limit. */
-const KEEP_FREE = { share: 0.05, bytes: 8 * 1024 ** 3 } as const;
-/** Not spare either, so that even a tiny standby is gone before backups are refused or the disk counts as full. */
+/** Not spare, like `data.keepFree`, so that even a tiny standby is gone before backups are refused or the disk counts as full. */
 const MARGIN = { share: 0.05, bytes: 1024 ** 3, inodes: 10_000 } as const;
 /** A small file takes a whole block. */
 const BLOCK_BYTES = 4096;
@@ -28,8 +26,8 @@ export async function hasRoom(
   const inodes = needed(({ files }) => files);
   for (const { path } of parts) {
     const { bsize, blocks, bavail, files, ffree } = await spaceAt(disk.statfs, path);
-    const shareOf = (limit: typeof KEEP_FREE | typeof MARGIN) => Math.min(limit.share * blocks * bsize, limit.bytes);
-    if (bavail * bsize - (disk.keepFreeBytes || shareOf(KEEP_FREE)) - shareOf(MARGIN) < bytes) return false;
+    const keptBytes = disk.keepFreeBytes || defaultKeepFreeBytes({ blocks, bsize });
+    if (bavail * bsize - keptBytes - Math.min(MARGIN.share * blocks * bsize, MARGIN.bytes) < bytes) return false;
     // File systems that allocate inodes on demand report 0 of 0.
     if (files > 0 && ffree - Math.min(2 * MARGIN.share * files, MARGIN.inodes) < inodes) return false;
   }
