@@ -99,7 +99,10 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
       return output.split('\n');
     };
     const query = ['psql', '-XAtq', '--host=127.0.0.1', '-c', 'select name from uploads'];
-    const [rows, files] = [await read('uploads-db', ...query), await read('uploads-worker', 'ls', '/uploads')];
+    const [rows, files] = [
+      await read('uploads-db', ...query),
+      await read('uploads-worker', 'busybox', 'ls', '/uploads'),
+    ];
     expect(names.filter((name) => !rows.includes(name) || !files.includes(name))).toEqual([]);
     for (const name of Object.keys(NOTES)) expect(await read(name, 'cat', '/data/note')).toEqual([note]);
   }
@@ -135,7 +138,6 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
     expect(orders.toSorted()).toEqual(HOSTS.map((host) => `reboot ${host}`));
     await expectAllWrites('before-reboot');
     const planned = silences(startedAt).slice(0, 5);
-    report(await taskOrg('events'));
 
     const local = await hostOf('local');
     const victim = await hostOf('uploads-db');
@@ -192,5 +194,23 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
     await powerOn(last);
     await expectAllWrites('before-shutdown');
     expect(HOSTS.filter((host) => existsSync(orderFile(host)))).toEqual([]);
+  });
+
+  it('switches off in time although a task does not stop, says so, and starts that task with its own data', async () => {
+    const flags = ['--name', 'slow', '-v', 'data:/data', '--backup', '1h', '--stop-timeout', '300'];
+    await taskOrg('run', ...flags, 'busybox:1.36-musl', 'sleep', '1000000');
+    const write = () => taskOrg('exec', 'slow', 'sh', '-c', 'echo unsaved >/data/note');
+    await retry(write, { attempts: 60, pauseMs: 1000 });
+    await writeNotes('before-timeout');
+    const last = await hostOf('slow');
+    const startedAt = Date.now();
+    const { code, stderr } = await cluster.exec(1, ['cluster', 'shutdown', '--yes', '--timeout', '20s']);
+    await obey(() => HOSTS.every((host) => !lab.isUp(host)));
+    report(`${stderr}all off after ${Date.now() - startedAt} ms`);
+    expect([code, stderr]).toEqual([1, expect.stringContaining('slow.0')]);
+    for (const host of [...HOSTS.filter((one) => one !== last), last]) await powerOn(host);
+    await expectAllWrites('before-timeout');
+    const read = () => taskOrg('exec', 'slow', 'cat', '/data/note');
+    expect(await retry(read, { attempts: 60, pauseMs: 1000 })).toBe('unsaved');
   });
 });
