@@ -120,7 +120,8 @@ export async function createBackupService(
     groupWriters: groupWriters(ctx),
     withLock: ctx.locks.urgent,
     startsFrom: (replica, root) => startsFrom(ctx, replica, root),
-    isSaved: (set) => hasLastBackup(ctx, set),
+    // A replicated volume's stamp cannot be read once it is unmounted.
+    isSaved: async (set) => scheduler.wasSavedAtStop(set) || (await hasLastBackup(ctx, set)),
     betweenBackups: ctx.locks.run,
     captureChange: (...args) => captureChange(ctx, ...args),
     standbys: () => standbyFacts(ctx),

@@ -59,6 +59,8 @@ export interface BackupScheduler extends DataHooks {
   lastCapture(set: DataSetId): LastCapture | undefined;
   /** Makes the next backup due now, and makes it read everything. */
   rescan(set: DataSetId): void;
+  /** Whether the slot's last replica under this agent got its final backup. Not known of one that was handed over. */
+  wasSavedAtStop(set: DataSetId): boolean;
   isBackingUp(): boolean;
   stop(): Promise<void>;
 }
@@ -95,6 +97,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   const entries = new Map<DataSetId, Entry>();
   /** Replicas that were told to stop. They get no more periodic backups, but the final backup needs their details. */
   const stopping = new Map<ReplicaId, RunningReplica>();
+  const savedAtStop = new Set<DataSetId>();
   /** Replicas whose memory is to be saved, and the deadline by which they must be stopped for that. */
   const withMemory = new Map<ReplicaId, MonoMs>();
   /** Replicas whose replicated volume an adoption fills. A backup would slow the copy down, and a final one the service's start. */
@@ -160,6 +163,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const firstMs = peer.state().dataSets.has(set) ? BACKUP_AFTER_START_MS : FIRST_BACKUP_MS;
       const dueAt = (clock.mono() + Math.min(firstMs, of.policy.everyMs)) as MonoMs;
       remove(set);
+      savedAtStop.delete(set);
       entries.set(set, { of, isRunning, dueAt, removed: new AbortController(), status: { at: null, error: '' } });
     }
     arm();
@@ -298,6 +302,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         else if (of !== undefined && stamp !== undefined) {
           const backup = await backUp(dataOf(ctx, set), stamp, undefined, s);
           reporter?.backedUp(of.replica, backup, clock.mono(), true);
+          savedAtStop.add(set);
         }
         await noteStopped(dataOf(ctx, set), set);
       });
@@ -384,6 +389,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     afterCompletion,
     replicasChanged,
     backUpNow,
+    wasSavedAtStop: (set) => savedAtStop.has(set),
     statuses: () => new Map([...entries].map(([set, { status }]) => [set, status])),
     lastCapture: (set) => entries.get(set)?.capture,
     rescan: (set) => {
