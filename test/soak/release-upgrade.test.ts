@@ -25,12 +25,10 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
       const { stdout } = await cluster.exec(host, ['cluster', 'upgrade', '--status', '--format', 'json']);
       return [...stdout.matchAll(/"state":"(\w+)"/g)].map(([, state = '']) => state);
     };
-    const startedContainers = (): Promise<string[]> =>
-      Promise.all(
-        HOSTS.map((host) =>
-          lab.run(host, ['sh', '-c', `docker ps -q | xargs -r docker inspect -f '{{.Id}} {{.State.StartedAt}}'`]),
-        ),
-      );
+    function startedContainers(name = ''): Promise<string[]> {
+      const script = `docker ps -qf name=${name} | xargs -r docker inspect -f '{{.Id}} {{.State.StartedAt}}'`;
+      return Promise.all(HOSTS.map((host) => lab.run(host, ['sh', '-c', script])));
+    }
 
     async function compose(...args: string[]): Promise<string> {
       const { code, stdout, stderr } = await cluster.exec(1, ['compose', ...args], EXAMPLE);
@@ -75,6 +73,12 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
       await cluster.install(HOSTS.map((host) => join(dir, artifactName('1.0.0', process.arch, format(host)))));
       await loadExampleImages(lab, 1);
       await compose('up', '--wait', '--wait-timeout', '300');
+      for (const host of HOSTS) {
+        const flags = ['--wait', '--name', `backed-up-${host}`, '-v', 'data:/data', '--backup', '1h'];
+        await cluster.taskOrg(1, 'run', ...flags, '--stop-signal', 'SIGKILL', 'busybox:1.36-musl', 'sleep', '1000000');
+        const task = (await cluster.list(1, 'ps')).find(({ name }) => name === `backed-up-${host}`);
+        if (task.node !== `node${host}`) await cluster.taskOrg(1, 'migrate', task.name, '--to', `node${host}`);
+      }
       await cluster.startClient([8080]);
       containers = await startedContainers();
     });
@@ -107,13 +111,15 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
       await expectUndisturbed('1.1.0');
     });
 
-    it('rolls back a peer that hangs for longer than tasks wait for a restart', async () => {
+    it('rolls back a peer that hangs for longer than a restart may take, and keeps the tasks that would lose data', async () => {
+      const backedUp = await startedContainers('backed-up');
+      expect(backedUp).not.toContain('');
       const { stdout } = await upgrade(await cluster.release('1.1.1', DEFECTS.hang), '--timeout', '65s');
       expect(stdout).toMatch(/did not come up in 65 s: its peer does not answer; it runs 1\.1\.0/);
-      expect(await cluster.taskOrg(1, 'events')).not.toMatch(/lost|revived/);
+      expect(await cluster.taskOrg(1, 'events')).not.toMatch(/backed-up.*(lost|revived)/);
       await expectInstalled('1.1.0');
       await cluster.moreWrites();
-      expect(await startedContainers()).toEqual(containers);
+      expect(await startedContainers('backed-up')).toEqual(backedUp);
       await expectStored();
     });
 
