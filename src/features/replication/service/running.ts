@@ -56,6 +56,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
       records = 'reading';
       void driver.readCurrent().then(({ ok }) => {
         records = ok ? 'current' : 'stale';
+        if (ok) link.agentIsReady();
         reconcileIn(ok ? 0 : 100);
       });
     }

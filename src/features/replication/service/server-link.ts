@@ -21,6 +21,8 @@ const ANSWER_MS = 15_000;
 const WATCHDOG_MS = 3000;
 const STALL_MS = 1000;
 const RESTART_PAUSE_MS = 500;
+/** An outdated server goes on serving until this agent has reached the cluster and finished starting, or at most the longer time. */
+const REPLACE_MS = { afterReady: 1000, latest: 10_000 };
 const PROGRAM = fileURLToPath(
   new URL(import.meta.url.endsWith('.ts') ? '../server/main.ts' : './volume-server.js', import.meta.url),
 );
@@ -45,6 +47,8 @@ export class ServerLink {
   /** When the watchdog asked the question that is still open. */
   #askedAt: number | undefined;
   #isClosed = false;
+  /** Set while an outdated server still runs, and `mounts` is what its successor will find. */
+  #replacement: PromiseWithResolvers<void> | undefined;
 
   constructor(dataDir: string, log: Log) {
     this.#dataDir = dataDir;
@@ -58,6 +62,7 @@ export class ServerLink {
 
   /** A server that hangs or is being restarted serves no write, whatever it reported last. */
   statuses(): VolumeStatus[] {
+    if (this.#replacement !== undefined) return [];
     const silentMs = Math.round(performance.now() - (this.#askedAt ?? Number.POSITIVE_INFINITY));
     const silence = silentMs >= STALL_MS && { stalledMs: silentMs, error: 'its volume server does not answer' };
     return this.mounts.map(({ status }) => ({ ...this.handlers.explain(status), ...silence }));
@@ -67,7 +72,18 @@ export class ServerLink {
   async adopt(): Promise<void> {
     const hasMounts = (await readdir(mountsDir(this.#dataDir)).catch(() => [])).length > 0;
     const found = await this.#connect();
-    if (found === 'outdated' || (found === 'absent' && hasMounts)) await this.#keepRunning(1);
+    if (typeof found === 'object') {
+      // Writes pause from the replacement until the new server has terms and connections, which it gets from this agent.
+      this.mounts = found.mounts.map((mount) => ({ ...mount, phase: 'orphaned' }));
+      this.#replacement = Promise.withResolvers();
+      setTimeout(this.#replacement.resolve, REPLACE_MS.latest).unref();
+      void this.#keepRunning(1);
+    } else if (found === 'silent' || (found === 'absent' && hasMounts)) await this.#keepRunning(1);
+  }
+
+  /** Call when the agent's records are current. */
+  agentIsReady(): void {
+    if (this.#replacement !== undefined) setTimeout(this.#replacement.resolve, REPLACE_MS.afterReady).unref();
   }
 
   async call<Method extends keyof ServerCalls>(
@@ -90,12 +106,14 @@ export class ServerLink {
   /** The server keeps running. */
   close(): void {
     this.#isClosed = true;
+    this.#replacement?.resolve();
     this.#connected?.socket.destroy();
   }
 
   #ensure(): Promise<Channel<ServerCalls>> {
     this.#starting ??= this.#start().finally(() => {
-      this.#starting = undefined;
+      if (this.#replacement !== undefined && this.#connected === undefined) this.mounts = [];
+      this.#starting = this.#replacement = undefined;
       this.handlers.onChange();
     });
     return this.#starting;
@@ -109,6 +127,7 @@ export class ServerLink {
 
   /** The new server ends the old one. */
   async #start(): Promise<Channel<ServerCalls>> {
+    if (this.#replacement !== undefined) await this.#replacement.promise;
     if (this.#isClosed) throw new TaskOrgError('busy', 'the peer is shutting down', { retryable: true });
     const args = ['--max-semi-space-size=4', '--expose-gc', PROGRAM, this.#dataDir, this.#ownBuild()];
     const env = { ...process.env, UV_THREADPOOL_SIZE: '64' };
@@ -128,7 +147,8 @@ export class ServerLink {
     });
   }
 
-  async #connect(pid?: number): Promise<'connected' | 'outdated' | 'absent'> {
+  /** Returns the answer of a server that is not the wanted one. */
+  async #connect(pid?: number): Promise<'connected' | 'silent' | 'absent' | { mounts: readonly MountView[] }> {
     const socket = connect(controlSocket(this.#dataDir)).on('error', () => {});
     if (!(await once(socket, 'connect').catch(() => false))) return 'absent';
     let isOwn = false;
@@ -151,7 +171,7 @@ export class ServerLink {
     const answer = isOwn ? await hello(ANSWER_MS) : undefined;
     if (answer === undefined || socket.destroyed) {
       socket.destroy();
-      return 'outdated';
+      return first === undefined || isOwn ? 'silent' : first;
     }
     this.#askedAt = undefined;
     const watchdog = setInterval(async () => {

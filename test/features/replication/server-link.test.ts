@@ -1,0 +1,56 @@
+import { spawn } from 'node:child_process';
+import { EventEmitter, once } from 'node:events';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { Channel } from '../../../src/features/replication/server/channel.ts';
+import { controlSocket } from '../../../src/features/replication/server/control.ts';
+import { ServerLink } from '../../../src/features/replication/service/server-link.ts';
+
+// The new server fails at once.
+vi.mock('node:child_process', async (original) => ({
+  ...(await original<object>()),
+  spawn: vi.fn(() => {
+    const stderr = Object.assign(new EventEmitter(), { unref: () => stderr });
+    return Object.assign(new EventEmitter(), { stderr, unref() {}, pid: 0, exitCode: 1 });
+  }),
+}));
+
+async function besideOutdatedServer() {
+  const dataDir = mkdtempSync(join(tmpdir(), 'server-link-'));
+  mkdirSync(dirname(controlSocket(dataDir)), { recursive: true });
+  const hello = async () => ({ build: 'earlier', pid: 1, mounts: [{ set: 'db.0', phase: 'mounted', status: {} }] });
+  const server = createServer((socket) => new Channel(socket, { hello })).listen(controlSocket(dataDir));
+  await once(server, 'listening');
+  const link = new ServerLink(dataDir, { error() {}, warn() {} } as never);
+  vi.mocked(spawn).mockClear();
+  vi.useFakeTimers({ toFake: ['setTimeout'] });
+  onTestFinished(() => {
+    vi.useRealTimers();
+    link.close();
+    server.close();
+    rmSync(dataDir, { recursive: true });
+  });
+  await link.adopt();
+  return link;
+}
+
+test('an outdated server is replaced only after the agent is ready, and its mounts are not used meanwhile', async () => {
+  const link = await besideOutdatedServer();
+  await vi.advanceTimersByTimeAsync(5000);
+  expect(spawn).not.toHaveBeenCalled();
+  expect([link.isSettled, link.statuses(), link.mounts]).toMatchObject([false, [], [{ phase: 'orphaned' }]]);
+  link.agentIsReady();
+  await vi.advanceTimersByTimeAsync(1000);
+  expect(spawn).toHaveBeenCalledOnce();
+  vi.useRealTimers();
+  await expect.poll(() => [link.isSettled, link.mounts]).toEqual([true, []]);
+});
+
+test('an agent that does not reach the cluster replaces it all the same', async () => {
+  await besideOutdatedServer();
+  await vi.advanceTimersByTimeAsync(10_000);
+  expect(spawn).toHaveBeenCalledOnce();
+});
