@@ -31,6 +31,8 @@ END
   cmp /run/systemctl "$(command -v systemctl)"
   cat /proc/sys/kernel/random/uuid >/run/boot-id
   mount --bind /run/boot-id /proc/sys/kernel/random/boot_id`;
+const RECEIVER = `require('http').createServer((request, response) =>
+  request.on('data', (data) => console.log(String(data))).on('end', () => response.end())).listen(9000)`;
 const STOP_PEER = `set -e; pid=$(grep -o '[0-9]*' /var/lib/task-org/run/boot.lock | head -n 1)
   kill -TERM $pid; while kill -0 $pid 2>/dev/null; do sleep 0.1; done`;
 /** Besides the example, whose volumes are replicated: tasks whose last write reaches another machine only in a last backup, or never. */
@@ -158,7 +160,10 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
     const host = await hostOf('local');
     await lab.run(host, ['touch', '/run/reboot-required', '/run/refuse']);
     await writeNotes('before-failure');
+    const receiver = await lab.spawn(CLIENT, 'alerts', [process.execPath, '-e', RECEIVER]);
+    await taskOrg('webhook', 'add', 'reboots', `http://${lab.address(CLIENT)}:9000/`, '--event', 'reboot.stopped');
     expect(await reboot(['--if-required'])).toContain('systemctl reboot failed: planted refusal');
+    await expect.poll(() => readFileSync(receiver.logFile, 'utf8'), WAIT).toContain('planted refusal');
     await expectAllWrites('before-failure');
 
     await lab.run(host, ['rm', '/run/refuse']);

@@ -107,3 +107,6 @@ export const branchAlerts = ({ id, branches }: DataSetRecord, sinceIndex: number
         `${id}/${index}`,
       ),
     );
+
+export const rebootAlerts = (problem: string | undefined): Alert[] =>
+  problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];

@@ -18,6 +18,7 @@ export const ALERT_TYPES = [
   'offsite.damaged',
   'certificate.expiring',
   'certificate.failed',
+  'reboot.stopped',
 ] as const;
 /** Services with a body of their own. A webhook without a format gets the alert's fields as JSON. */
 export const CHAT_FORMATS = ['slack', 'discord', 'mattermost', 'ntfy'] as const;

@@ -12,6 +12,7 @@ import {
   faultAlerts,
   machineAlerts,
   offsiteAlerts,
+  rebootAlerts,
   replicationAlerts,
   taskAlerts,
   waitingAlerts,
@@ -42,13 +43,14 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
     const view = look(peer, new Map(), lastBackups, await api.views.ask());
     const { peers, tasks, dataSets } = peer.state();
     const nodes = [...peers.keys()].map((id) => viewNode(peer, id, clock.mono()));
-    const { offsiteProblems = [], certificateProblems = [] } = api.views.problemFields();
+    const { offsiteProblems = [], certificateProblems = [], rebootProblem } = api.views.problemFields();
     return [
       ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
       ...nodes.flatMap(machineAlerts),
       ...nodes.flatMap(faultAlerts),
       ...offsiteProblems.flatMap(offsiteAlerts),
       ...certificateProblems.map(certificateAlert),
+      ...rebootAlerts(rebootProblem),
       ...(clusterSupports(peer.state(), FAULTS_VERSION) ? [...tasks.values()].flatMap(waitingAlerts) : []),
       ...[...tasks.values()].flatMap((task) => {
         const shown = viewTask(view, task);
