@@ -159,7 +159,12 @@ function assignedNeed(view: SlotView, node: NodeId, exclusive: boolean, wanted: 
       ? { kind: 'wait', reason: `${why.reason}; the task waits for it (onNodeLoss: wait)` }
       : (adopt(view, why, node, true) ?? move(why, 'always'));
   if (view.unrenewed) return lost(because('unrenewed'), true);
-  if (condition.kind === 'lost') return lost(because('lost', condition.why), !condition.removed);
+  if (condition.kind === 'lost') {
+    const need = lost(because('lost', condition.why), !condition.removed);
+    if (need.kind !== 'fence' || condition.trialUntil === undefined) return need;
+    // The machine may be rolling back. Closing kills its replica, which gains nothing unless another machine can take over.
+    return view.task.spec.group === undefined ? { ...need, only: 'if-placeable' } : NOTHING;
+  }
   if (view.provisional.length > 0 && condition.kind === 'ok') return settleProvisional(view, node, name);
   if (exclusive && view.slot.generation.epoch < view.epoch) return move(because('recovered'), 'always');
   if (exclusive && view.released) return move(because('lease-released'), 'always');

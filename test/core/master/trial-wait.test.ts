@@ -80,6 +80,19 @@ test.each<[string, Case]>([
   expect(areOnC()).not.toContain(true);
 });
 
+test.each<[string, Case]>([
+  ['a replicated task', { spec: BACKED_UP, inSync: [C, B] }],
+  ['a replicated group', { spec: BACKED_UP, inSync: [C, B], member: {} }],
+])('%s that fits nowhere else keeps its replica through the trial', (_name, what) => {
+  const { h, passUntil, areOnC } = diesOnC(what, { hasAnnounced: true });
+  for (const other of [A, B]) h.fact(other, { runtimes: [] });
+  passUntil(TRIAL_MS - 1000);
+  expect(areOnC()).not.toContain(false);
+  for (const other of [A, B]) h.fact(other, { runtimes: ['process'] });
+  passUntil(TRIAL_MS - 500);
+  expect(areOnC()[0]).toBe(false);
+});
+
 test('an announced restart is waited for during a trial too', () => {
   const { passUntil, areOnC } = diesOnC({ spec: BACKED_UP, inSync: [C, B] }, { hasAnnounced: true });
   passUntil(RESTART_WAIT_MS - 1000);
