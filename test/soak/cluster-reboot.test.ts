@@ -85,6 +85,7 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
     void cluster.exec(1, ['cluster', 'reboot', ...flags]).then(({ stderr }) => report(stderr));
     const starts = (events: string): number => events.split('reboot.started').length;
     await expect.poll(async () => starts(await taskOrg('events')), WAIT).toBeGreaterThan(starts(before));
+    expect((await cluster.exec(anyHost(), ['status'])).stdout).toMatch(/^Reboot |the reboot stopped/m);
     await obey(async () => /the reboot is (done|stopped)/.test(await rebootStatus()), options);
     return await rebootStatus();
   }

@@ -18,6 +18,8 @@ interface Problem {
 }
 
 interface Status {
+  /** Set while the machines reboot one at a time. */
+  readonly reboot?: string;
   /** Without it, the rest may be out of date. */
   readonly hasQuorum: boolean;
   readonly master: string | null;
@@ -81,7 +83,7 @@ function taskProblems({ name, state, error, update, managed, stack, slots }: Tas
 export function statusOf(
   cluster: ClusterView,
   nodes: readonly NodeView[],
-  { items, offsiteProblems, certificateProblems = [], rebootProblem }: TaskList,
+  { items, offsiteProblems, certificateProblems = [], rebootProblem, rebootProgress }: TaskList,
 ): Status {
   const risks = items.flatMap((task): Problem[] => {
     const risk = dataRiskOf(task);
@@ -93,6 +95,7 @@ export function statusOf(
     machines: countEach(nodes.map(({ status }) => status)),
     tasks: countEach(items.map(briefState)),
     data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? risks.length : null },
+    ...(rebootProgress !== undefined && { reboot: rebootProgress }),
     problems: [
       ...clusterProblems(cluster),
       ...(rebootProblem
@@ -117,7 +120,10 @@ function describeData({ tasks, atRisk }: Status['data']): string {
   return `at risk in ${atRisk} of ${tasks} ${tasks === 1 ? 'task' : 'tasks'} with data`;
 }
 
-function printStatus({ hasQuorum, master, machines, tasks, data, problems }: Status, { quorum }: ClusterView): void {
+function printStatus(
+  { hasQuorum, master, machines, tasks, data, reboot, problems }: Status,
+  { quorum }: ClusterView,
+): void {
   const width = (process.stdout.isTTY && process.stdout.columns) || Infinity;
   const list = (counts: Status['tasks']): string =>
     Object.entries(counts)
@@ -126,6 +132,7 @@ function printStatus({ hasQuorum, master, machines, tasks, data, problems }: Sta
   const lack = quorum.alive < quorum.needed ? 'NO QUORUM' : 'NO MASTER';
   print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : lack}`);
   print(`Tasks     ${list(tasks) || 'none'}${hasQuorum ? '' : ' (may be out of date)'}`);
+  if (reboot !== undefined) print(`Reboot    ${escapeLine(reboot)}; see task-org cluster reboot --status`);
   print(`Data      ${describeData(data)}\n`);
   for (const { kind, name, problem, next } of problems.slice(0, MAX_PROBLEMS)) {
     print(cutToWidth(escapeLine(`${kind === 'data' ? 'data of' : kind}${name && ` ${name}`}: ${problem}`), width));

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { ApiClient } from '../../client/api-client.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
 import { followMachines, printMachines } from '../../terminal/machine-turns.ts';
@@ -65,14 +65,23 @@ async function reboot(client: ApiClient, options: Options): Promise<void> {
   note(`scheduled${schedule.ifRequired ? ' if required' : ''}: ${schedule.cron} (${schedule.timezone}), ${next}`);
 }
 
-async function shutdown(client: ApiClient, { cancel, yes, timeout, format }: Options): Promise<void> {
+export async function shutdown(client: ApiClient, { cancel, yes, timeout, format }: Options): Promise<void> {
   if (cancel) {
     const { nodes } = await client.json<{ nodes: string[] }>('DELETE', '/v1/cluster/shutdown');
     return note(nodes.length > 0 ? `tasks no longer wait for ${nodes.join(', ')}` : 'no machine is awaited');
   }
   await confirm('Stop all tasks and switch every machine off?', yes);
   note(`stopping and backing up all tasks, for up to ${timeout} s`);
-  const { items } = await client.json<ShutdownView>('POST', '/v1/cluster/shutdown', { timeoutMs: timeout * 1000 });
+  // Tells a peer that is not there from one that goes silent afterwards.
+  await client.get('/v1/version');
+  const answer = client.json<ShutdownView>('POST', '/v1/cluster/shutdown', { timeoutMs: timeout * 1000 });
+  const { items } = await answer.catch((cause: unknown) => {
+    if (!hasCode(cause, 'unreachable', 'timeout')) throw cause;
+    throw new TaskOrgError('unreachable', 'the peer went silent during the shutdown, so last backups may be missing', {
+      cause,
+      hint: 'every machine that got the request switches off by itself; after the next start, check task-org status',
+    });
+  });
   printMachines(items, format);
   const warnings = items.flatMap(({ name, state, unsaved }) => [
     ...(state === 'skipped' || state === 'failed' ? [`${name} may stay on`] : []),

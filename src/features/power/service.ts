@@ -1,8 +1,17 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { peerName } from '../../core/state/peer-name.ts';
 import type { DataSetId } from '../../model/backups.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import { absences, isUnderWay, latestReboot, pausesSchedule, rebootMachines, rebootSchedule } from './core/records.ts';
+import {
+  absences,
+  isUnderWay,
+  latestReboot,
+  machinesIn,
+  pausesSchedule,
+  rebootMachines,
+  rebootSchedule,
+} from './core/records.ts';
 import { Machine } from './machine.ts';
 import { powerRoutes } from './routes.ts';
 import { answerShutdown, shutDownCluster } from './shutdown.ts';
@@ -28,6 +37,10 @@ export function createPowerService(ctx: FeatureContext, isSaved: (set: DataSetId
 
   function problemFields() {
     const reboot = latestReboot(state());
+    if (reboot?.state === 'running') {
+      const [node] = machinesIn(state(), 'rebooting');
+      return { rebootProgress: node ? `it is the turn of ${peerName(state(), node)}` : 'waiting for the next machine' };
+    }
     if (reboot?.state !== 'stopped') return {};
     const pause = pausesSchedule(state()) && rebootSchedule(state()) ? '; the schedule is paused' : '';
     return { rebootProblem: `the reboot stopped: ${reboot.reason}${pause}` };

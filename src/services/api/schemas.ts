@@ -150,6 +150,7 @@ export const listOf = <T extends TSchema>(item: T) =>
   Type.Object({ items: Type.Array(item), seenBy: Knowledge, oldestFactMs: Type.Number() });
 
 const PROBLEM_FIELDS = {
+  rebootProgress: Type.Optional(Type.String({ description: 'set while the machines reboot one at a time' })),
   rebootProblem: Type.Optional(Type.String({ description: 'why the latest reboot of the machines stopped' })),
   offsiteProblems: OffsiteProblems,
   certificateProblems: Type.Optional(Type.Array(CertificateProblem, { description: 'absent if there are none' })),
