@@ -100,6 +100,7 @@ export function awaitNewestData(
   const waitMs = backup.powerCutWaitMs ?? DEFAULT_POWER_CUT_WAIT_MS;
   const until = master.masterSince + waitMs;
   if (node === undefined || !master.unseenNodes.has(node) || now >= until) return false;
+  if (ctx.state.catalog.hooks.some((hook) => hook.isOffAndSaved?.(ctx.state, node))) return false;
   const reason =
     `waits up to ${formatDuration(waitMs)} for ${nameOf(ctx, node)}, which has its newest data and is not back since the cluster ` +
     `restarted. To start from the last backup now: task-org backup policy ${name} --power-cut-wait 0s`;

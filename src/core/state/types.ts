@@ -116,6 +116,8 @@ export interface ApplyHook {
   trialMs?(state: ClusterState, node: NodeId): number | undefined;
   /** Why the slot stays with a machine that is down on purpose, instead of starting elsewhere without its newest data. */
   awaitsMachine?(state: ClusterState, slot: TaskSlot, isUp: (node: NodeId) => boolean): string | undefined;
+  /** The machine was switched off after its last backups, and has not returned since. */
+  isOffAndSaved?(state: ClusterState, node: NodeId): boolean;
   /** This feature is taking a machine down, so an upgrade must take none. */
   hasTurn?(state: ClusterState): boolean;
   /** The machine may run an earlier release than its facts say, now or soon. */

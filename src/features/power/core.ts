@@ -1,7 +1,7 @@
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { CONTROLLERS } from './core/controllers.ts';
 import { awaitsMachine } from './core/readiness.ts';
-import { COMMANDS, machinesIn, RECORDS } from './core/records.ts';
+import { absences, COMMANDS, machinesIn, RECORDS } from './core/records.ts';
 import { POWER_VERSION } from './model.ts';
 
 export const powerCore: FeatureCore = {
@@ -11,6 +11,10 @@ export const powerCore: FeatureCore = {
     since: POWER_VERSION,
     run: () => {},
     awaitsMachine,
+    isOffAndSaved: (state, node) => {
+      const absence = absences.get(state, node);
+      return absence?.isSaved === true && absence.backAs === undefined;
+    },
     hasTurn: (state) => machinesIn(state, 'rebooting').length > 0,
   },
   controllers: CONTROLLERS,

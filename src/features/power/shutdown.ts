@@ -15,6 +15,7 @@ const OFF = 'power.off';
 /** This machine goes last, once the client has its answer. */
 const ANSWER_FIRST_MS = 2000;
 const OFF_TIMEOUT_MS = 5000;
+const NO_PEER = 'its peer does not answer; if the machine is on, it stays on';
 const isPlan = checker(ShutdownPlan);
 const isStopped = checker(
   Type.Union([Type.Object({ obstacle: Type.String() }), Type.Object({ unsaved: Type.Array(Type.String()) })]),
@@ -46,7 +47,12 @@ export async function shutDownCluster(
   const items = (await Promise.all(stops)).map(
     async ({ node, name, data, wasOn, answer }): Promise<ShutdownView['items'][number]> => {
       if (answer === undefined)
-        return { name, state: wasOn ? 'failed' : 'offline', detail: wasOn ? 'it does not answer' : '', unsaved: data };
+        return {
+          name,
+          state: wasOn ? 'failed' : 'offline',
+          detail: wasOn ? 'it does not answer' : NO_PEER,
+          unsaved: data,
+        };
       if ('obstacle' in answer)
         return { name, state: 'skipped', detail: answer.obstacle, unsaved: dataOn(state(), node) };
       const off =

@@ -203,7 +203,7 @@ describe('a shutdown', { timeout: 60_000 }, () => {
       holder.savesData = isSaved;
       await shutDown(site);
       for (const { machine } of others(site, holder)) machine.powerOn();
-      await site.wait(DEFAULT_POWER_CUT_WAIT_MS + 20_000);
+      await site.wait(isSaved ? 20_000 : DEFAULT_POWER_CUT_WAIT_MS + 20_000);
       expect(startsAtHome).toEqual(isSaved ? [false] : []);
       await site.command(endAbsence, { node: holder.machine.id });
       await site.wait(10_000);
