@@ -119,7 +119,12 @@ export function powerCommands(cluster: Command): void {
   const stopping = cluster
     .command('shutdown')
     .description('stop and back up all tasks, and switch every machine off')
-    .option('--timeout <duration>', 'maximum time for stopping and backing up', wholeSeconds(1, 600), 180)
+    .option(
+      '--timeout <duration>',
+      'maximum time for stopping and backing up',
+      wholeSeconds(1, MAX_TIMEOUT_MS / 1000),
+      180,
+    )
     .option('-y, --yes', 'do not ask for confirmation')
     .addOption(
       new Option('--cancel', 'afterwards: let tasks start without the data of machines that are not back').conflicts(

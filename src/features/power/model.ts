@@ -34,7 +34,11 @@ export const RebootView = Type.Object({
 export type RebootView = Static<typeof RebootView>;
 
 export const ShutdownPlan = Closed({
-  timeoutMs: Type.Integer({ minimum: 1000, maximum: 600_000, description: 'for stopping and backing up the tasks' }),
+  timeoutMs: Type.Integer({
+    minimum: 1000,
+    maximum: MAX_TIMEOUT_MS,
+    description: 'for stopping and backing up the tasks',
+  }),
 });
 
 export const ShutdownView = Type.Object({
