@@ -86,8 +86,13 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
     const starts = (events: string): number => events.split('reboot.started').length;
     await expect.poll(async () => starts(await taskOrg('events')), WAIT).toBeGreaterThan(starts(before));
     expect((await cluster.exec(anyHost(), ['status'])).stdout).toMatch(/^Reboot |the reboot stopped/m);
-    await obey(async () => /the reboot is (done|stopped)/.test(await rebootStatus()), options);
-    return await rebootStatus();
+    // A second request could meet a peer that restarts because its system refused the order.
+    let status = '';
+    await obey(async () => {
+      status = await rebootStatus();
+      return /the reboot is (done|stopped)/.test(status);
+    }, options);
+    return status;
   }
 
   async function writeNotes(text: string): Promise<void> {
