@@ -31,17 +31,20 @@ export const isUnpackedRelease = (dir: string): boolean => dirname(dir) === reso
 /** The release that the commands of a tarball's installation run. */
 export const linkedRelease = (): string | undefined => resolved(join(releasesBase(), 'current'));
 
-/** Deletes an unpacked release unless it is the linked one. release.json goes first, because it marks a complete release. */
-export function removeRelease(dir: string): void {
-  if (basename(dir) === basename(linkedRelease() ?? '')) return;
+/** Call before deleting an unpacked release: removes release.json, which marks it as complete. False for the linked one, which must stay. */
+export function beginRemoval(dir: string): boolean {
+  if (basename(dir) === basename(linkedRelease() ?? '')) return false;
   if (existsSync(join(dir, 'release.json'))) rmSync(join(dir, 'release.json'));
-  rmSync(dir, { recursive: true, force: true });
+  return true;
 }
 
 /** Deletes the unpacked releases other than the linked one and those named. */
 export function pruneReleases(keep: readonly (string | undefined)[]): void {
   const kept = keep.map((dir) => dir && basename(dir));
-  for (const name of readdirSync(releasesDir())) if (!kept.includes(name)) removeRelease(join(releasesDir(), name));
+  for (const name of readdirSync(releasesDir())) {
+    const dir = join(releasesDir(), name);
+    if (!kept.includes(name) && beginRemoval(dir)) rmSync(dir, { recursive: true, force: true });
+  }
 }
 
 /** Makes an unpacked release the installed one. Keeps the previous one, and never replaces a command that exists. */

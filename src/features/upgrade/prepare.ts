@@ -20,11 +20,11 @@ import { pollUntil } from '../../driver/retry.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { FeatureContext } from '../context.ts';
 import {
+  beginRemoval,
   failureIn,
   isUnpackedRelease,
   linkedRelease,
   releasesDir,
-  removeRelease,
   runningRelease,
 } from '../install/client.ts';
 import type { Format } from '../install/model.ts';
@@ -114,10 +114,10 @@ export async function unpack(file: string, format: Format, id: string, signal: A
   }
 }
 
-export function discardRelease(id: string): void {
+export async function discardRelease(id: string): Promise<void> {
   const dir = join(releasesDir(), id);
   const inUse = [PROGRAM_DIR, serviceDir(installedService())].some((one) => basename(one) === id);
-  if (!inUse) removeRelease(dir);
+  if (!inUse && beginRemoval(dir)) await rm(dir, { recursive: true, force: true });
 }
 
 /** Tells whether the first supervisor or agent that is seen from now on has exited. */

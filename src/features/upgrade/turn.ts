@@ -107,7 +107,7 @@ export async function takeTurn(
     if (next.state === 'preparing') await delay(FETCH_RETRY_MS, undefined, { signal });
     else if (next.state !== 'restarting') {
       await rm(trialDir(dataDir), { recursive: true, force: true });
-      if (next.state === 'failed') discardRelease(upgrade.release.id);
+      if (next.state === 'failed') await discardRelease(upgrade.release.id);
     }
   }
 
