@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { MOUNT_KINDS } from '../../model/mount-kinds.ts';
 import { Closed, NodeIdSchema, Str, TaskIdSchema, WallSchema } from '../../model/record-schemas.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { defineRecord } from './descriptors.ts';
@@ -12,8 +13,8 @@ export const MAX_ADOPTED_MOUNTS = 128;
 /** What `adopt` decided. Every later `up` applies it to the project's files. */
 export const AdoptionChoices = Closed({
   replication: Type.Boolean(),
-  /** `path` is relative to the project's directory if the file writes it so. `copy`: delivered like a relative bind. */
-  binds: Type.Array(Closed({ path: Str(1024), as: Type.Enum(['volume', 'copy', 'host']) }), {
+  /** `path` is relative to the project's directory if the file writes it so. `host`: treated like an absolute bind without a kind. */
+  binds: Type.Array(Closed({ path: Str(1024), as: Type.Enum([...MOUNT_KINDS, 'host']) }), {
     maxItems: MAX_ADOPTED_MOUNTS,
   }),
   /** The volumes of images. They are declared as anonymous volumes, so that they exist before any container does. */

@@ -38,26 +38,30 @@ describe('the fate of a bind', () => {
   const other = (realPath: string, isWritten: boolean) => ({ others: [{ container: 'c', realPath, isWritten }] });
 
   it.each<[string, FoundBind[], string, Partial<BindContext>?]>([
-    ['written folders', [bind('data'), bind('/srv/large'), bind('new', { kind: 'missing' })], 'volume,volume,volume'],
-    ['what is only read', [bind('conf', read), bind('/etc/app', read), bind('/srv/large', read)], 'copy,copy,host'],
-    ['a written file', [bind('state.json', { kind: 'file' })], 'copy'],
-    ["the project's folder, with data in it", [bind('.'), bind('data')], 'copy,copy'],
-    ['binds in a folder', [bind('data/conf', read), bind('data'), bind('data/a')], 'inside,volume,inside'],
-    ['a written folder in one that is read', [bind('/srv/a', read), bind('/srv/a/b')], 'volume,inside'],
+    [
+      'written folders',
+      [bind('data'), bind('/srv/large'), bind('new', { kind: 'missing' })],
+      'replicated,replicated,replicated',
+    ],
+    ['what is only read', [bind('conf', read), bind('/etc/app', read), bind('/srv/large', read)], 'copied,copied,host'],
+    ['a written file', [bind('state.json', { kind: 'file' })], 'copied'],
+    ["the project's folder, with data in it", [bind('.'), bind('data')], 'copied,copied'],
+    ['binds in a folder', [bind('data/conf', read), bind('data'), bind('data/a')], 'inside,replicated,inside'],
+    ['a written folder in one that is read', [bind('/srv/a', read), bind('/srv/a/b')], 'replicated,inside'],
     [
       "the machine's own",
       [bind('/', read), bind('/home', read), bind('/home/a/b'), bind('/dev/dri')],
-      'host,host,volume,host',
+      'host,host,replicated,host',
     ],
     ['sockets and shares', [bind('a.sock', { kind: 'special' }), bind('nas', { isOnNetwork: true })], 'host,host'],
     ['a share in a folder', [bind('data'), bind('data/nas', { isOnNetwork: true })], 'host,host'],
-    ['a folder without space', [bind('large'), bind('data')], 'host,volume', { maxBytes: () => GIB }],
-    ['--leave', [bind('inbox'), bind('data')], 'host,volume', { leave: ['/shop/inbox'] }],
+    ['a folder without space', [bind('large'), bind('data')], 'host,replicated', { maxBytes: () => GIB }],
+    ['--leave', [bind('inbox'), bind('data')], 'host,replicated', { leave: ['/shop/inbox'] }],
     ['a folder that another container reads', [bind('data')], 'host', other('/shop/data/a', false)],
     ['a folder that another container writes', [bind('certs', read)], 'host', other('/shop/certs', true)],
     ['a folder in one that another container writes', [bind('/srv/certs/a', read)], 'host', other('/srv/certs', true)],
-    ['a folder that both only read', [bind('conf', read)], 'copy', other('/shop/conf', false)],
-    ['a link that leaves its folder', [bind('data'), bind('data/a', { realPath: '/disk/a' })], 'volume,volume'],
+    ['a folder that both only read', [bind('conf', read)], 'copied', other('/shop/conf', false)],
+    ['a link that leaves its folder', [bind('data'), bind('data/a', { realPath: '/disk/a' })], 'replicated,replicated'],
     ['two ways to one folder', [bind('data'), bind('link', { realPath: '/shop/data/a' })], 'host,host'],
   ])('%s', async (_, binds, expected, ctx) => expect(await fates(binds, ctx)).toBe(expected));
 });

@@ -18,7 +18,7 @@ import { load } from '../compose/project.ts';
 const FILE = `services:
   db: {image: pg, ports: ["5432:5432"], volumes: ["./pgdata:/data"]}
   web: {image: web, ports: ["127.0.0.1:80:80"]}`;
-const CHOICES = { replication: true, binds: [{ path: 'pgdata', as: 'volume' as const }], volumes: [] };
+const CHOICES = { replication: true, binds: [{ path: 'pgdata', as: 'replicated' as const }], volumes: [] };
 const SET = dataSetOf('shop-db', 0);
 const id = (digit: string) => digit.repeat(32);
 const generationOf = ({ slots }: TaskRecord) => slots[0]?.generation ?? expect.unreachable('no slot');
@@ -184,7 +184,7 @@ describe('the choices of an adoption', () => {
   it('deliver an absolute path, and leave a relative one on its machine', () => {
     const file = service('/etc/app.conf:/app.conf:ro', './inbox:/inbox');
     const binds = [
-      { path: '/etc/app.conf', as: 'copy' },
+      { path: '/etc/app.conf', as: 'copied' },
       { path: 'inbox', as: 'host' },
     ];
     const spec = volumesOf(file, { binds });

@@ -52,8 +52,9 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     const others = all.filter((info) => !adopted.includes(info));
     const volumes = [...new Set(adopted.flatMap(({ Mounts }) => Mounts.flatMap(({ Name }) => Name ?? [])))];
     const folders =
-      adoption.choices?.binds.flatMap(({ path, as }) => (as === 'volume' ? resolve(project.directory, path) : [])) ??
-      [];
+      adoption.choices?.binds.flatMap(({ path, as }) =>
+        as === 'replicated' ? resolve(project.directory, path) : [],
+      ) ?? [];
     const candidates = [
       ...(await Promise.all(
         volumes.map(async (volume) => ({

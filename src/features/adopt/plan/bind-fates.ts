@@ -2,6 +2,7 @@ import { isAbsolute } from 'node:path';
 import { isMachinePath } from '../../../model/bind-imports.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { overlaps } from '../../../model/host-paths.ts';
+import type { MountKind } from '../../../model/mount-kinds.ts';
 import type { TreeSize } from '../copy/mirror.ts';
 
 // Decides what becomes of each bind of a project. Pure, except that it asks for sizes as it needs them.
@@ -39,7 +40,7 @@ export interface BindContext {
 export interface BindFate {
   readonly bind: FoundBind;
   /** `inside`: it is part of an enclosing folder's volume. */
-  readonly as: 'volume' | 'copy' | 'host' | 'inside';
+  readonly as: MountKind | 'host' | 'inside';
   readonly reason: string;
   readonly size?: TreeSize | undefined;
 }
@@ -53,7 +54,7 @@ export async function decideFates(binds: readonly FoundBind[], ctx: BindContext)
   // Enclosing folders come first.
   for (const bind of binds.toSorted((a, b) => a.path.length - b.path.length)) {
     const outer = fates.find((one) => one.as !== 'inside' && !isMachinePath(one.bind.path) && contains(one.bind, bind));
-    if (outer?.as === 'volume') fates.push({ bind, as: 'inside', reason: `part of ${outer.bind.storedAs}` });
+    if (outer?.as === 'replicated') fates.push({ bind, as: 'inside', reason: `part of ${outer.bind.storedAs}` });
     else if (outer !== undefined && isWritten(outer.bind, binds) && (bind.isWritten || outer.bind.isWritten))
       fates.push({ bind, as: outer.as, reason: `part of ${outer.bind.storedAs}` });
     else fates.push(await decide(bind, binds, ctx));
@@ -74,16 +75,20 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
   if (isWritten(bind, all) && bind.kind !== 'file' && !holdsProject)
     return bytes > ctx.maxBytes(bind.storedAs)
       ? { bind, size, as: 'host', reason: 'there is no space for it on two machines' }
-      : { bind, size, as: 'volume', reason: 'a folder that is written to' };
+      : { bind, size, as: 'replicated', reason: 'a folder that is written to' };
   const limit = MAX_COPIED[isRelative ? 'relative' : 'absolute'];
   if (files > limit.files || bytes > limit.bytes)
     return { bind, size, as: 'host', reason: 'too large to deliver with each up' };
   if (bind.kind === 'missing' && !isRelative) return { bind, as: 'host', reason: 'it does not exist' };
   const what = holdsProject ? "the project's folder" : 'a file that may be written';
-  return { bind, size, as: 'copy', reason: isWritten(bind, all) ? what : 'only read' };
+  return { bind, size, as: 'copied', reason: isWritten(bind, all) ? what : 'only read' };
 }
 
-function obstacleTo(bind: FoundBind, all: readonly FoundBind[], { files, leave, others }: BindContext): string | undefined {
+function obstacleTo(
+  bind: FoundBind,
+  all: readonly FoundBind[],
+  { files, leave, others }: BindContext,
+): string | undefined {
   const parts = all.filter((one) => contains(bind, one));
   const written = isWritten(bind, all);
   if (bind.kind === 'special' || isMachinePath(bind.path) || isMachinePath(bind.realPath))
@@ -96,7 +101,10 @@ function obstacleTo(bind: FoundBind, all: readonly FoundBind[], { files, leave, 
   const other = others.find((one) =>
     written
       ? isWithin(one.realPath, bind.realPath)
-      : one.isWritten && overlaps(one.realPath, bind.realPath) && !isMachinePath(one.realPath) && !files.some((file) => isWithin(file, one.realPath)),
+      : one.isWritten &&
+        overlaps(one.realPath, bind.realPath) &&
+        !isMachinePath(one.realPath) &&
+        !files.some((file) => isWithin(file, one.realPath)),
   );
   if (other !== undefined) return `the container ${other.container} uses it too`;
   const alias = all.find(

@@ -73,7 +73,7 @@ export async function planAdoption(
     others: await mountsOfOthers(strangers),
     // The space for an earlier copy is taken already.
     maxBytes: (path) =>
-      adoption?.choices?.binds.some((one) => one.path === path && one.as === 'volume')
+      adoption?.choices?.binds.some((one) => one.path === path && one.as === 'replicated')
         ? Infinity
         : maxFolderBytes(machines),
     measure: async (path) => {
@@ -198,7 +198,7 @@ function choicesOf(
 ): AdoptionChoices {
   // `up` delivers relative binds and leaves absolute ones by itself.
   const binds = fates.flatMap(({ as, bind: { storedAs: path } }) =>
-    as === 'inside' || as === (isAbsolute(path) ? 'host' : 'copy') ? [] : { path, as },
+    as === 'inside' || as === (isAbsolute(path) ? 'host' : 'copied') ? [] : { path, as },
   );
   if (Math.max(binds.length, volumes.length) > MAX_ADOPTED_MOUNTS)
     throw new TaskOrgError(
@@ -211,7 +211,7 @@ function choicesOf(
   const hasData =
     hasVolumes ||
     volumes.length > 0 ||
-    fates.some(({ as, bind }) => as === 'volume' || (as === 'copy' && bind.isWritten));
+    fates.some(({ as, bind }) => as === 'replicated' || (as === 'copied' && bind.isWritten));
   return { replication: canReplicate && hasData, binds, volumes };
 }
 

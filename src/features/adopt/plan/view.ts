@@ -135,7 +135,7 @@ async function differencesOf(plan: Plan): Promise<string[]> {
   const specs = draft.tasks.map(({ spec }) => spec);
   const about = (subjects: readonly (string | undefined)[], text: string): string[] =>
     subjects.length === 0 ? [] : [`${[...new Set(subjects)].join(', ')}: ${text}`];
-  const folders = fates.filter(({ as }) => as === 'volume').map(({ bind }) => bind);
+  const folders = fates.filter(({ as }) => as === 'replicated').map(({ bind }) => bind);
   const sources = plan.copies.flatMap(({ source }) => source ?? []);
   const above = plan.others.filter(
     ({ realPath }) => realPath !== '/' && sources.some((source) => isWithin(source, realPath)),

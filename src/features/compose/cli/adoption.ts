@@ -21,7 +21,7 @@ export async function fetchAdoption(client: ApiClient, stack: string): Promise<A
 /** An adopted folder is no longer mounted, so an edit in it would otherwise be ignored without a word. */
 export async function warnOfEditedFolders({ directory }: Project, adoption: Adoption | undefined): Promise<void> {
   if (adoption?.phase !== 'adopted') return;
-  for (const { path } of adoption.choices?.binds.filter(({ as }) => as === 'volume') ?? []) {
+  for (const { path } of adoption.choices?.binds.filter(({ as }) => as === 'replicated') ?? []) {
     const edited = await findEdited(resolve(directory, path), adoption.at).catch(() => undefined);
     if (edited !== undefined)
       printWarnings([

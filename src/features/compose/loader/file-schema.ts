@@ -1,4 +1,5 @@
 import { posix } from 'node:path';
+import { MOUNT_KINDS } from '../../../model/mount-kinds.ts';
 import {
   anything,
   duration,
@@ -188,6 +189,7 @@ const settings = struct({
   group: anything,
   healthCheck: anything,
   loopbackOnEveryMachine: flag,
+  mounts: mapOf(oneOf(...MOUNT_KINDS)),
   onNodeLoss: anything,
   onPartition: anything,
   priority: anything,

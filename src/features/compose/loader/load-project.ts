@@ -5,6 +5,7 @@ import { SourceScalar } from '../../../model/schema-coerce.ts';
 import { Diagnostics } from './diagnostics.ts';
 import type { ComposeFile, Service } from './file-schema.ts';
 import { interpolate, type Variables } from './interpolate.ts';
+import { checkMountKinds } from './mount-kinds.ts';
 import {
   addContainerDependencies,
   addDefaults,
@@ -75,6 +76,7 @@ export function loadProject(options: LoadOptions): Project {
   model.services = Object.fromEntries(services);
   delete model.version;
   resolveResources(model, diagnostics);
+  checkMountKinds({ allServices, diagnostics });
   diagnostics.throwErrors();
   return { name, directory, files, model, services, allServices, variables, relativePaths, diagnostics };
 }

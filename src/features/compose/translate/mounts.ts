@@ -54,7 +54,7 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
       const { size, mode } = options.tmpfs ?? {};
       const flags = [readOnly && 'ro', size && `size=${size}`, mode && `mode=${mode.toString(8)}`].filter(Boolean);
       sorted.tmpfs.push(flags.length === 0 ? target : `${target}:${flags.join()}`);
-    } else if (choice?.as === 'volume') {
+    } else if (choice?.as === 'replicated') {
       const adopted = { root: choice.root, storedAs: choice.path };
       sorted.mounts.push({ type: 'volume', source: resolve(source), target, readOnly, adopted });
     } else if (type === 'bind' && isProjectFile(project, source)) {
@@ -80,7 +80,7 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
 /** Whether the source of a bind is uploaded by `up`. */
 export function isProjectFile(project: Project, source: string): boolean {
   const choice = choiceFor(project, resolve(source));
-  return choice === undefined ? project.relativePaths.has(source) : choice.as === 'copy';
+  return choice === undefined ? project.relativePaths.has(source) : choice.as === 'copied';
 }
 
 /** A global service keeps the paths of its machines. */

@@ -43,7 +43,7 @@ function settingsOf({ model }: Project, service: Service, hasData: boolean): Fie
   const { backup, ...defaults } = model['x-task-org'] ?? {};
   // A task's `group` names its owner, which `planMounts` decides. The loopback setting goes into the ports.
   const merged = { ...defaults, ...(hasData && { backup }), ...service['x-task-org'] };
-  const { group: _group, loopbackOnEveryMachine: _loopback, ...settings } = merged;
+  const { group: _group, loopbackOnEveryMachine: _loopback, mounts: _mounts, ...settings } = merged;
   return settings;
 }
 
@@ -55,11 +55,12 @@ export function serviceMounts(project: Project): ServiceMounts[] {
       diagnostics.locate(model, 'services'),
       `expected 1 to ${STACK_LIMITS.services} enabled services, found ${services.size}`,
     );
-  if (model['x-task-org']?.domains !== undefined)
-    diagnostics.error(
-      diagnostics.locate(model, 'x-task-org'),
-      'domains belong to one service; move them to the x-task-org of that service',
-    );
+  for (const key of ['domains', 'mounts'] as const)
+    if (model['x-task-org']?.[key] !== undefined)
+      diagnostics.error(
+        diagnostics.locate(model, 'x-task-org'),
+        `${key} belong to one service; move them to the x-task-org of that service`,
+      );
   checkSupport(project);
   const sorted = sortMounts(project);
   const all = [...services].map(([name, service]) => ({
