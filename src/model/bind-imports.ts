@@ -37,6 +37,8 @@ export function importCandidates(specs: readonly TaskSpec[]): ImportCandidate[] 
 
 function obstacleTo(path: string, specs: readonly TaskSpec[]): string | undefined {
   if (MACHINE_PATH.test(path)) return 'it belongs to the machine';
+  if (specs.some(({ binds = [] }) => binds.some(({ source, pinned }) => pinned && isWithin(source, path))))
+    return 'it is pinned, or a path in it is';
   const perMachine = specs.find((spec) => isPerMachine(spec) && usesPath(spec, path));
   if (perMachine !== undefined) return `${perMachine.service ?? perMachine.name} uses it on each of its machines`;
   const propagates = specs.some(({ binds = [] }) =>

@@ -41,6 +41,10 @@ const Bind = Closed({
   source: AbsolutePath('File or directory of the machine.'),
   target: AbsolutePath('Where the container sees it.'),
   readOnly: Flag('false by default.'),
+  /** Since version 11. */
+  pinned: Type.Optional(
+    Type.Literal(true, { description: 'true: it pins the task even if it is only read, or is a socket.' }),
+  ),
   create: Type.Optional(Type.Literal(false, { description: 'false: never create a missing source.' })),
   propagation: Type.Optional(
     Text('^r?(private|shared|slave)$', 'a mode such as rslave', 'Mount propagation; rprivate by default.'),

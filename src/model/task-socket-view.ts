@@ -53,14 +53,18 @@ export function withSocketView(
 /** Says which socket a task gets, since neither shows what Docker's would. */
 export function socketWarnings(spec: TaskSpec): string[] {
   const setting = spec.service === undefined ? 'socketView' : 'x-task-org.socketView';
+  const pin = (path: string | undefined): string =>
+    spec.service === undefined
+      ? ''
+      : `; to keep it with the containers that it starts, give it the real socket of one machine with x-task-org.mounts or --storage ${spec.service}:${path}=pinned`;
   if (bindsSocket(spec) && spec.socketView === undefined)
     return [
-      `${spec.name} gets the real Docker socket, which shows the containers of one machine only; for a read-only view of all machines, as a proxy needs, set ${setting}: true`,
+      `${spec.name} gets the real Docker socket, which shows the containers of one machine only; for a read-only view of all machines, as a proxy needs, set ${setting}: true${pin(spec.binds?.find(isSocketBind)?.target)}`,
     ];
   if (viewPaths(spec).length === 0) return [];
   const mode = networkMode(spec);
   return [
-    `${spec.name} gets a read-only view of the cluster as its Docker socket, with the containers that share a network with it; for the real socket, set ${setting}: false`,
+    `${spec.name} gets a read-only view of the cluster as its Docker socket, with the containers that share a network with it, and cannot start, stop or enter any; for the real socket, set ${setting}: false${pin(viewPaths(spec)[0])}`,
     ...(mode === 'bridge' || spec.namespaces?.network
       ? []
       : [

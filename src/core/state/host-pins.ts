@@ -27,7 +27,14 @@ export const hostPins = defineRecord({
 
 /** An explicit `onNodeLoss: reschedule` declares the paths to be shared storage. */
 export const pinningPaths = (spec: TaskSpec): string[] =>
-  spec.onNodeLoss === 'wait' && spec.mode !== 'global' ? writtenHostPaths(spec) : [];
+  spec.onNodeLoss === 'wait' && spec.mode !== 'global'
+    ? [
+        ...new Set([
+          ...writtenHostPaths(spec),
+          ...(spec.binds ?? []).flatMap(({ source, pinned }) => (pinned ? source : [])),
+        ]),
+      ]
+    : [];
 
 export function recordPin(change: Change, spec: TaskSpec, slot: number, node: NodeId): void {
   pinPaths(change, { task: spec.name, slot, node }, pinningPaths(spec));

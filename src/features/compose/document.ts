@@ -5,6 +5,7 @@ import { loadProject } from './loader/load-project.ts';
 import type { ComposeText, StackValue } from './schemas.ts';
 import { withChoices } from './translate/adoption.ts';
 import { remainingTasks } from './translate/groups.ts';
+import { pathsToImport } from './translate/mount-kinds.ts';
 import { isProjectFile } from './translate/mounts.ts';
 import { warnAboutMissingNetworks } from './translate/name-warnings.ts';
 import { setProjectReplication } from './translate/replication.ts';
@@ -40,10 +41,14 @@ export function stackFromText(
   const project = withChoices(loaded, choicesOf(loaded.name));
   const { diagnostics } = project;
   const message = 'needs the project directory; run task-org compose up there';
+  const imports = pathsToImport(project);
   for (const service of project.services.values()) {
     if (service.build) diagnostics[service.image ? 'warn' : 'error'](diagnostics.locate(service, 'build'), message);
     for (const mount of service.volumes ?? [])
-      if (mount.type === 'bind' && isProjectFile(project, mount.source ?? ''))
+      if (
+        mount.type === 'bind' &&
+        (isProjectFile(project, mount.source ?? '') || imports.includes(resolve(mount.source ?? '')))
+      )
         diagnostics.error(diagnostics.locate(mount), message);
   }
   warnAboutMissingNetworks(project, hasNetwork);

@@ -101,6 +101,9 @@ const validName = (text: string): string =>
 export const importSeed = (project: string, path: string): string =>
   `${seedPrefix(project)}${digest(path, 8)}-${digest(path, 32)}`;
 
+/** `path`: relative to the project's directory if the files write it so. */
+export const bindVolume = (project: string, path: string): string => validName(`${project}/${path}`);
+
 export const anonymousVolume = (project: string, service: string, target: string): string =>
   validName(`${project}_${service}:${target}`);
 
@@ -195,12 +198,12 @@ function usesOf(
     service.mounts.map((mount): Use => {
       const { importedFrom, adopted } = mount;
       if (adopted !== undefined) {
-        const store = { volume: validName(`${project.name}/${adopted.storedAs}`), adoptedFrom: adopted.root };
+        const store = { volume: bindVolume(project.name, adopted.storedAs), adoptedFrom: adopted.root };
         return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(adopted.root, mount.source)) };
       }
       if (importedFrom !== undefined) {
         const store = {
-          volume: validName(`${project.name}/${importedFrom}`),
+          volume: bindVolume(project.name, importedFrom),
           seed: importSeed(project.name, importedFrom),
           importedFrom,
         };
@@ -215,7 +218,7 @@ function usesOf(
       const isAbsolute = binds.some((bind) => bind.source === path && bind.isAbsolute);
       const relative = isAbsolute ? path : posix.relative(project.directory, path);
       const seed = `${seedPrefix(project.name)}${digest(relative, 8)}-${digest(digests.get(path) ?? '', 32)}`;
-      const store = { volume: validName(`${project.name}/${relative}`), path, seed };
+      const store = { volume: bindVolume(project.name, relative), path, seed };
       return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(path, mount.source)) };
     }),
   );

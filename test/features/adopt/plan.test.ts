@@ -27,7 +27,6 @@ describe('the fate of a bind', () => {
     });
     const all = await decideFates(binds, {
       files: ['/shop/compose.yaml'],
-      leave: [],
       others: [],
       maxBytes: () => 10 * GIB,
       measure,
@@ -56,7 +55,10 @@ describe('the fate of a bind', () => {
     ['sockets and shares', [bind('a.sock', { kind: 'special' }), bind('nas', { isOnNetwork: true })], 'host,host'],
     ['a share in a folder', [bind('data'), bind('data/nas', { isOnNetwork: true })], 'host,host'],
     ['a folder without space', [bind('large'), bind('data')], 'host,replicated', { maxBytes: () => GIB }],
-    ['--leave', [bind('inbox'), bind('data')], 'host,replicated', { leave: ['/shop/inbox'] }],
+    ['a pinned folder', [bind('inbox', { chosen: 'pinned' }), bind('data')], 'pinned,replicated'],
+    ['a pinned folder in another', [bind('data'), bind('data/a', { chosen: 'pinned' })], 'host,pinned'],
+    ['a large folder that is to be copied', [bind('/srv/large', { ...read, chosen: 'copied' })], 'copied'],
+    ['a share that is to be replicated', [bind('/nas/db', { isOnNetwork: true, chosen: 'replicated' })], 'replicated'],
     ['a folder that another container reads', [bind('data')], 'host', other('/shop/data/a', false)],
     ['a folder that another container writes', [bind('certs', read)], 'host', other('/shop/certs', true)],
     ['a folder in one that another container writes', [bind('/srv/certs/a', read)], 'host', other('/srv/certs', true)],
@@ -64,6 +66,12 @@ describe('the fate of a bind', () => {
     ['a link that leaves its folder', [bind('data'), bind('data/a', { realPath: '/disk/a' })], 'replicated,replicated'],
     ['two ways to one folder', [bind('data'), bind('link', { realPath: '/shop/data/a' })], 'host,host'],
   ])('%s', async (_, binds, expected, ctx) => expect(await fates(binds, ctx)).toBe(expected));
+
+  it('is refused, and not replaced, if it was chosen and cannot be met', async () => {
+    const chosen = bind('data/a', { chosen: 'replicated' });
+    await expect(fates([chosen], other('/shop/data/a', true))).rejects.toThrow('the container c uses it too');
+    await expect(fates([chosen, bind('data', { chosen: 'pinned' })])).rejects.toThrow('it is in data, which stays');
+  });
 });
 
 describe("a project's files and its containers", () => {

@@ -1,4 +1,11 @@
 import { describe, expect, it } from 'vitest';
+import type { ApiClient } from '../../../src/client/api-client.ts';
+import { pinningPaths } from '../../../src/core/state/host-pins.ts';
+import { planImports } from '../../../src/features/compose/cli/import-binds.ts';
+import { expectDataKept } from '../../../src/features/compose/cli/kind-changes.ts';
+import { stackFromText } from '../../../src/features/compose/document.ts';
+import type { UsedHostPath } from '../../../src/features/compose/service/bind-imports.ts';
+import { bindVolume } from '../../../src/features/mounts/document.ts';
 import type { Project } from '../../../src/features/compose/loader/load-project.ts';
 import { chosenKind, withChoices } from '../../../src/features/compose/translate/adoption.ts';
 import { translateProject } from '../../../src/features/compose/translate/stack.ts';
@@ -47,5 +54,111 @@ describe('x-task-org.mounts', () => {
   it('is refused at the top level', () => {
     const loaded = project({ a: service([]) }, { 'x-task-org': { mounts: {} } });
     expect(() => translateProject(loaded)).toThrow(refusal('mounts belong to one service'));
+  });
+});
+
+const specOf = (loaded: Project) => translateProject(loaded).tasks.map(({ spec }) => spec)[0] ?? expect.unreachable();
+const one = (volume: string, kind?: string): Project =>
+  project({ a: service([`${volume}:/x`], kind === undefined ? {} : { '/x': kind }) }, { volumes: { data: {} } });
+
+describe('--storage', () => {
+  const services = {
+    a: service(['/srv/a:/config', '/m:/media'], { '/config': 'pinned' }),
+    b: service(['/srv/b:/config', '/m:/media']),
+  };
+  const flagged = (...storage: string[]): Project => load(JSON.stringify({ services }), { storage });
+
+  it('says the same as a line', () =>
+    expect(kinds(flagged('b:/config=replicated', '/media/=shared'), 'b')).toEqual(['replicated', 'shared']));
+
+  it.each([
+    ['/media', 'expected [SERVICE:]PATH=KIND'],
+    ['/media=moved', 'one of replicated'],
+    ['c:/media=pinned', 'there is no service c'],
+    ['/srv/a=pinned', 'the paths in the containers are: /config, /media'],
+    ['/config=pinned', 'a, b mount different things there'],
+    ['a:/config=copied', 'that mount is pinned'],
+  ])('refuses %s', (flag, message) => expect(() => flagged(flag)).toThrow(message));
+});
+
+describe('a mount with a kind', () => {
+  it('is imported and replicated, while other host paths stay', async () => {
+    const loaded = project({
+      a: service(['/srv/none/config:/config', '/srv/none/media:/media'], { '/config': 'replicated' }),
+    });
+    const json = async (_: string, __: string, { paths }: { paths: string[] }) => ({
+      items: paths.map((path) => ({ path, users: [] })),
+    });
+    const plan = (flags: object) => planImports({ json } as unknown as ApiClient, loaded, ['a'], flags);
+    expect(await plan({ mayImport: true, dryRun: true })).toMatchObject([{ path: '/srv/none/config' }]);
+    await expect(plan({})).rejects.toThrow('is still a path of the machine');
+    expect(specOf({ ...loaded, importedBinds: ['/srv/none/config'] })).toMatchObject({
+      replication: {},
+      volumes: [{ path: '/config' }],
+      binds: [{ target: '/media' }],
+    });
+  });
+
+  it('is never left on the machine if it is to be replicated', async () => {
+    const client = { json: async () => ({ items: [] }) } as unknown as ApiClient;
+    for (const volume of ['/etc:/x', '/srv/a:/x:ro']) {
+      const loaded = project({ a: service([volume], { '/x': 'replicated' }) });
+      await expect(planImports(client, loaded, ['a'], { mayImport: true })).rejects.toThrow('cannot be replicated');
+    }
+    const compose = JSON.stringify({ name: 'shop', services: { a: service(['/srv/a:/x'], { '/x': 'replicated' }) } });
+    expect(() => stackFromText({ compose })).toThrow(refusal('run task-org compose up'));
+  });
+
+  it('is copied from an absolute path, or pinned at a relative one', () => {
+    expect(specOf(one('/srv/a', 'copied')).volumes).toMatchObject([{ name: bindVolume('shop', '/srv/a') }]);
+    expect(pinningPaths(specOf(one('./a', 'pinned')))).toEqual(['/shop/a']);
+  });
+
+  it('pins a service to the real Docker socket', () => {
+    const spec = specOf(project({ a: service(['/run/docker.sock:/x:ro'], { '/x': 'pinned' }) }));
+    expect(spec).toMatchObject({ socketView: false, onNodeLoss: 'wait' });
+    expect(pinningPaths(spec)).toEqual(['/run/docker.sock']);
+  });
+
+  it.each([
+    ['only a bind can be pinned', one('data', 'pinned')],
+    ['belongs to the machine', one('/dev/dri', 'copied')],
+    ['present data is in the cluster', { ...one('/srv/a/b', 'pinned'), importedBinds: ['/srv/a'] }],
+    [
+      'run sudo task-org eject',
+      withChoices(one('./a', 'copied'), { replication: true, binds: [{ path: 'a', as: 'replicated' }], volumes: [] }),
+    ],
+  ])('is refused with "%s"', (message, loaded) => expect(() => specOf(loaded)).toThrow(refusal(message)));
+});
+
+describe('a change of kind', () => {
+  const change = (loaded: Project, used: Partial<UsedHostPath>[], volumes: string[] = []): Promise<void> => {
+    const get = async (route: string) => ({
+      items: route.endsWith('host-paths')
+        ? used.map((entry) => ({ path: '/shop/a', isWritten: true, hasKind: true, ...entry }))
+        : volumes.map((path) => bindVolume('shop', path)),
+    });
+    return expectDataKept({ get } as unknown as ApiClient, loaded, {});
+  };
+
+  it.each<[string, Project, Partial<UsedHostPath>[], string[]]>([
+    ['the cluster has its present data', one('./a', 'pinned'), [], ['a']],
+    ['the cluster has its present data', one('./a/b', 'shared'), [{ path: '/shop/a/b', lastOn: 'n1' }], ['a']],
+    ['the cluster has its present data', one('/srv/a'), [], ['/srv/a']],
+    ['the cluster has its present data', one('/srv/a', 'replicated'), [], ['/srv/a']],
+    ['the stack writes to it', one('./a'), [{}], []],
+    ['the stack writes to it', one('./a', 'replicated'), [{ hasKind: false }], []],
+    ['this machine does not have it', one('/srv/none', 'copied'), [], []],
+  ])('is refused because %s', (message, ...rest) => expect(change(...rest)).rejects.toThrow(message));
+
+  it('asks before it copies what a removed service wrote on a machine', () =>
+    expect(change(one('./a', 'copied'), [{ lastOn: 'n1' }])).rejects.toMatchObject({
+      hint: expect.stringMatching(/-y/),
+    }));
+
+  it('is none if the data stays where it is', async () => {
+    await expect(change(one('./a', 'pinned'), [{}], ['a'])).resolves.toBeUndefined();
+    await expect(change(one('./a', 'replicated'), [], ['a'])).resolves.toBeUndefined();
+    await expect(change(one('./a'), [{ isWritten: false }])).resolves.toBeUndefined();
   });
 });

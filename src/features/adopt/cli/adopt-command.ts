@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
 import { clientAction, collect, examples, formatOption } from '../../../terminal/command.ts';
+import { storageOption } from '../../../terminal/storage-option.ts';
 import { wholeSeconds } from '../../../terminal/time-options.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 
@@ -11,14 +12,14 @@ export function adoptCommand(program: Command): void {
     .option('--dry-run', 'print the plan, and change nothing')
     .option('-f, --file <file>', "Compose file, instead of those that Docker's labels name (repeatable)", collect, [])
     .option('--env-file <file>', 'variables to use instead of .env (repeatable)', collect, [])
-    .option('--leave <path>', 'do not copy this bind; it stays a path of this machine (repeatable)', collect, [])
+    .addOption(storageOption().conflicts('all'))
     .option('--replace-data', "replace data that the cluster has of this project by Docker's; the former is kept")
     .option('--address <ip>', 'also give the cluster this floating address, for all ports and domains')
     .option('--wait-timeout <duration>', 'go back to Docker if the services are not healthy by then', wholeSeconds(1))
     .addOption(
       new Option('--remove-originals', "instead, delete Docker's containers and data of an adopted project").conflicts([
         'all',
-        'leave',
+        'storage',
         'replaceData',
         'address',
       ]),

@@ -3,7 +3,7 @@ export interface AdoptFlags {
   readonly dryRun?: boolean;
   readonly file: readonly string[];
   readonly envFile: readonly string[];
-  readonly leave: readonly string[];
+  readonly storage: readonly string[];
   readonly replaceData?: boolean;
   readonly address?: string;
   /** Seconds. */

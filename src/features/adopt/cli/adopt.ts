@@ -1,4 +1,3 @@
-import { resolve } from 'node:path';
 import type Docker from 'dockerode';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
@@ -90,13 +89,6 @@ async function planAll(
       say(`${name} is left out${hasCode(error, 'already_exists') ? ': the cluster has it already' : ':'}`);
       if (!hasCode(error, 'already_exists')) process.exitCode = printError(error);
     }
-  const unknown = flags.leave.find(
-    (path) => !plans.some(({ fates }) => fates.some(({ bind }) => bind.path === resolve(path))),
-  );
-  if (unknown !== undefined)
-    throw new TaskOrgError('invalid_input', `--leave: ${unknown} is not the source of a bind`, {
-      hint: 'adopt --dry-run lists them',
-    });
   const single = flags.all
     ? all.filter((info) => isRunning(info) && !isOurs(info) && !projectOf(info)).map(nameOf)
     : [];

@@ -47,7 +47,7 @@ export function printPlan(view: PlanView, generatedFile: string | undefined): vo
         { title: 'MOUNT', value: ({ source }) => source },
         { title: 'SIZE', value: ({ sizeBytes }) => (sizeBytes === null ? '' : formatBytes(sizeBytes)) },
         { title: 'FILES', value: ({ files }) => `${files ?? ''}` },
-        { title: 'FATE', value: ({ fate, reason }) => (reason ? `${fate}: ${reason}` : fate) },
+        { title: 'KIND', value: ({ fate, reason }) => (reason ? `${fate}: ${reason}` : fate) },
         { title: 'IN A FAILOVER', value: ({ fate }) => IN_A_FAILOVER[fate] },
       ],
       view.mounts,

@@ -1,5 +1,6 @@
 import { isAbsolute } from 'node:path';
 import { isMachinePath } from '../../../model/bind-imports.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { overlaps } from '../../../model/host-paths.ts';
 import type { MountKind } from '../../../model/mount-kinds.ts';
@@ -17,6 +18,8 @@ export interface FoundBind {
   readonly path: string;
   /** As it is stored in the choices: relative to the project's directory if the files write it so. */
   readonly storedAs: string;
+  /** By `x-task-org.mounts` or `--storage`. */
+  readonly chosen?: MountKind | undefined;
   /** Without symbolic links. */
   readonly realPath: string;
   readonly kind: 'directory' | 'file' | 'missing' | 'special';
@@ -29,7 +32,6 @@ export interface FoundBind {
 export interface BindContext {
   /** The project's Compose files. */
   readonly files: readonly string[];
-  readonly leave: readonly string[];
   /** The mounts of running containers outside the project. */
   readonly others: readonly { readonly container: string; readonly realPath: string; readonly isWritten: boolean }[];
   /** The most that a folder may hold to fit on this machine and on a second one. */
@@ -45,6 +47,11 @@ export interface BindFate {
   readonly size?: TreeSize | undefined;
 }
 
+const CHOSEN = 'as you chose';
+
+export const staysOnHost = (as: BindFate['as'] | undefined): boolean =>
+  as === 'host' || as === 'pinned' || as === 'shared';
+
 /** Both as written and on the disk: a symbolic link may lead out of a folder. */
 const contains = (outer: FoundBind, inner: FoundBind): boolean =>
   isWithin(inner.path, outer.path) && inner.realPath === outer.realPath + inner.path.slice(outer.path.length);
@@ -55,9 +62,22 @@ export async function decideFates(binds: readonly FoundBind[], ctx: BindContext)
   for (const bind of binds.toSorted((a, b) => a.path.length - b.path.length)) {
     const outer = fates.find((one) => one.as !== 'inside' && !isMachinePath(one.bind.path) && contains(one.bind, bind));
     if (outer?.as === 'replicated') fates.push({ bind, as: 'inside', reason: `part of ${outer.bind.storedAs}` });
-    else if (outer !== undefined && isWritten(outer.bind, binds) && (bind.isWritten || outer.bind.isWritten))
+    else if (
+      outer !== undefined &&
+      isWritten(outer.bind, binds) &&
+      (bind.isWritten || outer.bind.isWritten) &&
+      !staysOnHost(bind.chosen)
+    ) {
+      if (bind.chosen !== undefined && staysOnHost(outer.as))
+        throw new TaskOrgError(
+          'refused',
+          `${bind.storedAs} cannot be ${bind.chosen}: it is in ${outer.bind.storedAs}, which stays on the machine`,
+          {
+            hint: 'give both the same kind',
+          },
+        );
       fates.push({ bind, as: outer.as, reason: `part of ${outer.bind.storedAs}` });
-    else fates.push(await decide(bind, binds, ctx));
+    } else fates.push(await decide(bind, binds, ctx));
   }
   return fates;
 }
@@ -67,11 +87,20 @@ const isWritten = (bind: FoundBind, all: readonly FoundBind[]): boolean =>
 
 async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindContext): Promise<BindFate> {
   const isRelative = !isAbsolute(bind.storedAs);
+  const { chosen } = bind;
+  if (chosen !== undefined && staysOnHost(chosen)) return { bind, as: chosen, reason: CHOSEN };
   const obstacle = obstacleTo(bind, all, ctx);
+  if (obstacle !== undefined && chosen !== undefined)
+    throw new TaskOrgError('refused', `${bind.storedAs} cannot be ${chosen}: ${obstacle}`, {
+      hint: 'change that, or give it another kind',
+    });
   if (obstacle !== undefined) return { bind, as: 'host', reason: obstacle };
   const size = bind.kind === 'missing' ? undefined : await ctx.measure(bind.realPath);
   const { files = 0, bytes = 0 } = size ?? {};
   const holdsProject = ctx.files.some((file) => isWithin(file, bind.path));
+  // A single file is delivered like a project's, and what a service writes to it is replicated all the same.
+  if (chosen === 'copied' || chosen === 'replicated')
+    return { bind, size, as: bind.kind === 'file' || holdsProject ? 'copied' : chosen, reason: CHOSEN };
   if (isWritten(bind, all) && bind.kind !== 'file' && !holdsProject)
     return bytes > ctx.maxBytes(bind.storedAs)
       ? { bind, size, as: 'host', reason: 'there is no space for it on two machines' }
@@ -84,17 +113,14 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
   return { bind, size, as: 'copied', reason: isWritten(bind, all) ? what : 'only read' };
 }
 
-function obstacleTo(
-  bind: FoundBind,
-  all: readonly FoundBind[],
-  { files, leave, others }: BindContext,
-): string | undefined {
+function obstacleTo(bind: FoundBind, all: readonly FoundBind[], { files, others }: BindContext): string | undefined {
   const parts = all.filter((one) => contains(bind, one));
   const written = isWritten(bind, all);
   if (bind.kind === 'special' || isMachinePath(bind.path) || isMachinePath(bind.realPath))
     return 'it belongs to the machine';
-  if (parts.some(({ path }) => leave.includes(path))) return '--leave';
-  if (parts.some((one) => one.isOnNetwork)) return 'it is on a network file system';
+  const left = parts.find(({ chosen }) => staysOnHost(chosen));
+  if (left !== undefined) return `${left.storedAs} in it is ${left.chosen}`;
+  if (parts.some((one) => one.isOnNetwork) && bind.chosen === undefined) return 'it is on a network file system';
   if (parts.some((one) => one.isPerMachine)) return 'each machine has its own';
   if (parts.some((one) => one.kind === 'special')) return 'a socket or device in it is mounted';
   // An editor or a backup tool may mount a folder above the data. A writer above files that are only read probably supplies them.

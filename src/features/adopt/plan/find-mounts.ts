@@ -16,17 +16,16 @@ export const realPathOf = async (path: string): Promise<string> => (await realpa
 export const isAnonymous = (volume: string | undefined): boolean => /^[0-9a-f]{64}$/.test(volume ?? '');
 
 export async function findBinds(project: Project): Promise<FoundBind[]> {
-  const { sortMounts } = await loadProjectTools();
+  const { declaredBindKind, sortMounts } = await loadProjectTools();
   const uses = [...sortMounts(project)].flatMap(([service, { mounts, binds }]) => {
     const isGlobal = project.services.get(service)?.deploy?.mode === 'global';
     return [
       ...mounts.flatMap(({ type, source, readOnly }) =>
-        type === 'bind' ? { source, readOnly, isRelative: true, isPerMachine: isGlobal } : [],
+        type === 'bind' ? { source, readOnly, isPerMachine: isGlobal } : [],
       ),
       ...binds.map(({ source, readOnly, propagation = 'private' }) => ({
         source,
         readOnly,
-        isRelative: false,
         isPerMachine: isGlobal || !propagation.endsWith('private'),
       })),
     ];
@@ -36,7 +35,8 @@ export async function findBinds(project: Project): Promise<FoundBind[]> {
     const entry = await stat(path).catch(ignoreEnoent);
     found.push({
       path,
-      storedAs: own.some(({ isRelative }) => isRelative) ? relative(project.directory, path) || '.' : path,
+      storedAs: project.relativePaths.has(path) ? relative(project.directory, path) || '.' : path,
+      chosen: declaredBindKind(project, path),
       realPath: await realPathOf(path),
       kind: entry === undefined ? 'missing' : entry.isDirectory() ? 'directory' : entry.isFile() ? 'file' : 'special',
       isWritten: own.some(({ readOnly }) => !readOnly),
@@ -48,7 +48,9 @@ export async function findBinds(project: Project): Promise<FoundBind[]> {
 }
 
 export async function mountsOfOthers(others: readonly Docker.ContainerInfo[]): Promise<BindContext['others']> {
-  const mounts = others.filter((info) => isRunning(info) && !info.Labels?.[LABEL.relay]).flatMap((info) => info.Mounts.map((mount) => ({ info, mount })));
+  const mounts = others
+    .filter((info) => isRunning(info) && !info.Labels?.[LABEL.relay])
+    .flatMap((info) => info.Mounts.map((mount) => ({ info, mount })));
   return await Promise.all(
     mounts
       .filter(({ mount }) => mount.Source)

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { isAbsolute, resolve } from 'node:path';
+import { isAbsolute } from 'node:path';
 import type Docker from 'dockerode';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { type Adoption, type AdoptionChoices, MAX_ADOPTED_MOUNTS } from '../../../core/state/adoptions.ts';
@@ -62,14 +62,14 @@ export async function planAdoption(
   const containers = found.containers.filter(({ service }) => enabled.allServices.has(service));
   expectStoppable(found, containers);
   const services = [...new Set([...enabled.services.keys(), ...containers.map(({ service }) => service)])];
-  const project = loadProject({ ...found.options, services });
+  const project = loadProject({ ...found.options, services, storage: flags.storage });
+  await expectStorable(project, enabled);
   const volumes = await compareMounts(project, containers);
   const strangers = all.filter(({ Id }) => !containers.some(({ container }) => container.Id === Id));
   const machines = await listMachines(client, peer);
   const sizes = new Map<string, TreeSize>();
   const ctx: BindContext = {
     files: project.files,
-    leave: flags.leave.map((path) => resolve(path)),
     others: await mountsOfOthers(strangers),
     // The space for an earlier copy is taken already.
     maxBytes: (path) =>
@@ -102,7 +102,7 @@ export async function planAdoption(
   const request = {
     imageIds: Object.fromEntries(containers.map(({ service, container }) => [service, container.Image])),
     keepStopped: notToStart(prepared, containers, flags.all === true),
-    ...(fates.some(({ as, bind }) => as === 'host' && bind.isWritten) && { bindsOn: peer.id }),
+    ...(fates.some(({ as, bind }) => (as === 'host' || as === 'pinned') && bind.isWritten) && { bindsOn: peer.id }),
   };
   const adoptionStep = { step: 'start', attempt: '', basis: '' };
   const preview = await client.json<DeployView>('PUT', stackRoute(found.name), {
@@ -190,6 +190,21 @@ function expectVariablesSet({ project, draft }: Prepared, containers: readonly S
   }
 }
 
+/** The choices name binds. Every volume is replicated anyway. */
+async function expectStorable(withFlags: Project, withoutFlags: Project): Promise<void> {
+  const { kindLines } = await loadProjectTools();
+  const inFiles = kindLines(withoutFlags);
+  for (const { service, path, kind, mount } of kindLines(withFlags))
+    if (
+      mount?.type !== 'bind' &&
+      kind !== 'replicated' &&
+      !inFiles.some((one) => one.service === service && one.path === path)
+    )
+      throw new TaskOrgError('invalid_input', `--storage: ${service} has a volume at ${path}, which adopt replicates`, {
+        hint: 'a volume takes another kind only from x-task-org.mounts in the file',
+      });
+}
+
 function choicesOf(
   project: Project,
   fates: readonly BindFate[],
@@ -223,7 +238,7 @@ async function expectSpace({ dataDir }: LocalPeer, copies: readonly Copy[]): Pro
       'disk_full',
       `the copy needs ${formatBytes(needed)} in ${dataDir}, which has ${formatBytes(free)} free`,
       {
-        hint: 'free some space, or leave a large folder where it is with --leave PATH',
+        hint: 'free some space, or leave a large folder where it is with --storage PATH=pinned',
       },
     );
 }

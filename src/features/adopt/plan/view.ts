@@ -7,7 +7,7 @@ import { isIngress } from '../../../model/task-network.ts';
 import { loadProjectTools } from '../../compose/client.ts';
 import { estimateLastPassMs, type TreeSize } from '../copy/mirror.ts';
 import { driftOf } from '../docker/drift.ts';
-import type { BindFate } from './bind-fates.ts';
+import { type BindFate, staysOnHost } from './bind-fates.ts';
 import { isAnonymous } from './find-mounts.ts';
 import type { Plan } from './plan.ts';
 import { spaceNeeded } from './space.ts';
@@ -79,7 +79,7 @@ function viewBind(plan: Plan, { bind, as, reason, size }: BindFate): MountView {
     ({ path, adoptedFrom = path }) => adoptedFrom && isWithin(bind.path, adoptedFrom),
   );
   const { volume } = holdings.find(({ path, adoptedFrom = path }) => adoptedFrom === bind.path) ?? holdings[0] ?? {};
-  if (as !== 'host' && volume !== undefined)
+  if (!staysOnHost(as) && volume !== undefined)
     return { ...common, services: servicesWith(plan, volume), fate: dataFate(plan, volume) };
   const users = draft.tasks
     .map(({ spec }) => spec)
@@ -89,7 +89,7 @@ function viewBind(plan: Plan, { bind, as, reason, size }: BindFate): MountView {
     isDataPath(bind.path) &&
     bind.kind !== 'special' &&
     users.some(({ onNodeLoss }) => onNodeLoss === 'wait');
-  const fate = pins ? 'pinned' : bind.isOnNetwork ? 'shared' : 'machine';
+  const fate = pins || as === 'pinned' ? 'pinned' : bind.isOnNetwork ? 'shared' : 'machine';
   return { ...common, services: users.flatMap(({ service }) => service ?? []), fate };
 }
 

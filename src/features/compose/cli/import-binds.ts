@@ -13,12 +13,14 @@ import { checkImportable, expectUnused, hasChangedSince, uploadImport } from '..
 import { importSeed } from '../../mounts/document.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { ImportSource } from '../service/bind-imports.ts';
+import { pathsToImport } from '../translate/mount-kinds.ts';
 import { sortMounts } from '../translate/mounts.ts';
 import { type StackDraft, translateProject } from '../translate/stack.ts';
 import { stackRoute } from './project.ts';
 import type { UpFlags } from './up-flags.ts';
 
-// `up --import-binds`: turns host paths into volumes. Later deployments learn from the cluster which paths those are.
+// Turns host paths into volumes: those of the kind `replicated`, or with `up --import-binds` all that are written.
+// Later deployments learn from the cluster which paths those are.
 
 export interface BindImport extends ImportSource {
   /** The binds at and below its path. */
@@ -68,12 +70,27 @@ export async function planImports(
   selected: readonly string[],
   flags: UpFlags,
 ): Promise<BindImport[]> {
+  const declared = pathsToImport(project, selected);
+  if (declared.length === 0 && !flags.importBinds) return [];
+  if (declared.length > 0 && !flags.mayImport)
+    throw new TaskOrgError('refused', `${declared[0]} is to be replicated, but is still a path of the machine`, {
+      hint: 'run task-org up, which imports it',
+    });
   const { tasks } = translateProject(project);
   const specs = tasks.map(({ spec }) => spec);
   const isSelected = (service: string | undefined): boolean => selected.includes(service ?? '');
   const candidates = importCandidates(specs).filter(({ path }) =>
-    specs.some((spec) => isSelected(spec.service) && usesPath(spec, path)),
+    flags.importBinds
+      ? specs.some((spec) => isSelected(spec.service) && usesPath(spec, path))
+      : declared.includes(path),
   );
+  const skip = (path: string, why: string): void => {
+    if (declared.some((one) => isWithin(one, path)))
+      throw new TaskOrgError('refused', `${path} cannot be replicated: ${why}`, { hint: 'give it another kind' });
+    printWarnings([`${path} is not imported: ${why}`]);
+  };
+  for (const path of declared.filter((one) => !candidates.some((root) => isWithin(one, root.path))))
+    skip(path, 'that needs a path which a service writes to, and which is in no other bind and on no shared storage');
   const paths = candidates.flatMap(({ path, obstacle }) => (obstacle === undefined ? path : []));
   const question = { tasks: tasks.map(({ document }) => document), paths, bindsOn: flags.bindsOn };
   const located = await client
@@ -84,7 +101,6 @@ export async function planImports(
       if (!hasCode(error, 'not_found') || flags.bindsOn !== undefined) throw error;
       throw new TaskOrgError('refused', '--import-binds needs all machines upgraded', { cause: error });
     });
-  const skip = (path: string, why: string): void => printWarnings([`${path} is not imported: ${why}`]);
   for (const { path, obstacle } of [...candidates, ...located.items]) if (obstacle !== undefined) skip(path, obstacle);
   const imports: BindImport[] = [];
   for (const source of located.items.filter(({ obstacle }) => obstacle === undefined)) {
@@ -207,7 +223,7 @@ async function stopForImport(
 
 /** For a dry run. */
 export function describeImports({ tasks }: StackDraft, imports: readonly BindImport[], flags: UpFlags): string[] {
-  if (flags.importBinds)
+  if (flags.importBinds || imports.length > 0)
     return imports.map(({ path, machine, users, isMissing }) => {
       const stopped = users.filter(({ isRunning }) => isRunning).map(({ service }) => service);
       const from = isMissing && machine === undefined ? 'as an empty volume' : `from ${machine ?? 'this machine'}`;

@@ -1,5 +1,6 @@
 export { findProjectName, loadProject } from '../loader/load-project.ts';
 export { joinDockerNetworks } from '../translate/docker-networks.ts';
+export { declaredBindKind, kindLines } from '../loader/mount-kinds.ts';
 export { withChoices } from '../translate/adoption.ts';
 export { serviceMounts, translateProject } from '../translate/stack.ts';
 export { sortMounts } from '../translate/mounts.ts';

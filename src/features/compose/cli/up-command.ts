@@ -3,6 +3,7 @@ import { clientAction, collect, formatOption } from '../../../terminal/command.t
 import { wholeSeconds } from '../../../terminal/time-options.ts';
 import type { UpFlags } from './up-flags.ts';
 import { loadOptions } from './project.ts';
+import { storageOption } from '../../../terminal/storage-option.ts';
 import { pullOption } from './run-command.ts';
 
 const attachedOnly = (flags: string, description: string): Option =>
@@ -50,6 +51,7 @@ export function upCommand(compose: Command): void {
       }),
     )
     .option('--import-binds', "copy this machine's writable host paths into volumes that fail over; the originals stay")
+    .addOption(storageOption())
     .option('--binds-on <node>', 'the machine whose files in writable host paths count, where that is unclear')
     .addOption(
       new Option('--replication <mode>', 'for services with data and no setting of their own').choices([

@@ -30,6 +30,9 @@ export interface UpFlags {
   readonly importVolumes?: boolean;
   readonly replaceVolumes?: boolean;
   readonly importBinds?: boolean;
+  readonly storage?: readonly string[];
+  /** Set by `up`, the only command that imports the host paths which are declared as replicated. */
+  readonly mayImport?: boolean;
   readonly bindsOn?: string;
   readonly replication?: 'sync' | 'none';
   readonly deleteFiles?: boolean;

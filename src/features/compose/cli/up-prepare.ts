@@ -15,6 +15,7 @@ import { serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
 import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
 import { expectBackedUp, expectOriginalsUnchanged, planImports, withImportedBinds } from './import-binds.ts';
+import { expectDataKept } from './kind-changes.ts';
 import type { UpFlags } from './up-flags.ts';
 import { applyUpFlags } from './up-overrides.ts';
 
@@ -68,7 +69,8 @@ export async function prepare(
   setProjectReplication(loaded, flags.replication);
   const current = await withImportedBinds(client, chosen);
   if (flags.importBinds && !flags.dryRun) await expectOriginalsUnchanged(client, current);
-  const imports = flags.importBinds ? await planImports(client, current, [...selected.services.keys()], flags) : [];
+  if (!adopting) await expectDataKept(client, current, flags);
+  const imports = await planImports(client, current, [...selected.services.keys()], flags);
   const project = { ...current, importedBinds: [...(current.importedBinds ?? []), ...imports.map(({ path }) => path)] };
   const services = serviceMounts(project);
   await checkExternalNetworks(client, project);

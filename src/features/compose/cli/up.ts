@@ -31,7 +31,7 @@ export async function up(
   if (flags.forceRecreate && (flags.recreate === false || flags.start === false))
     throw new TaskOrgError('invalid_input', '--force-recreate cannot be combined with --no-recreate or --no-start');
   const { project, untouched, draft, request, imports, wholePlan, mountPlan } = await whileNoMaster(() =>
-    prepare(client, options, named, flags),
+    prepare(client, { ...options, storage: flags.storage }, named, { ...flags, mayImport: true }),
   );
   if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
   const binds = await planBinds(client, mountPlan, flags, untouched);

@@ -5,7 +5,7 @@ import { SourceScalar } from '../../../model/schema-coerce.ts';
 import { Diagnostics } from './diagnostics.ts';
 import type { ComposeFile, Service } from './file-schema.ts';
 import { interpolate, type Variables } from './interpolate.ts';
-import { checkMountKinds } from './mount-kinds.ts';
+import { addKindLines, checkMountKinds } from './mount-kinds.ts';
 import {
   addContainerDependencies,
   addDefaults,
@@ -25,6 +25,8 @@ export interface LoadOptions {
   readonly directory?: string | undefined;
   readonly envFiles?: readonly string[] | undefined;
   readonly profiles?: readonly string[] | undefined;
+  /** The values of `--storage`. */
+  readonly storage?: readonly string[] | undefined;
   /** Limit on the expanded project, in characters. */
   readonly maxSize?: number;
   /** Only these services and their dependencies, whatever their profiles. */
@@ -76,6 +78,7 @@ export function loadProject(options: LoadOptions): Project {
   model.services = Object.fromEntries(services);
   delete model.version;
   resolveResources(model, diagnostics);
+  addKindLines({ allServices, diagnostics }, options.storage ?? []);
   checkMountKinds({ allServices, diagnostics });
   diagnostics.throwErrors();
   return { name, directory, files, model, services, allServices, variables, relativePaths, diagnostics };

@@ -1,12 +1,14 @@
 import { resolve } from 'node:path';
-import type { MountKind } from '../../../model/mount-kinds.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { MOUNT_KINDS, type MountKind } from '../../../model/mount-kinds.ts';
 import { didYouMean } from '../../../model/suggest.ts';
-import type { Mount } from './file-schema.ts';
-import type { Project } from './load-project.ts';
+import type { Diagnostics } from './diagnostics.ts';
+import type { Mount, Service } from './file-schema.ts';
 
 // A service's `x-task-org.mounts`. A kind belongs to the source, so it holds for every service that mounts that source.
 
-type Services = Pick<Project, 'allServices'>;
+type Services = { readonly allServices: ReadonlyMap<string, Service> };
+type Loading = Services & { readonly diagnostics: Diagnostics };
 
 /** Undefined for an anonymous volume, which no other service can name. */
 const sourceOf = ({ type, source }: Mount): string | undefined =>
@@ -28,7 +30,43 @@ export function declaredKind(project: Services, mount: Mount): MountKind | undef
     ?.kind;
 }
 
-export function checkMountKinds(project: Pick<Project, 'allServices' | 'diagnostics'>): void {
+export const declaredBindKind = (project: Services, source: string): MountKind | undefined =>
+  declaredKind(project, { type: 'bind', source, target: '' });
+
+/** Adds the lines that `--storage [SERVICE:]PATH=KIND` stands for. Without a service, it needs a path that one source has. */
+export function addKindLines({ allServices, diagnostics }: Loading, flags: readonly string[]): void {
+  for (const text of flags) {
+    const refusal = (message: string) => new TaskOrgError('invalid_input', `--storage ${text}: ${message}`);
+    const [, name, path, word] = /^(?:([\w.-]+):)?(\/.*)=([^=]*)$/.exec(text) ?? [];
+    const kind = MOUNT_KINDS.find((one) => one === word);
+    if (path === undefined || kind === undefined)
+      throw refusal(`expected [SERVICE:]PATH=KIND, with a path in the container and one of ${MOUNT_KINDS.join(', ')}`);
+    if (name !== undefined && !allServices.has(name))
+      throw refusal(`there is no service ${name}${didYouMean(name, allServices.keys())}`);
+    const all = [...allServices].flatMap(([key, service]) =>
+      (name ?? key) === key ? (service.volumes ?? []).map((mount) => ({ key, service, mount })) : [],
+    );
+    const found = all.filter(({ mount }) => mount.target === resolve(path));
+    const targets = [...new Set(all.map(({ mount }) => mount.target))];
+    if (found.length === 0)
+      throw refusal(`nothing is mounted at ${path}; the paths in the containers are: ${targets.join(', ') || 'none'}`);
+    if (new Set(found.map(({ mount }) => sourceOf(mount) ?? mount)).size > 1)
+      throw refusal(
+        `${found.map(({ key }) => key).join(', ')} mount different things there; name one, as SERVICE:${text}`,
+      );
+    for (const { service, mount } of found) {
+      const present: MountKind = declaredKind({ allServices }, mount) ?? kind;
+      if (present !== kind)
+        throw refusal(`that mount is ${present} by x-task-org.mounts or another --storage; change that`);
+      service['x-task-org'] ??= {};
+      service['x-task-org'].mounts ??= {};
+      service['x-task-org'].mounts[mount.target] = kind;
+      diagnostics.remember(service['x-task-org'].mounts, mount.target, () => `--storage ${text}`);
+    }
+  }
+}
+
+export function checkMountKinds(project: Loading): void {
   const { diagnostics } = project;
   const all = kindLines(project);
   for (const { lines, path, kind, volumes, mount, source } of all) {

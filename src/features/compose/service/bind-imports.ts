@@ -1,5 +1,7 @@
 import { once } from 'node:events';
 import { type Static, Type } from 'typebox';
+import { hostPins } from '../../../core/state/host-pins.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -47,6 +49,27 @@ const ImportSource = Type.Object({
 });
 export type ImportSource = Static<typeof ImportSource>;
 
+const UsedHostPath = Type.Object({
+  path: Type.String(),
+  isWritten: Type.Boolean(),
+  hasKind: Type.Boolean({ description: 'it is declared as pinned or shared' }),
+  lastOn: Type.Optional(
+    Type.String({ description: 'of a service that was removed: the machine where it wrote there' }),
+  ),
+});
+export type UsedHostPath = Static<typeof UsedHostPath>;
+
+export const usedHostPaths = (state: ClusterState, stack: string): UsedHostPath[] => [
+  ...stackTasks(state, stack)
+    .flatMap(({ spec }) => spec.binds ?? [])
+    .map(({ source, readOnly, pinned }) => ({ path: source, isWritten: !readOnly, hasKind: pinned === true })),
+  ...[...hostPins.all(state).values()]
+    .filter(({ task }) => task.startsWith(`${stack}-`) && !state.taskNames.has(task))
+    .flatMap(({ paths, node }) =>
+      paths.map((path) => ({ path, isWritten: true, hasKind: false, lastOn: peerName(state, node) })),
+    ),
+];
+
 export function bindImportRoutes(app: Routes, api: ApiContext): void {
   const { peer } = api.driver;
   app.get(
@@ -56,6 +79,16 @@ export function bindImportRoutes(app: Routes, api: ApiContext): void {
       // An outdated answer is safe: the deployment and each start check the binds again.
       await api.driver.readCurrent();
       return { items: importedPaths(peer.state(), name) };
+    },
+  );
+  app.get(
+    '/stacks/:name/host-paths',
+    route('viewer', 'Host paths that a stack binds, or wrote to before it was removed', itemsOf(UsedHostPath), {
+      params,
+    }),
+    async ({ params: { name } }) => {
+      await api.driver.readCurrent();
+      return { items: usedHostPaths(peer.state(), name) };
     },
   );
   app.post(

@@ -6,6 +6,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { Mount as ClusterMount, MountPlan } from '../../mounts/document.ts';
 import type { Mount } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
+import { declaredBindKind } from '../loader/mount-kinds.ts';
 import { choiceFor } from './adoption.ts';
 
 export interface SortedMounts {
@@ -64,14 +65,22 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
           project.diagnostics.locate(options.bind, 'create_host_path'),
           'is ignored for a relative bind: a missing source is an empty directory',
         );
-      const named = choice && isAbsolute(choice.path) && { isAbsolute: true };
+      const named = (choice ? isAbsolute(choice.path) : !project.relativePaths.has(source)) && { isAbsolute: true };
       sorted.mounts.push({ type, source: resolve(source), target, readOnly, ...named });
     } else if (importedFrom !== undefined) {
       sorted.mounts.push({ type: 'volume', source: resolve(source), target, readOnly, importedFrom });
     } else if (type === 'bind') {
       const propagation = options.bind?.propagation;
       const create = options.bind?.create_host_path === false && { create: false as const };
-      sorted.binds.push({ source: resolve(source), target, readOnly, ...(propagation && { propagation }), ...create });
+      const pinned = (declaredBindKind(project, source) ?? choice?.as) === 'pinned' && { pinned: true as const };
+      sorted.binds.push({
+        source: resolve(source),
+        target,
+        readOnly,
+        ...(propagation && { propagation }),
+        ...create,
+        ...pinned,
+      });
     }
   }
   return sorted;
@@ -79,8 +88,11 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
 
 /** Whether the source of a bind is uploaded by `up`. */
 export function isProjectFile(project: Project, source: string): boolean {
-  const choice = choiceFor(project, resolve(source));
-  return choice === undefined ? project.relativePaths.has(source) : choice.as === 'copied';
+  const stored = choiceFor(project, resolve(source))?.as;
+  const declared = declaredBindKind(project, source);
+  // These two leave the data where it is. An absolute path is then imported.
+  const kind = declared === 'replicated' || declared === 'live' ? stored : (declared ?? stored);
+  return kind === undefined ? project.relativePaths.has(source) : kind === 'copied';
 }
 
 /** A global service keeps the paths of its machines. */

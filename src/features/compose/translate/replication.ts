@@ -2,6 +2,7 @@ import { isRecord } from '../../../model/schema-check.ts';
 import type { Service } from '../loader/file-schema.ts';
 import { keepsData } from '../loader/keeps-data.ts';
 import type { Project } from '../loader/load-project.ts';
+import { declaredKind } from '../loader/mount-kinds.ts';
 
 // Which tasks a `replication` setting reaches. The task document's schema checks the values.
 
@@ -21,8 +22,10 @@ export function setProjectReplication(project: Project, mode: 'sync' | 'none' | 
 }
 
 /** A service's own setting, or else the project's if the service has data that it wants kept. */
-export function replicationOf({ model }: Project, service: Service, hasVolumes: boolean): unknown {
-  const inherited = model['x-task-org']?.replication ?? undefined;
+export function replicationOf(project: Project, service: Service, hasVolumes: boolean): unknown {
+  const shared = project.model['x-task-org']?.replication ?? undefined;
+  const isDeclared = service.volumes?.some((mount) => declaredKind(project, mount) === 'replicated');
+  const inherited = isDeclared && !asksForReplication(shared) ? 'sync' : shared;
   return (
     service['x-task-org']?.replication ?? (keepsData(service, hasVolumes) || isNone(inherited) ? inherited : undefined)
   );

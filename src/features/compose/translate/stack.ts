@@ -6,6 +6,7 @@ import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { STACK_LIMITS } from '../model.ts';
 import { groupNameOf } from './groups.ts';
+import { checkKindsFit } from './mount-kinds.ts';
 import { sortMounts, withTiedReaders } from './mounts.ts';
 import { taskNameOf } from './names.ts';
 import { joinedServices, namespaceFields } from './namespaces.ts';
@@ -62,6 +63,7 @@ export function serviceMounts(project: Project): ServiceMounts[] {
         `${key} belong to one service; move them to the x-task-org of that service`,
       );
   checkSupport(project);
+  checkKindsFit(project);
   const sorted = sortMounts(project);
   const all = [...services].map(([name, service]) => ({
     name,
@@ -107,6 +109,8 @@ export function translateProject(project: Project, plan = planMounts(project, se
     const settings = settingsOf(project, service, hasData);
     settings.replication = replicationOf(project, service, hasData);
     if (!binds.some(isSocketBind)) settings.socketView = service['x-task-org']?.socketView;
+    if (binds.some((bind) => bind.pinned && isSocketBind(bind))) settings.socketView = false;
+    if (binds.some(({ pinned }) => pinned)) settings.onNodeLoss = 'wait';
     if (fields.group !== undefined) delete settings.backup;
     if (fields.group !== undefined) settings.replication &&= 'none';
     if (service.deploy?.mode === 'global') {
@@ -115,12 +119,15 @@ export function translateProject(project: Project, plan = planMounts(project, se
       Object.assign(settings, { backup: 'off', onPartition: settings.onPartition ?? 'keep' });
     }
     tasks.push(...checked(project, service, { ...fields, ...settings }));
-    for (const { source, target } of binds) {
+    for (const { source, target, pinned } of binds) {
       const survives = !writtenHostPaths({ binds }).includes(source);
       const reason = survives
         ? `uses ${source} of whichever machine allows and has it`
         : `writes to ${source}: not backed up, and pins the service to its machine`;
-      mounts.push({ service: name, target, survives, reason: isSocketBind({ source }) ? 'holds no data' : reason });
+      if (pinned)
+        mounts.push({ service: name, target, survives: false, reason: `pinned: waits for the machine of ${source}` });
+      else
+        mounts.push({ service: name, target, survives, reason: isSocketBind({ source }) ? 'holds no data' : reason });
     }
     for (const entry of tmpfs)
       mounts.push({ service: name, target: entry.replace(/:.*/, ''), survives: false, reason: 'in memory' });
