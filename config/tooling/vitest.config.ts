@@ -24,6 +24,7 @@ const SLOW_UNITS = [
   'features/export/repository/safety',
   'features/job-files/large-files',
   'features/jobs/simulation',
+  'features/network/fixed-addresses',
   'fuzz/fuzz',
   'rewording',
   'storage/chunks/parallel-sealer',

@@ -18,6 +18,13 @@ const AttachmentDocument = Closed({
       description: "Also join Docker's network of this name on that machine.",
     }),
   ),
+  address: Type.Optional(
+    Type.String({ maxLength: 64, description: 'A fixed IPv4 address at which the members of this network reach it.' }),
+  ),
+  internal: Type.Optional(Type.Boolean({ description: 'With only internal networks, a task has no way out.' })),
+  lan: Type.Optional(
+    Type.Boolean({ description: "The task's floating address serves all ports, and is the source of its traffic." }),
+  ),
 });
 
 const NetworkDocument = Type.Object({
@@ -56,15 +63,28 @@ export function networkMode({ runtime, networks }: TaskSpec): 'bridge' | 'host' 
 }
 
 const DEFAULT_ATTACHMENTS: readonly NetworkAttachment[] = [{ name: DEFAULT_NETWORK, aliases: [] }];
-export const networksOf = (spec: TaskSpec): readonly NetworkAttachment[] => spec.networks ?? DEFAULT_ATTACHMENTS;
+export const networksOf = (spec: Pick<TaskSpec, 'networks'>): readonly NetworkAttachment[] =>
+  spec.networks ?? DEFAULT_ATTACHMENTS;
+
+/** Whether it has no way out of its networks. */
+export const isInternal = ({ networks }: Pick<TaskSpec, 'networks'>): boolean =>
+  networks?.every(({ internal }) => internal) ?? false;
+/** Whether its floating address serves all ports of its container. */
+export const isOnLan = ({ networks }: Pick<TaskSpec, 'networks'>): boolean => networks?.some(({ lan }) => lan) ?? false;
+
+export function isUnicastIpv4(address: string): boolean {
+  const first = Number.parseInt(address, 10);
+  return IsIPv4(address) && first !== 0 && first !== 127 && first < 224;
+}
 
 /** Where outside clients reach a task whichever machine runs it, as `ps` shows it. */
-export function stableEndpoints({ ports, address, runtime }: TaskSpec): string[] {
+export function stableEndpoints(spec: TaskSpec): string[] {
+  const { ports, address, runtime } = spec;
   const at = (ip: string) => (port: Port) =>
     `${formatEndpoint({ host: port.hostIp ?? ip, port: port.host || port.container })}->${port.container}/${port.protocol}`;
   const everywhere = ports.filter(isOnEveryMachine).map(at('*'));
   if (address === undefined) return everywhere;
-  if (runtime === 'process' || ports.length === 0) return [address, ...everywhere];
+  if (runtime === 'process' || ports.length === 0 || isOnLan(spec)) return [address, ...everywhere];
   return [...ports.filter(({ hostIp }) => hostIp === undefined).map(at(address)), ...everywhere];
 }
 
@@ -77,7 +97,13 @@ export function withNetworking(
   const networks = (doc.networks ?? [])
     .filter((entry) => entry !== null)
     .map((entry): Static<typeof AttachmentDocument> => (typeof entry === 'string' ? { name: entry } : entry))
-    .map(({ dockerOn, ...entry }) => ({ aliases: [], ...entry, ...(dockerOn && { dockerOn }) }));
+    .map(({ dockerOn, internal, lan, ...entry }) => ({
+      aliases: [],
+      ...entry,
+      ...(dockerOn && { dockerOn }),
+      ...(internal && { internal }),
+      ...(lan && { lan }),
+    }));
   const spec: TaskSpec = {
     ...base,
     ...(networks.length > 0 && { networks }),
@@ -88,7 +114,11 @@ export function withNetworking(
 }
 
 export function networkIssues(spec: TaskSpec): FieldIssue[] {
-  const problems = { networks: networksProblem(spec), ports: portsProblem(spec), address: addressProblem(spec) };
+  const problems = {
+    networks: networksProblem(spec) ?? attachmentProblem(spec),
+    ports: portsProblem(spec),
+    address: addressProblem(spec),
+  };
   return Object.entries(problems).flatMap(([path, message]) => (message === undefined ? [] : [{ path, message }]));
 }
 
@@ -104,7 +134,23 @@ function networksProblem({ networks = [], runtime }: TaskSpec): string | undefin
   return undefined;
 }
 
+function attachmentProblem(spec: TaskSpec): string | undefined {
+  for (const { name, address, internal, lan } of spec.networks ?? []) {
+    if ((address !== undefined || internal || lan) && networkMode(spec) !== 'bridge')
+      return `address, internal and lan of ${name} need a container on the service network; leave them out`;
+    if (address !== undefined && !isUnicastIpv4(address))
+      return `address of ${name}: expected an IPv4 address such as 172.20.0.10, found '${address}'`;
+    if (lan && (internal || address !== undefined))
+      return `lan of ${name} cannot be combined with internal or address; give the LAN address as the task's address`;
+    if (lan && spec.address === undefined) return `lan of ${name} needs the task's address; give a free one of the LAN`;
+  }
+  return undefined;
+}
+
+const ONLY_INTERNAL = 'cannot be reached, as all its networks are internal; add an ordinary network';
+
 function portsProblem(spec: TaskSpec): string | undefined {
+  if (isInternal(spec) && spec.ports.length > 0) return ONLY_INTERNAL;
   if (spec.runtime === 'docker' && networkMode(spec) !== 'bridge' && spec.ports.length > 0)
     return `cannot be published from the network ${networkMode(spec)}; leave them out`;
   for (const { host, hostIp, container, protocol } of spec.ports.filter(isIngress)) {
@@ -122,15 +168,14 @@ function portsProblem(spec: TaskSpec): string | undefined {
 function addressProblem(spec: TaskSpec): string | undefined {
   const { address, ports } = spec;
   if (address === undefined) return undefined;
-  const first = Number.parseInt(address, 10);
-  if (!IsIPv4(address) || first === 0 || first === 127 || first >= 224)
-    return `expected an IPv4 address of the LAN such as 192.168.1.50, found '${address}'`;
+  if (!isUnicastIpv4(address)) return `expected an IPv4 address of the LAN such as 192.168.1.50, found '${address}'`;
   if (spec.replicas > 1 || ('mode' in spec && spec.mode === 'global'))
     return 'belongs to one replica; for several, use an ingress port';
   if (spec.onPartition !== 'stop') return 'needs onPartition: stop, or both sides of a partition would hold it';
   if (networkMode(spec) === 'none') return 'cannot be used with the network none';
+  if (isInternal(spec)) return ONLY_INTERNAL;
   if (ports.some(({ hostIp }) => hostIp === address)) return 'serves every published port; leave it out of ports';
-  if (networkMode(spec) === 'bridge' && ports.every(({ hostIp }) => hostIp !== undefined))
+  if (networkMode(spec) === 'bridge' && !isOnLan(spec) && ports.every(({ hostIp }) => hostIp !== undefined))
     return 'serves only published ports; publish one, for example with -p 80';
   return undefined;
 }

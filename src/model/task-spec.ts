@@ -33,14 +33,20 @@ export const Aliases = Type.Array(NetworkName, {
   description: 'More names for the task in this network.',
 });
 export const DockerOn = Type.String({ minLength: 1, maxLength: 128 });
+export const Ipv4 = Type.String({ pattern: '^((25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)(\\.(?!$)|$)){4}$' });
 const NetworkAttachment = Closed({
   name: NetworkName,
   aliases: Aliases,
   /** The machine whose Docker network of this name it joins too. Since version 11. */
   dockerOn: Type.Optional(DockerOn),
+  /** Where the members of this network reach it. Since version 11, as are the next two. */
+  address: Type.Optional(Ipv4),
+  /** This network gives it no way out. */
+  internal: Type.Optional(Type.Literal(true)),
+  /** This network stands for the LAN: the task's floating address serves all ports, and is the source of its traffic. */
+  lan: Type.Optional(Type.Literal(true)),
 });
 export type NetworkAttachment = Static<typeof NetworkAttachment>;
-export const Ipv4 = Type.String({ pattern: '^((25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)(\\.(?!$)|$)){4}$' });
 
 /** `files-PROJECT-SOURCE-CONTENT`, each a hash. */
 export const SEED_PATTERN = '^files-[0-9a-f]{12}-[0-9a-f]{8}-[0-9a-f]{32}$';

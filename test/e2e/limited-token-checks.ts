@@ -155,6 +155,7 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
       ['networks of.*machine', task({ networks: ['host'] })],
       ['network of another stack', task({ networks: ['blog_default'] })],
       ["Docker's own containers", task({ networks: [{ name: 'proxy', dockerOn: 'node1' }] })],
+      ['address 192.0.2.9 could capture', task({ networks: [{ name: 'default', address: '192.0.2.9' }] })],
       ['name db could capture', task({ networks: [{ name: 'proxy', aliases: ['DB'] }] })],
       ['name example.org could', task({ networks: [{ name: 'default', aliases: ['example.org'] }] })],
       ['not a volume of the stack', task({ volumes: ['blog_data:/data'] })],

@@ -116,6 +116,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/stacks/:name/adoption': READ_STACK,
   'GET /v1/stacks/:name/binds': READ_STACK,
   'GET /v1/stacks/:name/imported-binds': READ_STACK,
+  'GET /v1/stacks/:name/networks/:network': READ_STACK,
   'PUT /v1/stacks/:name': { check: (scope, request) => deploy(scope, request, stackInPath(scope, request)) },
   'DELETE /v1/stacks/:name': CHANGE_STACK,
   'POST /v1/stacks/:name/start': CHANGE_STACK,

@@ -137,12 +137,15 @@ const namesIn = (spec: TaskSpec, network: string): string[] =>
 /** A container looks a name up in each of its networks, before machines and the internet. */
 function networkProblem({ scope, stack, spec }: Subject): ReturnType<Rule> {
   const outside = specsOf(scope).filter((other) => other.runtime === 'docker' && !isOwn(scope, other.stack));
-  return first(networksOf(spec), ({ name: network, dockerOn }) => {
+  return first(networksOf(spec), ({ name: network, dockerOn, address, lan }) => {
+    if (lan) return `${network} would open all ports of a floating address`;
     if (dockerOn !== undefined) return `${network} leads to Docker's own containers on ${dockerOn}`;
     const owner = stackOfName(scope, network, '_');
     if (owner !== undefined && !isOwn(scope, owner)) return `${network} is a network of another stack`;
     const neighbours = outside.filter((other) => namesIn(other, network).length > 0);
     if (network === 'none' || (owner === stack && neighbours.length === 0)) return undefined;
+    if (address !== undefined)
+      return `the address ${address} could capture traffic of others in the shared network ${network}`;
     const theirNetworks = new Set(neighbours.flatMap(networksOf).map(({ name }) => name));
     const taken = new Set([
       ...[...theirNetworks].flatMap((one) => outside.flatMap((other) => namesIn(other, one))),

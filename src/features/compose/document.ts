@@ -2,12 +2,13 @@ import { resolve } from 'node:path';
 import type { AdoptionChoices } from '../../core/state/adoptions.ts';
 import { type DeployedTask, planMounts } from '../mounts/document.ts';
 import { loadProject } from './loader/load-project.ts';
-import type { ComposeText, StackValue } from './schemas.ts';
+import type { ComposeText, StackNetwork, StackValue } from './schemas.ts';
 import { withChoices } from './translate/adoption.ts';
 import { remainingTasks } from './translate/groups.ts';
 import { pathsToImport } from './translate/mount-kinds.ts';
 import { isProjectFile } from './translate/mounts.ts';
 import { warnAboutMissingNetworks } from './translate/name-warnings.ts';
+import { networksToSettle, settleNetwork } from './translate/network-kinds.ts';
 import { setProjectReplication } from './translate/replication.ts';
 import { type StackDraft, serviceMounts, translateProject } from './translate/stack.ts';
 import { projectValues } from './translate/values.ts';
@@ -29,7 +30,7 @@ export interface TextStack extends StackDraft {
 export function stackFromText(
   { compose, env, name, profiles, replication, removeOrphans }: ComposeText,
   deployedIn: (stack: string) => readonly DeployedTask[] = () => [],
-  hasNetwork: (name: string) => boolean = () => true,
+  networkOf: (stack: string, name: string) => StackNetwork | undefined = () => undefined,
   choicesOf: (stack: string) => AdoptionChoices | undefined = () => undefined,
 ): TextStack {
   const files = new Map([
@@ -51,7 +52,9 @@ export function stackFromText(
       )
         diagnostics.error(diagnostics.locate(mount), message);
   }
-  warnAboutMissingNetworks(project, hasNetwork);
+  warnAboutMissingNetworks(project, (network) => networkOf(project.name, network)?.exists ?? true);
+  for (const network of networksToSettle(project))
+    settleNetwork(project, network, networkOf(project.name, network.name ?? ''));
   setProjectReplication(project, replication);
   const deployed = remainingTasks(project, deployedIn(project.name), removeOrphans);
   const draft = translateProject(project, planMounts({ ...project, deployed }, serviceMounts(project)));

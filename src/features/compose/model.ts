@@ -37,6 +37,8 @@ const StackRecord = Closed({
   dataOwners: Type.Array(StackName, { maxItems: STACK_LIMITS.dataOwners }),
   /** By volume: the task that a deployment last moved it to. Other tasks' backups may have outdated copies. */
   volumeHolders: Type.Optional(Type.Record(StackName, StackName, { maxProperties: STACK_LIMITS.movedVolumes })),
+  /** Its first deployment could already enforce fixed addresses and internal networks. Since version 11. */
+  enforcesNetworks: Type.Optional(Type.Literal(true)),
 });
 export type StackRecord = Static<typeof StackRecord>;
 

@@ -8,5 +8,6 @@ export {
 } from './core/directory.ts';
 export { dockerContainers, dockerNetworkId } from './core/docker-networks.ts';
 export { viaServiceNetwork } from './core/faults.ts';
+export { fixedAddressIndex } from './core/fixed-addresses.ts';
 export { configOf, domainOf, machines, subnetOf, vipOf } from './core/records.ts';
 export { changeWithheld, isWithheld, WITHHELD_VERSION, withheld, WithheldChange } from './core/withheld.ts';

@@ -55,6 +55,11 @@ export type Machine = Static<typeof Machine>;
 export const DOCKER_NETWORKS_VERSION = 11;
 export const MAX_RELAYED = 128;
 
+/** The first records version with fixed addresses, and with internal and LAN networks. */
+export const FIXED_ADDRESSES_VERSION = 11;
+/** Whether a Docker network of this driver puts its containers on the LAN. */
+export const isLanDriver = (driver: string | undefined): boolean => driver === 'macvlan' || driver === 'ipvlan';
+
 /** The addresses of a machine's subnet that its relays hold. `names`: of the Docker container behind one; empty for a task's. */
 export const Relayed = Closed({
   endpoints: Type.Array(

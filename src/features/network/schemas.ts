@@ -18,5 +18,10 @@ export const IngressCheck = Type.Object({
 });
 export type IngressCheck = Static<typeof IngressCheck>;
 
-export const DockerNetworksView = Type.Object({ machine: Type.String(), networks: Type.Array(Type.String()) });
+export const DockerNetworksView = Type.Object({
+  machine: Type.String(),
+  networks: Type.Array(Type.String()),
+  lan: Type.Optional(Type.Array(Type.String(), { description: 'those with the driver macvlan or ipvlan' })),
+  internal: Type.Optional(Type.Array(Type.String())),
+});
 export type DockerNetworksView = Static<typeof DockerNetworksView>;

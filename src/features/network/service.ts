@@ -4,6 +4,7 @@ import type { PeerSettings } from '../../model/config-schema.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { checker } from '../../model/record-schemas.ts';
+import { isInternal } from '../../model/task-network.ts';
 import { Ipv4 } from '../../model/task-spec.ts';
 import { tryAsk } from '../../services/remote/ask-peer.ts';
 import type { FeatureService, Leftover } from '../../services/feature-service.ts';
@@ -11,7 +12,7 @@ import type { FeatureContext } from '../context.ts';
 import { overlaps, rangeProblem } from './core/addresses.ts';
 import { configure } from './core/commands.ts';
 import { type Service, serviceDirectory } from './core/directory.ts';
-import { configOf } from './core/records.ts';
+import { configOf, machines } from './core/records.ts';
 import { isWithheld } from './core/withheld.ts';
 import {
   AddressReport,
@@ -24,7 +25,7 @@ import {
 import { networkRoutes } from './routes.ts';
 import type { ClosedPort, DockerNetworksView } from './schemas.ts';
 import type { Member } from './service/who-answers.ts';
-import { addressFault, dockerOnWarnings } from './views.ts';
+import { addressFault, dockerOnWarnings, internalWarnings } from './views.ts';
 import { coalesce } from '../../driver/coalesce.ts';
 import { NETWORK_PROBLEM_PREFIX } from '../../model/released/error-texts.ts';
 
@@ -101,14 +102,27 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
   const dockerNetworks = async (): Promise<DockerNetworksView> => {
     const canJoin = reconciler !== undefined && clusterSupports(peer.state(), DOCKER_NETWORKS_VERSION);
     const list = async () => (await import('./service/docker-networks.ts')).listDockerNetworks();
-    return { machine: ctx.name, networks: canJoin ? await list().catch(() => []) : [] };
+    return { machine: ctx.name, networks: [], ...(canJoin && (await list().catch(() => undefined))) };
   };
 
   return {
     directory,
     views: {
       slotFields: (task, slot) => addressFault(peer, task, slot),
-      warnings: (spec) => dockerOnWarnings(peer.state(), spec),
+      warnings: (spec, others) => [
+        ...dockerOnWarnings(peer.state(), spec),
+        ...internalWarnings(peer.state(), spec, others),
+      ],
+    },
+    verifySpec: async (spec, before) => {
+      if (!spec.networks?.some(({ address, lan }) => address ?? lan)) return;
+      const living = [...peer.state().peers.keys()].filter(
+        (node) => machines.get(peer.state(), node) && peer.members().get(node)?.status !== 'dead',
+      );
+      const { verifyAddresses } = await import('./service/verify-addresses.ts');
+      await verifyAddresses(spec, before, (address) =>
+        Promise.all(living.map((node) => askAboutAddress(ctx, node, address))),
+      );
     },
     checks: reconciler?.checks ?? [],
     onRequest: (method, payload) => {
@@ -128,10 +142,11 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
         .map((problem) => NETWORK_PROBLEM_PREFIX + problem),
     preStart: async (replica, { signal, beforeRun }) => {
       if (reconciler !== undefined) return reconciler.attach(replica, signal, beforeRun);
-      if (replica.spec.address === undefined || isWithheld(peer.state(), replica.spec.address)) return replica;
+      const { spec } = replica;
+      if (!isInternal(spec) && (spec.address === undefined || isWithheld(peer.state(), spec.address))) return replica;
       throw new TaskOrgError(
         'runtime_failed',
-        `a floating address needs the service network, which is off on this peer: ${disabled}`,
+        `${isInternal(spec) ? 'an internal network' : 'a floating address'} needs the service network, which is off on this peer: ${disabled}`,
       );
     },
     start: () => {

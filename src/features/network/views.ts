@@ -34,6 +34,9 @@ export const NetworkView = Type.Object({
       dockerOn: Type.Optional(
         Type.String({ description: 'the machine whose Docker network of this name it has joined' }),
       ),
+      address: Type.Optional(Type.String({ description: 'its fixed address in this network' })),
+      internal: Type.Optional(Type.Boolean({ description: 'this network gives it no way out' })),
+      lan: Type.Optional(Type.Boolean({ description: 'its floating address serves all ports' })),
       vip: OptionalText,
       floatingAddress: OptionalText,
       replicas: Type.Array(
@@ -128,6 +131,21 @@ export const dockerOnWarnings = (state: ClusterState, { name, networks = [] }: T
       ? []
       : `${name} does not reach Docker's network ${network}: no machine is named ${dockerOn}; correct its dockerOn, or set that to false`,
   );
+
+/** `internal` is set for each task, so one that joins such a network without it keeps its way out. `others`: deployed with it. */
+export function internalWarnings(state: ClusterState, spec: TaskSpec, others: readonly TaskSpec[]): string[] {
+  const open = spec.networks?.filter(({ internal }) => !internal) ?? [];
+  if (open.length === 0 || (spec.stack !== undefined && others.length > 0)) return [];
+  const attachments = [...state.tasks.values()].flatMap((task) =>
+    task.spec.name === spec.name ? [] : (task.spec.networks ?? []),
+  );
+  return open
+    .filter(({ name }) => attachments.some((one) => one.name === name && one.internal))
+    .map(
+      ({ name }) =>
+        `the network ${name} is internal, but ${spec.name} keeps its way out; to close it, give it networks: [{name: ${name}, internal: true}]`,
+    );
+}
 
 export function viewStatus(
   state: ClusterState,

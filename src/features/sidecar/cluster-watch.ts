@@ -5,7 +5,7 @@ import type { Peer } from '../../core/peer/peer.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { type Endpoint, isLoopback } from '../../model/endpoint.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
-import { isIngress, networkMode } from '../../model/task-network.ts';
+import { isIngress, isInternal, networkMode } from '../../model/task-network.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { ClusterChanges, hasCaughtUp } from '../../services/cluster-changes.ts';
 import type { Directory, MachineEntry, TaskEntry } from '../dns/core.ts';
@@ -16,6 +16,7 @@ import {
   dockerContainers,
   dockerNetworkId,
   domainOf,
+  fixedAddressIndex,
   machines,
   type Service,
   serviceDirectory,
@@ -126,13 +127,7 @@ export class ClusterWatch {
         stableNames: strategies.map(({ task: name, port }) => ({ name, port, machine })),
         clients: clients.map(({ address, slot, service }) => ({ address, slot, task: service.spec.name })),
       },
-      clientUpstreams: Object.fromEntries(
-        clients.flatMap(({ address, service: { spec } }) => {
-          // A loopback address means the container, not its machine.
-          const servers = spec.dns?.map((host) => ({ host: isLoopback(host) ? address : host, port: DNS_PORT }));
-          return servers?.length ? [[address, servers]] : [];
-        }),
-      ),
+      clientUpstreams: clientUpstreams(clients, services),
       bridge: this.#bridge(),
       proxied: tasks.filter(({ vip }) => vip === undefined),
       strategies,
@@ -191,6 +186,23 @@ export class ClusterWatch {
     }
     return [...owners.values()];
   }
+}
+
+/** The machine asks in a container's place, so it must reach what the container would reach, and nothing else. */
+export function clientUpstreams(
+  clients: readonly { readonly address: string; readonly service: Service }[],
+  services: readonly Service[],
+): ClusterSnapshot['clientUpstreams'] {
+  const seenBy = fixedAddressIndex(services);
+  const entries = clients.flatMap(({ address, service: { spec } }) => {
+    const hosts = (spec.dns ?? []).flatMap((host) => {
+      // A loopback address means the container, not its machine.
+      if (isLoopback(host)) return address;
+      return seenBy(spec).find((one) => one.address === host)?.owner.vip ?? (isInternal(spec) ? [] : host);
+    });
+    return hosts.length > 0 || isInternal(spec) ? [[address, hosts.map((host) => ({ host, port: DNS_PORT }))]] : [];
+  });
+  return Object.fromEntries(entries);
 }
 
 function taskEntry(state: ClusterState, service: Service, nodes: ReadonlyMap<NodeId, MachineEntry>): TaskEntry {

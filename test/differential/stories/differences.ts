@@ -34,10 +34,14 @@ export const differences: Story = {
       difference: { prints: 'old', announcement: 'conf: copied, not mounted live', manual: 'not live' },
     },
     {
-      name: 'a fixed address is ignored',
+      name: 'a fixed address is not on the interface',
       script: `inside reader 'hostname -i' | grep -c 192.0.2.9`,
       prints: '1',
-      difference: { prints: '0', announcement: 'ipv4_address: is ignored', manual: 'Fixed IP addresses' },
+      difference: {
+        prints: '0',
+        announcement: "is not on the container's interface",
+        manual: "not on the container's interface",
+      },
     },
     {
       name: 'a scaled service has one address',

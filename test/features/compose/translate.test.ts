@@ -60,7 +60,7 @@ it.each([
   'cpu_shares: 5',
   'ports: ["127.0.0.1:80:80"]',
   'deploy: {update_config: {order: start-first}}',
-  'networks: {default: {ipv4_address: 192.0.2.1}}',
+  'networks: {default: {ipv6_address: "fd00::1"}}',
   'post_start: [{command: a}]',
   'stop_grace_period: 30m',
   'healthcheck: {test: ok, interval: 24h}',

@@ -67,7 +67,7 @@ it('a lost replica changes only its own rules', () => {
 it("redirects the gateway's port 53 ahead of published ports, once the DNS server has moved", () => {
   const prerouting = (redirectsDns: boolean) =>
     buildRules({ ...sampleInput([]), redirectsDns }).chains.get('prerouting')?.rules ?? [];
-  expect(prerouting(true).slice(1, 4)).toEqual([
+  expect(prerouting(true).slice(2, 5)).toEqual([
     'ip daddr 10.201.0.1 udp dport 53 dnat to 10.201.0.1:7453',
     'ip daddr 10.201.0.1 tcp dport 53 dnat to 10.201.0.1:7453',
     'jump floating',
@@ -96,7 +96,7 @@ it("serves ingress ports at the cluster's address, also where another program ha
   ]);
   expect([...(rules.sets.get('ports')?.elements ?? [])]).toEqual(['tcp . 8080 : goto port_tcp_8080']);
   expect(updateScript('t', undefined, rules)).not.toContain('9090');
-  expect(buildRules({ ...input, floating: new Set() }).chains.get('floating')?.rules).toEqual([]);
+  expect(buildRules({ ...input, floating: new Map() }).chains.get('floating')?.rules).toEqual([]);
 });
 
 it.each(['10.192.0.0/10', '192.168.4.0/22'])('subnets of %s lie beside its VIPs', (range) => {

@@ -53,6 +53,8 @@ function environmentDrift(spec: TaskSpec, container: Docker.ContainerInspectInfo
 
 function portDrift(spec: TaskSpec, container: Docker.ContainerInspectInfo): string[] {
   if (/^(host|none)$/.test(container.HostConfig.NetworkMode ?? '') && spec.ports.length === 0) return [];
+  // Docker has not published them either.
+  if (spec.networks?.every(({ internal, lan }) => internal || lan)) return [];
   const text = (address: string | undefined, host: number, target: string): string =>
     `${address ? `${address}:` : ''}${host ? `${host}->` : ''}${target}`;
   const wanted = new Set(spec.ports.map((port) => text(port.hostIp, port.host, `${port.container}/${port.protocol}`)));

@@ -8,6 +8,7 @@ import { isDataPath } from '../../../model/host-paths.ts';
 import { formerImageName } from '../../../model/image-reference.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { isImageVolumePart } from '../../../model/image-volumes.ts';
+import { isOnLan } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { bytes } from '../../../terminal/output.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
@@ -96,7 +97,7 @@ export async function planEject(client: ApiClient, project: Project, leave: read
   const warnings = obstacles.map(({ name }) => `Docker starts without ${name}`);
   if (found.tasks.length === 0)
     warnings.push('the stack is down, so it is not known which versions of its images it ran');
-  for (const { service } of specs.filter((spec) => spec.domains ?? spec.address))
+  for (const { service } of specs.filter((spec) => spec.domains ?? (spec.address && !isOnLan(spec))))
     warnings.push(`the cluster will no longer serve the domains or the floating address of ${service}`);
   const images = new Map<string, EjectPlan['images'][number]>();
   for (const { name: task, image } of specs.filter((spec) => !images.has(spec.image))) {

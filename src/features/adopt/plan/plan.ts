@@ -128,7 +128,9 @@ export async function planAdoption(
     machines,
     orphans,
     others,
-    sharedNetworks,
+    sharedNetworks: sharedNetworks.filter((name) =>
+      prepared.draft.tasks.some(({ spec }) => spec.networks?.some((one) => one.name === name && one.dockerOn)),
+    ),
     earlier,
     dockerOn:
       earlier === 'unknown' && (adoption?.phase === 'ejected' || adoption?.phase === 'failed')

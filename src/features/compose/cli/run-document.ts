@@ -101,7 +101,11 @@ interface OneOffOptions extends Pick<RunFlags, 'rm' | 'deps' | 'useAliases' | 't
 export function oneOffDocument(document: Fields, service: Service, options: OneOffOptions): Fields {
   const { mode: _mode, update: _update, address: _address, replication: _replication, dependsOn, ...rest } = document;
   const networks = document.networks as readonly (string | Fields)[] | undefined;
-  const withoutAliases = ({ name, dockerOn }: Fields) => (dockerOn ? { name, dockerOn } : name);
+  // Addresses stay with the service.
+  const attachment = ({ address: _fixed, lan: _lan, aliases, ...one }: Fields) => {
+    if (options.useAliases) return { ...one, aliases };
+    return one.dockerOn || one.internal ? one : one.name;
+  };
   const volumes = (document.volumes ?? []) as readonly { readonly path: string }[];
   const mounts = service.volumes ?? [];
   // Docker gives each run new anonymous volumes. The container's own files do the same, unless they are hidden or read-only.
@@ -113,7 +117,7 @@ export function oneOffDocument(document: Fields, service: Service, options: OneO
     ...rest,
     name: options.name,
     ...(options.deps && { dependsOn }),
-    networks: networks?.map((one) => (options.useAliases || typeof one === 'string' ? one : withoutAliases(one))),
+    networks: networks?.map((one) => (typeof one === 'string' ? one : attachment(one))),
     volumes: volumes.filter(({ path }) => !isTemporary(path)),
     replicas: 1,
     restart: 'no',

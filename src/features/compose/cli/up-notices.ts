@@ -1,4 +1,5 @@
 import { relative } from 'node:path';
+import type { NetworkAttachment } from '../../../model/task-spec.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { note } from '../../../terminal/output.ts';
 import type { Service } from '../loader/file-schema.ts';
@@ -26,6 +27,8 @@ export function describeNotices(project: Project, draft: StackDraft, tasks: read
   const binds = draft.holdings
     .filter(({ task }) => created.some(({ spec }) => spec.name === task))
     .flatMap(({ path }) => (path === undefined ? [] : relative(project.directory, path) || '.'));
+  const attachedWith = (applies: (attachment: NetworkAttachment) => unknown): string[] =>
+    created.flatMap(({ spec }) => (spec.networks?.some(applies) ? (spec.service ?? []) : []));
   const notices: [subjects: readonly string[], text: string][] = [
     [binds, 'copied, not mounted live; up or restart delivers edits, and nothing is written back'],
     [
@@ -33,6 +36,14 @@ export function describeNotices(project: Project, draft: StackDraft, tasks: read
       'restarted after a failure, unless you set restart: "no"',
     ],
     [servicesWhere((_, __, hasCheck) => hasCheck), 'stopped when a health check that has passed starts to fail'],
+    [
+      attachedWith(({ address }) => address),
+      "the fixed address answers only for tasks in its network, and is not on the container's interface; connections come from the cluster's range (task-org network status), so allow that wherever the subnet is allowed",
+    ],
+    [
+      attachedWith(({ lan }) => lan),
+      "the LAN address moves with the service, has its machine's MAC address, and gets no broadcast or multicast, so DHCP and mDNS do not work; it is not on the container's interface, so listen on all addresses and accept clients of other subnets",
+    ],
   ];
   return notices.flatMap(([subjects, text]) =>
     subjects.length > 0 ? `${[...new Set(subjects)].sort().join(', ')}: ${text}` : [],

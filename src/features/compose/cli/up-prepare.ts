@@ -6,16 +6,18 @@ import type { Listing } from '../../../terminal/output.ts';
 import { deployedTasksOf, prepareMounts } from '../../mounts/client.ts';
 import type { DockerNetworksView } from '../../network/schemas.ts';
 import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
-import type { DeployRequest } from '../schemas.ts';
+import type { DeployRequest, StackNetwork } from '../schemas.ts';
 import { withChoices } from '../translate/adoption.ts';
 import { type ClusterNetwork, resolveExternalNetworks } from '../translate/docker-networks.ts';
 import { remainingTasks } from '../translate/groups.ts';
+import { networksToSettle, settleNetwork } from '../translate/network-kinds.ts';
 import { setProjectReplication } from '../translate/replication.ts';
 import { serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
 import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
 import { expectBackedUp, expectOriginalsUnchanged, planImports, withImportedBinds } from './import-binds.ts';
 import { expectDataKept } from './kind-changes.ts';
+import { stackRoute } from './project.ts';
 import type { UpFlags } from './up-flags.ts';
 import { applyUpFlags } from './up-overrides.ts';
 
@@ -24,16 +26,27 @@ export type Prepared = Awaited<ReturnType<typeof prepare>>;
 export const readBytes = (path: string): Uint8Array | undefined =>
   existsSync(path) && !statSync(path).isDirectory() ? readFileSync(path) : undefined;
 
-async function checkExternalNetworks(client: ApiClient, project: Project): Promise<void> {
-  if (!Object.values(project.model.networks ?? {}).some(({ external }) => external)) return;
+async function settleNetworks(client: ApiClient, project: Project): Promise<void> {
   const skip = (error: unknown): undefined => {
     // A dry run works without a peer, a limited token cannot list networks, and an older peer knows none of Docker's.
     if (!hasCode(error, 'unreachable', 'forbidden', 'not_found')) throw error;
   };
-  const listing = await client.get<Listing<ClusterNetwork>>('/v1/networks').catch(skip);
-  if (listing === undefined) return;
-  const docker = await client.get<DockerNetworksView>('/v1/network/docker').catch(skip);
-  resolveExternalNetworks(project, listing.items, docker);
+  const networks = networksToSettle(project);
+  const hasExternal = networks.some(({ external }) => external);
+  const listing = hasExternal ? await client.get<Listing<ClusterNetwork>>('/v1/networks').catch(skip) : undefined;
+  const docker = listing && (await client.get<DockerNetworksView>('/v1/network/docker').catch(skip));
+  if (listing !== undefined) resolveExternalNetworks(project, listing.items, docker);
+  for (const network of networks) {
+    const route = `${stackRoute(project.name)}/networks/${encodeURIComponent(network.name ?? '')}`;
+    const known = await client.get<StackNetwork>(route).catch((error: unknown): StackNetwork | undefined => {
+      if (hasCode(error, 'not_found'))
+        return { exists: true, internal: false, lan: false, obstacle: 'earlier-release' };
+      // The translation reports an invalid name with its line.
+      if (!hasCode(error, 'unreachable', 'invalid_input')) throw error;
+      return undefined;
+    });
+    settleNetwork(project, network, known, docker);
+  }
 }
 
 /**
@@ -73,7 +86,7 @@ export async function prepare(
   const imports = await planImports(client, current, [...selected.services.keys()], flags);
   const project = { ...current, importedBinds: [...(current.importedBinds ?? []), ...imports.map(({ path }) => path)] };
   const services = serviceMounts(project);
-  await checkExternalNetworks(client, project);
+  await settleNetworks(client, project);
   const present = adopting ? [] : await deployedTasksOf(client, project.name);
   const deployed = remainingTasks(project, present, flags.removeOrphans);
   const mountPlan = await prepareMounts({ ...project, deployed }, services);

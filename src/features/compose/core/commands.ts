@@ -30,6 +30,7 @@ import {
   stagedParts,
 } from '../model.ts';
 import { AdoptionStep, adoptionRefusal, applyAdoption } from './adoption.ts';
+import { enforcesNetworks } from './stack-networks.ts';
 import { type Deployment, type PlanStep, planDeployment } from './plan.ts';
 
 // A stack changes in one log entry. Specs that do not fit in it are staged first, and staged parts have no effect by themselves.
@@ -92,6 +93,7 @@ export const deployStack = defineCommand({
     for (const key of [...keys, ...expiredParts(change)]) stagedParts.delete(change, key);
     if (transfer !== undefined) applyTransfer(change, transfer);
     if (adoption !== undefined) applyAdoption(change, name, adoption, specs);
+    const enforces = enforcesNetworks(change.state, name);
     const keepFiles = !body.recreate && clusterSupports(change.state, 9);
     for (const step of plan.steps) {
       const staysStopped = keepStopped?.includes(step.spec.name);
@@ -113,6 +115,7 @@ export const deployStack = defineCommand({
       source,
       dataOwners,
       ...(body.noDeps && { noDeps: { index: change.index, tasks: deployed } }),
+      ...(enforces && { enforcesNetworks: true }),
       ...holdersAfter(before, transfer),
     });
     const counts = [...Map.groupBy(plan.steps, (step) => step.action)].map(

@@ -332,7 +332,7 @@ export const composeFile = struct({
       attachable: flag,
       enable_ipv4: flag,
       enable_ipv6: flag,
-      'x-task-org': struct({ dockerOn: anything }),
+      'x-task-org': struct({ dockerOn: anything, enforce: flag }),
     }),
   ),
   volumes: resources(struct(RESOURCE)),

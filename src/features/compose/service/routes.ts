@@ -7,7 +7,8 @@ import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
 import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
-import { hasNetwork } from '../../network/core.ts';
+import { NetworkName } from '../../../model/task-spec.ts';
+import { stackNetwork } from '../core/stack-networks.ts';
 import { DeploymentId, stackTasks } from '../model.ts';
 import {
   ComposeText,
@@ -15,6 +16,7 @@ import {
   DeployView,
   StackChange,
   StackDetail,
+  StackNetwork,
   StackParams as params,
   StackView,
 } from '../schemas.ts';
@@ -66,6 +68,13 @@ function readRoutes(app: Routes, api: ApiContext): void {
       return viewStack(look(peer, waiting, new Map(), views), name, findStack(api, name));
     },
   );
+  app.get(
+    '/stacks/:name/networks/:network',
+    route('viewer', 'How a deployment of this stack would treat a network', StackNetwork, {
+      params: Type.Object({ ...params.properties, network: NetworkName }),
+    }),
+    ({ params: { name, network } }) => stackNetwork(peer.state(), name, network),
+  );
 }
 
 function deployRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
@@ -90,7 +99,7 @@ function deployRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): v
       const { name, tasks, services, values, warnings, mounts, holdings } = stackFromText(
         body,
         (stack) => deployedTasks(stackTasks(state, stack)),
-        (network) => hasNetwork(state, network),
+        (stack, network) => stackNetwork(state, stack, network),
         (stack) => adoptions.get(state, stack)?.choices,
       );
       const request = {

@@ -12,7 +12,7 @@ export interface ClusterNetwork {
 export function joinDockerNetworks({ model }: Project, machine: string, names: readonly string[]): void {
   for (const [key, network] of Object.entries(model.networks ?? {}))
     if (names.includes(network.name ?? key))
-      network['x-task-org'] = { dockerOn: network['x-task-org']?.dockerOn ?? machine };
+      network['x-task-org'] = { ...network['x-task-org'], dockerOn: network['x-task-org']?.dockerOn ?? machine };
 }
 
 /**
@@ -28,7 +28,7 @@ export function resolveExternalNetworks(
   const taskNames = [...allServices.keys()].map((service) => taskNameOf(project.name, service));
   for (const [key, network] of Object.entries(model.networks ?? {})) {
     const { external, name = key } = network;
-    if (!external || network['x-task-org']?.dockerOn !== undefined) continue;
+    if (!external || network['x-task-org']?.dockerOn !== undefined || docker?.lan?.includes(name)) continue;
     const known = cluster.find((one) => one.name === name);
     const local = docker?.networks.includes(name) ? docker.machine : undefined;
     const own = known?.tasks.filter((task) => taskNames.includes(task.name)) ?? [];
@@ -41,5 +41,5 @@ export function resolveExternalNetworks(
         `Docker's network ${name} on ${local} is not the cluster's network of that name; to join it, give the network x-task-org: {dockerOn: ${local}}, or false to hide this warning`,
       );
   }
-  warnAboutMissingNetworks(project, (name) => cluster.some((one) => one.name === name));
+  warnAboutMissingNetworks(project, (name) => docker?.lan?.includes(name) || cluster.some((one) => one.name === name));
 }

@@ -3,6 +3,7 @@ import { canAnswerOnEveryMachine } from '../../../model/task-network.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { warnAboutNames } from './name-warnings.ts';
+import { attachmentKind, isLanNetwork } from './network-kinds.ts';
 
 const MAX_EXPOSE_ENTRIES = 64;
 const ALL_ADDRESSES = ['', '0.0.0.0', '::'];
@@ -11,14 +12,17 @@ export function networkFields(
   project: Project,
   name: string,
   service: Service,
-): { networks?: unknown[]; ports?: unknown[]; expose?: string[] } {
+): { networks?: unknown[]; ports?: unknown[]; expose?: string[]; address?: string | undefined } {
   const { diagnostics, model } = project;
   warnAboutNames(project, name, service);
   const aliases = [name, service.container_name, service.hostname, ...linkAliases(project, name)].filter(Boolean);
   const networks = Object.entries(service.networks ?? {}).map(([key, attachment]) => {
-    const dockerOn = model.networks?.[key]?.['x-task-org']?.dockerOn ?? undefined;
+    const network = model.networks?.[key] ?? {};
+    // A relay would take an address of the LAN that nobody has set aside for it.
+    const dockerOn = isLanNetwork(network) ? undefined : (network['x-task-org']?.dockerOn ?? undefined);
     return {
-      name: model.networks?.[key]?.name ?? key,
+      name: network.name ?? key,
+      ...attachmentKind(project, service, key),
       aliases: [...new Set([...aliases, ...(attachment?.aliases ?? [])])].sort(),
       ...(dockerOn !== undefined && { dockerOn }),
     };
@@ -31,9 +35,27 @@ export function networkFields(
   }
   // It joins another service's network and has none of its own.
   if (mode?.includes(':')) return { networks: ['none'] };
+  const [address, ...more] = networks.flatMap((one) => (one.lan && one.address) || []);
+  if (more.length > 0)
+    diagnostics.error(
+      diagnostics.locate(service, 'networks'),
+      `a service can have one address of the LAN; remove ${more.join(', ')}`,
+    );
+  const floating = service['x-task-org']?.address;
+  if (address !== undefined && floating !== undefined && floating !== address)
+    diagnostics.warn(diagnostics.locate(service, 'x-task-org'), `its address replaces the ipv4_address ${address}`);
+  const publishes = networks.length === 0 || networks.some(({ internal, lan }) => !internal && !lan);
+  if (!publishes && service.ports?.length)
+    diagnostics.warn(
+      diagnostics.locate(service, 'ports'),
+      `are not published, as under Docker: ${address ? `all ports answer at ${address}` : 'all its networks are internal'}`,
+    );
   return {
-    networks: mode ? [mode === 'bridge' ? 'default' : mode] : networks,
-    ports: portsOf(project, service),
+    networks: mode
+      ? [mode === 'bridge' ? 'default' : mode]
+      : networks.map((one) => (one.lan ? { ...one, address: undefined } : one)),
+    address,
+    ports: publishes ? portsOf(project, service) : [],
     expose: exposeOf(project, service),
   };
 }

@@ -27,6 +27,7 @@ export interface StackDraft {
 
 /** The Compose keys that a task field comes from, where that is not its name in snake_case. */
 const ORIGINS: Readonly<Record<string, readonly string[]>> = {
+  address: ['networks'],
   args: ['command'],
   binds: ['volumes'],
   command: ['entrypoint'],

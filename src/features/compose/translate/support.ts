@@ -20,9 +20,6 @@ const unless =
 const [warn, refuse] = [unless('warn'), unless('error')];
 
 const IGNORED = 'is not supported and is ignored';
-const FIXED_ADDRESS = warn(
-  'is ignored: addresses change with the machine; use the service name, or x-task-org.address',
-);
 const NAMESPACE = refuse(
   'cannot be shared with another service; only host is supported',
   'host',
@@ -64,7 +61,9 @@ const SERVICE: Rule = {
     restart_policy: works('condition delay max_attempts'),
   },
   gpus: GPU_REQUEST,
-  networks: { '*': { aliases: true, ipv4_address: FIXED_ADDRESS, ipv6_address: FIXED_ADDRESS } },
+  networks: {
+    '*': { aliases: true, ipv4_address: true, ipv6_address: warn('is ignored: containers have only IPv4 addresses') },
+  },
   ports: true,
   pull_policy: PULL_POLICY,
   volumes: {
@@ -89,14 +88,9 @@ const STORAGE =
   'is not supported: the cluster stores volumes itself; for a disk or share, mount it on the machine and bind its absolute path';
 const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
   networks: {
-    ...works('name external attachable enable_ipv4'),
-    driver: warn(
-      'is ignored: every network spans the cluster; for a LAN address, use x-task-org.address',
-      'bridge',
-      'overlay',
-    ),
-    internal: warn('is ignored: its containers can still reach the outside'),
-    ipam: FIXED_ADDRESS,
+    ...works('name external attachable enable_ipv4 internal ipam'),
+    driver: warn('is ignored: every network spans the cluster', 'bridge', 'overlay', 'macvlan', 'ipvlan'),
+    driver_opts: works('parent'),
   },
   volumes: {
     name: true,

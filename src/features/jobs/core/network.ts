@@ -1,6 +1,6 @@
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { networkMode } from '../../../model/task-network.ts';
+import { isInternal, networkMode } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { JobRecord, JobSpec } from '../model.ts';
 
@@ -9,7 +9,8 @@ import type { JobRecord, JobSpec } from '../model.ts';
 /** Joins the job's private network, which exists for as long as a task names it. */
 export function networkFields(job: JobRecord, of: JobSpec, task: TaskSpec): Pick<TaskSpec, 'networks'> {
   if (!of.network || networkMode(task) !== 'bridge') return {};
-  return { networks: [{ name: `job-${job.name}`, aliases: [task.name] }, ...(task.networks ?? [])] };
+  const own = { name: `job-${job.name}`, aliases: [task.name], ...(isInternal(task) && { internal: true as const }) };
+  return { networks: [own, ...(task.networks ?? [])] };
 }
 
 /** A process has no address of its own, so TASKORG_HOST_<TASK> names its machine. */

@@ -16,6 +16,7 @@ import {
 import { NetworkName, type TaskSpec } from '../../../model/task-spec.ts';
 import { DOCKER_NETWORKS_VERSION, Endpoint, NetworkConfig, Relayed } from '../model.ts';
 import { contains, machineCapacity, nextFree, rangeProblem, vipCapacity } from './addresses.ts';
+import { fixedAddressConflict, fixedAddressesOf } from './fixed-addresses.ts';
 import {
   AUTOMATIC_ID,
   CONFIG_ID,
@@ -70,6 +71,8 @@ function rangeConflict(state: ClusterState, range: string): string | undefined {
   const tasks = [...state.tasks.values()].filter(({ spec }) => needsVip(spec));
   const members = [...machines.all(state).values()];
   if (members.some(({ address }) => contains(range, address))) return `${range} overlaps the machines' own network`;
+  const owner = findTask(state, (spec) => fixedAddressesOf(spec).some(({ address }) => contains(range, address)));
+  if (owner !== undefined) return `${range} contains a fixed address of task ${owner}`;
   if (tasks.length > vipCapacity(range) || members.some(({ index }) => index >= machineCapacity(range)))
     return `${range} is too small: it holds ${machineCapacity(range)} machines and ${vipCapacity(range)} tasks`;
   if (isRangeInUse(state)) return 'it cannot change while containers run; stop their tasks first';
@@ -214,6 +217,8 @@ function checkTask(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | u
         `address ${address} belongs to a machine or to the service network; choose a free LAN address`,
       );
   }
+  const conflict = fixedAddressConflict(state, id, spec);
+  if (conflict !== undefined) return refused('refused', conflict);
   if (range && needsVip(spec) && !vips.get(state, id) && vips.all(state).size >= vipCapacity(range))
     return refused('limit', `the range ${range} has no address left for a task; ${ENLARGE}`);
   return undefined;

@@ -1,9 +1,10 @@
 import type { TaskId } from '../../../model/ids.ts';
-import { isIngress } from '../../../model/task-network.ts';
+import { isIngress, isInternal, isOnLan } from '../../../model/task-network.ts';
 import { GATEWAY_DNS_PORT, PROBE_PORT } from '../model.ts';
 import { addressAt, contains, isIpv6, subnetAt, vipRange } from './addresses.ts';
 import type { Service, ServiceReplica } from './directory.ts';
 import { dockerNetworkId } from './docker-networks.ts';
+import { fixedAddressIndex } from './fixed-addresses.ts';
 import type { Topology } from './links.ts';
 import type { Chain, Ruleset } from './ruleset.ts';
 import { countingChains, PROBE_COUNTERS } from './forwarding.ts';
@@ -19,8 +20,10 @@ export interface RulesInput {
   readonly dockerContainers?: readonly { readonly network: string; readonly address: string }[];
   /** Ingress ports that this machine has reserved, as `8080/tcp`. */
   readonly ingress: ReadonlySet<string>;
-  /** Floating addresses that this machine has taken. */
-  readonly floating: ReadonlySet<string>;
+  /** Floating addresses that this machine has taken, with their devices once those are known. */
+  readonly floating: ReadonlyMap<string, string | undefined>;
+  /** Local containers of removed tasks that had no way out, until they have stopped. */
+  readonly stillInternal?: readonly string[];
   /** False until the DNS server listens on `GATEWAY_DNS_PORT`. */
   readonly redirectsDns: boolean;
 }
@@ -46,8 +49,25 @@ export function buildRules(input: RulesInput): Ruleset {
   addSubnets(ruleset, input.topology);
   addServices(ruleset, input);
   addPublishedPorts(ruleset, input);
-  addIsolation(ruleset, input);
+  const addresses = addressesByService(input);
+  addIsolation(ruleset, input, addresses);
+  const local = addresses.flatMap(([service, all]) =>
+    all.filter((address) => contains(input.topology.subnet, address)).map((address) => ({ ...service, address })),
+  );
+  addFixedAddresses(ruleset, input, local);
+  addWaysOut(ruleset, input, local);
   return ruleset;
+}
+
+type ServiceAddresses = readonly (readonly [Service, readonly string[]])[];
+type LocalContainer = Service & { readonly address: string };
+
+function addressesByService({ services, starting }: RulesInput): ServiceAddresses {
+  const startingByTask = Map.groupBy(starting, ({ taskId }) => taskId);
+  return services.map((service) => [
+    service,
+    [...addressesOf(service.replicas), ...(startingByTask.get(service.id) ?? []).map(({ address }) => address)],
+  ]);
 }
 
 const SUBNET_MASK = '255.255.255.0';
@@ -94,12 +114,17 @@ function natChains({ topology, redirectsDns }: RulesInput): Record<string, Chain
   return {
     prerouting: {
       hook: 'type nat hook prerouting priority -110',
-      rules: [`iifname "${names.bridge}" ip daddr vmap @vips`, ...published],
+      rules: [
+        `iifname "${names.bridge}" ip daddr vmap @vips`,
+        `iifname "${names.bridge}" ip saddr . ip daddr vmap @fixed_targets`,
+        ...published,
+      ],
     },
     output: { hook: 'type nat hook output priority -110', rules: ['ip daddr vmap @vips', ...published] },
     postrouting: {
       hook: 'type nat hook postrouting priority 90',
       rules: [
+        'jump lan_sources',
         `ip saddr ${subnet} ip daddr != ${range} ip daddr != 224.0.0.0/3 masquerade`,
         ...foreignTraffic(topology).flatMap((match) => [`ip saddr ${subnet} ${match} masquerade`, `${match} accept`]),
         `ip saddr . ip daddr @hairpins snat to ${gateway}`,
@@ -122,13 +147,15 @@ function filterChains(topology: Topology): Record<string, Chain> {
       rules: [
         // Once masqueraded, a container would pass for its machine.
         ...ifVxlan(`udp dport ${port} ip daddr @machines drop`),
+        ...[`ip daddr != ${range}`, ...foreignTraffic(topology)].map((out) => `ip saddr @internal ${out} goto refuse`),
+        `ip daddr != ${range} ip saddr . ip daddr @fixed goto refuse`,
         `ip daddr != ${range} accept`,
         ...acceptForeign,
         ...forwardedTraffic(topology).map((match) => `${match} oifname "${names.wireguard}" accept`),
         'tcp flags & syn == syn tcp option maxseg size set rt mtu',
         'ct state vmap { established : accept, related : accept, invalid : drop }',
         `ip daddr ${vipRange(range)} goto refuse`,
-        `ct status dnat ct original ip daddr != ${range} accept`,
+        `ct status dnat ct original ip daddr != ${range} ip saddr != @internal accept`,
         `iifname ${bridge} ip saddr vmap @sources`,
         `iifname ${bridge} drop`,
         `ip saddr ${range} ${fromMachines} oifname ${bridge} accept`,
@@ -139,6 +166,7 @@ function filterChains(topology: Topology): Record<string, Chain> {
       hook: 'type filter hook input priority -10',
       rules: [
         ...ifVxlan(`udp dport ${port} ip saddr != @machines drop`),
+        `ip saddr @internal ip daddr != ${gateway} goto refuse`,
         // Answers the other machines' probes before the host's firewall can drop them.
         `ip saddr ${range} ip daddr ${gateway} iifname != ${bridge} meta l4proto { tcp, udp } th dport ${PROBE_PORT} goto refuse`,
       ],
@@ -176,14 +204,16 @@ function addPublishedPorts({ chains, sets }: Ruleset, { services, topology, ingr
   // The cluster's address is that of a managed task. It serves a port even where another program has it on this machine.
   const clusterAddress = services.find(({ spec }) => spec.managed && floating.has(spec.address ?? ''))?.spec.address;
   for (const { spec, vip, targets: replicas } of services) {
-    if (vip === undefined || spec.ports.length === 0) continue;
+    if (vip === undefined || (spec.ports.length === 0 && spec.address === undefined)) continue;
     const all = addressesOf(replicas);
     const local = all.filter((address) => contains(topology.subnet, address));
     // A local replica sees the client's address. Without any replica, the VIP refuses the connection.
     const targets = [local, all].find((list) => list.length > 0) ?? [vip];
+    const isHeld = spec.address !== undefined && floating.has(spec.address);
+    if (isHeld && isOnLan(spec)) floatingRules.push(`ip daddr ${spec.address} dnat to ${local[0] ?? vip}`);
     for (const port of spec.ports) {
       const { protocol, host, container } = port;
-      if (spec.address !== undefined && floating.has(spec.address) && port.hostIp === undefined)
+      if (isHeld && !isOnLan(spec) && port.hostIp === undefined)
         floatingRules.push(
           `ip daddr ${spec.address} ${protocol} dport ${host || container} dnat to ${local[0] ?? vip}:${container}`,
         );
@@ -200,15 +230,14 @@ function addPublishedPorts({ chains, sets }: Ruleset, { services, topology, ingr
 }
 
 /** Enforced on the sender's machine, which knows a container before it starts. */
-function addIsolation({ chains, sets }: Ruleset, input: RulesInput): void {
-  const { services, starting, topology, dockerContainers = [] } = input;
+function addIsolation({ chains, sets }: Ruleset, input: RulesInput, addresses: ServiceAddresses): void {
+  const { topology, dockerContainers = [] } = input;
   const inDocker = Map.groupBy(dockerContainers, ({ network }) => network);
-  const startingByTask = Map.groupBy(starting, ({ taskId }) => taskId);
   const members = new Map<string, Set<string>>();
   const sources = new Set<string>();
   const hairpins = new Set<string>();
-  for (const { id, networks, replicas } of services) {
-    for (const address of [...addressesOf(replicas), ...(startingByTask.get(id) ?? []).map((one) => one.address)]) {
+  for (const [{ networks }, all] of addresses) {
+    for (const address of all) {
       const isLocal = contains(topology.subnet, address);
       for (const { name } of networks) {
         const elements = members.get(name) ?? new Set();
@@ -226,4 +255,34 @@ function addIsolation({ chains, sets }: Ruleset, input: RulesInput): void {
   }
   sets.set('sources', { type: 'ipv4_addr : verdict', elements: sources });
   sets.set('hairpins', { type: 'ipv4_addr . ipv4_addr', elements: hairpins });
+}
+
+/** Matched together with the sender, so that unrelated networks can use one subnet. An address without targets is refused. */
+function addFixedAddresses(
+  { chains, sets }: Ruleset,
+  { services }: RulesInput,
+  local: readonly LocalContainer[],
+): void {
+  const seenBy = fixedAddressIndex(services);
+  const vips = new Map(
+    local.flatMap(({ address: from, spec }) =>
+      seenBy(spec).map(({ address, owner }) => [`${from} . ${address}`, owner.vip]),
+    ),
+  );
+  const targets = [...vips].flatMap(([pair, vip]) => (chains.has(`vip_${vip}`) ? `${pair} : goto vip_${vip}` : []));
+  sets.set('fixed', { type: 'ipv4_addr . ipv4_addr', elements: new Set(vips.keys()) });
+  sets.set('fixed_targets', { type: 'ipv4_addr . ipv4_addr : verdict', elements: new Set(targets) });
+}
+
+/** Which containers have no way out, and which leave with their floating address instead of the machine's. */
+function addWaysOut({ chains, sets }: Ruleset, input: RulesInput, local: readonly LocalContainer[]): void {
+  const internal = local.flatMap(({ spec, address }) => (isInternal(spec) ? address : []));
+  sets.set('internal', { type: 'ipv4_addr', elements: new Set([...internal, ...(input.stillInternal ?? [])]) });
+  const rules = local.flatMap(({ spec, address }) => {
+    const device = isOnLan(spec) && input.floating.get(spec.address ?? '');
+    return device
+      ? `ip saddr ${address} ip daddr != ${input.topology.range} oifname "${device}" snat to ${spec.address}`
+      : [];
+  });
+  chains.set('lan_sources', { rules: [...new Set(rules)] });
 }

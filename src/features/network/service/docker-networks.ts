@@ -13,7 +13,8 @@ import { publishRelayed } from '../core/commands.ts';
 import { joinedTasks, type NetworkMember, planRelays } from '../core/docker-networks.ts';
 import type { Topology } from '../core/links.ts';
 import { relayed } from '../core/records.ts';
-import { MAX_RELAYED, type RelayedEndpoint } from '../model.ts';
+import { isLanDriver, MAX_RELAYED, type RelayedEndpoint } from '../model.ts';
+import type { DockerNetworksView } from '../schemas.ts';
 import { messageOf } from './programs.ts';
 import { RelayContainers } from './relay-containers.ts';
 
@@ -26,10 +27,15 @@ const ACTIVE_STATES = ['running', 'restarting', 'paused'];
 const engine = () => dockerClient(new EngineApi(), { timeoutMs: 10_000 });
 
 /** Those that containers find each other in by name. */
-export const listDockerNetworks = async (): Promise<string[]> =>
-  (await engine().listNetworks({ filters: { type: ['custom'] } })).flatMap(({ Name, Labels }) =>
-    Labels?.[LABEL.cluster] ? [] : Name,
-  );
+export async function listDockerNetworks(): Promise<Omit<DockerNetworksView, 'machine'>> {
+  const all = await engine().listNetworks({ filters: { type: ['custom'] } });
+  const own = all.filter(({ Labels }) => !Labels?.[LABEL.cluster]);
+  return {
+    networks: own.map(({ Name }) => Name),
+    lan: own.flatMap(({ Name, Driver }) => (isLanDriver(Driver) ? Name : [])),
+    internal: own.flatMap(({ Name, Internal }) => (Internal ? Name : [])),
+  };
+}
 
 interface Host {
   /** Undefined while this machine is not on the service network. */

@@ -82,15 +82,19 @@ export class FloatingAddress {
     this.#deps = deps;
   }
 
+  get device(): string | undefined {
+    return this.#device;
+  }
+
   readonly sync = coalesce(async () => {
-    const [wasClaimed, problem] = [this.isClaimed, this.problem];
+    const [wasClaimed, device, problem] = [this.isClaimed, this.#device, this.problem];
     try {
       await (this.#deps.deadline() === undefined ? this.#release() : this.#hold());
       this.problem = undefined;
     } catch (error) {
       this.problem = addressProblemPrefix(this.#address) + messageOf(error);
     }
-    if (wasClaimed !== this.isClaimed || problem !== this.problem) this.#deps.onChange();
+    if (wasClaimed !== this.isClaimed || device !== this.#device || problem !== this.problem) this.#deps.onChange();
   });
 
   /** A lease becomes shorter when a restart of the peer is over. */

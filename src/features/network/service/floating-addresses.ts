@@ -25,8 +25,11 @@ export class FloatingAddresses {
     this.#onChange = onChange;
   }
 
-  claimed(): string[] {
-    return [...this.#held].filter(([, one]) => one.isClaimed).map(([address]) => address);
+  /** With their devices. That of an inherited address is unknown for a moment. */
+  claimed(): Map<string, string | undefined> {
+    return new Map(
+      [...this.#held].filter(([, one]) => one.isClaimed).map(([address, { device }]) => [address, device]),
+    );
   }
 
   problems(): string[] {

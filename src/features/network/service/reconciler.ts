@@ -78,6 +78,8 @@ export class Reconciler {
   #cursor = Math.floor(Math.random() * CONTAINERS_PER_MACHINE);
   #saved = '';
   #floatingRules = '';
+  /** The local addresses that have no way out. */
+  #internal: ReadonlySet<string> | undefined;
   #rulesError: string | undefined;
   #hasAppliedRules = false;
   #shouldVerify = false;
@@ -330,7 +332,10 @@ export class Reconciler {
   });
 
   readonly #save = coalesce(async () => {
-    const json = JSON.stringify({ replicas: this.#replicas, floating: this.#floating.claimed() } satisfies SavedView);
+    const json = JSON.stringify({
+      replicas: this.#replicas,
+      floating: [...this.#floating.claimed().keys()],
+    } satisfies SavedView);
     if (json !== this.#saved) await saveView(this.#dir, json);
     this.#saved = json;
   });
@@ -357,7 +362,7 @@ export class Reconciler {
     if (this.#shouldVerify) await this.#table.verify();
     this.#shouldVerify = false;
     const ingress = await this.#ingress.sync(services);
-    const floating = new Set(this.#floating.claimed());
+    const floating = this.#floating.claimed();
     const redirectsDns = await this.#dnsRedirect.isDue(topology.gateway);
     const starting = [...this.#starting.values(), ...this.#dockerNetworks.taskAddresses()];
     const inDocker = dockerContainers(this.#ctx.driver.peer.state());
@@ -368,8 +373,10 @@ export class Reconciler {
       dockerContainers: inDocker,
       ingress,
       floating,
+      stillInternal: this.#ofRemovedTasks().filter((address) => this.#internal?.has(address)),
       redirectsDns,
     });
+    this.#internal = rules.sets.get('internal')?.elements;
     await this.#table.apply(rules);
     this.#hasAppliedRules = true;
     this.#routed = { all, ready };
@@ -385,9 +392,17 @@ export class Reconciler {
       .catch((error: unknown) => this.#ctx.log.warn({ error: messageOf(error) }, 'stale connections not reset'));
     await this.#ingress.redirectEarlySenders(topology.uplink.address);
     const floatingRules = rules.chains.get('floating')?.rules.join() ?? '';
-    if (floatingRules !== this.#floatingRules) for (const address of floating) await forgetUntranslatedUdp(address);
+    if (floatingRules !== this.#floatingRules)
+      for (const address of floating.keys()) await forgetUntranslatedUdp(address);
     this.#floatingRules = floatingRules;
     if (redirectsDns) await this.#dnsRedirect.forgetEarlyFlows();
+  }
+
+  /** The addresses of local containers that are still stopping. */
+  #ofRemovedTasks(): string[] {
+    const { peer } = this.#ctx.driver;
+    const replicas = peer.facts().get(peer.self)?.copies ?? [];
+    return replicas.flatMap(({ taskId, address }) => (address && !peer.state().tasks.has(taskId) ? address : []));
   }
 
   #reportProblems(): void {

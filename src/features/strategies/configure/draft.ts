@@ -145,7 +145,12 @@ function draftCompose(ctx: Context, text: string, values: ReadonlyMap<string, st
   const quote = (value: string): string => value.replace(/[\\"$]/g, '\\$&').replaceAll('\n', '\\n');
   const env = [...values].map(([name, value]) => `${name}="${quote(value)}"\n`).join('');
   try {
-    const stack = stackFromText({ compose: markReferences(text), env, name: ctx.name });
+    const stack = stackFromText({ compose: markReferences(text), env, name: ctx.name }, undefined, () => ({
+      exists: true,
+      internal: false,
+      lan: false,
+      obstacle: 'strategy',
+    }));
     for (const [name, where] of stack.unsetVariables)
       issues.push({
         path: `compose (${where})`,
