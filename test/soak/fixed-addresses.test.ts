@@ -20,7 +20,12 @@ const WAIT = { timeout: 90_000, interval: 200 };
 const NAS = '192.0.2.77';
 
 const on = (constraint: string) => ({ deploy: { placement: { constraints: [`node.name${constraint}`] } } });
-const server = (fields: object) => ({ image: BUSYBOX_IMAGE, command: webServer('').command.map((word) => word.replaceAll('$', '$$$$')), stop_signal: 'SIGKILL', ...fields });
+const server = (fields: object) => ({
+  image: BUSYBOX_IMAGE,
+  command: webServer('').command.map((word) => word.replaceAll('$', '$$$$')),
+  stop_signal: 'SIGKILL',
+  ...fields,
+});
 const subnet = (cidr: string) => ({ ipam: { config: [{ subnet: cidr }] } });
 const HOME = {
   services: {
@@ -39,7 +44,9 @@ const HOME = {
     lan: { driver: 'macvlan', driver_opts: { parent: 'eth0' }, ...subnet(`${LAN}.0/24`) },
   },
 };
-const other = (address: string) => ({ services: { web: server({ networks: { default: { ipv4_address: address } } }) } });
+const other = (address: string) => ({
+  services: { web: server({ networks: { default: { ipv4_address: address } } }) },
+});
 
 const PROGRAMS = ['program:nft', 'program:conntrack', 'program:arping', 'program:dnsmasq', 'program:dig'] as const;
 
@@ -110,7 +117,10 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('fixed addresses', { timeout:
   });
 
   it('may repeat in another stack, but not lie in the LAN', async () => {
-    expect(await up('other', other(`${LAN}.99`))).toMatchObject({ code: 1, stderr: expect.stringContaining("a machine's LAN") });
+    expect(await up('other', other(`${LAN}.99`))).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining("a machine's LAN"),
+    });
     expect(await up('other', other(STORE))).toMatchObject({ code: 0 });
     await expect.poll(() => inside('other-web', get(STORE)), WAIT).toBe('other-web.0');
     expect(await inside('home-app', get(STORE))).toBe('home-store.0');

@@ -65,3 +65,15 @@ export const movedVolumes = (state: ClusterState, task: string): [volume: string
   [...stacks.all(state).values()].flatMap(({ name, volumeHolders = {} }) =>
     task.startsWith(`${name}-`) ? Object.entries(volumeHolders) : [],
   );
+
+export const StackNetwork = Type.Object({
+  exists: Type.Boolean(),
+  internal: Type.Boolean({ description: 'its tasks have it as an internal network' }),
+  lan: Type.Boolean({ description: 'a task has it as a macvlan or ipvlan network' }),
+  obstacle: Type.Optional(
+    Type.Enum(['deployed', 'earlier-release', 'no-service-network', 'strategy'], {
+      description: 'why up ignores its fixed addresses and internal; deployed: the stack runs without them',
+    }),
+  ),
+});
+export type StackNetwork = Static<typeof StackNetwork>;

@@ -135,15 +135,3 @@ export const StackChange = Type.Object({
   warnings: Type.Optional(Type.Array(Type.String())),
 });
 export type StackChange = Static<typeof StackChange>;
-
-export const StackNetwork = Type.Object({
-  exists: Type.Boolean(),
-  internal: Type.Boolean({ description: 'its tasks have it as an internal network' }),
-  lan: Type.Boolean({ description: 'a task has it as a macvlan or ipvlan network' }),
-  obstacle: Type.Optional(
-    Type.Enum(['deployed', 'earlier-release', 'no-service-network', 'strategy'], {
-      description: 'why up ignores its fixed addresses and internal; deployed: the stack runs without them',
-    }),
-  ),
-});
-export type StackNetwork = Static<typeof StackNetwork>;

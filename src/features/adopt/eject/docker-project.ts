@@ -5,6 +5,7 @@ import { promisify } from 'node:util';
 import type Docker from 'dockerode';
 import { pollUntil } from '../../../driver/retry.ts';
 import { hasErrno, TaskOrgError } from '../../../model/errors.ts';
+import { isLanDriver } from '../../network/model.ts';
 import { COMPOSE, engine, isOurs } from '../docker/containers.ts';
 import { isServiceOf, listContainers, projectOf } from '../docker/inventory.ts';
 import { closePorts, publishedPorts } from './closed-ports.ts';
@@ -61,11 +62,21 @@ export const inspectContainers = async (stack: string, { services }: EjectMove):
 
 export const hasStarted = ({ State }: Container): boolean => Date.parse(State.StartedAt) > 0;
 
+export const lanNetworks = async (): Promise<string[]> =>
+  (await engine().listNetworks()).flatMap(({ Name, Driver }) => (isLanDriver(Driver) ? Name : []));
+
 /** Whether something outside the project may have reached it. */
-export const wasExposed = (stack: string, container: Container, arePortsClosed: boolean): boolean =>
+export const wasExposed = (
+  stack: string,
+  container: Container,
+  arePortsClosed: boolean,
+  lan: readonly string[],
+): boolean =>
   hasStarted(container) &&
   ((publishedPorts(container).length > 0 && !arePortsClosed) ||
-    Object.keys(container.NetworkSettings.Networks).some((name) => name !== 'none' && !name.startsWith(`${stack}_`)));
+    Object.keys(container.NetworkSettings.Networks).some(
+      (name) => lan.includes(name) || (name !== 'none' && !name.startsWith(`${stack}_`)),
+    ));
 
 async function isFree(port: number, host: string | undefined): Promise<boolean> {
   const server = createServer().listen({ port, host: host || '0.0.0.0' });

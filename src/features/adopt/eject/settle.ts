@@ -3,7 +3,7 @@ import { hasErrno } from '../../../model/errors.ts';
 import { engine } from '../docker/containers.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { arePortsClosed, openPorts } from './closed-ports.ts';
-import { hasStarted, inspectContainers, startProject, wasExposed } from './docker-project.ts';
+import { hasStarted, inspectContainers, lanNetworks, startProject, wasExposed } from './docker-project.ts';
 import type { EjectMove, EjectOutcome } from './schemas.ts';
 import { moveFiles } from './switch-files.ts';
 
@@ -39,7 +39,8 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
   const failure = isEjected && move.start ? await startProject(stack, move, signal) : undefined;
   const containers = await inspectContainers(stack, move);
   const isClosed = await arePortsClosed(stack);
-  const mayHaveWrites = containers.some((one) => (isEjected ? wasExposed(stack, one, isClosed) : hasStarted(one)));
+  const lan = await lanNetworks();
+  const mayHaveWrites = containers.some((one) => (isEjected ? wasExposed(stack, one, isClosed, lan) : hasStarted(one)));
   if ((isEjected && failure === undefined) || (mayHaveWrites && move.step === 'filling')) {
     await openPorts(stack);
     await end('started');

@@ -9,14 +9,13 @@ import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { NetworkName } from '../../../model/task-spec.ts';
 import { stackNetwork } from '../core/stack-networks.ts';
-import { DeploymentId, stackTasks } from '../model.ts';
+import { DeploymentId, StackNetwork, stackTasks } from '../model.ts';
 import {
   ComposeText,
   DeployRequest,
   DeployView,
   StackChange,
   StackDetail,
-  StackNetwork,
   StackParams as params,
   StackView,
 } from '../schemas.ts';

@@ -4,7 +4,7 @@ import type { DockerNetworksView } from '../../network/schemas.ts';
 import type { ComposeFile, Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { isEmpty } from '../loader/render.ts';
-import type { StackNetwork } from '../schemas.ts';
+import type { StackNetwork } from '../model.ts';
 
 // `ipv4_address`, `internal`, and the drivers macvlan and ipvlan.
 
