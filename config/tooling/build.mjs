@@ -39,6 +39,7 @@ const entries = {
   'port-check': 'src/entry/port-check.ts',
   spawner: 'src/entry/spawner.ts',
   sidecar: 'src/features/sidecar/main.ts',
+  'share-helper': 'src/features/host-access/share-helper-main.ts',
   'view-server': 'src/features/socket-view/server/main.ts',
   'volume-server': 'src/features/replication/server/main.ts',
   'volume-writeback': 'src/features/replication/server/writeback-main.ts',

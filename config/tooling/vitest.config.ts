@@ -22,6 +22,7 @@ const SLOW_UNITS = [
   'features/backup/{large-standby,rolled-back,rot,system-calls}',
   'features/domains/issuer',
   'features/export/repository/safety',
+  'features/host-access/share-mounts',
   'features/job-files/large-files',
   'features/jobs/simulation',
   'features/network/fixed-addresses',
@@ -111,7 +112,7 @@ const SOAK = ['test/soak/**/*.test.ts'];
 
 /** These need an idle machine, assert latencies, or start an engine outside a lab: they run one at a time. */
 const SOAK_ALONE = [
-  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,wordpress}.test.ts',
+  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,stock-shares,wordpress}.test.ts',
 ];
 
 const isSoak = process.env.TASKORG_TEST_SOAK === '1';

@@ -21,9 +21,9 @@ import { dataOwnersOf, movedVolumes, stacks } from './compose/model.ts';
 import { createComposeService, createOneOffService } from './compose/service.ts';
 import { withSlotHostname } from './containers/core.ts';
 import { createContainerService } from './containers/service.ts';
-import { createHostAccessService, enforceAllowList, type HostAccessService } from './host-access/service.ts';
+import { createHostAccessService, type HostAccessService } from './host-access/service.ts';
 import { hasSecret, SECRET_TABLES } from './secrets/model.ts';
-import { createSecretService } from './secrets/service.ts';
+import { createSecretService, secretValue } from './secrets/service.ts';
 import { createJobFilesService } from './job-files/service.ts';
 import { createJobService } from './jobs/service.ts';
 import { createLogService } from './logs/service.ts';
@@ -57,7 +57,9 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   // First, since it notes the records as the last run left them.
   const machine = createMachineService(ctx);
   const blobs = await openBlobs({ ...ctx, peer: driver.peer, isCurrent: async () => (await driver.readCurrent()).ok });
-  const hostAccess = createHostAccessService(ctx, isLocalRequest);
+  const hostAccess = createHostAccessService(ctx, isLocalRequest, (name) =>
+    secretValue(driver.peer.state(), ctx.dataKeys, 'secret', name),
+  );
   const secrets = createSecretService(ctx);
   const images = createImageService(ctx, blobs, secrets.registryLogin);
   const volumes = await openMountedVolumes(ctx);
@@ -67,7 +69,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     {
       bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
       withAccess: async (replica, work) => {
-        const spec = await enforceAllowList(replica.spec, ctx.allowList.entries());
+        const spec = await hostAccess.provide(replica.spec);
         return await secrets.withSecrets(withSlotHostname(driver.peer.state(), { ...replica, spec }), work);
       },
     },

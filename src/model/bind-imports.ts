@@ -27,7 +27,7 @@ export function importCandidates(specs: readonly TaskSpec[]): ImportCandidate[] 
   const written = specs.flatMap(localDataPaths);
   const sources = specs
     .filter((spec) => !isPerMachine(spec))
-    .flatMap(({ binds = [] }) => binds.map(({ source }) => source))
+    .flatMap(({ binds = [] }) => binds.flatMap(({ source, shared }) => (shared ? [] : source)))
     .filter((source) => isDataPath(source) && written.some((path) => isWithin(path, source)));
   return outermost(sources).map((path) => {
     const obstacle = obstacleTo(path, specs);

@@ -84,6 +84,12 @@ export const ReplicaFactSchema = Closed({
 export type ReplicaFact = TypeOf<typeof ReplicaFactSchema>;
 
 const HostPaths = Type.Array(Str(HOST_ACCESS_LIMITS.pathLength), { maxItems: HOST_ACCESS_LIMITS.paths });
+const ShareReport = Closed({
+  path: Str(HOST_ACCESS_LIMITS.pathLength),
+  from: Type.Optional(Str(512)),
+  isShare: Type.Optional(Type.Boolean()),
+  problem: Type.Optional(Str(2048)),
+});
 const Amount = Type.Number({ minimum: 0 });
 const Resources = Closed({
   cpus: Amount,
@@ -107,6 +113,7 @@ const Resources = Closed({
       special: Type.Optional(HostPaths),
       missing: Type.Optional(HostPaths),
       isPartial: Type.Optional(Type.Literal(true)),
+      shares: Type.Optional(Type.Array(ShareReport, { maxItems: HOST_ACCESS_LIMITS.paths })),
     }),
   ),
 });

@@ -1,4 +1,5 @@
 import { TaskOrgError } from './errors.ts';
+import type { ShareReport } from './shares.ts';
 import { quoteWord } from './shell-words.ts';
 import { type Bind, type ContainerOptions, capabilityName, cleanPath } from './task-container.ts';
 import type { TaskSpec } from './task-spec.ts';
@@ -27,6 +28,8 @@ export interface HostAccess {
   readonly missing?: readonly string[];
   /** There are more paths than a machine reports. */
   readonly isPartial?: true;
+  /** Where tasks expect a share, and where one fails. Since version 11. */
+  readonly shares?: readonly ShareReport[];
 }
 
 export const ENGINE_SOCKETS = ['/var/run/docker.sock', '/run/docker.sock'];
@@ -107,3 +110,7 @@ export const allowAdvice = (entries: readonly string[]): string => `run on that 
 /** The paths where a task may keep data on its machine. */
 export const writtenHostPaths = ({ binds = [] }: ContainerOptions): string[] =>
   binds.filter(({ source, readOnly }) => !readOnly && !SYSTEM_PATH.test(source)).map(({ source }) => source);
+
+/** Of those, the ones that only its own machine has. */
+export const pinningHostPaths = ({ binds = [] }: ContainerOptions): string[] =>
+  writtenHostPaths({ binds: binds.filter(({ shared }) => !shared) });

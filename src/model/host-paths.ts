@@ -39,10 +39,12 @@ export function namedMachine({ constraints }: TaskSpec): string | undefined {
 export const localDataPaths = (spec: TaskSpec): string[] =>
   spec.onNodeLoss !== 'wait' || isPerMachine(spec)
     ? []
-    : (spec.binds ?? []).flatMap(({ source, readOnly }) => (!readOnly && isDataPath(source) ? source : []));
+    : (spec.binds ?? []).flatMap(({ source, readOnly, shared }) =>
+        !readOnly && !shared && isDataPath(source) ? source : [],
+      );
 
 export const usesPath = ({ binds = [] }: TaskSpec, path: string): boolean =>
-  binds.some(({ source }) => isDataPath(source) && overlaps(source, path));
+  binds.some(({ source, shared }) => !shared && isDataPath(source) && overlaps(source, path));
 
 /** Services that have to run on one machine. */
 export interface PathUsers {

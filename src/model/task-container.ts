@@ -49,8 +49,36 @@ const Bind = Closed({
   propagation: Type.Optional(
     Text('^r?(private|shared|slave)$', 'a mode such as rslave', 'Mount propagation; rprivate by default.'),
   ),
+  /** Since version 11, like `mountedFrom`. Never stored as false. */
+  shared: Flag('It is on shared storage: it pins nothing, and the task starts only where a share is mounted there.'),
+  mountedFrom: Type.Optional(
+    Type.String({
+      minLength: 1,
+      maxLength: 512,
+      description: 'The task starts only where the source is on this share, such as nas:/export/films. Set by up.',
+    }),
+  ),
 });
 export type Bind = Static<typeof Bind>;
+
+export const SECRET_NAME_PATTERN = '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$';
+export const SHARE_TYPES = ['nfs', 'nfs4', 'cifs', 'smb3'] as const;
+
+/** Since version 11. */
+const Share = Closed({
+  type: Type.Enum(SHARE_TYPES, { description: 'The file system.' }),
+  device: Type.String({ maxLength: 256, description: 'SERVER:/PATH for NFS, or //SERVER/SHARE for CIFS.' }),
+  options: Type.Optional(Type.String({ maxLength: 2048, description: 'Mount options, separated by commas.' })),
+  password: Type.Optional(
+    Text(SECRET_NAME_PATTERN, 'the name of a secret', 'The name of the secret that holds the password.'),
+  ),
+  subPath: Type.Optional(
+    Text('^(?!(.*/)?\\.\\.(/|$))[^\\u0000-\\u001f]+$', 'a path without ..', 'Mount only this part of it.', 512),
+  ),
+  target: AbsolutePath('Where the container sees it.'),
+  readOnly: Flag('false by default.'),
+});
+export type Share = Static<typeof Share>;
 
 const JoinedTask = (name: string) =>
   Type.Optional(
@@ -146,6 +174,7 @@ export const CONTAINER_SPEC_FIELDS = {
   usernsMode: Namespace('user'),
   cgroup: Namespace('cgroup'),
   binds: List(Bind, ''),
+  shares: List(Share, 'NFS and SMB shares that the peer mounts wherever the task runs. They are never backed up.'),
 };
 
 export const CONTAINER_DOCUMENT_FIELDS = {
@@ -186,6 +215,9 @@ export const exposedPorts = ({ expose = [] }: Pick<ContainerOptions, 'expose'>):
       return Array.from({ length }, (_, i) => `${Number(first) + i}/${protocol}`);
     })
     .slice(0, MAX_EXPOSED);
+/** Where its binds and shares appear in the container. */
+export const hostMountTargets = ({ binds = [], shares = [] }: Pick<ContainerOptions, 'binds' | 'shares'>): string[] =>
+  [...binds, ...shares].map(({ target }) => target);
 export const capabilityName = (text: string): string => text.toUpperCase().replace(/^CAP_/, '');
 export const tmpfsPath = (entry: string): string => cleanPath(entry.replace(/:.*/, ''));
 const isAddress = (text: string): boolean => IsIPv4(text) || IsIPv6(text);
@@ -210,7 +242,29 @@ function readEntries<T, R>(
 function readBind(entry: string | Bind): Bind | undefined {
   const bind = typeof entry === 'string' ? parseBind(entry) : entry;
   if (bind === undefined || cleanPath(bind.target) === '/') return undefined;
-  return { ...bind, source: cleanPath(bind.source), target: cleanPath(bind.target), readOnly: bind.readOnly ?? false };
+  const { shared, source, target, readOnly = false, ...rest } = bind;
+  return { ...rest, source: cleanPath(source), target: cleanPath(target), readOnly, ...(shared && { shared }) };
+}
+
+/** No message quotes the share, which may hold a password by mistake. */
+function readShare(share: Share | null, i: number, issues: FieldIssue[]): Share[] {
+  if (share === null) return [];
+  const refuse = (field: string, message: string) => issues.push({ path: `shares[${i}].${field}`, message });
+  const { type, device, options = '', target, readOnly = false } = share;
+  const isNfs = type.startsWith('nfs');
+  const hasServer = !device.startsWith(':') || /(^|,)addr=[^,]/.test(options);
+  if (!hasServer || !(isNfs ? /^[^/@]*:\// : /^\/\/[^/@]+\/[^/]/).test(device))
+    refuse(
+      'device',
+      isNfs ? 'expected SERVER:/PATH, or :/PATH with the option addr=SERVER' : 'expected //SERVER/SHARE',
+    );
+  if (/(^|,)(pass(word2?)?=|cred(entials)?=|user(name)?=[^,]*%)/.test(options))
+    refuse(
+      'options',
+      'expected no password or credentials file here; give one password=, which a task takes from the secret in its field password',
+    );
+  if (cleanPath(target) === '/') refuse('target', 'expected a path other than /');
+  return [{ ...share, target: cleanPath(target), readOnly }];
 }
 
 function parseBind(text: string): Bind | undefined {
@@ -242,6 +296,7 @@ export function readContainerOptions(doc: DocumentFields, runtime: string, issue
       '/SOURCE:/TARGET[:ro] with absolute paths, no .. and a target other than /',
       issues,
     ),
+    shares: doc.shares?.flatMap((share, i) => readShare(share, i, issues)),
     extraHosts: readEntries('extraHosts', doc.extraHosts, readExtraHost, 'NAME:ADDRESS or NAME:host-gateway', issues),
     dns: readEntries('dns', doc.dns, (entry) => (isAddress(entry) ? entry : undefined), 'an IP address', issues),
   };

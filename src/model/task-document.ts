@@ -23,7 +23,8 @@ import { readCpus } from './cpuset.ts';
 import { withNetworking } from './task-network.ts';
 import { isReproducible, mountIssues } from './task-mounts.ts';
 import { namespaceIssues } from './task-namespaces.ts';
-import { writtenHostPaths } from './host-access.ts';
+import { pinningHostPaths } from './host-access.ts';
+import { writesSharedStorage } from './shares.ts';
 import { readContainerOptions } from './task-container.ts';
 import { readSecretFields, targetIssues } from './task-secrets.ts';
 import { readUpdatePolicy } from './update-policy.ts';
@@ -121,6 +122,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
   const container = readContainerOptions(doc, runtime, issues);
   const labels = Object.entries(doc.labels ?? {}).map(([name, v]) => [name, typeof v === 'object' ? '' : String(v)]);
   checkWhatRuns(runtime, raw, command, memoryBytes, issues);
+  const isSoleWriter = hasData || doc.group !== undefined || asksForBackup(raw.backup);
   return {
     name: doc.name ?? '',
     runtime,
@@ -147,10 +149,10 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     ...(overridesImage ? { stopSignalExplicit: true } : {}),
     stopGraceMs: parseDurationMs(doc.stopGrace ?? '10s') ?? 0,
     ...health,
-    onPartition: doc.onPartition ?? (hasData || doc.group !== undefined || asksForBackup(raw.backup) ? 'stop' : 'keep'),
+    onPartition: doc.onPartition ?? (isSoleWriter || writesSharedStorage(container) ? 'stop' : 'keep'),
     ...(backup === undefined ? {} : { backup }),
     ...(replication && { replication }),
-    onNodeLoss: doc.onNodeLoss ?? (writtenHostPaths(container).length > 0 ? 'wait' : 'reschedule'),
+    onNodeLoss: doc.onNodeLoss ?? (pinningHostPaths(container).length > 0 ? 'wait' : 'reschedule'),
     constraints: readConstraints(doc, issues),
     priority: doc.priority ?? 0,
     ...(doc.job === undefined ? {} : { job: doc.job }),

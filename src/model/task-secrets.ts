@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from './closed.ts';
 import type { FieldIssue } from './errors.ts';
-import { cleanPath, type ContainerOptions, tmpfsPath } from './task-container.ts';
+import { cleanPath, type ContainerOptions, SECRET_NAME_PATTERN, tmpfsPath } from './task-container.ts';
 
 // The `secrets` and `configs` fields of a task. They hold names, never values.
 
@@ -10,7 +10,7 @@ export type SecretKind = (typeof SECRET_KINDS)[number];
 const MAX_REFERENCES = 64;
 
 export const SecretName = Type.String({
-  pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$',
+  pattern: SECRET_NAME_PATTERN,
   expected: 'a name of 1 to 128 letters, digits, _ . and -',
   description: 'Its name in the cluster.',
 });
@@ -62,8 +62,17 @@ export const SECRET_DOCUMENT_FIELDS = {
 
 type SpecFields = Static<Type.TObject<typeof SECRET_SPEC_FIELDS>>;
 
-export const referencesOf = (spec: SpecFields): (SecretReference & { readonly kind: SecretKind })[] =>
+type KindReference = SecretReference & { readonly kind: SecretKind };
+
+/** Those that the task gets as files or variables. */
+export const deliveredReferences = (spec: SpecFields): KindReference[] =>
   SECRET_KINDS.flatMap((kind) => (spec[`${kind}s`] ?? []).map((reference) => ({ ...reference, kind })));
+
+/** With the passwords of its shares, which only the peer reads. */
+export const referencesOf = (spec: SpecFields & Pick<ContainerOptions, 'shares'>): KindReference[] => [
+  ...deliveredReferences(spec),
+  ...(spec.shares ?? []).flatMap(({ password }) => (password ? { kind: 'secret' as const, source: password } : [])),
+];
 
 /** The file's path in a container. */
 export const targetPath = (kind: SecretKind, { source, target = source }: SecretReference): string =>
@@ -79,7 +88,7 @@ export function readSecretFields(doc: Static<Type.TObject<typeof SECRET_DOCUMENT
   return fields;
 }
 
-interface TargetFields extends SpecFields, Pick<ContainerOptions, 'binds' | 'tmpfs'> {
+interface TargetFields extends SpecFields, Pick<ContainerOptions, 'binds' | 'shares' | 'tmpfs'> {
   readonly runtime: 'docker' | 'process';
   readonly env: Readonly<Record<string, string>>;
   readonly volumes: readonly { readonly path: string }[];
@@ -95,9 +104,10 @@ export function targetIssues(spec: TargetFields): FieldIssue[] {
     taken.add(target);
   };
   for (const { target } of spec.binds ?? []) take('binds', target);
+  for (const { target } of spec.shares ?? []) take('shares', target);
   for (const target of spec.socketView || []) take('socketView', target);
   for (const entry of spec.tmpfs ?? []) take('tmpfs', tmpfsPath(entry));
-  for (const { kind, source, env, ...file } of referencesOf(spec)) {
+  for (const { kind, source, env, ...file } of deliveredReferences(spec)) {
     const path = `${kind}s`;
     take(path, env ?? targetPath(kind, { source, ...file }));
     if (env !== undefined && Object.keys(file).length > 0)

@@ -18,7 +18,7 @@ import {
 } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, ignoreMissing, imageMissing } from './engine-api.ts';
-import { cleanPath, tmpfsPath } from '../../model/task-container.ts';
+import { cleanPath, hostMountTargets, tmpfsPath } from '../../model/task-container.ts';
 
 // The engine gives each VOLUME of an image an anonymous volume, which the next container does not get. We mount a named
 // volume there instead. It is keyed by task id: as in Docker, a new task never inherits one just by reusing a name.
@@ -71,7 +71,7 @@ export class ImageVolumes {
     const inspection: Promise<{ Config?: { Volumes?: object | null } | null }> =
       containerId === undefined ? docker.getImage(reference).inspect() : docker.getContainer(containerId).inspect();
     const image = await inspection.catch(ignoreMissing);
-    const mounted = [...(spec.binds ?? []).map(({ target }) => target), ...(spec.tmpfs ?? []).map(tmpfsPath)];
+    const mounted = [...hostMountTargets(spec), ...(spec.tmpfs ?? []).map(tmpfsPath)];
     const paths = Object.keys(image?.Config?.Volumes ?? {}).filter((path) => !mounted.includes(cleanPath(path)));
     return image && volumesToAdopt(paths, spec.volumes);
   }

@@ -17,6 +17,7 @@ import {
   pathUsers,
 } from '../../model/host-paths.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { needsShare, shareProblem } from '../../model/shares.ts';
 import type { Bind } from '../../model/task-container.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { Candidate, PlacementRequest } from '../scheduling/types.ts';
@@ -132,6 +133,12 @@ function bindProblem(
   const isShared = users?.paths.some((path) => overlaps(path, source)) === true;
   const isChosen = pin !== undefined || namedMachine(spec) !== undefined || isPerMachine(spec);
   const kind = kindOn({ access: candidate.hostAccess }, source);
+  const report = candidate.hostAccess?.shares?.find(({ path }) => path === source);
+  if (needsShare(bind)) {
+    const problem = report === undefined ? `has not looked for the share at ${source} yet` : shareProblem(bind, report);
+    return problem ?? (kind === 'missing' && !mayCreate(bind) ? `has no ${source}; create it on the share` : undefined);
+  }
+  if (report?.problem !== undefined) return report.problem;
   if (kind === 'empty' && readOnly && spec.stack !== undefined && isDataPath(source) && !isShared && !isChosen)
     return emptyProblem(source, candidate, machines);
   if (kind !== undefined && kind !== 'missing') return undefined;

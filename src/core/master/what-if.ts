@@ -29,7 +29,7 @@ export interface Loss {
   readonly reason: string;
   readonly rejections: readonly Rejection[];
   /** Of a replicated volume: `in-sync` if another in-sync copy would be left, else `backup-only` or `only-there`. */
-  readonly data: DataDistance | 'only-there' | 'in-sync' | 'backup-only';
+  readonly data: DataDistance | 'only-there' | 'in-sync' | 'backup-only' | 'shared';
   readonly expectedMs: DurationMs | null;
   /** The variant or fallback architecture that would run on `to` in its place. */
   readonly replacement?: string;
@@ -218,6 +218,7 @@ function dataLeft(
 ): { readonly kind: Loss['data']; readonly stuck: boolean } {
   const data = dataLocation(state, task, slot);
   if (data.kind === 'replicated' && data.intact.some(isLeft)) return { kind: 'in-sync', stuck: false };
+  if (data.kind === 'shared') return { kind: 'shared', stuck: false };
   // The loss of a group's volume is reported with its owner.
   if (data.kind === 'none' || (data.kind === 'replicated' && data.isShared))
     return { kind: data.leftBehind.length > 0 ? 'only-there' : 'none', stuck: false };

@@ -3,9 +3,12 @@ import { sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { MEMBER_VOLUMES, unprotectedPaths } from '../../model/image-volumes.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import { needsShare } from '../../model/shares.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import type { DataPlaces } from '../scheduling/types.ts';
 import { lastHolder } from './apply-slots.ts';
 import { groupOwner } from './groups.ts';
+import { pinningPaths } from './host-pins.ts';
 import { activeVolume, replicatedVolumes } from './replicated-volumes.ts';
 import type { ClusterState } from './types.ts';
 
@@ -29,15 +32,23 @@ interface InVolume {
   readonly isShared: boolean;
 }
 
+/** Its only data is on shares. The slot continues on any machine that has them. */
+interface OnShares {
+  readonly kind: 'shared';
+}
+
 export type DataLocation = {
   /** Mount paths whose data exists on one machine only, and stays there if the slot moves. Empty unless the kind is `none`. */
   readonly leftBehind: readonly string[];
   /** For ranking machines. Undefined without a backup policy of its own. */
   readonly places: DataPlaces | undefined;
-} & ({ readonly kind: 'none' } | InBackup | InVolume);
+} & ({ readonly kind: 'none' } | InBackup | InVolume | OnShares);
 
 const NO_PATHS: readonly string[] = [];
 const NO_DATA: DataLocation = { kind: 'none', leftBehind: NO_PATHS, places: undefined };
+
+const isOnlyOnShares = (spec: TaskSpec): boolean =>
+  (spec.shares !== undefined || spec.binds?.some(needsShare) === true) && pinningPaths(spec).length === 0;
 
 /** `leftBehind` is the same for all slots of a task. A task without a backup policy cannot have a volume of its own. */
 export function dataLocation(
@@ -59,8 +70,9 @@ export function dataLocation(
     const owner = groupOwner(state, task.spec)?.spec;
     if (owner?.backup !== undefined && owner.volumes.some((volume) => volume.name === MEMBER_VOLUMES)) return NO_DATA;
   }
-  if (volumes.length === 0 && task.imageVolumes === undefined) return NO_DATA;
-  return { kind: 'none', leftBehind: unprotectedPaths(task), places: undefined };
+  const leftBehind = volumes.length === 0 && task.imageVolumes === undefined ? NO_PATHS : unprotectedPaths(task);
+  if (leftBehind.length > 0) return { kind: 'none', leftBehind, places: undefined };
+  return isOnlyOnShares(task.spec) ? { ...NO_DATA, kind: 'shared' } : NO_DATA;
 }
 
 /** Like `dataLocation`, but by data set (`NAME.SLOT`), so it also works for removed and planned tasks. */

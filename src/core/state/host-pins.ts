@@ -1,5 +1,5 @@
 import { Type } from 'typebox';
-import { writtenHostPaths } from '../../model/host-access.ts';
+import { pinningHostPaths } from '../../model/host-access.ts';
 import { overlaps } from '../../model/host-paths.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
@@ -30,7 +30,7 @@ export const pinningPaths = (spec: TaskSpec): string[] =>
   spec.onNodeLoss === 'wait' && spec.mode !== 'global'
     ? [
         ...new Set([
-          ...writtenHostPaths(spec),
+          ...pinningHostPaths(spec),
           ...(spec.binds ?? []).flatMap(({ source, pinned }) => (pinned ? source : [])),
         ]),
       ]

@@ -64,6 +64,7 @@ const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   labels: ({ spec }) => first(Object.keys(spec.labels), (key) => /^(org\.)?task-org\./.test(key) && `${key} is reserved`),
   job: () => 'jobs are outside the stack',
   binds: ({ spec }) => first(spec.binds, (bind) => !isTimeZoneBind(bind) && `${bind.source} is a path of the machine`),
+  shares: hostAccess,
   capAdd: ({ spec }) =>
     first(spec.capAdd, (name) => !DOCKER_DEFAULT_CAPABILITIES.test(capabilityName(name)) && `${name} is not in Docker's default set`),
   securityOpt: ({ spec }) => spec.securityOpt?.some((one) => !one.startsWith('no-new-privileges')) && 'only no-new-privileges is allowed',

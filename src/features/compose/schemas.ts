@@ -101,6 +101,19 @@ export const DeployView = Type.Object({
       Type.Object({ service: Type.String(), target: Type.String(), survives: Type.Boolean(), reason: Type.String() }),
     ),
   ),
+  shares: Type.Optional(
+    Type.Array(
+      Type.Object({
+        service: Type.String(),
+        source: Type.String(),
+        target: Type.String(),
+        pins: Type.Boolean({ description: 'the service was deployed as pinned by it, and stays so' }),
+        survives: Type.Boolean(),
+        reason: Type.String(),
+      }),
+      { description: 'the binds that are on shared storage' },
+    ),
+  ),
 });
 export type DeployView = Static<typeof DeployView>;
 

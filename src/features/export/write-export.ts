@@ -5,6 +5,7 @@ import { ignoreNotFound, toTaskOrgError } from '../../model/errors.ts';
 import { writtenHostPaths } from '../../model/host-access.ts';
 import { wallMs } from '../../model/ids.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
+import { writtenShares } from '../../model/shares.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import { SEED_PATTERN, type TaskSpec } from '../../model/task-spec.ts';
 import { type ChunkCopier, openCopier } from './copy-chunks.ts';
@@ -231,12 +232,16 @@ async function exportTask(work: Work, task: TaskView): Promise<ExportedTask> {
 
 /** The data of a task that no backup covers. */
 function unprotectedOf({ name, document, hasImageVolumes, unprotectedPaths }: TaskView): Gap[] {
-  const spec = document as Pick<TaskSpec, 'volumes' | 'group' | 'binds'> & { readonly backup: unknown };
+  const spec = document as Pick<TaskSpec, 'volumes' | 'group' | 'binds' | 'shares'> & { readonly backup: unknown };
   // A peer of an earlier release does not list the paths.
   const isOff = unprotectedPaths
     ? unprotectedPaths.length > 0
     : spec.backup === 'off' && (ownDataVolumes(spec).length > 0 || hasImageVolumes);
-  const reasons = [...(isOff ? ['backup: off'] : []), ...writtenHostPaths(spec).map((path) => `host path ${path}`)];
+  const reasons = [
+    ...(isOff ? ['backup: off'] : []),
+    ...writtenHostPaths(spec).map((path) => `host path ${path}`),
+    ...writtenShares(spec).map((name) => `share ${name}`),
+  ];
   return reasons.map((reason) => ({ task: name, dataAt: null, reason }));
 }
 

@@ -5,7 +5,7 @@ import { preferringView } from '../../model/task-socket-view.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { AllowListView, AllowRequest, AllowResult } from './schemas.ts';
 
-export { inspectPath } from './inspect.ts';
+export { inspectPath, resolveLocalLinks } from './inspect.ts';
 
 export interface AllowNeeds {
   /** All that the tasks need. */

@@ -1,5 +1,4 @@
-import { lstat, mkdir, realpath, stat } from 'node:fs/promises';
-import { basename, dirname, join } from 'node:path';
+import { realpath, stat } from 'node:fs/promises';
 import { TaskOrgError } from '../../model/errors.ts';
 import {
   allowAdvice,
@@ -11,8 +10,11 @@ import {
   requiredGrants,
 } from '../../model/host-access.ts';
 import { mayCreate } from '../../model/host-paths.ts';
+import { needsShare, shareProblem } from '../../model/shares.ts';
 import type { Bind } from '../../model/task-container.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import type { FoundPath } from './examine.ts';
+import { createDirectory, examine, reportShare } from './inspect.ts';
 
 /** The usual socket path stands for the engine that this peer uses. */
 export const localPath = (source: string): string =>
@@ -46,46 +48,43 @@ export async function enforceAllowList(
       if (isFile) binds.push({ ...bind, source: await realpath(bind.source) });
       continue;
     }
-    const { path: source, exists } = await resolvePath(localPath(bind.source)).catch(
-      ({ code }: NodeJS.ErrnoException) => {
-        throw cannotMount(bind, code);
-      },
-    );
+    const { path: source, kind } = await expectUsable(bind);
     if (source !== bind.source && !ENGINE_SOCKETS.includes(bind.source))
       refuse(await missingForTarget({ ...bind, source }, allow), `, to which ${bind.source} links`);
-    if (!exists) {
+    if (kind === 'missing') {
       if (checkCreation === undefined || !mayCreate(bind) || !mayCreate({ ...bind, source }))
         throw cannotMount(bind, 'ENOENT');
-      const obstacle = await checkCreation(bind);
+      const obstacle = needsShare(bind) ? undefined : await checkCreation(bind);
       if (obstacle !== undefined) throw cannotMount(bind, `it is not created because ${obstacle}`);
       absent.push(source);
     }
     binds.push({ ...bind, source });
   }
   // Last, so that a refused task leaves nothing behind.
-  for (const source of absent)
-    await mkdir(source, { recursive: true, mode: 0o755 }).catch(({ code }: NodeJS.ErrnoException) => {
-      throw cannotMount({ source }, code);
-    });
+  for (const source of absent) {
+    const created = await createDirectory(source);
+    if (created.kind === 'failed') throw cannotMount({ source }, created.cause);
+  }
   return { ...spec, binds };
 }
 
 const cannotMount = ({ source }: Pick<Bind, 'source'>, why: string | undefined): TaskOrgError =>
   new TaskOrgError('runtime_failed', `cannot mount ${source} (${why})`, { hint: 'create it on this machine' });
 
-/** Like `realpath`, but the last components may be missing. Throws for a link that leads nowhere. */
-async function resolvePath(path: string): Promise<{ path: string; exists: boolean }> {
-  try {
-    return { path: await realpath(path), exists: true };
-  } catch (error) {
-    const isLink = (await lstat(path).catch(() => undefined)) !== undefined;
-    if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || isLink) throw error;
-    return { path: join((await resolvePath(dirname(path))).path, basename(path)), exists: false };
-  }
+/** Throws runtime_failed if the source cannot be examined, or is not on the bind's share. */
+export async function expectUsable(bind: Bind): Promise<FoundPath> {
+  const found = await examine(localPath(bind.source));
+  if (found.kind === 'failed' && found.share === undefined) throw cannotMount(bind, found.cause);
+  const report = reportShare(bind.source, found);
+  const problem = needsShare(bind) ? shareProblem(bind, report) : report.problem;
+  if (found.kind !== 'failed' && problem === undefined) return found;
+  throw new TaskOrgError('runtime_failed', `${problem}`, { hint: 'the task starts by itself once the share is there' });
 }
 
-const missingForTarget = async (bind: Pick<Bind, 'source' | 'readOnly'>, allow: readonly string[]): Promise<string[]> =>
-  missingGrants(bindGrants(bind), await Promise.all(allow.map(resolveGrant)));
+async function missingForTarget(bind: Pick<Bind, 'source' | 'readOnly'>, allow: readonly string[]): Promise<string[]> {
+  const missing = missingGrants(bindGrants(bind), allow);
+  return missing.length === 0 ? [] : missingGrants(missing, await Promise.all(allow.map(resolveGrant)));
+}
 
 /** Whether the list allows the path, and also what it links to. */
 export async function allowsTarget(
@@ -93,14 +92,13 @@ export async function allowsTarget(
   allow: readonly string[],
 ): Promise<boolean> {
   if (missingGrants(bindGrants(bind), allow).length > 0) return false;
-  const target = await resolvePath(bind.source).catch(() => undefined);
-  return target !== undefined && (await missingForTarget({ ...bind, source: target.path }, allow)).length === 0;
+  const target = await examine(bind.source);
+  return target.kind !== 'failed' && (await missingForTarget({ ...bind, source: target.path }, allow)).length === 0;
 }
 
 async function resolveGrant(grant: string): Promise<string> {
-  if (!grant.startsWith('/')) return grant;
-  return await resolvePath(grantPath(grant)).then(
-    ({ path }) => `${path}:${grant.endsWith(':ro') ? 'ro' : 'rw'}`,
-    () => grant,
-  );
+  const found = grant.startsWith('/') ? await examine(grantPath(grant)) : undefined;
+  return found === undefined || found.kind === 'failed'
+    ? grant
+    : `${found.path}:${grant.endsWith(':ro') ? 'ro' : 'rw'}`;
 }

@@ -1,12 +1,17 @@
-import { opendir, stat } from 'node:fs/promises';
+import { readlink, realpath } from 'node:fs/promises';
 import { hostname } from 'node:os';
+import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { readText } from '../../adapters/host/sysfs.ts';
-import { hasErrno, ignoreEnoent } from '../../model/errors.ts';
-import { PATH_KINDS, type PathKind } from '../../model/host-paths.ts';
+import { isMachinePath } from '../../model/bind-imports.ts';
+import { PATH_KINDS } from '../../model/host-paths.ts';
 import { Str } from '../../model/record-schemas.ts';
+import type { ShareReport } from '../../model/shares.ts';
+import { examineNow, type FailedPath, type FoundPath, type PathQuestion, pathMount } from './examine.ts';
+import { absentShare, type MountEntry, mayHang, mountOf, readMounts } from './mount-table.ts';
+import { askHelper } from './share-helper.ts';
 
-// What this machine has at a path.
+// What this machine has at a path. Every look at a user's host path goes through `examine`.
 
 export const PathState = Type.Object({
   kind: Type.Enum(PATH_KINDS),
@@ -14,45 +19,97 @@ export const PathState = Type.Object({
   summary: Str(128),
   /** Equal only if two processes see the very same file or directory. */
   identity: Str(256),
+  /** What is mounted there, if that may be a share. Only a network file system is sure to be one. */
+  mount: Type.Optional(Type.Object({ from: Str(512), isNetwork: Type.Boolean() })),
+  /** It cannot be examined. `unmounted`: the machine is set up to mount a share there. */
+  failure: Type.Optional(Type.Enum(['unmounted', 'unreadable'])),
 });
 export type PathState = Static<typeof PathState>;
 
 const MAX_COUNTED = 1000;
+const MAX_LINKS = 40;
 
-/** An unreadable directory counts as full. A new file system's `lost+found` is no data. */
-async function countEntries(path: string, limit: number): Promise<number | undefined> {
-  let count = 0;
-  try {
-    for await (const { name } of await opendir(path)) if (name !== 'lost+found' && ++count >= limit) break;
-    return count;
-  } catch {
-    return undefined;
+/** Follows links only as far as that cannot hang. Returns the path from there on, or undefined if it never gets that far. */
+async function pathOnShare(source: string, mounts: readonly MountEntry[]): Promise<string | undefined> {
+  const names = source.split('/');
+  for (let path = '/', links = 0; names.length > 0 && links < MAX_LINKS; ) {
+    const next = join(path, names.shift() ?? '');
+    const mount = mountOf(mounts, next);
+    if (mount !== undefined && mayHang(mount)) return join(next, ...names);
+    const target = await readlink(next).catch(() => undefined);
+    if (target !== undefined) {
+      links++;
+      names.unshift(...target.split('/'));
+    }
+    path = target === undefined ? next : target.startsWith('/') ? '/' : path;
   }
+  return undefined;
 }
 
-/** Throws if the path may exist but cannot be examined, as on a failing disk or a stale share. */
-export async function kindOf(path: string): Promise<PathKind> {
-  const found = await stat(path).catch((error) => (hasErrno(error, 'ENOTDIR') ? undefined : ignoreEnoent(error)));
-  if (found === undefined) return 'missing';
-  if (found.isDirectory()) return (await countEntries(path, 1)) === 0 ? 'empty' : 'data';
-  return found.isFile() ? 'data' : 'special';
+/** For comparing paths without waiting for a share: links on one are not followed. */
+export const resolveLocalLinks = async (path: string): Promise<string> =>
+  (await pathOnShare(path, readMounts())) ?? (await realpath(path).catch(() => path));
+
+/** Never blocks a thread of this process on a share, and never rejects. */
+export const examine = (path: string, mounts = readMounts()) => ask({ path, limit: 1 }, mounts);
+export const createDirectory = (path: string) => ask({ path, limit: 1, create: true }, readMounts());
+
+async function ask(question: PathQuestion, mounts: readonly MountEntry[]): Promise<FoundPath | FailedPath> {
+  const path = await pathOnShare(question.path, mounts);
+  const entry = path === undefined ? undefined : mountOf(mounts, path);
+  if (path === undefined || entry === undefined) return await examineNow(question, mounts);
+  const isAutomount = entry.type === 'autofs';
+  const found = await askHelper(isAutomount ? path : entry.id, { type: 'examine', ...question });
+  if (found.kind !== 'failed' || found.share !== undefined) return found;
+  if (isAutomount) return { kind: 'failed', cause: 'unmounted', share: absentShare(path, entry) };
+  const mount = pathMount(entry, path);
+  return { ...found, mount, share: mount?.from };
 }
+
+/** Nothing is there, although nothing can be created there either. */
+export const isDanglingLink = (found: FoundPath | FailedPath): boolean =>
+  found.kind === 'failed' && found.cause === 'ENOENT' && found.share === undefined;
+
+export const describeCause = (cause: string): string => (cause === 'hanging' ? 'does not answer' : `fails (${cause})`);
+
+export function describeFailure(path: string, { cause, share }: FailedPath): string {
+  if (cause === 'unmounted') return `${share} is not mounted at ${path}`;
+  if (share === undefined) return `cannot read ${path} (${cause})`;
+  return `the share ${share} at ${path} ${describeCause(cause)}`;
+}
+
+/** An empty directory on another file system may be the mount point of a share that is absent, and /var is no share. */
+function isShare(found: FoundPath | FailedPath): boolean {
+  const { mount } = found;
+  if (mount === undefined || mount.isNetwork || found.kind === 'failed') return mount?.isNetwork === true;
+  return mount.point === found.path || (found.kind === 'data' && !isMachinePath(mount.point));
+}
+
+export const reportShare = (path: string, found: FoundPath | FailedPath): ShareReport =>
+  found.kind === 'failed'
+    ? { path, problem: describeFailure(path, found) }
+    : { path, ...(found.mount && { from: found.mount.from, isShare: isShare(found) }) };
 
 const bootId = (): string => readText('/proc/sys/kernel/random/boot_id') ?? hostname();
 
 /** A path that cannot be examined counts as data, like an unreadable directory. */
 export async function inspectPath(path: string): Promise<PathState> {
-  const [kind, found] = [await kindOf(path).catch(() => 'data' as const), await stat(path).catch(() => undefined)];
-  const summary = kind === 'missing' ? kind : 'unreadable';
-  if (found === undefined) return { kind, summary, identity: `${bootId()} ${hostname()}` };
-  const identity = `${bootId()} ${found.dev}:${found.ino}`;
-  if (kind !== 'data') return { kind, summary: kind === 'special' ? 'a socket or device' : kind, identity };
-  const count = found.isFile() ? undefined : await countEntries(path, MAX_COUNTED);
+  const found = await ask({ path, limit: MAX_COUNTED }, readMounts());
+  const mount = found.mount &&
+    isShare(found) && { mount: { from: found.mount.from, isNetwork: found.mount.isNetwork } };
+  const unknown = { identity: `${bootId()} ${hostname()}`, ...mount };
+  if (isDanglingLink(found)) return { kind: 'missing', summary: 'missing', ...unknown };
+  if (found.kind === 'failed') {
+    const failure = found.cause === 'unmounted' ? 'unmounted' : 'unreadable';
+    return { kind: 'data', summary: failure, failure, ...unknown };
+  }
+  const { kind, file } = found;
+  if (file === undefined) return { kind, summary: kind, ...unknown };
+  const known = { kind, identity: `${bootId()} ${file.id}`, ...mount };
+  if (kind !== 'data') return { ...known, summary: kind === 'special' ? 'a socket or device' : kind };
+  const count = file.entries;
   const entries = count === 1 ? '1 entry' : `${count}${count === MAX_COUNTED ? ' or more' : ''} entries`;
-  const what = found.isFile() ? 'a file' : count === undefined ? 'unreadable' : entries;
-  return {
-    kind,
-    summary: `${what}, changed ${found.mtime.toISOString().slice(0, 16).replace('T', ' ')} UTC`,
-    identity,
-  };
+  const what = file.isFile ? 'a file' : count === undefined ? 'unreadable' : entries;
+  const changed = new Date(file.changedMs).toISOString().slice(0, 16).replace('T', ' ');
+  return { ...known, summary: `${what}, changed ${changed} UTC` };
 }

@@ -3,55 +3,56 @@ import { GRANTS_VERSION, grantsIndex } from '../../core/state/host-grants.ts';
 import { sameValue } from '../../core/state/stable.ts';
 import { pollUntil } from '../../driver/retry.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
-import {
-  bindGrants,
-  ENGINE_SOCKETS,
-  grantPath,
-  HOST_ACCESS_LIMITS,
-  type HostAccess,
-  missingGrants,
-  requiredGrants,
-} from '../../model/host-access.ts';
+import { HOST_ACCESS_LIMITS, type HostAccess, missingGrants, requiredGrants } from '../../model/host-access.ts';
 import {
   creationObstacle,
   HOST_PATHS_VERSION,
   isUnreported,
   localDataPaths,
   overlaps,
-  type PathKind,
 } from '../../model/host-paths.ts';
 import type { NodeId } from '../../model/ids.ts';
-import type { Bind } from '../../model/task-container.ts';
+import { needsShare, SHARES_VERSION, type ShareReport } from '../../model/shares.ts';
+import type { Bind, Share } from '../../model/task-container.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import { enforceAllowList, localPath } from './enforce.ts';
-import { kindOf } from './inspect.ts';
+import { type CreationCheck, enforceAllowList, expectUsable } from './enforce.ts';
+import { OwnMounts } from './own-mounts.ts';
 import { allowRoutes, type IsLocalRequest } from './routes.ts';
+import { scanPaths } from './scan.ts';
+import { shareFault, shareViews } from './share-problems.ts';
 import { answerSurvey, METHOD_INSPECT } from './survey.ts';
 
 export { allowsTarget } from './enforce.ts';
 export { locateData } from './locate.ts';
 export { type MachinePaths, survey } from './survey.ts';
-export { enforceAllowList };
+export { OwnMounts };
 
 const SCAN_EVERY_MS = 1000;
 /** Other machines look at a new task's paths in their next scan. */
 const REPORT_WAIT_MS = 5 * SCAN_EVERY_MS;
 const REPORT_POLL_MS = 100;
 const MAX_NAMED_TASKS = 5;
+const SHARE_CHECK = { kind: 'share', everyMs: 5000, raiseAfterMs: 10_000 };
 
 export interface HostAccessService extends FeatureService {
   /** For this machine's facts. Before version 11, undefined if it allows nothing. */
   facts(): HostAccess | undefined;
+  /** Checks a spec as before any start, and returns it with its links resolved and its shares as binds. */
+  provide(spec: TaskSpec): Promise<TaskSpec>;
 }
 
 export function createHostAccessService(
-  { allowList, driver: { peer }, notices, onHostChanged }: FeatureContext,
+  { allowList, driver, dataDir, notices, onHostChanged }: FeatureContext,
   isLocal: IsLocalRequest,
+  secretValue: (name: string) => Buffer,
 ): HostAccessService {
+  const { peer } = driver;
+  const ownMounts = new OwnMounts(dataDir);
   let found: Omit<HostAccess, 'allow'> = { paths: [] };
   let unreadable: string[] = [];
+  let shareReports: ShareReport[] = [];
   let timer: NodeJS.Timeout | undefined;
   let isScanning = false;
   let stopped = false;
@@ -61,8 +62,13 @@ export function createHostAccessService(
     isScanning = true;
     const inDetail = clusterSupports(peer.state(), HOST_PATHS_VERSION);
     const index = grantsIndex(peer.state(), peer.self);
-    const { errors, ...paths } = await lookAtPaths(specs, allowList.entries(), inDetail);
-    const next = { ...paths, ...(index > 0 && { grantsIndex: index }) };
+    const { errors, shares, ...detail } = await scanPaths(specs, allowList.entries());
+    shareReports = [...(await ownMounts.review(assignedShares)), ...shares].slice(0, HOST_ACCESS_LIMITS.paths);
+    const next = {
+      ...(inDetail ? detail : { paths: detail.paths }),
+      ...(shareReports.length > 0 && clusterSupports(peer.state(), SHARES_VERSION) && { shares: shareReports }),
+      ...(index > 0 && { grantsIndex: index }),
+    };
     unreadable = errors.slice(0, 1);
     isScanning = false;
     if (stopped) return;
@@ -70,10 +76,12 @@ export function createHostAccessService(
       found = next;
       onHostChanged();
     }
-    if (allowList.entries().length > 0 || hasNewGrants()) timer = setTimeout(() => void scan(), SCAN_EVERY_MS);
+    if (needsScan()) timer = setTimeout(() => void scan(), SCAN_EVERY_MS);
   }
 
   const hasNewGrants = (): boolean => grantsIndex(peer.state(), peer.self) !== (found.grantsIndex ?? 0);
+  const needsScan = (): boolean => allowList.entries().length > 0 || hasNewGrants() || ownMounts.isInUse();
+  const assignedShares = (): Share[] => assignedSpecs().flatMap(({ shares = [] }) => shares);
 
   function rescan(): void {
     clearTimeout(timer);
@@ -107,6 +115,25 @@ export function createHostAccessService(
     return creationObstacle(others(), source);
   }
 
+  async function provide(given: TaskSpec, check?: CreationCheck): Promise<TaskSpec> {
+    const spec = await enforceAllowList(given, allowList.entries(), check);
+    if (spec.shares === undefined) return spec;
+    const binds = [...(spec.binds ?? [])];
+    try {
+      for (const share of spec.shares) {
+        const password =
+          share.password &&
+          secretValue(share.password)
+            .toString()
+            .replace(/\r?\n$/, '');
+        binds.push(await ownMounts.provide(share, password));
+      }
+    } finally {
+      rescan();
+    }
+    return { ...spec, binds };
+  }
+
   /** Removing an entry stops no container, so the owner is told which ones still use it. */
   function revokedProblem(): string[] {
     const names = assignedSpecs().flatMap((spec) =>
@@ -123,54 +150,32 @@ export function createHostAccessService(
     rescan();
   });
   const unsubscribe = notices.subscribe(({ type }) => type === 'records-changed' && hasNewGrants() && rescan());
-  if (allowList.entries().length > 0 || hasNewGrants()) rescan();
+  if (needsScan()) rescan();
   return {
     facts,
+    provide,
+    views: shareViews(driver),
+    checks: [
+      {
+        ...SHARE_CHECK,
+        run: () => (shareReports.length === 0 ? 'healthy' : shareFault(assignedSpecs(), shareReports)),
+      },
+    ],
     routes: (app, api) => allowRoutes(app, api, allowList, isLocal),
     problems: () => [allowList.problem() ?? [], revokedProblem(), unreadable].flat(),
     onStream: (_from, method, payload, stream) =>
       method === METHOD_INSPECT ? answerSurvey(payload, stream, allowList.entries()) : undefined,
-    preStart: async (replica) => ({
-      ...replica,
-      spec: await enforceAllowList(replica.spec, allowList.entries(), (bind) => checkCreation(replica.spec, bind)),
-    }),
+    preStart: async (replica, { beforeRun }) => {
+      const spec = await provide(replica.spec, (bind) => checkCreation(replica.spec, bind));
+      // Fetching the image and the data can take long, and a share may be unmounted meanwhile.
+      for (const bind of spec.binds?.filter(needsShare) ?? []) beforeRun?.(async () => void (await expectUsable(bind)));
+      return { ...replica, spec };
+    },
+    onRemoved: () => ownMounts.unmountAll(),
     stop: () => {
       stopped = true;
       unsubscribe();
       clearTimeout(timer);
     },
   };
-}
-
-/** `inDetail`: with the fields that released peers do not know. */
-async function lookAtPaths(
-  specs: readonly TaskSpec[],
-  allow: readonly string[],
-  inDetail: boolean,
-): Promise<Omit<HostAccess, 'allow'> & { errors: string[] }> {
-  const listed = [
-    ...allow.filter((grant) => grant.startsWith('/')).map(grantPath),
-    ...(allow.includes('engine-socket') ? ENGINE_SOCKETS : []),
-  ];
-  const wanted = specs
-    .flatMap(({ binds = [] }) => binds)
-    .filter((bind) => missingGrants(bindGrants({ ...bind, readOnly: true }), allow).length === 0)
-    .map(({ source }) => source);
-  const byKind: Record<PathKind, string[]> = { data: [], empty: [], special: [], missing: [] };
-  const paths: string[] = [];
-  const errors: string[] = [];
-  let isPartial = false;
-  // One call at a time: a hung network mount must not take up the whole I/O thread pool.
-  for (const path of new Set([...listed, ...wanted.sort()])) {
-    if (path.length > HOST_ACCESS_LIMITS.pathLength) continue;
-    const kind = await kindOf(localPath(path)).catch(({ code }) => void errors.push(`cannot read ${path} (${code})`));
-    // While it is unreported, no task is placed here for it, and no other machine starts one on an empty directory.
-    if (kind === undefined) continue;
-    const list = kind === 'missing' ? byKind.missing : paths;
-    if (list.length === HOST_ACCESS_LIMITS.paths) isPartial = true;
-    else if (kind === 'missing') list.push(path);
-    else for (const one of [paths, byKind[kind]]) one.push(path);
-  }
-  const { empty, special, missing } = byKind;
-  return inDetail ? { errors, paths, empty, special, missing, ...(isPartial && { isPartial }) } : { errors, paths };
 }

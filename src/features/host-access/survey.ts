@@ -12,7 +12,7 @@ import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { ByteStream } from '../../ports/transport.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { allowsTarget } from './enforce.ts';
-import { inspectPath, kindOf, PathState } from './inspect.ts';
+import { inspectPath, PathState } from './inspect.ts';
 
 // Asks every machine what it has at some paths, before any task names them.
 
@@ -33,11 +33,10 @@ export interface MachinePaths {
 export async function answerSurvey(payload: Uint8Array, stream: ByteStream, allow: readonly string[]): Promise<void> {
   const states = [];
   for (const source of readMessage(payload, Question, 'a list of paths')) {
+    const state = missingGrants([`${source}:ro`], allow).length === 0 ? await inspectPath(source) : null;
     // Links cannot be resolved in a path that cannot be examined, but it may hold data.
-    const isUnreadable =
-      missingGrants([`${source}:ro`], allow).length === 0 && !(await kindOf(source).catch(() => null));
-    const isTold = isUnreadable || (await allowsTarget({ source, readOnly: true }, allow));
-    states.push(isTold ? await inspectPath(source) : null);
+    const isTold = state?.failure !== undefined || (await allowsTarget({ source, readOnly: true }, allow));
+    states.push(isTold ? state : null);
   }
   await stream.write(encode(states));
   await stream.end();

@@ -2,6 +2,7 @@ import type { ApiClient } from '../../client/api-client.ts';
 import { sameValue } from '../../core/state/stable.ts';
 import { imageVolumeAt } from '../../model/data-paths.ts';
 import { hasCode } from '../../model/errors.ts';
+import { hostMountTargets } from '../../model/task-container.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { MountPlan } from './document.ts';
 import { findWriters, type Writer } from './host-files.ts';
@@ -73,7 +74,7 @@ function usesOf({ containers, volumes }: EngineProject, { tasks, holdings }: Pro
       const isTaken =
         uses.some((use) => sameValue(use.target, target)) ||
         holdings.some(({ volume, seed }) => volume === declared && seed !== undefined) ||
-        spec.binds?.some((bind) => bind.target === path);
+        hostMountTargets(spec).includes(path);
       if (!isTaken) uses.push({ name, target, isBackedUp });
     }
   }

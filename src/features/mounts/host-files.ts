@@ -4,6 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { ignoreEnoent, TaskOrgError } from '../../model/errors.ts';
 import { isWithin } from '../../model/host-access.ts';
 import { quoteWord } from '../../model/shell-words.ts';
+import { resolveLocalLinks } from '../host-access/client.ts';
 import { directoryTree, readManifest } from './manifest.ts';
 
 // Checks of this machine's files before and while they are copied into the cluster.
@@ -52,7 +53,7 @@ export async function findWriters(paths: readonly string[], isRequired: boolean)
   const running =
     (await askEngine(isRequired, async (docker) => withMountSources(docker, await docker.listContainers()))) ?? [];
   const writers: Writer[] = [];
-  const spellings = async (path: string): Promise<string[]> => [path, await realpath(path).catch(() => path)];
+  const spellings = async (path: string): Promise<string[]> => [path, await resolveLocalLinks(path)];
   for (const { Names, Mounts } of running.filter((one) => isRequired || !isTaskContainer(one))) {
     const sources = (
       await Promise.all(Mounts.flatMap(({ RW, Source }) => (RW && Source ? spellings(Source) : [])))

@@ -3,6 +3,7 @@ import { taskNamed } from '../../core/state/task-named.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
+import { hostMountTargets } from '../../model/task-container.ts';
 import { isReproducible, isShared, holdsVolume } from '../../model/task-mounts.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { isProjectVolume } from './document.ts';
@@ -130,7 +131,7 @@ function imageVolumeMoves(
     return to !== member && moves.some(({ from }) => from === member) ? [{ member, from: member, to }] : [];
   const from = holderOf(task.spec);
   const paths = (task.imageVolumes ?? []).map(({ path }) => path);
-  const targets = [...spec.volumes.map(({ path }) => path), ...(spec.binds ?? []).map(({ target }) => target)];
+  const targets = [...spec.volumes.map(({ path }) => path), ...hostMountTargets(spec)];
   const used = paths.filter((path) => !targets.includes(path));
   if (from === to || used.length === 0 || spec.service === undefined) return [];
   if (dataLocation(state, task).leftBehind.some((path) => used.includes(path))) {

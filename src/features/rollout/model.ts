@@ -14,6 +14,7 @@ import {
 import { type TaskRecord, UpdateStatusSchema } from '../../model/records.ts';
 import { TaskSpec } from '../../model/task-spec.ts';
 import type { ClusterState } from '../../core/state/types.ts';
+import { replacesShare, withoutRememberedShares } from '../../model/shares.ts';
 
 export const REVISIONS_KEPT = 10;
 export const MAX_MESSAGE = 1024;
@@ -75,6 +76,7 @@ export const heldSlots = (task: TaskRecord): number[] =>
 const replicaFields = (spec: TaskSpec): object => ({
   ...spec,
   backup: undefined,
+  binds: withoutRememberedShares(spec.binds),
   replication: spec.replication !== undefined,
   domains: undefined,
   expose: undefined,
@@ -86,4 +88,6 @@ const replicaFields = (spec: TaskSpec): object => ({
 
 /** Whether a replica made from `before` can keep running under `after`. */
 export const sameReplicas = (before: TaskSpec, after: TaskSpec): boolean =>
-  sameValue(replicaFields(before), replicaFields(after)) && !replacesImage(before, after);
+  sameValue(replicaFields(before), replicaFields(after)) &&
+  !replacesImage(before, after) &&
+  !replacesShare(before, after);

@@ -3,7 +3,7 @@ import { resolveUser } from '../../adapters/process/users.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import type { ClusterState } from '../../core/state/types.ts';
-import { referencesOf, type SecretKind, targetPath } from '../../model/task-secrets.ts';
+import { deliveredReferences, type SecretKind, targetPath } from '../../model/task-secrets.ts';
 import { isSealed, openEnv } from './cipher.ts';
 import type { SecretFile, SecretFiles } from './files.ts';
 import { asVariable, secretValue } from './values.ts';
@@ -23,7 +23,7 @@ export async function deliverSecrets(
     .map(([name]) => name);
   const owner = (isProcess ? resolveUser(spec.user).uid : null) ?? undefined;
   const files: (SecretFile & { readonly kind: SecretKind; readonly target: string })[] = [];
-  for (const reference of referencesOf(spec)) {
+  for (const reference of deliveredReferences(spec)) {
     const { kind, source, mode = '0444', uid = owner, gid } = reference;
     const value = secretValue(state, keys, kind, source);
     if (reference.env === undefined) {

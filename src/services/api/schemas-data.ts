@@ -199,7 +199,7 @@ export const LossView = Type.Object({
   rejections: Type.Array(Type.String({ description: 'machine: why it will not do' })),
   data: Type.String({
     description:
-      'none | ready | held (there already) | elsewhere (fetched first) | only-there (on the lost machine alone) | in-sync (another in-sync copy has every write) | backup-only (no in-sync copy would be left)',
+      'none | ready | held (there already) | elsewhere (fetched first) | only-there (on the lost machine alone) | in-sync (another in-sync copy has every write) | backup-only (no in-sync copy would be left) | shared (on shared storage alone)',
   }),
   recoveryPointAt: Nullable(Type.Number()),
   expectedMs: Nullable(Type.Number()),

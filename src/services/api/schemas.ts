@@ -88,6 +88,17 @@ export const SlotView = Type.Object({
 });
 export type SlotView = Static<typeof SlotView>;
 
+const SHARE_FIELDS = {
+  shares: Type.Optional(
+    Type.Array(Type.Object({ target: Type.String(), share: Type.String() }), {
+      description: 'its mounts on shared storage',
+    }),
+  ),
+  shareProblems: Type.Optional(
+    Type.Array(Type.String(), { description: 'machine: a share that hangs, fails or is not mounted there' }),
+  ),
+};
+
 export const TaskView = Type.Object({
   id: Type.String(),
   name: Type.String(),
@@ -134,6 +145,7 @@ export const TaskView = Type.Object({
     }),
   ),
   unprotected: Type.Optional(Type.Array(Type.String(), { description: 'paths of volumes that are not backed up' })),
+  ...SHARE_FIELDS,
   offsite: Type.Optional(OffsiteCopyView),
 });
 export type TaskView = Static<typeof TaskView>;
@@ -278,6 +290,7 @@ export const WhyView = Type.Object({
   ),
   backup: Type.Optional(Type.String({ description: 'why its last backup failed, or what that backup lacks' })),
   replication: Type.Optional(Type.Array(Type.String(), { description: 'the state of its replicated volumes' })),
+  ...SHARE_FIELDS,
   decisions: Type.Array(DecisionView),
   lastOutput: Type.Optional(LastOutput),
 });

@@ -12,12 +12,15 @@ import { Table } from './table.tsx';
 export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   const { data, unprotected = [], group, state } = task;
   const replication = worstReplication(task);
+  if (task.shareProblems?.[0]) return { tone: 'bad', text: task.shareProblems[0] };
   if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };
   if (taskLosesNothing(task)) {
     const problem = task.slots.flatMap((slot) => (slot.replication ? replicationProblems(slot.replication) : []))[0];
     const caveat = problem ?? data?.error;
     return caveat ? { tone: 'warn', text: `nothing; ${caveat}` } : { tone: 'good', text: 'nothing' };
   }
+  if (!data && !group && task.shares)
+    return { tone: 'plain', text: `nothing on ${[...new Set(task.shares.map(({ share }) => share))].join(', ')}` };
   if (!data) return { tone: 'plain', text: group ? `see ${group}` : 'no volumes' };
   if (data.recoveryPointAt === null || data.copies === 0)
     return { tone: 'bad', text: 'everything: no backup elsewhere' };

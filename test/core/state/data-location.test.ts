@@ -33,7 +33,7 @@ function locate({ cluster, commands = [], spec, record, slot = 0 }: Case) {
     expect(run(draft).result).toEqual({ ok: true });
   const asked = { ...task(spec ? 'other' : 'db'), ...record };
   const found: DataLocation = dataLocation(state, asked, asked.slots[slot]);
-  return found.kind === 'none' ? found : { ...found, newest: found.newest?.root };
+  return found.kind === 'none' || found.kind === 'shared' ? found : { ...found, newest: found.newest?.root };
 }
 
 describe("where a slot's data is", () => {

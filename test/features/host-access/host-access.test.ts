@@ -203,8 +203,10 @@ it('a peer knows its allow-list before it has looked for the paths', () => {
       notices: createNoticeBus(),
       driver,
       onHostChanged: () => {},
+      dataDir: '/data',
     } as never,
     () => false,
+    () => Buffer.alloc(0),
   );
   onTestFinished(() => service.stop?.());
   expect(service.facts()?.allow).toEqual(['/srv']);
@@ -251,8 +253,10 @@ describe('a path that cannot be examined', () => {
         notices: createNoticeBus(),
         driver: { peer: { state: () => state } },
         onHostChanged: scanned.resolve,
+        dataDir: '/data',
       } as never,
       () => false,
+      () => Buffer.alloc(0),
     );
     onTestFinished(() => service.stop?.());
     await scanned.promise;

@@ -15,6 +15,7 @@ const DATA: Readonly<Record<string, string>> = {
   elsewhere: 'fetched first',
   'only-there': 'ON THIS MACHINE ALONE',
   'in-sync': 'in sync',
+  shared: 'on a share',
   'backup-only': 'NO IN-SYNC COPY',
 };
 
@@ -30,12 +31,12 @@ const isReplicated = ({ data }: LossView): boolean => data === 'in-sync' || data
 
 function asOf({ data, recoveryPointAt }: LossView): string {
   if (data === 'none') return '-';
-  return data === 'in-sync' ? 'now' : age(recoveryPointAt) || 'never backed up';
+  return data === 'in-sync' || data === 'shared' ? 'now' : age(recoveryPointAt) || 'never backed up';
 }
 
 function wouldLose({ data }: LossView): string {
   if (data === 'none') return '-';
-  if (data === 'in-sync') return 'nothing';
+  if (data === 'in-sync' || data === 'shared') return 'nothing';
   return data === 'only-there' ? 'everything' : 'writes since the backup';
 }
 

@@ -67,6 +67,13 @@ const UNPROTECTED: Column<TaskView> = {
   width: 36,
 };
 
+const SHARED: Column<TaskView> = {
+  title: 'SHARED',
+  priority: 'low',
+  value: ({ shares = [] }) => [...new Set(shares.map(({ share }) => share))].join(', '),
+  width: 36,
+};
+
 function stateOf(task: TaskView): string {
   const { state } = task;
   const slots = wantedSlots(task);
@@ -118,10 +125,15 @@ export function psCommand(program: Command): void {
         ...(listing.items.some((t) => t.data !== null) ? DATA_COLUMNS : []),
         ...(listing.items.some((t) => t.offsite) ? [OFFSITE] : []),
         ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
+        ...(listing.items.some((t) => t.shares) ? [SHARED] : []),
         ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
         { title: 'DATA', priority: 'high', value: summarizeData, isSummary: true },
         { title: 'PORTS', priority: 'high', value: ports, width: listing.items.some((t) => t.domains) ? 60 : 30 },
-        { title: 'ERROR', value: (t) => t.error || (t.data?.error ? `backup: ${t.data.error}` : ''), width: 48 },
+        {
+          title: 'ERROR',
+          value: (t) => t.error || t.shareProblems?.[0] || (t.data?.error ? `backup: ${t.data.error}` : ''),
+          width: 48,
+        },
       ],
       (t) => t.id,
       options,

@@ -23,8 +23,8 @@ export interface DataRisk {
 export const briefState = ({ state, slots }: TaskView): string =>
   state === 'running' && slots.some((slot) => replicaCauseOf(slot)?.kind === 'frozen') ? 'frozen' : state;
 
-export const hasData = ({ data, unprotected = [], slots }: TaskView): boolean =>
-  data !== null || unprotected.length > 0 || slots.some(({ replication }) => replication);
+export const hasData = ({ data, unprotected = [], slots, shares }: TaskView): boolean =>
+  data !== null || shares !== undefined || unprotected.length > 0 || slots.some(({ replication }) => replication);
 
 /** The most urgent risk, if there is any. */
 export function dataRiskOf(task: TaskView): DataRisk | undefined {
@@ -36,6 +36,7 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     problem,
     next: `task-org ${next}`,
   });
+  if (task.shareProblems?.[0]) return risk('SHARE DOWN', task.shareProblems[0], `why ${task.name}`);
   if (unprotected.length > 0) {
     const next = data === null ? `backup policy ${name} --every 10s` : `inspect ${task.name}`;
     return risk('UNPROTECTED', `no backup of ${unprotected.join(', ')}`, next);
@@ -68,7 +69,6 @@ export function summarizeData(task: TaskView): string {
   const risk = dataRiskOf(task);
   if (risk !== undefined) return risk.label;
   const worst = worstReplication(task);
-  if (worst !== undefined) return summarizeReplication(worst);
-  if (task.data === null) return '-';
-  return `backup ${age(task.data.recoveryPointAt).replace(/ (\w)\w+ ago/, '$1 ago')}`;
+  const backup = task.data && `backup ${age(task.data.recoveryPointAt).replace(/ (\w)\w+ ago/, '$1 ago')}`;
+  return [worst ? summarizeReplication(worst) : backup, task.shares && 'shared'].filter(Boolean).join(', ') || '-';
 }

@@ -58,6 +58,8 @@ export function whyCommand(program: Command): void {
     if (why.noMajority) out.detail('', why.noMajority);
     for (const r of out.isBrief ? groupByReason(why.rejections) : why.rejections) out.detail('  - ', r);
     for (const line of why.faults ?? []) out.detail('fault of ', line);
+    for (const line of why.shareProblems ?? []) out.detail('fault of ', line);
+    for (const { target, share } of why.shares ?? []) out.detail('shared storage: ', `${target} is on ${share}`);
     if (why.backup) out.detail('backup: ', why.backup);
     for (const line of why.replication ?? []) out.detail('', line);
     for (const d of why.decisions) {

@@ -15,6 +15,7 @@ import { isRunning, killNamed, readProcessFile } from '../../../adapters/process
 import { parentCgroupName, removeCgroup } from '../../../adapters/process/replica-cgroup.ts';
 import { readRecord, recordDirectories } from '../../../adapters/process/replica-record.ts';
 import { leaseDirName } from '../../../boot/lease-dir.ts';
+import { OwnMounts } from '../../../features/host-access/service.ts';
 import { COMMANDS, commandsDir, releasesDir } from '../../../features/install/client.ts';
 import { removeTree } from '../../../features/job-files/service.ts';
 import { networkLeftovers } from '../../../features/network/service.ts';
@@ -199,6 +200,10 @@ export async function cleanMachine(peer: Peer, withVolumes: boolean): Promise<st
     () => containers(peer, withVolumes),
     () => processTasks(peer),
     () => ownMounts(dir).map((path) => ({ name: `mount ${path}`, remove: () => unmount(path, true) })),
+    () =>
+      [dir, givenDir]
+        .map((one) => new OwnMounts(one))
+        .flatMap((shares) => (shares.isInUse() ? { name: 'mounted shares', remove: () => shares.unmountAll() } : [])),
     () => peerProcesses(peer, ['volume-server.pid']),
     () => helpers(['net.sock', 'view.sock', 'run/volume-server.pid'].map((name) => join(dir, name))),
     loopDevices(dir),

@@ -89,6 +89,8 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
   const isRelative = !isAbsolute(bind.storedAs);
   const { chosen } = bind;
   if (chosen !== undefined && staysOnHost(chosen)) return { bind, as: chosen, reason: CHOSEN };
+  if (chosen === undefined && bind.isOnNetwork && !bind.isPerMachine)
+    return { bind, as: 'shared', reason: 'it is on a network file system' };
   const obstacle = obstacleTo(bind, all, ctx);
   if (obstacle !== undefined && chosen !== undefined)
     throw new TaskOrgError('refused', `${bind.storedAs} cannot be ${chosen}: ${obstacle}`, {

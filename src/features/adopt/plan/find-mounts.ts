@@ -1,16 +1,14 @@
-import { realpath, stat, statfs } from 'node:fs/promises';
+import { realpath, stat } from 'node:fs/promises';
 import { relative, resolve } from 'node:path';
 import type Docker from 'dockerode';
 import { LABEL } from '../../../adapters/docker/container-spec.ts';
 import { ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
+import { inspectPath, resolveLocalLinks } from '../../host-access/client.ts';
 import { isRunning, nameOf, type ServiceContainer } from '../docker/inventory.ts';
 import type { BindContext, FoundBind } from './bind-fates.ts';
 
 // Where a project's data is on this machine, by its files and by what its containers mount.
-
-/** statfs types: NFS, SMB, CIFS, SMB2, Ceph, 9P and AFS. */
-const NETWORK_FILE_SYSTEMS = [0x6969, 0x517b, 0xff534d42, 0xfe534d42, 0x00c36400, 0x01021997, 0x5346414f];
 
 export const realPathOf = async (path: string): Promise<string> => (await realpath(path).catch(ignoreEnoent)) ?? path;
 export const isAnonymous = (volume: string | undefined): boolean => /^[0-9a-f]{64}$/.test(volume ?? '');
@@ -32,6 +30,9 @@ export async function findBinds(project: Project): Promise<FoundBind[]> {
   });
   const found: FoundBind[] = [];
   for (const [path, own] of Map.groupBy(uses, ({ source }) => source)) {
+    const { mount, failure } = await inspectPath(path);
+    if (failure !== undefined)
+      throw new TaskOrgError('refused', `${path} is ${failure}`, { hint: 'if it is on a share, mount that first' });
     const entry = await stat(path).catch(ignoreEnoent);
     found.push({
       path,
@@ -40,7 +41,7 @@ export async function findBinds(project: Project): Promise<FoundBind[]> {
       realPath: await realPathOf(path),
       kind: entry === undefined ? 'missing' : entry.isDirectory() ? 'directory' : entry.isFile() ? 'file' : 'special',
       isWritten: own.some(({ readOnly }) => !readOnly),
-      isOnNetwork: entry !== undefined && NETWORK_FILE_SYSTEMS.includes((await statfs(path)).type >>> 0),
+      isOnNetwork: mount?.isNetwork === true,
       isPerMachine: own.some(({ isPerMachine }) => isPerMachine),
     });
   }
@@ -56,7 +57,7 @@ export async function mountsOfOthers(others: readonly Docker.ContainerInfo[]): P
       .filter(({ mount }) => mount.Source)
       .map(async ({ info, mount }) => ({
         container: nameOf(info),
-        realPath: await realPathOf(mount.Source),
+        realPath: await resolveLocalLinks(mount.Source),
         isWritten: mount.RW,
       })),
   );
@@ -70,16 +71,24 @@ export async function compareMounts(
   project: Project,
   containers: readonly ServiceContainer[],
 ): Promise<{ service: string; target: string }[]> {
-  const { sortMounts } = await loadProjectTools();
+  const { hasDriverOptions, sortMounts } = await loadProjectTools();
   const sorted = sortMounts(project);
   const undeclared = new Map<string, { service: string; target: string }>();
   for (const [service, { mounts, binds }] of sorted)
     for (const { container } of containers.filter((one) => one.service === service)) {
-      const { secrets = [], configs = [], volumes_from: lenders = [] } = project.services.get(service) ?? {};
+      const {
+        secrets = [],
+        configs = [],
+        volumes = [],
+        volumes_from: lenders = [],
+      } = project.services.get(service) ?? {};
       const wanted = new Map<string, string>();
       for (const { target, source } of binds) wanted.set(resolve(target), await realPathOf(source));
       for (const { type, target, source, dockerName } of mounts)
         wanted.set(resolve(target), type === 'bind' ? await realPathOf(source) : (dockerName ?? ANONYMOUS));
+      // Docker has a volume for these, which holds nothing itself.
+      for (const mount of volumes.filter((one) => hasDriverOptions(project, one)))
+        wanted.set(resolve(mount.target), project.model.volumes?.[mount.source ?? '']?.name ?? '');
       const present = new Map<string, string>();
       for (const { Type, Name, Source, Destination, RW } of container.Mounts) {
         // Compose mounts secrets and configs as read-only binds.

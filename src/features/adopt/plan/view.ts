@@ -89,7 +89,7 @@ function viewBind(plan: Plan, { bind, as, reason, size }: BindFate): MountView {
     isDataPath(bind.path) &&
     bind.kind !== 'special' &&
     users.some(({ onNodeLoss }) => onNodeLoss === 'wait');
-  const fate = pins || as === 'pinned' ? 'pinned' : bind.isOnNetwork ? 'shared' : 'machine';
+  const fate = as === 'shared' ? as : pins || as === 'pinned' ? 'pinned' : bind.isOnNetwork ? 'shared' : 'machine';
   return { ...common, services: users.flatMap(({ service }) => service ?? []), fate };
 }
 

@@ -19,6 +19,7 @@ import type { BackupContext } from './context.ts';
 import { LOCAL_FAILURES } from './trial-restore.ts';
 import { withHealthCheck } from '../../../core/reconcile/health.ts';
 import { requiredGrants } from '../../../model/host-access.ts';
+import { writtenShares } from '../../../model/shares.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 
 // Rehearses a failover: restores the newest backup on this machine and starts an isolated, temporary replica on it.
@@ -222,7 +223,9 @@ async function lastOutput(runtime: Runtime, replicaId: ReplicaId, signal: AbortS
 
 /** A drill runs beside the real replica, so it must not be able to change the machine. It never has a network. */
 export function checkDrillable(spec: TaskSpec): void {
-  const unsafe = requiredGrants(spec).filter((grant) => !grant.endsWith(':ro') && grant !== 'host-network');
+  const unsafe = [...requiredGrants(spec), ...writtenShares(spec)].filter(
+    (grant) => !grant.endsWith(':ro') && grant !== 'host-network',
+  );
   if (unsafe.length > 0)
     throw new TaskOrgError('refused', `a drill of ${spec.name} could change the machine through ${unsafe.join(', ')}`, {
       hint: 'test its backup with task-org backup verify',

@@ -12,6 +12,7 @@ import { inspectPath } from '../../host-access/client.ts';
 import { checkImportable, expectUnused, hasChangedSince, uploadImport } from '../../mounts/client.ts';
 import { importSeed } from '../../mounts/document.ts';
 import type { Project } from '../loader/load-project.ts';
+import type { DeployView } from '../schemas.ts';
 import type { ImportSource } from '../service/bind-imports.ts';
 import { pathsToImport } from '../translate/mount-kinds.ts';
 import { sortMounts } from '../translate/mounts.ts';
@@ -105,6 +106,10 @@ export async function planImports(
   const imports: BindImport[] = [];
   for (const source of located.items.filter(({ obstacle }) => obstacle === undefined)) {
     const local = await inspectPath(source.path);
+    if ((local.mount?.isNetwork && !declared.includes(source.path)) || local.failure === 'unmounted') {
+      skip(source.path, 'it is on a share, which needs no import to fail over');
+      continue;
+    }
     if (local.kind === 'special') {
       skip(source.path, 'it is a socket or device');
       continue;
@@ -222,14 +227,21 @@ async function stopForImport(
 }
 
 /** For a dry run. */
-export function describeImports({ tasks }: StackDraft, imports: readonly BindImport[], flags: UpFlags): string[] {
+export function describeImports(
+  { tasks }: StackDraft,
+  imports: readonly BindImport[],
+  flags: UpFlags,
+  shares: DeployView['shares'] = [],
+): string[] {
   if (flags.importBinds || imports.length > 0)
     return imports.map(({ path, machine, users, isMissing }) => {
       const stopped = users.filter(({ isRunning }) => isRunning).map(({ service }) => service);
       const from = isMissing && machine === undefined ? 'as an empty volume' : `from ${machine ?? 'this machine'}`;
       return `Would import ${path} ${from}${stopped.length > 0 ? `, after stopping ${stopped.join(', ')}` : ''}.`;
     });
-  const paths = importCandidates(tasks.map(({ spec }) => spec)).flatMap(({ path, obstacle }) => (obstacle ? [] : path));
+  const paths = importCandidates(tasks.map(({ spec }) => spec)).flatMap(({ path, obstacle }) =>
+    obstacle || shares.some(({ source }) => source === path) ? [] : path,
+  );
   if (paths.length === 0) return [];
   return [
     `up --import-binds turns ${paths.join(', ')} into volumes that fail over, and leaves the originals untouched.`,

@@ -11,3 +11,4 @@ export { localOptions, stackRoute, unlessInvalid } from './project.ts';
 export { checkIngressPorts } from './published-ports.ts';
 export { describeNotices } from './up-notices.ts';
 export { prepare } from './up-prepare.ts';
+export { hasDriverOptions } from '../translate/shares.ts';

@@ -9,6 +9,7 @@ import type { StackDraft } from '../translate/stack.ts';
 import type { ImagePlan } from './images-for-up.ts';
 import type { UpFlags } from './up-flags.ts';
 import { preferringView, socketWarnings } from '../../../model/task-socket-view.ts';
+import { withShareVerdicts } from '../translate/shares.ts';
 
 /** `abandoned`: the data that this deployment would leave behind. `allowLists`: absent if they cannot be read. */
 export type Preview = DeployView & {
@@ -54,8 +55,9 @@ export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackD
   };
 }
 
-export function printPlan(plan: Preview, { tasks, mounts }: StackDraft, images: ImagePlan, flags: UpFlags): void {
-  const allow = [...new Set(tasks.flatMap(({ spec }) => requiredGrants(preferringView(spec))))];
+export function printPlan(plan: Preview, draft: StackDraft, images: ImagePlan, flags: UpFlags): void {
+  const mounts = withShareVerdicts(draft.mounts, plan);
+  const allow = [...new Set(draft.tasks.flatMap(({ spec }) => requiredGrants(preferringView(spec))))];
   printAllWarnings(plan.warnings.concat(plan.abandoned ?? []));
   const refusal = plan.blocked === undefined ? [] : [`up would refuse this plan: ${plan.blocked}`];
   if (flags.format === 'json') {

@@ -64,7 +64,8 @@ export async function up(
       planImages(project, plan.steps, flags),
       flags,
     );
-    for (const line of describeImports(draft, imports, flags)) (flags.format === 'json' ? note : print)(line);
+    for (const line of describeImports(draft, imports, flags, plan.shares))
+      (flags.format === 'json' ? note : print)(line);
     return;
   }
   // A refusal should come before minutes of building and uploading.

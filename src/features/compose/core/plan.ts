@@ -14,6 +14,7 @@ import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { featureRefusal } from '../../../core/state/descriptors.ts';
 import { logIndex, nodeId, taskId, wallMs } from '../../../model/ids.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
+import { sameReplicas } from '../../rollout/model.ts';
 
 // What a deployment changes. `up --dry-run` prints this plan, and the state machine carries out the same one.
 
@@ -46,9 +47,15 @@ export function planDeployment(
   const refusal = checkNames(state, deployment) ?? checkLimits(state, deployment);
   if (refusal !== undefined) return refusal;
   const direct = deployment.specs.map((spec) => planService(state, spec, deployment));
-  const isReplaced = ({ action, changed }: PlanStep): boolean =>
+  const isReplaced = ({ action, changed, task, spec }: PlanStep): boolean =>
     action !== 'unchanged' &&
-    !(changed.length > 0 && changed.every((field) => field === 'expose' || field === 'domains'));
+    !(
+      changed.length > 0 &&
+      changed.every(
+        (field) =>
+          field === 'expose' || field === 'domains' || (field === 'binds' && task && sameReplicas(task.spec, spec)),
+      )
+    );
   const replaced = new Set(direct.filter(isReplaced).map(({ spec }) => spec.name));
   const steps = direct.map(
     (step): PlanStep =>

@@ -7,6 +7,7 @@ import { writtenHostPaths } from '../../../model/host-access.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { isActive } from '../../../model/records.ts';
+import { writtenShares } from '../../../model/shares.ts';
 import { type ApiContext, expectOk, metaOf, settleAll } from '../../../services/api/context.ts';
 import { saveLastWrites } from '../../../services/api/last-writes.ts';
 import { route, type Routes } from '../../../services/api/openapi.ts';
@@ -89,7 +90,11 @@ async function dataOf(api: ApiContext, name: string) {
       .filter((slot) => !slots.includes(slot))
       .map(({ id }) => `${id} is left out: it has no backup, and does not run`),
     ...tasks.flatMap((task) => {
-      const paths = [...dataLocation(state, task).leftBehind, ...writtenHostPaths(task.spec)];
+      const paths = [
+        ...dataLocation(state, task).leftBehind,
+        ...writtenHostPaths(task.spec),
+        ...writtenShares(task.spec),
+      ];
       return paths.length === 0 ? [] : `${paths.join(', ')} of ${task.spec.name} is left out: it is not backed up`;
     }),
   ];

@@ -35,6 +35,7 @@ import type { DeployRequest, DeployView } from '../schemas.ts';
 import { expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
 import { planRegrouping, type Regrouping, withoutOwnReplication } from './regroup.ts';
+import { planShares } from './shares.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 import { socketWarnings } from '../../../model/task-socket-view.ts';
 
@@ -70,7 +71,8 @@ export async function deploy(
   const resolved = await resolveSpecs(api, name, { ...request, tasks });
   // Release 0.2.0 ignored `expose`, and its peers cannot store it.
   const storable = clusterSupports(peer.state(), 9) ? resolved : resolved.map(({ expose: _, ...spec }) => spec);
-  const { specs: wanted, warnings: deferred } = keepUnchangedBinds(peer.state(), name, storable, request);
+  const { shares, ...sharing } = await planShares(api, storable, request);
+  const { specs: wanted, warnings: deferred } = keepUnchangedBinds(peer.state(), name, sharing.specs, request);
   const requested = keepDeployed(peer.state(), wanted, request.keep);
   for (const spec of requested) expectNoOutdatedBind(peer.state(), spec);
   const notAllowed = allowListProblem(api, requested, request);
@@ -116,7 +118,7 @@ export async function deploy(
     warnings.push(...recoveryPointWarnings([...specs, ...untouched]));
   }
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
-  warnings.push(...deferred, ...hostPaths.warnings);
+  warnings.push(...deferred, ...sharing.warnings, ...hostPaths.warnings);
   const created = plan.steps.flatMap(({ action, spec }) => (action === 'create' ? [spec] : []));
   warnings.push(...(await api.views.creationWarnings(created)));
   const blocked = notAllowed ?? hostPaths.blocked;
@@ -154,7 +156,7 @@ export async function deploy(
     ...(request.imageIds?.[spec.service ?? ''] !== undefined && { pinnedImage: imageFor(spec, process.arch) }),
     ...(action !== 'remove' && spec.imagePins?.some(({ held }) => held) && { imageHeld: true }),
   }));
-  return { name, changed, steps, warnings, ...(blocked && { blocked }) };
+  return { name, changed, steps, warnings, ...(blocked && { blocked }), ...(shares.length > 0 && { shares }) };
 }
 
 /** A client that does not know the choices would mount the folders of an adopted stack as they were under Docker. */

@@ -21,6 +21,7 @@ import type { RunRequest, RunStatus, RunView } from '../run-schemas.ts';
 import { planRegrouping } from './regroup.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 import { endCauseOf } from '../../../model/released/causes.ts';
+import type { Bind } from '../../../model/task-container.ts';
 
 /** A replica that was restarted less long ago may be about to crash again. */
 const STEADY_MS = 10_000;
@@ -105,8 +106,13 @@ async function oneOffSpec(
     .map((task) => ownSpec(state, task))
     .find((one) => one.service === service);
   const [pin] = deployed ? pinnedMachines(state, deployed) : [];
+  const withShare = (bind: Bind): Bind => {
+    const { shared, mountedFrom } = deployed?.binds?.find(({ source }) => source === bind.source) ?? {};
+    return { ...bind, ...(shared && { shared }), ...(mountedFrom && { mountedFrom }) };
+  };
   const spec: TaskSpec = {
     ...rest,
+    ...(given.binds && { binds: given.binds.map(withShare) }),
     oneOff: { service, ...(attached && { attached }) },
     ...(group !== undefined && { group }),
     volumes: given.volumes.map((volume) => {

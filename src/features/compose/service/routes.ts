@@ -19,6 +19,7 @@ import {
   StackParams as params,
   StackView,
 } from '../schemas.ts';
+import { withShareVerdicts } from '../translate/shares.ts';
 import { adoptionRoutes } from './adoption.ts';
 import { stackBackupRoutes } from './backups.ts';
 import { bindImportRoutes } from './bind-imports.ts';
@@ -111,7 +112,7 @@ function deployRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): v
       const result = await deploy(api, name, request, volumes, () =>
         volumes.arrange(name, storedVolumes(holdings), whileWaited(reply)),
       );
-      return { ...result, warnings: [...warnings, ...result.warnings], mounts };
+      return { ...result, warnings: [...warnings, ...result.warnings], mounts: withShareVerdicts(mounts, result) };
     },
   );
 }

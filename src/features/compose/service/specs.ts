@@ -41,6 +41,9 @@ export async function resolveSpecs(api: ApiContext, stack: string, request: Depl
       }));
       if (references) versioned[`${kind}s`] = references;
     }
+    const stored = (name: string): string => names.get(`secret/${name}`) ?? name;
+    if (spec.shares)
+      versioned.shares = spec.shares.map((one) => (one.password ? { ...one, password: stored(one.password) } : one));
     return sealSpec(api, versioned);
   };
   const specs = request.tasks.map((document) => parseTask({ ...api, admit }, document));

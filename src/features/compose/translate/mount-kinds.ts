@@ -7,6 +7,7 @@ import { declaredBindKind, kindLines } from '../loader/mount-kinds.ts';
 import { choiceFor } from './adoption.ts';
 import { sortMounts } from './mounts.ts';
 import { asksForReplication } from './replication.ts';
+import { hasDriverOptions } from './shares.ts';
 
 // Whether the kinds in a project's files can be met.
 
@@ -23,7 +24,12 @@ export function checkKindsFit(project: Project): void {
     const isBind = mount?.type === 'bind';
     const isInCluster =
       isBind && (choiceFor(project, source)?.as === 'replicated' || importedBinds.some((one) => isWithin(source, one)));
-    if (kind === 'replicated') {
+    const hasOptions = mount !== undefined && hasDriverOptions(project, mount);
+    if (hasOptions && kind !== 'shared')
+      refuse(`a volume with driver_opts cannot be ${kind}; for a path of the machine, use a bind`);
+    else if (kind === 'shared' && !isBind && !hasOptions)
+      refuse('only a bind, or a volume with driver_opts, can be shared');
+    else if (kind === 'replicated') {
       if (service.deploy?.mode === 'global')
         refuse('a global service has its own data on each machine; remove the mode');
       else if ((replication && !asksForReplication(replication)) || (backup != null && !asksForBackup(backup)))

@@ -1,19 +1,22 @@
 import { isAbsolute, resolve } from 'node:path';
 import { isWithin } from '../../../model/host-access.ts';
 import { isDataPath, namedMachines, overlaps, pathUsers } from '../../../model/host-paths.ts';
-import type { Bind } from '../../../model/task-container.ts';
+import type { Bind, Share } from '../../../model/task-container.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { Mount as ClusterMount, MountPlan } from '../../mounts/document.ts';
 import type { Mount } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
-import { declaredBindKind } from '../loader/mount-kinds.ts';
+import { declaredBindKind, declaredKind } from '../loader/mount-kinds.ts';
 import { choiceFor } from './adoption.ts';
+import { shareOf, withoutBindVolume } from './shares.ts';
 
 export interface SortedMounts {
   /** Volumes and project files: they move with the service. */
   readonly mounts: ClusterMount[];
   /** Paths of the machine. */
   readonly binds: Bind[];
+  /** Volumes on NFS and SMB servers. */
+  readonly shares: Share[];
   readonly tmpfs: string[];
 }
 
@@ -44,11 +47,20 @@ export function sortMounts(project: Project): Map<string, SortedMounts> {
 }
 
 function sortByKind(project: Project, service: string, mounts: readonly Mount[]): SortedMounts {
-  const sorted: SortedMounts = { mounts: [], binds: [], tmpfs: [...(project.services.get(service)?.tmpfs ?? [])] };
-  for (const { type, source = '', target, read_only: readOnly = false, ...options } of mounts) {
+  const sorted: SortedMounts = {
+    mounts: [],
+    binds: [],
+    shares: [],
+    tmpfs: [...(project.services.get(service)?.tmpfs ?? [])],
+  };
+  for (const written of mounts) {
+    const mount = withoutBindVolume(project, written);
+    const { type, source = '', target, read_only: readOnly = false, ...options } = mount;
+    const { share } = shareOf(project, mount) ?? {};
     const choice = type === 'bind' ? choiceFor(project, resolve(source)) : undefined;
     const importedFrom = type === 'bind' ? importOf(project, service, resolve(source)) : undefined;
-    if (type === 'volume') {
+    if (share !== undefined) sorted.shares.push(share);
+    else if (type === 'volume') {
       const dockerName = project.model.volumes?.[source]?.name;
       sorted.mounts.push({ type, source, target, readOnly, subPath: options.volume?.subpath, dockerName });
     } else if (type === 'tmpfs') {
@@ -72,14 +84,15 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
     } else if (type === 'bind') {
       const propagation = options.bind?.propagation;
       const create = options.bind?.create_host_path === false && { create: false as const };
-      const pinned = (declaredBindKind(project, source) ?? choice?.as) === 'pinned' && { pinned: true as const };
+      const kind = declaredKind(project, written) ?? choice?.as;
       sorted.binds.push({
         source: resolve(source),
         target,
         readOnly,
         ...(propagation && { propagation }),
         ...create,
-        ...pinned,
+        ...(kind === 'pinned' && { pinned: true as const }),
+        ...(kind === 'shared' && { shared: true }),
       });
     }
   }

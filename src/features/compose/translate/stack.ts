@@ -1,4 +1,5 @@
 import { writtenHostPaths } from '../../../model/host-access.ts';
+import { sharedMounts } from '../../../model/shares.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type MountPlan, planMounts, type ServiceMounts } from '../../mounts/document.ts';
@@ -30,6 +31,7 @@ const ORIGINS: Readonly<Record<string, readonly string[]>> = {
   address: ['networks'],
   args: ['command'],
   binds: ['volumes'],
+  shares: ['volumes'],
   command: ['entrypoint'],
   env: ['environment'],
   healthCheck: ['healthcheck'],
@@ -96,11 +98,12 @@ export function translateProject(project: Project, plan = planMounts(project, se
   });
   const mounts = [...plan.verdicts];
   for (const [name, service] of project.services) {
-    const { binds = [], tmpfs = [] } = sorted.get(name) ?? {};
+    const { binds = [], shares = [], tmpfs = [] } = sorted.get(name) ?? {};
     const fields = {
       ...serviceFields(project, name, service),
       ...namespaceFields(project, name, service),
       binds,
+      ...(shares.length > 0 && { shares }),
       tmpfs,
       ...plan.fields.get(name),
     };
@@ -120,7 +123,9 @@ export function translateProject(project: Project, plan = planMounts(project, se
       Object.assign(settings, { backup: 'off', onPartition: settings.onPartition ?? 'keep' });
     }
     tasks.push(...checked(project, service, { ...fields, ...settings }));
-    for (const { source, target, pinned } of binds) {
+    for (const { target, share } of sharedMounts({ binds, shares }))
+      mounts.push({ service: name, target, survives: true, reason: `shared: ${share}, wherever it can be mounted` });
+    for (const { source, target, pinned } of binds.filter(({ shared }) => !shared)) {
       const survives = !writtenHostPaths({ binds }).includes(source);
       const reason = survives
         ? `uses ${source} of whichever machine allows and has it`

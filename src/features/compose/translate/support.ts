@@ -85,7 +85,7 @@ const SERVICE: Rule = {
 
 const VALUE = works('name external file environment content');
 const STORAGE =
-  'is not supported: the cluster stores volumes itself; for a disk or share, mount it on the machine and bind its absolute path';
+  'is not supported: the cluster stores volumes itself; for a share, use driver_opts of the local driver, or mount it on the machines and bind its path';
 const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
   networks: {
     ...works('name external attachable enable_ipv4 internal ipam'),
@@ -96,7 +96,7 @@ const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
     name: true,
     external: warn('the project gets its own volume, which starts empty unless you use up --import-volumes'),
     driver: refuse(STORAGE, 'local'),
-    driver_opts: refuse(STORAGE),
+    driver_opts: true,
   },
   secrets: VALUE,
   configs: VALUE,

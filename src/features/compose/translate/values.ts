@@ -2,13 +2,15 @@ import { SECRET_KINDS } from '../../../model/task-secrets.ts';
 import { SECRET_LIMITS } from '../../secrets/model.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { StackValue } from '../schemas.ts';
+import { shareOf, withoutBindVolume } from './shares.ts';
 
 /** The project's own secrets and configs. One that has no value is reported at `level`, and is empty. */
 export function projectValues(
-  { model, services, variables, diagnostics }: Project,
+  project: Project,
   readBytes: (path: string) => Uint8Array | string | undefined,
   level: 'error' | 'warn',
 ): StackValue[] {
+  const { model, services, variables, diagnostics } = project;
   const values = SECRET_KINDS.flatMap((kind) => {
     // Secrets that only a build uses stay on this machine.
     const used = [...services.values()].flatMap((service) => service[`${kind}s`] ?? []).map(({ source }) => source);
@@ -33,6 +35,13 @@ export function projectValues(
         return { kind, name, data: Buffer.from(value ?? '').toString('base64') };
       });
   });
+  const passwords = new Map<string, StackValue>();
+  for (const mount of [...services.values()].flatMap(({ volumes = [] }) => volumes)) {
+    const { share, password = '' } = shareOf(project, withoutBindVolume(project, mount)) ?? {};
+    const name = share?.password;
+    if (name !== undefined)
+      passwords.set(name, { kind: 'secret', name, data: Buffer.from(password).toString('base64') });
+  }
   diagnostics.throwErrors();
-  return values;
+  return [...values, ...passwords.values()];
 }

@@ -3,6 +3,7 @@ import type { FieldIssue } from '../../../model/errors.ts';
 import type { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { ChunkIdSchema, Closed, Holders, Str, Whole } from '../../../model/record-schemas.ts';
+import { hostMountTargets } from '../../../model/task-container.ts';
 
 // The files that a job is given, and those that it returns. The job-files feature moves them.
 
@@ -107,7 +108,7 @@ export function withScript(
 export function checkWorkDirectory(spec: TaskSpec, files: JobFiles, issues: FieldIssue[]): void {
   const namesOf = (path: string): string[] => path.split('/').filter((name) => name !== '' && name !== '.');
   const isContainer = spec.runtime === 'docker';
-  const mounts = [...spec.volumes.map(({ path }) => path), ...(spec.binds ?? []).map(({ target }) => target)];
+  const mounts = [...spec.volumes.map(({ path }) => path), ...hostMountTargets(spec)];
   for (const mount of mounts) {
     const [first, second] = namesOf(mount);
     if (isContainer && `/${first}` !== CONTAINER_WORK_DIRECTORY) continue;

@@ -68,7 +68,7 @@ function awaitedCopy(ctx: ControllerContext, node: NodeId, { task, slot }: TaskS
   const { state, facts, isAlive } = ctx;
   const { name, backup, replication } = task.spec;
   const data = dataLocation(state, task, slot);
-  if (backup === undefined || data.kind === 'none') return undefined;
+  if (backup === undefined || data.kind === 'none' || data.kind === 'shared') return undefined;
   const stores = storeCandidates(state, facts, isAlive).map(({ id }) => id);
   if (replication !== undefined) {
     const copies = data.kind === 'replicated' ? data.intact.filter(isAlive).length : 0;

@@ -1,5 +1,5 @@
 import { groupOwner } from '../../../core/state/groups.ts';
-import { writtenHostPaths } from '../../../model/host-access.ts';
+import { pinningHostPaths } from '../../../model/host-access.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
@@ -19,7 +19,7 @@ export const copyHolders = (peer: Sight): NodeId[] =>
 export function replicationWarnings(peer: Sight, spec: TaskSpec, others: readonly TaskSpec[] = []): string[] {
   const owner = others.find(({ name }) => name === spec.group) ?? groupOwner(peer.state(), spec)?.spec ?? spec;
   if (owner.replication === undefined) return [];
-  const warnings = writtenHostPaths(spec).map(
+  const warnings = pinningHostPaths(spec).map(
     (path) => `does not cover ${path}, a path of the machine; keep that data in a volume`,
   );
   const machines = copyHolders(peer).length;

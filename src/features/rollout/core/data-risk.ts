@@ -11,6 +11,7 @@ import { repositoryOf } from '../../../model/image-reference.ts';
 import { volumesOf } from '../../../model/image-volumes.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
+import { withoutRememberedShares, writtenShares } from '../../../model/shares.ts';
 import { isAddedOwner } from '../../../model/task-mounts.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 import { heldSlots, histories, type Rollout } from '../model.ts';
@@ -31,7 +32,11 @@ const BRANCHES_NEEDED = 2;
 const NAMES_SHOWN = 3;
 
 const programOf = (spec: TaskSpec): object =>
-  Object.fromEntries(Object.entries(spec).filter(([field]) => !OPERATIONAL_FIELDS.has(field)));
+  Object.fromEntries(
+    Object.entries({ ...spec, ...(spec.binds && { binds: withoutRememberedShares(spec.binds) }) }).filter(
+      ([field]) => !OPERATIONAL_FIELDS.has(field),
+    ),
+  );
 
 /** The paths at which the task writes data that a replica of `reader` would find. */
 function writtenPaths(task: TaskRecord, reader: TaskSpec): string[] {
@@ -43,6 +48,7 @@ function writtenPaths(task: TaskRecord, reader: TaskSpec): string[] {
   return [
     ...volumes.map(({ path }) => path),
     ...(reader.binds === undefined ? [] : writtenHostPaths(spec)),
+    ...(reader.shares === undefined ? [] : writtenShares(spec)),
     ...(keepsOwnFiles ? ['.'] : []),
   ];
 }
@@ -137,9 +143,11 @@ function obstacleToRestore(
 ): string | undefined {
   const { spec } = task;
   const written = writtenPaths(task, spec);
-  const unprotected = [...writtenHostPaths(spec), ...dataLocation(state, task).leftBehind].filter((p) =>
-    written.includes(p),
-  );
+  const unprotected = [
+    ...writtenHostPaths(spec),
+    ...writtenShares(spec),
+    ...dataLocation(state, task).leftBehind,
+  ].filter((p) => written.includes(p));
   if (unprotected.length > 0) return `no backup holds ${listed(unprotected)}`;
   if (restore === undefined) return 'there is no backup from before the update';
   if (rollout.isSuccessor) return 'it followed an update that had not completed';

@@ -1,0 +1,103 @@
+import { lstat, mkdir, opendir, realpath, stat, statfs } from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { hasErrno } from '../../model/errors.ts';
+import type { PathKind } from '../../model/host-paths.ts';
+import { absentShare, describeMount, isNetwork, type MountEntry, mayHang, mountOf, readMounts } from './mount-table.ts';
+
+// Looks at one host path. It blocks while a share hangs, so call it through `inspect.ts`.
+
+export interface PathMount {
+  readonly from: string;
+  readonly point: string;
+  readonly isNetwork: boolean;
+}
+
+export interface FoundPath {
+  readonly kind: PathKind;
+  /** Without links. Its last components may be missing. */
+  readonly path: string;
+  /** Absent on the root file system. */
+  readonly mount?: PathMount | undefined;
+  /** `entries` is absent for a file, and for a directory that cannot be read. */
+  readonly file?: {
+    readonly id: string;
+    readonly isFile: boolean;
+    readonly changedMs: number;
+    readonly entries?: number;
+  };
+}
+
+/** The path may hold data, but that cannot be told. */
+export interface FailedPath {
+  readonly kind: 'failed';
+  /** An errno code, `hanging` or `unmounted`. */
+  readonly cause: string;
+  /** The share that is to blame. */
+  readonly share?: string | undefined;
+  readonly mount?: PathMount | undefined;
+}
+
+export const pathMount = (mount: MountEntry | undefined, path: string): PathMount | undefined =>
+  mount === undefined || mount.point === '/' || mount.type === 'autofs'
+    ? undefined
+    : { from: describeMount(mount, path), point: mount.point, isNetwork: isNetwork(mount) };
+
+/** Like `realpath`, but the last components may be missing. Throws for a link that leads nowhere. */
+async function resolvePath(path: string): Promise<{ path: string; existing: string }> {
+  try {
+    const real = await realpath(path);
+    return { path: real, existing: real };
+  } catch (error) {
+    const isLink = (await lstat(path).catch(() => undefined)) !== undefined;
+    if (!hasErrno(error, 'ENOENT', 'ENOTDIR') || isLink) throw error;
+    const parent = await resolvePath(dirname(path));
+    return { ...parent, path: join(parent.path, basename(path)) };
+  }
+}
+
+/** A new file system's `lost+found` is no data. Undefined if the peer's user may not read the directory. */
+async function countEntries(path: string, limit: number): Promise<number | undefined> {
+  let count = 0;
+  try {
+    for await (const { name } of await opendir(path)) if (name !== 'lost+found' && ++count >= limit) break;
+    return count;
+  } catch {
+    return undefined;
+  }
+}
+
+export interface PathQuestion {
+  readonly path: string;
+  /** The most entries to count. */
+  readonly limit: number;
+  /** First create it as a directory. */
+  readonly create?: boolean;
+}
+
+/** Pass `known` mounts only for a path that is on none that may hang. */
+export async function examineNow(
+  { path: source, limit, create }: PathQuestion,
+  known?: readonly MountEntry[],
+): Promise<FoundPath | FailedPath> {
+  try {
+    if (create) await mkdir(source, { recursive: true, mode: 0o755 });
+    const { path, existing } = await resolvePath(source);
+    // Unlike stat, this triggers an automount, and reaches the server instead of a cache.
+    if (known === undefined)
+      await statfs(existing).catch((error: unknown) => {
+        if (!hasErrno(error, 'ENODEV', 'ENOENT', 'EACCES', 'ENOSYS')) throw error;
+      });
+    const entry = mountOf(known ?? readMounts(), path);
+    const share = entry && mayHang(entry) && entry.type !== 'autofs' ? undefined : absentShare(path, entry);
+    if (share !== undefined) return { kind: 'failed', cause: 'unmounted', share };
+    const mount = pathMount(entry, path);
+    if (path !== existing) return { kind: 'missing', path, mount };
+    const found = await stat(path);
+    const entries = found.isDirectory() ? await countEntries(path, limit) : undefined;
+    const kind = entries === 0 ? 'empty' : found.isDirectory() || found.isFile() ? 'data' : 'special';
+    const file = { id: `${found.dev}:${found.ino}`, isFile: found.isFile(), changedMs: found.mtimeMs };
+    return { kind, path, mount, file: { ...file, ...(entries !== undefined && { entries }) } };
+  } catch (error) {
+    return { kind: 'failed', cause: (error as NodeJS.ErrnoException).code ?? 'EIO' };
+  }
+}

@@ -1,0 +1,93 @@
+import { readFileSync } from 'node:fs';
+import { posix } from 'node:path';
+import { isWithin } from '../../model/host-access.ts';
+
+// This machine's mounts, from /proc/self/mountinfo and /etc/fstab. Reading those touches no mounted file system.
+
+export interface MountEntry {
+  readonly id: string;
+  readonly parent: string;
+  /** The directory of the file system that appears at `point`. */
+  readonly root: string;
+  readonly point: string;
+  readonly type: string;
+  readonly source: string;
+}
+
+/** Their source means the same files on every machine. The tag of a 9p or virtiofs mount does not. */
+const NETWORK_TYPE =
+  /^(nfs4?|cifs|smb3|ceph|glusterfs|lustre|afs|beegfs|sshfs|rclone|fuse\.(sshfs|rclone|glusterfs|juicefs|mfs))$/;
+const OWN_SERVER = /^(\/\/)?(localhost|127\.[\d.]+|\[::1\])[:/]/;
+const MAX_NAME_LENGTH = 512;
+
+function readTable(file: string): string[][] {
+  const unescaped = (field: string): string =>
+    field.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
+  try {
+    return readFileSync(file, 'utf8')
+      .split('\n')
+      .map((line) =>
+        line
+          .trim()
+          .split(/[ \t]+/)
+          .map(unescaped),
+      );
+  } catch {
+    return []; // Not Linux, or no such file.
+  }
+}
+
+export const readMounts = (file = '/proc/self/mountinfo'): MountEntry[] =>
+  readTable(file).flatMap(([id = '', parent = '', , root = '', point, ...rest]) => {
+    const [type = '', source = ''] = rest.slice(rest.indexOf('-') + 1);
+    return point === undefined ? [] : { id, parent, root, point, type, source };
+  });
+
+/** The mount that a path without links is on. A mount hides those that were below its mount point before. */
+export function mountOf(mounts: readonly MountEntry[], path: string): MountEntry | undefined {
+  const around = mounts.filter(({ point }) => isWithin(path, point)).sort((a, b) => a.point.length - b.point.length);
+  const visible = (mount: MountEntry): MountEntry => {
+    const next = around.find((one) => one !== mount && one.parent === mount.id);
+    return next === undefined ? mount : visible(next);
+  };
+  const outermost = around.find((mount) => !around.some((one) => one !== mount && one.id === mount.parent));
+  return outermost && visible(outermost);
+}
+
+/** Gluster is usually mounted from the machine's own server. */
+export const isNetwork = ({ type, source, point }: MountEntry): boolean =>
+  point !== '/' && NETWORK_TYPE.test(type) && (type.endsWith('glusterfs') || !OWN_SERVER.test(source));
+
+/** Whether a system call on it depends on a server or another process. */
+export const mayHang = ({ type, point }: MountEntry): boolean =>
+  point !== '/' && (NETWORK_TYPE.test(type) || /^(autofs|9p|virtiofs|gfs2|ocfs2|fuse(\..*)?)$/.test(type));
+
+/**
+ * Names the files at `path` alike on all machines, whether they mount the whole share or a directory of it. The device of any other
+ * file system has another name on each machine, so it is known by its type and its place.
+ */
+export function describeMount(mount: MountEntry, path: string): string {
+  const { type, root, point } = mount;
+  if (!isNetwork(mount)) return `${type} at ${point}${root === '/' ? '' : ` (${root})`}`.slice(0, MAX_NAME_LENGTH);
+  // rclone adds a hash of its flags to the name of the remote.
+  const source = mount.source.replace(/\{[\w-]+\}:/, ':');
+  const [, smb, prefix = ''] = /^(\/\/[^/]+\/[^/]+)(.*)$/.exec(source) ?? [];
+  // A directory in an SMB source may be repeated in the root.
+  const base = smb === undefined ? source : smb.toLowerCase() + (isWithin(root, prefix || '/') ? '' : prefix);
+  const below = posix.join(root, path.slice(point.length));
+  return (base.replace(/\/+$/, '') + below).replace(/(?<!:)\/$/, '').slice(0, MAX_NAME_LENGTH);
+}
+
+/** The share that should be mounted at or above `path` but is not. `mount`: the one that the path is on instead. */
+export function absentShare(path: string, mount: MountEntry | undefined, file = '/etc/fstab'): string | undefined {
+  const [source] =
+    readTable(file).find(
+      ([source = '#', point = '', type = '', options = '']) =>
+        !source.startsWith('#') &&
+        NETWORK_TYPE.test(type) &&
+        isWithin(path, point.replace(/\/+$/, '')) &&
+        (mount?.type === 'autofs' ||
+          (!options.split(',').includes('noauto') && point.replace(/\/+$/, '').length > (mount?.point.length ?? 1))),
+    ) ?? [];
+  return source ?? (mount?.type === 'autofs' ? 'the automounted share' : undefined);
+}

@@ -1,0 +1,128 @@
+import { hash } from 'node:crypto';
+import { mkdir, rmdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { serialQueue } from '../../driver/serial-queue.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { isWithin } from '../../model/host-access.ts';
+import { type ShareReport, serverOf, shareName } from '../../model/shares.ts';
+import type { Bind, Share } from '../../model/task-container.ts';
+import type { FailedPath } from './examine.ts';
+import { describeCause, examine } from './inspect.ts';
+import { readMounts } from './mount-table.ts';
+import { askHelper } from './share-helper.ts';
+
+// Mounts the `shares` of this machine's tasks. They are outside the data directory, so that deleting that never reaches a NAS.
+
+/** A drill, or a task that starts again, finds the share still mounted. */
+const KEEP_MS = 30_000;
+const ADVICE: Readonly<Record<string, string>> = {
+  EACCES: 'check the user and password, and that the server exports it to this machine',
+  EPERM: 'the peer must run as root, and the server must export it to this machine',
+  ENODEV: "this machine's kernel lacks the file system",
+  EINVAL: 'check its options; dmesg names the wrong one',
+  ENOENT: 'check its path on the server',
+};
+
+export class OwnMounts {
+  readonly #root: string;
+  /** By mount point: when a start last asked for it. */
+  readonly #provided = new Map<string, number>();
+  /** By mount point, so that two starts mount a share once. */
+  readonly #queues = new Map<string, ReturnType<typeof serialQueue>>();
+
+  constructor(dataDir: string) {
+    this.#root = `/run/task-org-shares-${hash('sha256', dataDir).slice(0, 16)}`;
+    for (const point of this.#points()) this.#provided.set(point, performance.now());
+  }
+
+  isInUse(): boolean {
+    return this.#provided.size > 0;
+  }
+
+  #pointOf({ type, device, options, password }: Share): string {
+    return join(this.#root, hash('sha256', JSON.stringify([type, device, options, password])).slice(0, 16));
+  }
+
+  #points(): string[] {
+    return readMounts().flatMap(({ point }) => (dirname(point) === this.#root ? point : []));
+  }
+
+  /** Mounts it unless it is mounted, and returns the bind for the container. Throws runtime_failed. */
+  async provide(share: Share, password: string | undefined): Promise<Bind> {
+    const point = this.#pointOf(share);
+    await this.#inTurn(point, () => this.#mount(share, password));
+    const found = await examine(join(point, share.subPath ?? ''));
+    if (found.kind === 'failed') throw cannotMount(share, found);
+    if (found.kind === 'missing' || found.mount === undefined || !isWithin(found.mount.point, point))
+      throw new TaskOrgError('runtime_failed', `the share ${shareName(share)} has no ${share.subPath ?? 'root'}`, {
+        hint: 'create it there; it must not be a link that leads out of the share',
+      });
+    return {
+      source: found.path,
+      target: share.target,
+      readOnly: share.readOnly ?? false,
+      mountedFrom: found.mount.from,
+    };
+  }
+
+  async #mount(share: Share, password: string | undefined): Promise<void> {
+    const path = this.#pointOf(share);
+    this.#provided.set(path, performance.now());
+    if (this.#points().includes(path)) {
+      const found = await examine(path);
+      // A mount whose server has forgotten it works again only when it is made anew.
+      if (found.kind !== 'failed' || found.cause === 'hanging') return;
+      await askHelper(path, { type: 'unmount', path });
+    }
+    await mkdir(path, { recursive: true, mode: 0o700 }).catch(() => {
+      throw cannotMount(share, { cause: 'EPERM' });
+    });
+    const { type: fileSystem, options = '' } = share;
+    const request = { path, fileSystem, device: shareName(share), server: serverOf(share), options, password };
+    const found = await askHelper(path, { type: 'mount', ...request });
+    if (found.kind === 'failed') throw cannotMount(share, found);
+  }
+
+  /** Unmounts what no task needs any more, and reports the mounts that fail. */
+  async review(needed: () => readonly Share[]): Promise<ShareReport[]> {
+    if (!this.isInUse()) return [];
+    const shares = new Map(needed().map((share) => [this.#pointOf(share), shareName(share)]));
+    const reports: ShareReport[] = [];
+    for (const [point, providedAt] of this.#provided) {
+      const name = shares.get(point);
+      const found = name === undefined ? undefined : await examine(point);
+      if (name !== undefined && found?.kind === 'failed')
+        reports.push({ path: name, problem: `the share ${name} ${describeCause(found.cause)}` });
+      if (name === undefined && performance.now() - providedAt > KEEP_MS) await this.#remove(point);
+    }
+    return reports;
+  }
+
+  async unmountAll(): Promise<void> {
+    for (const point of this.#provided.keys()) await this.#remove(point);
+  }
+
+  /** A container that still uses the share keeps its own mount of it. */
+  async #remove(path: string): Promise<void> {
+    await this.#inTurn(path, async () => {
+      if (this.#points().includes(path)) await askHelper(path, { type: 'unmount', path });
+      if (this.#points().includes(path)) return;
+      this.#provided.delete(path);
+      await rmdir(path).catch(() => {});
+      if (!this.isInUse()) await rmdir(this.#root).catch(() => {});
+    });
+  }
+
+  #inTurn<T>(point: string, work: () => Promise<T>): Promise<T> {
+    const queue = this.#queues.get(point) ?? serialQueue();
+    this.#queues.set(point, queue);
+    return queue(work);
+  }
+}
+
+const cannotMount = (share: Share, { cause }: Pick<FailedPath, 'cause'>): TaskOrgError =>
+  new TaskOrgError(
+    'runtime_failed',
+    `cannot mount the share ${shareName(share)}${cause === 'hanging' ? ', which does not answer' : ` (${cause})`}`,
+    { hint: ADVICE[cause] ?? 'check that its server runs, and that this machine reaches it' },
+  );

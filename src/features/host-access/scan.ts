@@ -1,0 +1,56 @@
+import {
+  bindGrants,
+  ENGINE_SOCKETS,
+  grantPath,
+  HOST_ACCESS_LIMITS,
+  type HostAccess,
+  missingGrants,
+} from '../../model/host-access.ts';
+import type { PathKind } from '../../model/host-paths.ts';
+import { needsShare, type ShareReport } from '../../model/shares.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import { localPath } from './enforce.ts';
+import { describeFailure, examine, isDanglingLink, reportShare } from './inspect.ts';
+import { type MountEntry, readMounts } from './mount-table.ts';
+
+export interface Scan extends Required<Pick<HostAccess, 'paths' | 'empty' | 'special' | 'missing'>> {
+  readonly isPartial?: true;
+  readonly shares: readonly ShareReport[];
+  readonly errors: readonly string[];
+}
+
+/** Looks at the allowed paths that the allow-list or a task names. */
+export async function scanPaths(specs: readonly TaskSpec[], allow: readonly string[]): Promise<Scan> {
+  const listed = [
+    ...allow.filter((grant) => grant.startsWith('/')).map(grantPath),
+    ...(allow.includes('engine-socket') ? ENGINE_SOCKETS : []),
+  ];
+  const wanted = specs
+    .flatMap(({ binds = [] }) => binds)
+    .filter((bind) => missingGrants(bindGrants({ ...bind, readOnly: true }), allow).length === 0);
+  const onShares = new Set(wanted.filter(needsShare).map(({ source }) => source));
+  const byKind: Record<PathKind, string[]> = { data: [], empty: [], special: [], missing: [] };
+  const paths: string[] = [];
+  const shares: ShareReport[] = [];
+  const errors: string[] = [];
+  let isPartial = false;
+  let mounts: MountEntry[] | undefined;
+  for (const path of new Set([...listed, ...wanted.map(({ source }) => source).sort()])) {
+    if (path.length > HOST_ACCESS_LIMITS.pathLength) continue;
+    mounts ??= readMounts();
+    const examined = await examine(localPath(path), mounts);
+    const found = isDanglingLink(examined) ? { kind: 'missing' as const, path } : examined;
+    if (onShares.has(path) || (found.kind === 'failed' && found.share)) shares.push(reportShare(path, found));
+    // While it is unreported, no task is placed here for it, and no other machine starts one on an empty directory.
+    if (found.kind === 'failed') {
+      if (found.share === undefined) errors.push(describeFailure(path, found));
+      continue;
+    }
+    const list = found.kind === 'missing' ? byKind.missing : paths;
+    if (list.length === HOST_ACCESS_LIMITS.paths) isPartial = true;
+    else if (found.kind === 'missing') list.push(path);
+    else for (const one of [paths, byKind[found.kind]]) one.push(path);
+  }
+  const { empty, special, missing } = byKind;
+  return { errors, paths, empty, special, missing, shares, ...(isPartial && { isPartial }) };
+}

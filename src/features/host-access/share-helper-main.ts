@@ -1,0 +1,66 @@
+import { lookup } from 'node:dns/promises';
+import { createRequire } from 'node:module';
+import { getSystemErrorName } from 'node:util';
+import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
+import { examineNow } from './examine.ts';
+import type { HelperAnswer, HelperRequest } from './share-helper.ts';
+
+// The program of share-helper.ts. It calls mount(2) itself, as Docker does: that needs no package, and keeps a password out of
+// arguments and files.
+
+const MS_NODEV = 4;
+const MNT_DETACH = 2;
+/** The options that are flags of mount(2), or that mean something only in /etc/fstab. */
+const FLAGS: ReadonlyMap<string, number> = new Map([
+  ...Object.entries({ ro: 1, nosuid: 2, noexec: 8, sync: 16, noatime: 1024, nodiratime: 2048, relatime: 1 << 21 }),
+  ...'rw defaults async atime suid exec nodev auto noauto nofail _netdev'.split(' ').map((name) => [name, 0] as const),
+]);
+
+interface SystemCall {
+  readonly signature: string;
+  readonly args: readonly unknown[];
+}
+
+/** On a thread of its own, since it may block, and errno belongs to the calling thread. Resolves with errno, or 0. */
+const callAside = (call: SystemCall): Promise<number> =>
+  new Promise((resolve, reject) =>
+    new Worker(new URL(import.meta.url), { workerData: call }).once('message', resolve).once('error', reject),
+  );
+
+async function mountCall(request: Extract<HelperRequest, { type: 'mount' }>): Promise<SystemCall> {
+  const options = request.options.split(',').filter((option) => option !== '' && !/^(addr|ip)=/.test(option));
+  const flags = options.reduce((all, option) => all | (FLAGS.get(option) ?? 0), MS_NODEV);
+  const data = [
+    ...options.filter((option) => !FLAGS.has(option)),
+    // The kernel resolves no names.
+    ...(request.server === '' ? [] : [`addr=${(await lookup(request.server, { order: 'ipv4first' })).address}`]),
+    ...(request.password === undefined ? [] : [`password=${request.password.replaceAll(',', ',,')}`]),
+  ];
+  const args = [request.device, request.path, request.fileSystem, flags, data.join()];
+  return { signature: 'int mount(str, str, str, unsigned long, str)', args };
+}
+
+async function answer(request: HelperRequest): Promise<HelperAnswer> {
+  if (request.type === 'examine') return await examineNow(request);
+  const errno = await callAside(
+    request.type === 'mount'
+      ? await mountCall(request)
+      : { signature: 'int umount2(str, int)', args: [request.path, MNT_DETACH] },
+  );
+  return errno === 0
+    ? await examineNow({ path: request.path, limit: 1 })
+    : { kind: 'failed', cause: getSystemErrorName(-errno) };
+}
+
+if (isMainThread) {
+  process.on('message', async ({ id, request }: { id: number; request: HelperRequest }) => {
+    const failed = ({ code = 'EIO' }: NodeJS.ErrnoException): HelperAnswer => ({ kind: 'failed', cause: code });
+    process.send?.({ id, answer: await answer(request).catch(failed) }, () => {});
+  });
+  // An orderly exit would wait for the threads that hang.
+  process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
+} else {
+  const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
+  const { signature, args } = workerData as SystemCall;
+  parentPort?.postMessage(koffi.load(null).func(signature)(...args) === 0 ? 0 : koffi.errno());
+}

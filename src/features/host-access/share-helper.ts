@@ -1,0 +1,81 @@
+import { type ChildProcess, fork } from 'node:child_process';
+import { fileURLToPath } from 'node:url';
+import type { FailedPath, FoundPath, PathQuestion } from './examine.ts';
+
+// A system call on a hanging share may never return, and then keeps its process from ending, even after SIGKILL. So the agent
+// leaves all such calls to a helper process, which exists only while shares are in use.
+
+export type HelperRequest =
+  | ({ readonly type: 'examine' } & PathQuestion)
+  | { readonly type: 'unmount'; readonly path: string }
+  | {
+      readonly type: 'mount';
+      readonly path: string;
+      readonly fileSystem: string;
+      readonly device: string;
+      readonly server: string;
+      readonly options: string;
+      readonly password: string | undefined;
+    };
+/** After a mount or unmount, what is at the path then. */
+export type HelperAnswer = FoundPath | FailedPath;
+
+/** Long enough for a NAS to spin up its disks. */
+export const HANG_MS = 10_000;
+const IDLE_MS = 60_000;
+/** Each hanging call keeps one. */
+const THREADS = 128;
+const HANGING: FailedPath = { kind: 'failed', cause: 'hanging' };
+const PROGRAM = fileURLToPath(
+  new URL(import.meta.url.endsWith('.ts') ? './share-helper-main.ts' : './share-helper.js', import.meta.url),
+);
+
+const pending = new Map<number, { readonly key: string; isOverdue: boolean; settle(answer: HelperAnswer): void }>();
+let helper: ChildProcess | undefined;
+let idleTimer: NodeJS.Timeout | undefined;
+let nextId = 0;
+
+function startHelper(): ChildProcess {
+  const child = fork(PROGRAM, {
+    execArgv: [],
+    cwd: '/',
+    stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
+    env: { UV_THREADPOOL_SIZE: String(THREADS) },
+  });
+  const onEnd = (): void => {
+    if (helper !== child) return;
+    helper = undefined;
+    for (const { settle } of pending.values()) settle({ kind: 'failed', cause: 'ECHILD' });
+  };
+  child.on('error', onEnd).on('disconnect', onEnd).unref();
+  child.on('message', ({ id, answer }: { id: number; answer: HelperAnswer }) => pending.get(id)?.settle(answer));
+  child.channel?.unref();
+  return child;
+}
+
+/** Never rejects. While a call with the same `key` hangs, no other is made, so that one share cannot take all threads. */
+export function askHelper(key: string, request: HelperRequest): Promise<HelperAnswer> {
+  if ([...pending.values()].some((call) => call.key === key && call.isOverdue)) return Promise.resolve(HANGING);
+  clearTimeout(idleTimer);
+  return new Promise((resolve) => {
+    const id = nextId++;
+    const timer = setTimeout(() => {
+      call.isOverdue = true;
+      resolve(HANGING);
+    }, HANG_MS);
+    const settle = (answer: HelperAnswer): void => {
+      clearTimeout(timer);
+      pending.delete(id);
+      if (pending.size === 0) idleTimer = setTimeout(() => helper?.connected && helper.disconnect(), IDLE_MS).unref();
+      resolve(answer);
+    };
+    const call = { key, isOverdue: false, settle };
+    pending.set(id, call);
+    try {
+      helper ??= startHelper();
+      helper.send({ id, request });
+    } catch {
+      settle({ kind: 'failed', cause: 'ECHILD' });
+    }
+  });
+}
