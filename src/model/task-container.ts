@@ -66,7 +66,7 @@ export const SHARE_TYPES = ['nfs', 'nfs4', 'cifs', 'smb3'] as const;
 
 /** Since version 11. */
 const Share = Closed({
-  type: Type.Enum(SHARE_TYPES, { description: 'The file system.' }),
+  type: Type.Enum(SHARE_TYPES, { description: 'nfs, nfs4, cifs or smb3.' }),
   device: Type.String({ maxLength: 256, description: 'SERVER:/PATH for NFS, or //SERVER/SHARE for CIFS.' }),
   options: Type.Optional(Type.String({ maxLength: 2048, description: 'Mount options, separated by commas.' })),
   password: Type.Optional(

@@ -19,6 +19,8 @@ export const AdoptionChoices = Closed({
   }),
   /** The volumes of images. They are declared as anonymous volumes, so that they exist before any container does. */
   volumes: Type.Array(Closed({ service: Str(128), target: Str(1024) }), { maxItems: MAX_ADOPTED_MOUNTS }),
+  /** The machine that they were adopted on keeps the services which may use its devices without naming them. */
+  deviceHost: Type.Optional(Str(128)),
 });
 export type AdoptionChoices = Static<typeof AdoptionChoices>;
 

@@ -52,7 +52,7 @@ describe('the fate of a bind', () => {
       [bind('/', read), bind('/home', read), bind('/home/a/b'), bind('/dev/dri')],
       'host,host,replicated,host',
     ],
-    ['sockets and shares', [bind('a.sock', { kind: 'special' }), bind('nas', { isOnNetwork: true })], 'host,host'],
+    ['sockets and shares', [bind('a.sock', { kind: 'special' }), bind('nas', { isOnNetwork: true })], 'host,shared'],
     ['a share in a folder', [bind('data'), bind('data/nas', { isOnNetwork: true })], 'host,host'],
     ['a folder without space', [bind('large'), bind('data')], 'host,replicated', { maxBytes: () => GIB }],
     ['a pinned folder', [bind('inbox', { chosen: 'pinned' }), bind('data')], 'pinned,replicated'],

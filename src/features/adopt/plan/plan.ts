@@ -83,7 +83,7 @@ export async function planAdoption(
     },
   };
   const fates = await decideFates(await findBinds(project), ctx);
-  const choices = choicesOf(project, fates, volumes, machines[0].canReplicate);
+  const choices = { ...choicesOf(project, fates, volumes, machines[0].canReplicate), deviceHost: peer.name };
   const sharedNetworks = networksToJoin(project, strangers);
   const translate = (): Promise<Prepared> =>
     prepare(
