@@ -41,6 +41,8 @@ const entries = {
   sidecar: 'src/features/sidecar/main.ts',
   'share-helper': 'src/features/host-access/share-helper-main.ts',
   'view-server': 'src/features/socket-view/server/main.ts',
+  'folder-mounts': 'src/features/live-folders/fuse/mount-main.ts',
+  'folder-server': 'src/features/live-folders/fuse/server-main.ts',
   'volume-server': 'src/features/replication/server/main.ts',
   'volume-writeback': 'src/features/replication/server/writeback-main.ts',
   'chain-planner': 'src/features/chains/planner-worker.ts',

@@ -128,8 +128,9 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
         const volumeCommands = await (await import('../features/backup/cli.ts')).loadVolumeCommands();
         const { importDockerCommand } = await import('../features/mounts/cli.ts');
         const { convertCommand, VOLUME_LIST_HOOK, verifyCommand } = await import('../features/replication/cli.ts');
-        return (program) =>
-          volumeCommands(program, VOLUME_LIST_HOOK, importDockerCommand, convertCommand, verifyCommand);
+        const { liveFolderCommands } = await import('../features/live-folders/cli.ts');
+        const others = [importDockerCommand, convertCommand, verifyCommand, liveFolderCommands];
+        return (program) => volumeCommands(program, VOLUME_LIST_HOOK, ...others);
       },
     ],
     [

@@ -18,6 +18,7 @@ import { leaseDirName } from '../../../boot/lease-dir.ts';
 import { OwnMounts } from '../../../features/host-access/service.ts';
 import { COMMANDS, commandsDir, releasesDir } from '../../../features/install/client.ts';
 import { removeTree } from '../../../features/job-files/service.ts';
+import { liveFolderLeftovers } from '../../../features/live-folders/service.ts';
 import { networkLeftovers } from '../../../features/network/service.ts';
 import { deviceAt, mountsBelow, unmount } from '../../../features/replication/client.ts';
 import { SecretFiles } from '../../../features/secrets/service.ts';
@@ -38,7 +39,7 @@ const OWN_MOUNT = /^((run\/)?mounts\/[^/]+|(previous-cluster-\d+\/)?replicated\/
 /** Named one by one, because users keep files of their own in the data directory. */
 const PEER_FILES =
   `caddy view mounts upgrade reserve fetched-images.json join-request join-error duplicate-identity peer.log peer.log.1
-  api.port api.sock net.sock view.sock volumes.sock upgrade run`.split(/\s+/);
+  api.port api.sock net.sock view.sock volumes.sock live.sock folders.sock upgrade run`.split(/\s+/);
 
 /** Removes what the finders find, in their order, and looks again. Returns what is still there, or could not be checked. */
 export async function sweep(finders: readonly Finder[], stepMs = STEP_MS): Promise<string[]> {
@@ -205,7 +206,8 @@ export async function cleanMachine(peer: Peer, withVolumes: boolean): Promise<st
         .map((one) => new OwnMounts(one))
         .flatMap((shares) => (shares.isInUse() ? { name: 'mounted shares', remove: () => shares.unmountAll() } : [])),
     () => peerProcesses(peer, ['volume-server.pid']),
-    () => helpers(['net.sock', 'view.sock', 'run/volume-server.pid'].map((name) => join(dir, name))),
+    () => helpers(['net.sock', 'view.sock', 'live.sock', 'run/volume-server.pid'].map((name) => join(dir, name))),
+    () => liveFolderLeftovers(dir),
     loopDevices(dir),
     network,
   ]);

@@ -1,10 +1,11 @@
 import { execFile, spawn } from 'node:child_process';
-import { readFileSync, statfsSync } from 'node:fs';
+import { statfsSync } from 'node:fs';
 import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
+import { mounts } from '../../../adapters/host/mounts.ts';
 import { readText } from '../../../adapters/host/sysfs.ts';
 import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
@@ -178,19 +179,6 @@ export const unmount = (dir: string, isLazy: boolean): Promise<string> =>
   run('umount', ['--no-canonicalize', ...(isLazy ? ['--lazy'] : []), dir]);
 
 export const flush = (dir: string): Promise<string> => run('sync', ['-f', dir]);
-
-function mounts(): { readonly device: string; readonly path: string; readonly options: readonly string[] }[] {
-  const unescaped = (field = ''): string =>
-    field.replaceAll(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8)));
-  return readFileSync('/proc/self/mounts', 'utf8')
-    .split('\n')
-    .map((line) => line.split(' '))
-    .map(([device, path, , options = '']) => ({
-      device: unescaped(device),
-      path: unescaped(path),
-      options: options.split(','),
-    }));
-}
 
 /** The mount points below `dir`, which must be a real path. */
 export const mountsBelow = (dir: string): Set<string> =>

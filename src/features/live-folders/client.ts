@@ -1,0 +1,134 @@
+import { constants } from 'node:fs';
+import * as fs from 'node:fs/promises';
+import { basename, dirname, join, relative } from 'node:path';
+import type { ApiClient } from '../../client/api-client.ts';
+import { queryString } from '../../client/query-string.ts';
+import { pollUntil } from '../../driver/retry.ts';
+import { hasCode, hasErrno, ignoreEnoent, ignoreNotFound, TaskOrgError } from '../../model/errors.ts';
+import { quoteWord } from '../../model/shell-words.ts';
+import { note, printWarnings } from '../../terminal/output.ts';
+import type { FolderView, MountRequest } from './model.ts';
+
+export type { FolderView } from './model.ts';
+
+// Makes a directory of this machine a live folder. Its files are moved and copied here, with the rights of the user.
+
+const ROUTE = '/v1/live-folders';
+const CONNECT = { everyMs: 100, timeoutMs: 20_000 };
+/** A program may drop another file just after the directory was emptied. */
+const ATTEMPTS = 5;
+
+export const listFolders = async (client: ApiClient): Promise<FolderView[]> =>
+  (await client.get<{ items: FolderView[] }>(ROUTE)).items;
+
+/** Of this machine. Empty with a peer of an earlier release. */
+export async function foldersOf(client: ApiClient, stack: string): Promise<FolderView[]> {
+  const all = client.isLocal ? await listFolders(client).catch(ignoreNotFound) : [];
+  return all?.filter((folder) => folder.stack === stack) ?? [];
+}
+
+/** Without symbolic links. The directory itself may be missing, or a mount that gives errors. */
+export const realDirectory = (path: string): Promise<string> =>
+  fs.realpath(path).catch(async () => join(await realDirectory(dirname(path)), basename(path)));
+
+/** Throws unless the directory may become a live folder. Returns the present ones. */
+export async function checkDirectory(client: ApiClient, directory: string): Promise<FolderView[]> {
+  if (!client.isLocal)
+    throw new TaskOrgError('refused', 'a live folder needs the peer of this machine', {
+      hint: 'run this on a machine of the cluster, without --host or a context',
+    });
+  return (await client.get<{ items: FolderView[] }>(`${ROUTE}/check${queryString({ directory })}`)).items;
+}
+
+/** The version of everything below a directory that was last changed before `until`, by relative path. */
+export async function listVersions(directory: string, until = Infinity): Promise<Map<string, string>> {
+  const versions = new Map<string, string>();
+  for (const entry of (await fs.readdir(directory, { recursive: true, withFileTypes: true }).catch(ignoreEnoent)) ??
+    []) {
+    const path = join(entry.parentPath, entry.name);
+    const found = await fs.lstat(path).catch(ignoreEnoent);
+    if (found && found.ctimeMs < until)
+      versions.set(relative(directory, path), found.isDirectory() ? '' : `${found.ino} ${found.size} ${found.mtimeMs}`);
+  }
+  return versions;
+}
+
+/**
+ * Mounts, and delivers the directory's files except for the `delivered` versions. Nothing is overwritten, and the originals stay in
+ * a directory beside it.
+ */
+export async function mountFolder(
+  client: ApiClient,
+  request: MountRequest,
+  delivered = new Map<string, string>(),
+): Promise<void> {
+  const { directory, task, path } = request;
+  let aside: string | undefined;
+  for (let attempt = 1; ; attempt++)
+    try {
+      await client.json('POST', ROUTE, request);
+      break;
+    } catch (error) {
+      if (!hasCode(error, 'already_exists') || attempt === ATTEMPTS) {
+        if (aside !== undefined) await moveEntries(aside, directory).then(() => fs.rmdir(aside as string));
+        throw error;
+      }
+      aside ??= await fs.mkdtemp(`${directory}.before-live-`);
+      if (attempt === 1) note(`${directory}: the files that it had are kept in ${aside}`);
+      await moveEntries(directory, aside);
+    }
+  let folder: FolderView | undefined;
+  await pollUntil(async () => {
+    folder = (await listFolders(client)).find((one) => one.directory === directory);
+    return folder?.isConnected;
+  }, CONNECT);
+  if (!folder?.isConnected)
+    throw new TaskOrgError('timeout', `${directory} is mounted, but gives errors for now: ${folder?.problem}`, {
+      hint: aside
+        ? `once task-org volume mounts shows it as connected, copy the files from ${aside}`
+        : `task-org why ${task}`,
+    });
+  if (aside !== undefined) await deliver(aside, directory, delivered);
+  note(`${directory} is live: it shows ${task}:${path}`);
+}
+
+async function moveEntries(from: string, to: string): Promise<void> {
+  for (const name of await fs.readdir(from)) {
+    const isTaken = await fs.lstat(join(to, name)).catch(ignoreEnoent);
+    await fs.rename(join(from, name), join(to, isTaken ? `${Date.now()}-${name}` : name));
+  }
+}
+
+async function deliver(from: string, to: string, delivered: ReadonlyMap<string, string>): Promise<void> {
+  const problems: string[] = [];
+  for (const [name, version] of await listVersions(from)) {
+    if (delivered.get(name) === version) continue;
+    const [source, target] = [join(from, name), join(to, name)];
+    const found = await fs.lstat(source);
+    try {
+      await fs.mkdir(found.isDirectory() ? target : dirname(target), {
+        recursive: true,
+        ...(found.isDirectory() && { mode: found.mode }),
+      });
+      if (found.isSymbolicLink()) await fs.symlink(await fs.readlink(source), target);
+      else if (found.isFile()) await fs.copyFile(source, target, constants.COPYFILE_EXCL);
+    } catch (error) {
+      const why = hasErrno(error, 'EEXIST')
+        ? 'the task has a file of that name'
+        : (error as NodeJS.ErrnoException).code;
+      problems.push(`${source} was not delivered: ${why}`);
+    }
+  }
+  printWarnings(problems);
+}
+
+export async function unmountFolder(client: ApiClient, directory: string): Promise<FolderView | undefined> {
+  const folder = (await listFolders(client)).find((one) => one.directory === directory);
+  await client.json('DELETE', ROUTE + queryString({ directory }));
+  return folder;
+}
+
+export const describeUnmounted = ({ directory, task, path }: FolderView): string =>
+  `${directory} is an empty directory again. Its files stay in the cluster, at ${task}:${path}; task-org volume cp copies them`;
+
+export const unmountCommand = (directory: string): string => `task-org volume unmount ${quoteWord(directory)}`;

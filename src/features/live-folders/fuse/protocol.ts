@@ -1,0 +1,77 @@
+import type { BigIntStats } from 'node:fs';
+import { splitFrames } from '../../../model/framing.ts';
+import type { Access } from '../model.ts';
+
+// The messages of FUSE 7.31, little endian. The names in backticks are those of the kernel's `fuse.h`.
+
+export const OP = {
+  lookup: 1,
+  forget: 2,
+  getattr: 3,
+  setattr: 4,
+  readlink: 5,
+  symlink: 6,
+  mkdir: 9,
+  unlink: 10,
+  rmdir: 11,
+  rename: 12,
+  open: 14,
+  read: 15,
+  write: 16,
+  statfs: 17,
+  release: 18,
+  fsync: 20,
+  flush: 25,
+  init: 26,
+  opendir: 27,
+  readdir: 28,
+  releasedir: 29,
+  create: 35,
+  interrupt: 36,
+  batchForget: 42,
+} as const;
+export const ROOT_ID = 1n;
+export const MAX_DATA_BYTES = 1024 * 1024;
+export const MAX_MESSAGE_BYTES = MAX_DATA_BYTES + 4096;
+
+/** `fuse_in_header` */
+export const parseRequest = (message: Buffer) => ({
+  opcode: message.readUInt32LE(4),
+  unique: message.readBigUInt64LE(8),
+  nodeId: message.readBigUInt64LE(16),
+  uid: message.readUInt32LE(24),
+  body: message.subarray(40),
+});
+export type Request = ReturnType<typeof parseRequest>;
+
+export const needsReply = ({ opcode }: Request): boolean => opcode !== OP.forget && opcode !== OP.batchForget;
+
+/** A structure whose bigint fields have 64 bits, and whose other fields have 32. It is padded with zeros to `bytes`. */
+export function struct(bytes: number, ...fields: (number | bigint)[]): Buffer {
+  const out = Buffer.alloc(bytes);
+  let at = 0;
+  for (const field of fields)
+    at =
+      typeof field === 'bigint'
+        ? out.writeBigUInt64LE(BigInt.asUintN(64, field), at)
+        : out.writeUInt32LE(field >>> 0, at);
+  return out;
+}
+
+/** `fuse_out_header` and the body. */
+export const reply = (unique: bigint, errno: number, ...body: Buffer[]): Buffer =>
+  Buffer.concat([struct(16, 16 + body.reduce((sum, { length }) => sum + length, 0), -errno, unique), ...body]);
+
+/** `fuse_attr` */
+export function attributes(stats: BigIntStats, { uid, gid, mode }: Access): Buffer {
+  const times = [stats.atimeNs, stats.mtimeNs, stats.ctimeNs];
+  const [seconds, nanoseconds] = [times.map((ns) => ns / 10n ** 9n), times.map((ns) => Number(ns % 10n ** 9n))];
+  const { ino, size, blocks, nlink } = stats;
+  return struct(88, ino, size, blocks, ...seconds, ...nanoseconds, mode, Number(nlink), uid, gid, 0, MAX_DATA_BYTES);
+}
+
+/** Between processes and machines, each message is a frame. An empty frame says that its sender is ready. */
+export async function* messagesOf(source: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
+  for await (const { body } of splitFrames(source, { prefixBytes: 0, maxBodyBytes: MAX_MESSAGE_BYTES }))
+    if (body.length > 0) yield Buffer.from(body.buffer, body.byteOffset, body.length);
+}

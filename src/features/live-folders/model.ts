@@ -1,0 +1,53 @@
+import { type Static, Type } from 'typebox';
+import { Closed } from '../../model/closed.ts';
+import { HOST_ACCESS_LIMITS } from '../../model/host-access.ts';
+
+export const METHOD_SERVE = 'live-folder.serve';
+export const MAX_FOLDERS = 32;
+/** In the data directory: the list of this machine's folders, and the mount process's two sockets. */
+export const FILES = { list: 'live-folders.json', control: 'live.sock', data: 'folders.sock' } as const;
+
+const Path = (description: string) =>
+  Type.String({ pattern: '^/[^\\x00-\\x1f]*$', maxLength: HOST_ACCESS_LIMITS.pathLength, description });
+
+/** The owner and mode that the directory had, and with which the folder appears. */
+const Access = Type.Object({ uid: Type.Integer(), gid: Type.Integer(), mode: Type.Integer() });
+export type Access = Static<typeof Access>;
+
+const TARGET = { task: Type.String({ maxLength: 256 }), path: Path('in the task') };
+export const DirectoryQuery = Closed({ directory: Path("on the peer's machine") });
+export const MountRequest = Closed({ ...DirectoryQuery.properties, ...TARGET });
+export type MountRequest = Static<typeof MountRequest>;
+
+export const Folder = Type.Object({ ...MountRequest.properties, stack: Type.Optional(Type.String()), access: Access });
+export type Folder = Static<typeof Folder>;
+
+export const FolderView = Type.Object({
+  ...MountRequest.properties,
+  stack: Type.Optional(Type.String()),
+  isConnected: Type.Boolean(),
+  problem: Type.Optional(Type.String({ description: 'why it is not connected' })),
+});
+export type FolderView = Static<typeof FolderView>;
+
+export const ServeRequest = Type.Object({ ...TARGET, replicaId: Type.String({ maxLength: 256 }), access: Access });
+export type ServeRequest = Static<typeof ServeRequest>;
+
+export interface MountConfig {
+  readonly folders: readonly Folder[];
+}
+export interface MountStatus {
+  readonly id: number;
+  /** By directory. */
+  readonly errors: Readonly<Record<string, string>>;
+}
+
+/** The argument of a file server. */
+export interface ServerConfig {
+  /** The volume's directory, and the names that lead from there to the folder. */
+  readonly volume: string;
+  readonly names: readonly string[];
+  readonly access: Access;
+  /** The owner of new files. Absent: that of their directory. */
+  readonly user?: { readonly uid: number; readonly gid: number } | undefined;
+}
