@@ -132,7 +132,13 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);
   all.push(jobFiles, createOffsiteService(ctx, blobs), createLiveRestoreService({ blobs, backup }));
   all.push(createStrategyService(ctx), createOneOffService(ctx, mounts.transfers), createUpgradeService(ctx, blobs));
-  all.push(createAdoptService(ctx, replication.withActiveRoot, blobs, images), createPowerService(ctx, backup.isSaved));
+  all.push(
+    createAdoptService(ctx, replication.withActiveRoot, blobs, images),
+    createPowerService(ctx, {
+      isSaved: backup.isSaved,
+      copyImage: ({ image, on }, signal) => images.operations.bring(image, on, () => {}, signal),
+    }),
+  );
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, replication, mounts, logs: logs.kept, all: [hostAccess, ...all, secrets] };
 }

@@ -5,7 +5,7 @@ import { type DataSetId, dataSetOf } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { commit } from '../../services/commit.ts';
 import type { FeatureContext } from '../context.ts';
-import { abilitiesOf, whyNotUp } from './core/readiness.ts';
+import { abilitiesOf, imagesMissingElsewhere, type MissingImage, whyNotUp } from './core/readiness.ts';
 import {
   absences,
   beginAbsence,
@@ -38,18 +38,25 @@ export const dataOn = (state: ClusterState, node: NodeId): DataSetId[] =>
 
 type Context = Pick<FeatureContext, 'driver' | 'clock' | 'log' | 'departure'>;
 
+export interface Storage {
+  isSaved(set: DataSetId): Promise<boolean>;
+  copyImage(missing: MissingImage, signal: AbortSignal): Promise<void>;
+}
+
 export class Machine {
   readonly #ctx: Context;
   readonly #system: System;
-  readonly #isSaved: (set: DataSetId) => Promise<boolean>;
+  readonly #storage: Storage;
+  /** The reboot for which it has passed up a turn to copy images. */
+  #copiesFor: number | undefined;
   #stopped: Promise<DataSetId[]> | undefined;
   #ordered: Promise<string | undefined> | undefined;
   #isShuttingDown = false;
 
-  constructor(ctx: Context, system: System, isSaved: (set: DataSetId) => Promise<boolean>) {
+  constructor(ctx: Context, system: System, storage: Storage) {
     this.#ctx = ctx;
     this.#system = system;
-    this.#isSaved = isSaved;
+    this.#storage = storage;
   }
 
   /** Does what the records ask of this machine now. */
@@ -70,6 +77,12 @@ export class Machine {
     } else if (turn?.state === 'rebooting') {
       const skip = turn.bootId === bootId ? this.#system.obstacle() : 'it has rebooted meanwhile';
       if (skip !== undefined) return await this.#report('skipped', skip);
+      const id = latestReboot(state)?.id;
+      if (this.#copiesFor !== id && imagesMissingElsewhere(driver.clusterView(), node).length > 0) {
+        // The cluster may change during a long copy, so the master decides again afterwards.
+        this.#copiesFor = id;
+        return await this.#report('checking', 'it copies images to the machines that take its tasks');
+      }
       await commit(driver, 'the reboot', this.#absence('reboot'));
       await this.#stopTasks(REBOOT_STOP_MS);
       if (!this.#isShuttingDown) await this.#order('reboot');
@@ -92,11 +105,24 @@ export class Machine {
   }
 
   async #check(): Promise<void> {
-    const { id, ifRequired } = latestReboot(this.#ctx.driver.peer.state()) ?? {};
+    const { id, ifRequired, timeoutMs = 0 } = latestReboot(this.#ctx.driver.peer.state()) ?? {};
+    if (this.#copiesFor === id) await this.#copyImages(timeoutMs / 2);
     const skip =
       this.#system.obstacle() ??
       (ifRequired && !(await this.#system.needsReboot()) ? 'its system does not ask for a reboot' : undefined);
     await this.#report(skip === undefined ? 'waiting' : 'skipped', skip ?? '', id);
+  }
+
+  /** A failure only costs time: the successor then fetches the image itself. */
+  async #copyImages(limitMs: number): Promise<void> {
+    const { driver, log } = this.#ctx;
+    const signal = AbortSignal.timeout(Math.floor(limitMs));
+    for (const missing of imagesMissingElsewhere(driver.clusterView(), driver.peer.self))
+      await this.#storage
+        .copyImage(missing, signal)
+        .catch((error: unknown) =>
+          log.error({ ...missing, error: String(error) }, 'an image is not copied ahead of the reboot'),
+        );
   }
 
   #stopTasks(limitMs: number): Promise<DataSetId[]> {
@@ -107,7 +133,7 @@ export class Machine {
     this.#stopped = stopping.then(async () => {
       const unsaved: DataSetId[] = [];
       for (const set of new Set([...sets, ...dataOn(state(), node)]))
-        if (!(await this.#isSaved(set).catch(() => false))) unsaved.push(set);
+        if (!(await this.#storage.isSaved(set).catch(() => false))) unsaved.push(set);
       // A replicated volume continues from its copies.
       const isSaved = unsaved.every((set) => dataSetLocation(state(), set).kind === 'replicated');
       const saved = updateAbsence.create(this.#stamp(), { node, isSaved });

@@ -1,6 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { peerName } from '../../core/state/peer-name.ts';
-import type { DataSetId } from '../../model/backups.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import {
@@ -12,16 +11,16 @@ import {
   rebootMachines,
   rebootSchedule,
 } from './core/records.ts';
-import { Machine } from './machine.ts';
+import { Machine, type Storage } from './machine.ts';
 import { powerRoutes } from './routes.ts';
 import { answerShutdown, shutDownCluster } from './shutdown.ts';
 import { localSystem } from './system.ts';
 
 const POLL_MS = 500;
 
-export function createPowerService(ctx: FeatureContext, isSaved: (set: DataSetId) => Promise<boolean>): FeatureService {
+export function createPowerService(ctx: FeatureContext, storage: Storage): FeatureService {
   const { self, state } = ctx.driver.peer;
-  const machine = new Machine(ctx, localSystem(ctx), isSaved);
+  const machine = new Machine(ctx, localSystem(ctx), storage);
   let activity: 'idle' | 'following' | 'closed' = 'idle';
 
   const hasWork = (): boolean =>

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { rebootCost } from '../../../src/features/power/core/readiness.ts';
+import { imagesMissingElsewhere, rebootCost } from '../../../src/features/power/core/readiness.ts';
 import { absences, setMachine, startReboot } from '../../../src/features/power/core/records.ts';
 import { nextMachine, setMachine as setUpgrading, startUpgrade } from '../../../src/features/upgrade/core.ts';
 import type { NodeFacts, ReplicaFact } from '../../../src/model/facts.ts';
@@ -46,6 +46,10 @@ test('waits for an image that only this machine has', () => {
   expect(site.cost()).toEqual({ awaited: 'the image of db on another machine' });
   give(N3, ['built:1']);
   expect(site.cost()).toEqual({ down: [] });
+  // The task can continue only on its other copy.
+  expect(imagesMissingElsewhere(site.view, N1)).toEqual([{ image: expect.stringContaining('built:1'), on: N2 }]);
+  give(N2, ['built:1']);
+  expect(imagesMissingElsewhere(site.view, N1)).toEqual([]);
 });
 
 test('waits for a task that starts, but not for one that keeps crashing', () => {

@@ -81,7 +81,10 @@ export class Host implements System {
       log: { error: () => {} },
       departure: { stopTasks, withdraw: () => machine.peer === peer && machine.killAgent(500) },
     };
-    return new Agent(ctx as never, this, async () => this.savesData);
+    return new Agent(ctx as never, this, {
+      isSaved: async () => this.savesData,
+      copyImage: async () => {},
+    });
   }
 }
 

@@ -10,6 +10,8 @@ import { peerName } from '../../../core/state/peer-name.ts';
 import type { ApplyHook, ClusterState, TaskSlot } from '../../../core/state/types.ts';
 import type { NodeFacts } from '../../../model/facts.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { imageFor } from '../../../model/image-pin.ts';
+import { normalizeImage } from '../../../model/image-reference.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { isUpgrading } from '../../upgrade/core.ts';
 import { absences } from './records.ts';
@@ -78,6 +80,25 @@ function awaitedCopy(ctx: ControllerContext, node: NodeId, { task, slot }: TaskS
   const holders = data.newest?.holders.filter(isAlive) ?? [];
   const hasCopy = holders.some((id) => id !== node) || stores.every((id) => id === node);
   return runsOn === node && !hasCopy ? `a backup of ${name} on another machine` : undefined;
+}
+
+export interface MissingImage {
+  readonly image: string;
+  readonly on: NodeId;
+}
+
+/** The images that the successors of this machine's tasks would have to fetch while the tasks are down. */
+export function imagesMissingElsewhere(
+  view: Pick<ClusterView, 'state' | 'facts' | 'isAlive'>,
+  node: NodeId,
+): MissingImage[] {
+  const { losses } = whatIf({ ...view, voters: [], hasMajorityWithout: () => true }, node);
+  const missing = losses.flatMap(({ task: { spec }, to: on }) => {
+    const facts = on && spec.runtime === 'docker' ? view.facts.get(on) : undefined;
+    const image = facts && normalizeImage(imageFor(spec, facts.arch));
+    return on && image && !facts.images.some((one) => normalizeImage(one) === image) ? { image, on } : [];
+  });
+  return [...new Map(missing.map((one) => [`${one.on} ${one.image}`, one])).values()];
 }
 
 /** `awaited`: what must happen before the machine may reboot. `down`: the tasks that are interrupted until it is back. */

@@ -107,7 +107,7 @@ export const endReboot = defineCommand({
 const NEXT_STATES: Readonly<Partial<Record<MachineState, readonly MachineState[]>>> = {
   checking: ['waiting', 'skipped'],
   waiting: ['waiting', 'rebooting', 'skipped'],
-  rebooting: ['skipped', 'failed'],
+  rebooting: ['checking', 'skipped', 'failed'],
 };
 
 export const setMachine = defineCommand({
