@@ -99,7 +99,7 @@ export const COMMAND_SCHEMAS = {
     /** With a restart: new project files for volumes that have a seed. */
     seeds: Type.Optional(
       Type.Array(Closed({ volume: TaskSpec.properties.name, seed: Type.String({ pattern: SEED_PATTERN }) }), {
-        maxItems: 32,
+        maxItems: LIMITS.volumesPerTask,
       }),
     ),
   }),

@@ -4,7 +4,7 @@ import { ownDataVolumes } from './task-mounts.ts';
 
 // Paths that an image declares with VOLUME and that the task mounts nothing at. They are adopted as volumes of the task.
 
-/** With 32 declared volumes and a writable layer, this stays well below the 64 parts of a snapshot. */
+/** With the declared volumes and a writable layer, this stays well below the parts of a snapshot. */
 export const MAX_IMAGE_VOLUMES = 16;
 /** The records version from which image volumes are recorded and backed up. Older peers cannot restore such a backup. */
 export const KNOWS_IMAGE_VOLUMES = 8;

@@ -13,6 +13,8 @@ export const LIMITS = {
   peers: 1000,
   tasks: 20_000,
   replicasPerTask: 500,
+  /** Of a task, and so of a group. Until records version 11: 32. */
+  volumesPerTask: 256,
   /** One task document as JSON, bytes. */
   taskSpecBytes: 48 * 1024,
   /** Submissions heard and not yet settled, per peer. */

@@ -92,7 +92,8 @@ const JoinedTask = (name: string) =>
 const Namespaces = Closed(
   { network: JoinedTask('network'), pid: JoinedTask('process'), ipc: JoinedTask('IPC') },
   {
-    description: 'Members of its group whose namespaces it joins. It restarts with their containers.',
+    description:
+      'The tasks whose namespaces it joins: members of its group, or the one in runsWith. It restarts with their containers.',
   },
 );
 export type Namespaces = Static<typeof Namespaces>;

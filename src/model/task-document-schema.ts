@@ -317,11 +317,14 @@ export const TaskDocument = Closed(
     ports: Type.Optional(Type.Array(Port, { maxItems: 64, description: 'Ports to publish.' })),
     volumes: Type.Optional(
       Type.Array(Volume, {
-        maxItems: 32,
+        maxItems: LIMITS.volumesPerTask,
         description: 'Named volumes. They move with the task; for paths of the machine, see binds.',
       }),
     ),
     group: Type.Optional(Type.String({ ...Name, description: 'The task whose machine and volumes it shares.' })),
+    runsWith: Type.Optional(
+      Type.String({ ...Name, description: 'The task whose machine it follows. It keeps its own volumes.' }),
+    ),
     replicas: Type.Optional(Whole(0, 500, 'Number of replicas; 1 by default.')),
     restart: Type.Optional(Restart),
     autoRemove: Type.Optional(

@@ -142,6 +142,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     ports: readPorts(doc.ports, runtime, issues),
     volumes,
     ...(doc.group === undefined ? {} : { group: doc.group }),
+    ...(doc.runsWith === undefined ? {} : { runsWith: doc.runsWith }),
     replicas: doc.replicas ?? 1,
     ...(doc.update && { update: readUpdatePolicy(doc.update) }),
     ...readExitPolicy(doc, backup !== undefined && replication === undefined, issues),

@@ -167,9 +167,11 @@ export const TaskSpec = Closed({
   networks: Type.Optional(Type.Array(NetworkAttachment, { minItems: 1, maxItems: MAX_NETWORKS })),
   /** Floating LAN address. */
   address: Type.Optional(Ipv4),
-  volumes: Type.Array(VolumeMount, { maxItems: 32 }),
+  volumes: Type.Array(VolumeMount, { maxItems: LIMITS.volumesPerTask }),
   /** The task whose machine and volumes it shares. */
   group: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
+  /** The task whose machine it follows, with its own data. Since records version 11. */
+  runsWith: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
   replicas: Int(0, 500),
   restart: RestartPolicy,
   /** Absent: the default policy. */

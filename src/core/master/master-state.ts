@@ -53,6 +53,8 @@ export class MasterState {
   readonly known = new Map<TaskId, readonly string[]>();
   /** The members of each group by owner, as last evaluated. */
   readonly groupMembers = new Map<TaskId, readonly TaskId[]>();
+  /** By leader, as of the last pass. */
+  followers: ReadonlyMap<TaskId, readonly TaskRecord[]> = new Map();
   readonly provisionals = new Map<NodeId, readonly ReplicaFact[]>();
   /** Runtimes that do not answer, by `NODE/RUNTIME`. */
   readonly outages = new Map<string, { readonly since: MonoMs; readonly incarnation: number }>();

@@ -13,6 +13,7 @@ import { createSubmissionQueue } from './submissions.ts';
 import { accountFor } from './recovery.ts';
 import { evaluateTask, type PendingPlacement } from './tasks.ts';
 import type { MasterContext, MasterEffect, MasterMark, Waiting } from './types.ts';
+import { markFollowers } from './followers.ts';
 import { markGroups } from './groups.ts';
 
 // The master: on the Raft leader, assigns the slots of tasks to machines and chooses the voters. It is level-triggered:
@@ -118,6 +119,7 @@ export function createMaster(
     if (master.evicting && master.dirtyTasks.has(master.evicting.taskId))
       for (const id of master.waiting.keys()) master.dirtyTasks.add(id);
     markGroups(master, ctx);
+    markFollowers(master, ctx);
     const ids = [...master.dirtyTasks];
     master.dirtyTasks.clear();
     for (const id of ids) evaluateTask(pass, id, toPlace);

@@ -24,6 +24,7 @@ import { isShuttingDown } from '../state/shutdown.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
+import { awaitedLeader, preferredMachine } from './followers.ts';
 import { evacuationLimit } from './evacuation.ts';
 
 // Places the slots that `tasks.ts` found in need of a machine, and turns the results into `slot.assign` commands. The
@@ -88,7 +89,7 @@ function mayEvict(pass: Pass, { task, slot, need }: PendingPlacement): boolean {
   return groupOutage(pass, task, state.node) !== undefined;
 }
 
-/** A member waits for its owner's machine, and an owner for the end of its members' leases. */
+/** A member waits for its owner's machine, a follower for its leader's, and an owner for the end of its members' leases. */
 function waitsForGroup(pass: Pass, { task, slot, dry }: PendingPlacement): boolean {
   const { master, ctx } = pass;
   if (task.spec.group !== undefined) {
@@ -97,8 +98,10 @@ function waitsForGroup(pass: Pass, { task, slot, dry }: PendingPlacement): boole
     return node === undefined;
   }
   const member = dry ? undefined : unfencedMember(pass, task);
+  const leader = awaitedLeader(pass, task, slot);
   if (member !== undefined) master.wait(task, slot, `waits until ${member} of its group has stopped`, []);
-  return member !== undefined;
+  else if (leader !== undefined) master.wait(task, slot, `it runs with ${leader}; see task-org why ${leader}`, []);
+  return (member ?? leader) !== undefined;
 }
 
 function dataPlacesOf({ master, ctx }: Pass, { task, slot, text }: PendingPlacement): Pick<PlacementRequest, 'data'> {
@@ -133,6 +136,8 @@ function targetOf(
   if (withOwner !== undefined) return { target: { to: withOwner, from: withOwner, must: true } };
   const unsaved = unsavedOn(master, ctx, task, slot, now);
   if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
+  const together = preferredMachine({ master, ctx, now }, task, slot);
+  if (together !== undefined) return { target: together };
   // A task that waited for its machine through a reboot starts there again.
   const hasWaited = task.spec.onNodeLoss === 'wait' && closeCause(ctx.state, slot)?.kind === 'lease-released';
   const awaited = hasWaited && state.kind === 'closed' && state.move === undefined ? state.node : undefined;

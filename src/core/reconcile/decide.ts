@@ -121,7 +121,9 @@ function repeatRelease(ctx: ReconcileState, replica: Replica): void {
 function clear(ctx: ReconcileState, replica: Replica): void {
   // Until the runtime's first listing, it is unknown what exists there.
   if (!ctx.listed.has(replica.runtime)) return;
-  if (replica.present || replica.startOut) stop(ctx, replica, false, 'left over');
+  // A follower that waited here for its leader may have data, which is handed over as part of a stop.
+  const mayHandOver = replica.spec?.runsWith !== undefined && replica.spec.backup !== undefined;
+  if (replica.present || replica.startOut || mayHandOver) stop(ctx, replica, false, 'left over');
   else gone(ctx, replica);
 }
 

@@ -37,6 +37,8 @@ export class ReconcileState {
   readonly kept = new Set<Replica>();
   /** Replicas that belong to a group, and the stops of owners that wait for them. */
   readonly members = new Set<Replica>();
+  /** Replicas that join the namespaces of another. */
+  readonly joiners = new Set<Replica>();
   readonly heldStops: ReconcileEffect[] = [];
   /** Desired replicas for which others were evicted. */
   evicting: readonly Replica[] = [];
@@ -76,6 +78,7 @@ export class ReconcileState {
     this.waiting.delete(replica);
     this.kept.delete(replica);
     this.members.delete(replica);
+    this.joiners.delete(replica);
     const siblings = this.bySlot.get(replica.slotText);
     siblings?.delete(replica);
     if (siblings?.size === 0) this.bySlot.delete(replica.slotText);

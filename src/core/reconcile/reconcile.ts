@@ -221,6 +221,7 @@ function onDesired(ctx: ReconcileState, event: EventOf<'desired'>, first: boolea
     if (!sameGeneration(replica.key.generation, desired.generation)) promote(ctx, replica, desired);
     replica.spec = desired.spec;
     if (desired.spec.group !== undefined) ctx.members.add(replica);
+    if (desired.spec.namespaces !== undefined) ctx.joiners.add(replica);
     replica.exclusive = desired.exclusive;
     // A replica found without a record was released in case it had a lease. That binds only exclusive replicas.
     if (!desired.exclusive) ctx.released.delete(replica.keyText);

@@ -60,7 +60,8 @@ export function putTask(change: Change, before: TaskRecord | undefined, after: T
   if (after === undefined) change.state.tasks.delete(id);
   else change.state.tasks.set(id, after);
   putTaskName(change.state, before, after);
-  if (before?.spec.group !== after?.spec.group) invalidateGroups(change.state);
+  if (before?.spec.group !== after?.spec.group || before?.spec.runsWith !== after?.spec.runsWith)
+    invalidateGroups(change.state);
   putTaskMeta(change, id, before, after);
   const slots = Math.max(before?.slots.length ?? 0, after?.slots.length ?? 0);
   const sameDesire = before?.desired === after?.desired;

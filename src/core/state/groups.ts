@@ -7,22 +7,29 @@ import { taskNamed } from './task-named.ts';
 
 // A group is an owner task, which has the volumes, and member tasks that name it in `group` and run on its machine.
 
-/** Members by the name of their owner; built on demand. */
-const indexes = new WeakMap<ClusterState['tasks'], Map<string, TaskId[]>>();
+type Index = Map<string, TaskId[]>;
+const indexes = new WeakMap<ClusterState['tasks'], { group: Index; runsWith: Index }>();
 
-/** Call when a task joins or leaves a group. */
+/** Call when a task's `group` or `runsWith` changes. */
 export const invalidateGroups = (state: ClusterState): void => void indexes.delete(state.tasks);
 
-export function membersOf({ tasks }: ClusterState, owner: string): TaskRecord[] {
-  let index = indexes.get(tasks);
-  if (index === undefined) {
-    index = new Map();
+/** The tasks that have this field, by its value. Built on demand. */
+export function tasksWith({ tasks }: ClusterState, field: 'group' | 'runsWith'): ReadonlyMap<string, TaskId[]> {
+  let both = indexes.get(tasks);
+  if (both === undefined) {
+    both = { group: new Map(), runsWith: new Map() };
     for (const { id, spec } of tasks.values())
-      if (spec.group !== undefined) index.set(spec.group, [...(index.get(spec.group) ?? []), id].sort());
-    indexes.set(tasks, index);
+      for (const key of ['group', 'runsWith'] as const) {
+        const name = spec[key];
+        if (name !== undefined) both[key].set(name, [...(both[key].get(name) ?? []), id].sort());
+      }
+    indexes.set(tasks, both);
   }
-  return (index.get(owner) ?? []).flatMap((id) => tasks.get(id) ?? []);
+  return both[field];
 }
+
+export const membersOf = (state: ClusterState, owner: string): TaskRecord[] =>
+  (tasksWith(state, 'group').get(owner) ?? []).flatMap((id) => state.tasks.get(id) ?? []);
 
 export function groupOwner(state: ClusterState, { group }: TaskSpec): TaskRecord | undefined {
   return group === undefined ? undefined : taskNamed(state, group);

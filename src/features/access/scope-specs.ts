@@ -44,6 +44,7 @@ const DOCKER_DEFAULT_CAPABILITIES =
 const FIELDS: { readonly [Field in keyof TaskSpec]-?: Rule } = {
   name: ownTasks(({ name }) => [name]),
   group: ownTasks(({ group }) => [group ?? '']),
+  runsWith: ownTasks(({ runsWith }) => [runsWith ?? '']),
   namespaces: ownTasks(({ namespaces }) => Object.values(namespaces ?? {})),
   dependsOn: unlessDeployed(ownTasks(({ dependsOn }) => dependsOn?.map(({ task }) => task))),
   runtime: ({ spec }) => spec.runtime === 'process' && !isVolumeOwner(spec) && 'a process runs on the machine itself',

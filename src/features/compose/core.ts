@@ -7,6 +7,7 @@ import { releaseHold } from './core/volume-holds.ts';
 import { stacks, stagedParts } from './model.ts';
 import { bindImports, trackImports } from './core/bind-imports.ts';
 import { deployStack, removeStack, stagePart } from './core/commands.ts';
+import { followersController } from './core/followers.ts';
 import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './core/global-mode.ts';
 
 export { deployStack, removeStack } from './core/commands.ts';
@@ -17,7 +18,7 @@ export const composeCore: FeatureCore = {
   records: [stacks, stagedParts, globalTasks, adoptions],
   commands: [stagePart, deployStack, removeStack, resizeGlobalTask],
   afterApply: indexGlobalTasks,
-  controllers: [globalModeController],
+  controllers: [globalModeController, followersController],
 };
 
 export const bindImportsCore: FeatureCore = { records: [bindImports], afterApply: trackImports };

@@ -1,3 +1,4 @@
+import { LIMITS } from '../../model/limits.ts';
 import { hash } from 'node:crypto';
 import { posix } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -281,13 +282,23 @@ function ownerOf(
     seeds.set(MEMBER_VOLUMES, undefined);
   const policies = members.map(({ backup }) => backup);
   const backup = policies.every(isOff) ? 'off' : policies.find((policy) => policy !== undefined && !isOff(policy));
+  if (seeds.size > LIMITS.volumesPerTask)
+    throw new TaskOrgError(
+      'invalid_input',
+      `the group of ${members.map(({ name }) => name).join(', ')} has ${seeds.size} volumes and writable folders; the limit is ${LIMITS.volumesPerTask}`,
+      {
+        hint: 'services that share a writable mount form one group; mark configuration :ro, or bind a folder that contains the others',
+      },
+    );
+  // Each name would otherwise be in the document twice, which may then be too large.
+  const isLarge = [...seeds.keys()].join().length > LIMITS.taskSpecBytes / 8;
   return {
     name: ownerNameOf(group, members[0]?.taskName ?? '', deployed),
     runtime: 'process',
     command: OWNER_COMMAND,
     volumes: [...seeds]
       .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([volume, seed]) => ({ name: volume, path: `/${volume}`, ...(seed && { seed }) })),
+      .map(([volume, seed], i) => ({ name: volume, path: `/${isLarge ? i : volume}`, ...(seed && { seed }) })),
     ...(backup === undefined ? {} : { backup: groupPolicy(backup, members) }),
   };
 }

@@ -14,7 +14,9 @@ import { Bytes, Closed, checker, Str, Whole } from '../../model/record-schemas.t
 
 const VERSION = 1;
 /** A data set's parts are its volumes and its work directory. */
-export const MAX_PARTS = 64;
+export const MAX_PARTS = 512;
+/** What peers before records version 11 can read. */
+export const MAX_PARTS_BEFORE_V11 = 64;
 /** Children of one index chunk. At 32 bytes each, they fit easily into a chunk. */
 const MAX_BELOW = 8192;
 /** With a hundred children per branch, this allows more files than any disk holds. */

@@ -127,12 +127,66 @@ describe('shared namespaces', () => {
   it.each([
     [{ network_mode: 'service:vpn', ports: ['81:81'] }, {}, 'publish them on vpn'],
     [{ network_mode: 'service:vpn', hostname: 'a' }, {}, 'set it on s-vpn'],
-    [{ network_mode: 'container:outside' }, {}, 'a container_name of this project'],
+    [{ network_mode: 'container:outside', ports: ['81:81'] }, {}, 'publish them on outside'],
+    [{ pid: 'container:outside' }, {}, 'a container_name of this project'],
     [{ ipc: 'service:vpn' }, { ipc: 'private' }, 'needs ipc: shareable on vpn'],
     [{ pid: 'service:vpn' }, { deploy: { mode: 'global' } }, 'a global service cannot share'],
   ])('refuse %j with %j', (app, other, message) => {
     expect(errorsOf(() => specsOf({ app, vpn: { ...vpn, ...other } }))).toContain(message);
   });
+});
+
+describe('the network of a container in another stack', () => {
+  const joiner = (name: string) => `{name: tv, services: {app: {image: a, network_mode: 'container:${name}'}}}`;
+
+  it.each(['tunnel', 'vpn-gate-1', 'vpn-gate', 'gate'])(
+    'is found as %s, and followed without a group',
+    async (name) => {
+      const { call, state } = await recordsApi(11);
+      await call('POST', '/stacks', { compose: '{name: vpn, services: {gate: {image: a, container_name: tunnel}}}' });
+      await call('POST', '/stacks', { compose: joiner(name) });
+      const specs = [...state.tasks.values()].map(({ spec }) => spec);
+      expect(specs.map((spec) => spec.name)).toEqual(['vpn-gate', 'tv-app']);
+      expect(specs[1]).toMatchObject({ runsWith: 'vpn-gate', namespaces: { network: 'vpn-gate' } });
+    },
+  );
+
+  it('is refused while it is missing or ambiguous, of which a dry run warns', async () => {
+    const { call, state } = await recordsApi(11);
+    const deploy = (dryRun = false) => call('POST', '/stacks', { compose: joiner('gate'), dryRun });
+    expect((await deploy(true)).warnings.join()).toContain('no container gate; deploy or adopt its project first');
+    expect(JSON.stringify(await deploy())).toContain('no container gate');
+    for (const name of ['a', 'b'])
+      await call('POST', '/stacks', { compose: `{name: ${name}, services: {gate: {image: a}}}` });
+    expect(JSON.stringify(await deploy())).toContain('several services are called gate');
+    expect(state.tasks.size).toBe(2);
+  });
+});
+
+describe('a large group', () => {
+  function groupOf(count: number): TaskSpec[] {
+    const names = Array.from({ length: count }, (_, i) => `${i}`.padStart(61, 'v'));
+    const mounts = (rest: number) => ({ mounts: names.filter((_, i) => i === 0 || i % 2 === rest).join(' ') });
+    return specsOf({ a: mounts(0), b: mounts(1) }, [], {
+      volumes: Object.fromEntries(names.map((name) => [name, {}])),
+    });
+  }
+
+  it('takes 256 volumes with the longest names', () => {
+    expect(new Set(groupOf(256)[0]?.volumes.map(({ path }) => path)).size).toBe(256);
+  });
+
+  it('is named when it has more', () => {
+    expect(() => groupOf(257)).toThrow('the group of a, b has 257 volumes and writable folders; the limit is 256');
+  });
+});
+
+it.each([
+  [{}, { gpus: 0, devices: ['gpu'] }],
+  [{ gpus: [{ count: 1 }] }, { gpus: 1, devices: [] }],
+  [{ environment: { NVIDIA_VISIBLE_DEVICES: 'void' } }, { gpus: 0, devices: [] }],
+])('runtime: nvidia with %j asks for %j', (keys, expected) => {
+  expect(specsOf({ app: { runtime: 'nvidia', ...keys } })[0]).toMatchObject(expected);
 });
 
 it('a dry run warns about separate recovery points, unless a group or replication removes them', async () => {

@@ -5,7 +5,7 @@ import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printError } from '../../../terminal/output.ts';
 import { ADDRESS_OFFER, readClusterAddress, setClusterAddress } from '../../domains/client.ts';
 import { isOurs } from '../docker/containers.ts';
-import { isRunning, listContainers, nameOf, projectOf } from '../docker/inventory.ts';
+import { isRunning, listContainers, nameOf, projectOf, usesNetworkOf } from '../docker/inventory.ts';
 import { findProject, projectsIn } from '../plan/find-project.ts';
 import { type Plan, planAdoption } from '../plan/plan.ts';
 import { viewPlan } from '../plan/view.ts';
@@ -97,7 +97,7 @@ async function planAll(
   return plans;
 }
 
-/** A project that is attached to more of the others' networks, such as a reverse proxy, comes after them. */
+/** A project that is attached to more of the others' networks, such as a reverse proxy, comes after them. One that joins another's container comes last. */
 function inNetworkOrder(all: readonly Docker.ContainerInfo[]): string[] {
   const projects = projectsIn(all);
   const networksOf = (project: string): string[] =>
@@ -107,5 +107,13 @@ function inNetworkOrder(all: readonly Docker.ContainerInfo[]): string[] {
   const borrowed = (project: string): number =>
     projects.filter((other) => other !== project && networksOf(project).some((name) => name.startsWith(`${other}_`)))
       .length;
-  return projects.toSorted((a, b) => borrowed(a) - borrowed(b));
+  const joins = (project: string): number =>
+    Number(
+      all.some(
+        (info) =>
+          projectOf(info) === project &&
+          all.some((other) => projectOf(other) !== project && usesNetworkOf(info, other.Id)),
+      ),
+    );
+  return projects.toSorted((a, b) => joins(a) - joins(b) || borrowed(a) - borrowed(b));
 }

@@ -23,6 +23,9 @@ export const nameOf = ({ Names, Id }: Docker.ContainerInfo): string =>
 export const isRunning = ({ State }: Docker.ContainerInfo): boolean =>
   ['running', 'paused', 'restarting'].includes(State);
 
+export const usesNetworkOf = ({ HostConfig }: Docker.ContainerInfo, id: string): boolean =>
+  HostConfig?.NetworkMode === `container:${id}`;
+
 /** Without those of `compose run`. */
 export const isServiceOf = (project: string, info: Docker.ContainerInfo): boolean =>
   projectOf(info) === project && !isOurs(info) && info.Labels[`${COMPOSE}oneoff`] !== 'True';

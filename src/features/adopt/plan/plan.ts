@@ -13,7 +13,7 @@ import type { AdoptFlags } from '../cli/adopt-flags.ts';
 import { measureTree, type TreeSize } from '../copy/mirror.ts';
 import { isOurs } from '../docker/containers.ts';
 import { driftOf } from '../docker/drift.ts';
-import type { ServiceContainer } from '../docker/inventory.ts';
+import { isRunning, nameOf, type ServiceContainer, usesNetworkOf } from '../docker/inventory.ts';
 import type { LocalPeer } from '../schemas.ts';
 import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
 import { type Copy, expectData, planCopies } from './copies.ts';
@@ -42,6 +42,8 @@ export interface Plan extends FoundProject {
   readonly orphans: readonly ServiceContainer[];
   readonly others: BindContext['others'];
   readonly sharedNetworks: readonly string[];
+  /** Running containers of other projects that use the network of one of its containers. */
+  readonly joiners: readonly string[];
   /** What the cluster has of the project. `outdated`: from before it went back to Docker. `unknown`: it may be newer than Docker's. */
   readonly earlier: 'none' | 'partial' | 'outdated' | 'unknown';
   /** The other machine to whose Docker the project went last. */
@@ -131,6 +133,9 @@ export async function planAdoption(
     sharedNetworks: sharedNetworks.filter((name) =>
       prepared.draft.tasks.some(({ spec }) => spec.networks?.some((one) => one.name === name && one.dockerOn)),
     ),
+    joiners: strangers
+      .filter((info) => isRunning(info) && containers.some(({ container }) => usesNetworkOf(info, container.Id)))
+      .map(nameOf),
     earlier,
     dockerOn:
       earlier === 'unknown' && (adoption?.phase === 'ejected' || adoption?.phase === 'failed')

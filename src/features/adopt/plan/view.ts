@@ -160,6 +160,7 @@ async function differencesOf(plan: Plan): Promise<string[]> {
       above.map(({ container }) => container),
       'mounts a folder above the data, and will see only the old files there',
     ),
+    ...about(plan.joiners, `uses the network of a container of ${plan.name}, and has none until you adopt it too`),
     ...about(
       withLayer.map(({ service, container }) => `${service} (${formatBytes(container.SizeRw ?? 0)})`),
       'files outside the mounts stay behind, as when Docker recreates a container',

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { MAX_PARTS } from '../../../storage/snapshots/snapshot-format.ts';
+import { MAX_PARTS, MAX_PARTS_BEFORE_V11 } from '../../../storage/snapshots/snapshot-format.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import type { ChunkId, DataPart } from '../../../model/backups.ts';
@@ -78,7 +78,8 @@ export function partsToBackUp(
   { spec }: DesiredReplica,
   parts: readonly DataPart[],
 ): readonly DataPart[] {
-  if (parts.length <= MAX_PARTS && clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
+  const limit = clusterSupports(ctx.peer.state(), 11) ? MAX_PARTS : MAX_PARTS_BEFORE_V11;
+  if (parts.length <= limit && clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
   const declared = spec.volumes.map(({ name }) => `volume/${name}`);
   const removed = parts.filter(({ name }) => isNamedVolumePart(name) && !declared.includes(name));
   if (removed.length > 0) ctx.log.warn({ task: spec.name, removed }, 'removed volumes are no longer backed up');

@@ -34,6 +34,7 @@ import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
+import { joinProblem } from './joined-container.ts';
 import { planRegrouping, type Regrouping, withoutOwnReplication } from './regroup.ts';
 import { planShares } from './shares.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
@@ -110,7 +111,7 @@ export async function deploy(
     );
   expectNoOneOffInterrupted(peer.state(), plan.steps);
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
-  warnings.push(...specs.flatMap(socketWarnings));
+  warnings.push(...specs.flatMap(socketWarnings), ...specs.flatMap((spec) => joinProblem(peer.state(), spec) ?? []));
   warnings.push(...specs.flatMap((spec) => api.views.warnings(spec, specs)));
   if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
   if (request.dryRun || plan.steps.some(({ action, spec }) => action === 'create' && holdsData(spec))) {

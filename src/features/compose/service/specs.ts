@@ -6,6 +6,7 @@ import type { ApiContext } from '../../../services/api/context.ts';
 import { parseTask } from '../../../services/api/routes-tasks.ts';
 import { sealSpec, secretValue, storeSecret } from '../../secrets/service.ts';
 import type { DeployRequest } from '../schemas.ts';
+import { withJoinedTask } from './joined-container.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 
 /**
@@ -46,7 +47,9 @@ export async function resolveSpecs(api: ApiContext, stack: string, request: Depl
       versioned.shares = spec.shares.map((one) => (one.password ? { ...one, password: stored(one.password) } : one));
     return sealSpec(api, versioned);
   };
-  const specs = request.tasks.map((document) => parseTask({ ...api, admit }, document));
+  const specs = request.tasks.map((document) =>
+    withJoinedTask(state, parseTask({ ...api, admit }, document), request.dryRun === true),
+  );
   api.permit?.(specs);
   for (const spec of specs) await api.verify(spec);
   const imageIds = new Map(Object.entries(request.imageIds ?? {}));

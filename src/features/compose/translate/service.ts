@@ -163,13 +163,32 @@ function placementFields({ diagnostics, choices, model }: Project, service: Serv
   };
 }
 
-function resourceFields({ diagnostics }: Project, service: Service): Fields {
+/** `runtime: nvidia` passes the cards without reserving them, so that services can share one, as under Docker. */
+function nvidiaDevices({ diagnostics }: Project, service: Service): string[] {
+  const visible = service.environment?.NVIDIA_VISIBLE_DEVICES ?? 'all';
+  if (service.runtime !== 'nvidia' || ['', 'void', 'none'].includes(visible)) return [];
+  if (visible !== 'all')
+    diagnostics.warn(
+      diagnostics.locate(service, 'runtime'),
+      'gives it all NVIDIA cards of its machine, whatever NVIDIA_VISIBLE_DEVICES names; for cards of its own, use gpus',
+    );
+  return ['gpu'];
+}
+
+function resourceFields(project: Project, service: Service): Fields {
+  const { diagnostics } = project;
   const { limits, reservations } = service.deploy?.resources ?? {};
   const cpus = limits?.cpus ?? service.cpus;
   if (cpus && service.cpuset) diagnostics.warn(diagnostics.locate(service, 'cpuset'), 'replaces the cpus limit');
   const gpus = [...(service.gpus ?? []), ...(reservations?.devices ?? [])].map(
     ({ count, device_ids }) => count ?? device_ids?.length ?? 0,
   );
+  const devices = [
+    ...(service.devices ?? []).map(
+      ({ source, target = source, permissions = 'rwm' }) => `${source}:${target}:${permissions}`,
+    ),
+    ...(gpus.length === 0 ? nvidiaDevices(project, service) : []),
+  ];
   return {
     ...(service.cpuset ? { cpuset: service.cpuset } : { cpus }),
     memory: limits?.memory ?? service.mem_limit,
@@ -177,8 +196,6 @@ function resourceFields({ diagnostics }: Project, service: Service): Fields {
     pidsLimit: limits?.pids ?? service.pids_limit,
     reservations: { cpus: reservations?.cpus, memory: reservations?.memory ?? service.mem_reservation },
     gpus: gpus.includes(-1) ? 'all' : gpus.reduce((sum, count) => sum + count, 0),
-    devices: service.devices?.map(
-      ({ source, target = source, permissions = 'rwm' }) => `${source}:${target}:${permissions}`,
-    ),
+    devices: devices.length > 0 ? devices : undefined,
   };
 }

@@ -38,6 +38,7 @@ const ORIGINS: Readonly<Record<string, readonly string[]>> = {
   healthCheck: ['healthcheck'],
   memory: ['mem_limit', 'deploy'],
   replicas: ['scale', 'deploy'],
+  runsWith: ['network_mode'],
   stopGrace: ['stop_grace_period'],
   constraints: ['deploy', 'platform'],
   update: ['deploy'],

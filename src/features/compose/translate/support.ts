@@ -77,7 +77,11 @@ const SERVICE: Rule = {
   pid: JOINABLE,
   userns_mode: NAMESPACE,
   uts: NAMESPACE,
-  runtime: refuse("is not supported: containers use the engine's default runtime; for GPUs, use gpus", 'runc'),
+  runtime: refuse(
+    "is not supported: containers use the engine's default runtime; for GPUs, use gpus",
+    'runc',
+    'nvidia',
+  ),
   provider: refuse('is not supported: a service must be a container'),
   models: refuse('is not supported; run the model server as a service'),
   use_api_socket: refuse('is not supported; mount /var/run/docker.sock instead'),

@@ -15,7 +15,7 @@ import { NAME_PATTERN } from '../../../model/task-spec.ts';
 /** First records version in which a deployment can. */
 export const TRANSFER_VERSION = 9;
 /** Per deployment, so that the command stays within its size. */
-export const TRANSFER_LIMITS = { tasks: 32, volumes: 128 } as const;
+export const TRANSFER_LIMITS = { tasks: 32, volumes: LIMITS.volumesPerTask } as const;
 
 const Name = Type.String({ pattern: NAME_PATTERN });
 

@@ -14,6 +14,8 @@ export interface PlanInput {
   readonly policy: ReplicationPolicy;
   /** The machine that an operator wants the task on. */
   readonly moveTo: NodeId | undefined;
+  /** Machines that hold the copies of a task with which this one has to fail over. */
+  readonly shared?: readonly NodeId[];
   /** The targets so far. */
   readonly current: readonly NodeId[];
   /** Machines that have failed to follow this volume of late. */
@@ -51,6 +53,7 @@ export function planCopies(input: PlanInput): CopyPlan {
       node === moveTo,
       view.state.peers.get(node)?.availability === 'active',
       !input.failing.includes(node),
+      input.shared?.includes(node) === true,
       isMember(node),
       volume.stale.includes(node),
       current.includes(node),

@@ -1,3 +1,4 @@
+import { sharedCopyMachines } from '../../../core/state/followers.ts';
 import { couldGoOn } from '../../../core/master/what-if.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
@@ -86,6 +87,7 @@ export class Planner {
       volume,
       policy: memory.policy,
       moveTo: (held && 'move' in held && held.move?.to) || undefined,
+      shared: owner ? sharedCopyMachines(view.state, owner.task) : [],
       current: memory.targets,
       failing: [...memory.avoidedUntil.keys()],
       // With too few copies the application waits, so such a volume never does.
