@@ -8,7 +8,7 @@ import type { ClusterState } from './types.ts';
 // Stacks that were, or are being, moved from Docker or back to it. See src/features/adopt/README.md.
 
 export const ADOPTION_VERSION = 11;
-export const MAX_ADOPTED_MOUNTS = 128;
+export const MAX_ADOPTED_MOUNTS = 256;
 
 /** What `adopt` decided. Every later `up` applies it to the project's files. */
 export const AdoptionChoices = Closed({
