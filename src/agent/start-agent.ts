@@ -95,10 +95,10 @@ export async function startAgent(
   const allowList = watchAllowList(loaded, () => loadSettings(argv, env), peer.driver.peer, log);
   let departed: Promise<void> | undefined;
   const departure: Departure = {
-    stopTasks: (limitMs) => {
+    stopTasks: (limitMs, isAlone) => {
       // Half of the time is left for stopping and the last backups.
       const copied = sleep(limitMs / 2);
-      const move = (signal: AbortSignal) => Promise.race([features?.backup.moveForShutdown(signal), copied]);
+      const move = (signal: AbortSignal) => Promise.race([features?.backup.moveForShutdown(signal, isAlone), copied]);
       departed = Promise.race([departed ?? depart(peer.driver, 'shutdown', log, move), sleep(limitMs)]);
       return departed;
     },

@@ -19,8 +19,11 @@ export interface Membership {
 
 /** For a feature that takes the machine down. */
 export interface Departure {
-  /** Moves, stops and backs up the tasks as in any shutdown, for at most `limitMs`. The agent's stop then waits for nothing. */
-  stopTasks(limitMs: number): Promise<void>;
+  /**
+   * Moves, stops and backs up the tasks as in any shutdown, for at most `limitMs`. The agent's stop then waits for nothing.
+   * `isAlone`: no other machine is going down with it.
+   */
+  stopTasks(limitMs: number, isAlone: boolean): Promise<void>;
   /** The machine stays up after all: this agent ends, and the next one takes tasks again. */
   withdraw(): void;
 }

@@ -49,7 +49,7 @@ export interface BackupService extends FeatureService {
   /** Restores a replica's data before its start, and backs it up after its stop. */
   readonly hooks: DataHooks;
   /** Copies the data of this machine's replicas while they run, and moves those that can move. Never throws. */
-  moveForShutdown(signal: AbortSignal): Promise<void>;
+  moveForShutdown(signal: AbortSignal, isAlone?: boolean): Promise<void>;
   readonly volumeData: VolumeData;
   readonly groupWriters: Pick<ReturnType<typeof groupWriters>, 'start' | 'untilStopped'>;
   /** Takes a data set's lock, cancelling background work that holds it. */
@@ -115,7 +115,7 @@ export async function createBackupService(
     remote,
     dataChecks: ctx.reuse.counts,
     hooks: scheduler,
-    moveForShutdown: async (signal) => await moveForShutdown(await started.promise, signal),
+    moveForShutdown: async (signal, isAlone) => await moveForShutdown(await started.promise, signal, isAlone),
     volumeData: createVolumeData(ctx, scheduler, reporter),
     groupWriters: groupWriters(ctx),
     withLock: ctx.locks.urgent,

@@ -129,7 +129,7 @@ export class Machine {
     const { driver, departure } = this.#ctx;
     const { self: node, state } = driver.peer;
     const sets = new Set(dataOn(state(), node));
-    const stopping = departure.stopTasks(limitMs);
+    const stopping = departure.stopTasks(limitMs, !this.#isShuttingDown);
     this.#stopped = stopping.then(async () => {
       const unsaved: DataSetId[] = [];
       for (const set of new Set([...sets, ...dataOn(state(), node)]))

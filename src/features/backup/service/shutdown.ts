@@ -21,10 +21,10 @@ const LEAVES_MS = 3000;
 /** The wait for a replica that another machine has just handed over. Its volume cannot be backed up before it is mounted. */
 const START = { everyMs: 50, timeoutMs: 15_000 };
 
-export async function moveForShutdown(ctx: ApiContext, signal: AbortSignal): Promise<void> {
+export async function moveForShutdown(ctx: ApiContext, signal: AbortSignal, isAlone = false): Promise<void> {
   const { peer } = ctx.driver;
   const { assignments, tasks, peers } = peer.state();
-  const announcements = delay(peers.size > 1 ? ANNOUNCEMENTS_MS : 0);
+  const announcements = delay(peers.size > 1 && !isAlone ? ANNOUNCEMENTS_MS : 0);
   const moves = [...(assignments.get(peer.self)?.values() ?? [])].map(async ({ taskId, slot: index }) => {
     const task = tasks.get(taskId);
     const slot = task?.slots[index];
