@@ -7,6 +7,8 @@ import { judgeStart } from '../../../src/features/adopt/moves/judge-start.ts';
 import { type BindContext, decideFates, type FoundBind } from '../../../src/features/adopt/plan/bind-fates.ts';
 import { expectData } from '../../../src/features/adopt/plan/copies.ts';
 import { compareMounts } from '../../../src/features/adopt/plan/find-mounts.ts';
+import { waitingServices } from '../../../src/features/adopt/plan/waiting.ts';
+import { translateProject } from '../../../src/features/compose/translate/stack.ts';
 import { load } from '../compose/project.ts';
 
 const GIB = 1024 ** 3;
@@ -180,4 +182,19 @@ describe('the start of an adopted service', () => {
   it('needs no health that the service did not have under Docker', () => {
     expect(judge('unhealthy', { health: 'unhealthy' }, false)).toBe('up');
   });
+});
+
+it('names each service that will not fail over, and why', () => {
+  const services = {
+    free: { image: 'a', volumes: ['/srv/fonts:/fonts:ro'] },
+    master: { image: 'a', volumes: ['/run/docker.sock:/socket:ro'] },
+    writer: { image: 'a', volumes: ['/srv/a:/a', './data:/data'] },
+    reader: { image: 'a', volumes: ['./data:/data:ro'] },
+  };
+  const { tasks } = translateProject(load(JSON.stringify({ services }), { storage: ['/socket=pinned'] }));
+  expect(waitingServices(tasks.map(({ spec }) => spec))).toEqual([
+    { service: 'master', reason: "it controls this machine's Docker" },
+    { service: 'writer', reason: '/srv/a stays on this machine' },
+    { service: 'reader', reason: 'it runs with writer' },
+  ]);
 });

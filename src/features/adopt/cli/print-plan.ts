@@ -62,6 +62,10 @@ export function printPlan(view: PlanView, generatedFile: string | undefined): vo
         return `${machine}: ${formatBytes(neededBytes)} for ${holds}; it has ${formatBytes(freeBytes)} free${warning}`;
       }),
   );
+  section(
+    'These do not fail over, and wait for this machine:',
+    view.waiting.map(({ service, reason }) => `${service}: ${reason}`),
+  );
   section('This works differently afterwards:', view.differences);
   const optedOut = view.allow.machines.filter((machine) => machine.optedOut);
   section('Access that adopt allows on all machines, for any task:', [

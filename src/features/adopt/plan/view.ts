@@ -11,6 +11,7 @@ import { type BindFate, staysOnHost } from './bind-fates.ts';
 import { isAnonymous } from './find-mounts.ts';
 import type { Plan } from './plan.ts';
 import { spaceNeeded } from './space.ts';
+import { waitingServices } from './waiting.ts';
 
 // A plan as the user sees it. This is also what `--format json` prints.
 
@@ -48,6 +49,7 @@ export async function viewPlan(plan: Plan) {
           },
     ),
     mounts: [...plan.fates.map((fate) => viewBind(plan, fate)), ...viewVolumes(plan)],
+    waiting: waitingServices(prepared.draft.tasks.map(({ spec }) => spec)),
     downtimeSeconds: isRunning ? Math.ceil((STOP_AND_START_MS + estimateLastPassMs(sizes)) / 1000) : 0,
     space: spaceNeeded(plan.machines, bytes),
     allow,
@@ -195,6 +197,11 @@ async function differencesOf(plan: Plan): Promise<string[]> {
       draft,
       specs.map(({ name }) => name),
     ),
+    ...(plan.allow.missing.includes('engine-socket')
+      ? [
+          "other services that mount Docker's socket get the real one at their next up, unless they set socketView: true",
+        ]
+      : []),
     ...(hasData && !machines[0]?.canReplicate
       ? ['this machine cannot replicate volumes (see task-org doctor), so a failover returns to the last backup']
       : []),
