@@ -111,6 +111,6 @@ export const allowAdvice = (entries: readonly string[]): string => `run on that 
 export const writtenHostPaths = ({ binds = [] }: ContainerOptions): string[] =>
   binds.filter(({ source, readOnly }) => !readOnly && !SYSTEM_PATH.test(source)).map(({ source }) => source);
 
-/** Of those, the ones that only its own machine has. */
+/** Of those, the ones that only its own machine has; and the pinned ones. */
 export const pinningHostPaths = ({ binds = [] }: ContainerOptions): string[] =>
-  writtenHostPaths({ binds: binds.filter(({ shared }) => !shared) });
+  binds.flatMap((bind) => (bind.pinned ? bind.source : bind.shared ? [] : writtenHostPaths({ binds: [bind] })));

@@ -27,14 +27,7 @@ export const hostPins = defineRecord({
 
 /** An explicit `onNodeLoss: reschedule` declares the paths to be shared storage. */
 export const pinningPaths = (spec: TaskSpec): string[] =>
-  spec.onNodeLoss === 'wait' && spec.mode !== 'global'
-    ? [
-        ...new Set([
-          ...pinningHostPaths(spec),
-          ...(spec.binds ?? []).flatMap(({ source, pinned }) => (pinned ? source : [])),
-        ]),
-      ]
-    : [];
+  spec.onNodeLoss === 'wait' && spec.mode !== 'global' ? pinningHostPaths(spec) : [];
 
 export function recordPin(change: Change, spec: TaskSpec, slot: number, node: NodeId): void {
   pinPaths(change, { task: spec.name, slot, node }, pinningPaths(spec));

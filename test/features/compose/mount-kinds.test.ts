@@ -114,6 +114,14 @@ describe('a mount with a kind', () => {
     expect(pinningPaths(specOf(one('./a', 'pinned')))).toEqual(['/shop/a']);
   });
 
+  it('keeps the whole group of a pinned service on its machine', () => {
+    const loaded = project({
+      a: service(['./data:/data']),
+      b: service(['./data:/data', './b:/x'], { '/x': 'pinned' }),
+    });
+    expect(specOf(loaded)).toMatchObject({ name: 'shop-a.volumes', onNodeLoss: 'wait' });
+  });
+
   it('pins a service to the real Docker socket', () => {
     const spec = specOf(project({ a: service(['/run/docker.sock:/x:ro'], { '/x': 'pinned' }) }));
     expect(spec).toMatchObject({ socketView: false, onNodeLoss: 'wait' });

@@ -63,7 +63,7 @@ export function printPlan(view: PlanView, generatedFile: string | undefined): vo
       }),
   );
   section(
-    'These do not fail over, and wait for this machine:',
+    'These do not fail over, and wait for their machine:',
     view.waiting.map(({ service, reason }) => `${service}: ${reason}`),
   );
   section('This works differently afterwards:', view.differences);

@@ -62,7 +62,11 @@ export type UsedHostPath = Static<typeof UsedHostPath>;
 export const usedHostPaths = (state: ClusterState, stack: string): UsedHostPath[] => [
   ...stackTasks(state, stack)
     .flatMap(({ spec }) => spec.binds ?? [])
-    .map(({ source, readOnly, pinned }) => ({ path: source, isWritten: !readOnly, hasKind: pinned === true })),
+    .map(({ source, readOnly, pinned, shared = false }) => ({
+      path: source,
+      isWritten: !readOnly,
+      hasKind: pinned ?? shared,
+    })),
   ...[...hostPins.all(state).values()]
     .filter(({ task }) => task.startsWith(`${stack}-`) && !state.taskNames.has(task))
     .flatMap(({ paths, node }) =>

@@ -1,4 +1,4 @@
-import { writtenHostPaths } from '../../../model/host-access.ts';
+import { pinningHostPaths, writtenHostPaths } from '../../../model/host-access.ts';
 import { sharedMounts } from '../../../model/shares.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
@@ -93,7 +93,17 @@ export function translateProject(project: Project, plan = planMounts(project, se
       plan.fields.get(name)?.group === owner.name ? one : [],
     );
     const [first = {}] = members;
-    const { onNodeLoss, priority } = settingsOf(project, first, false);
+    const { onNodeLoss: given, priority } = settingsOf(project, first, false);
+    // If the group left, such a member could not start even when its machine is back. Only new settings decide this.
+    const isHeld = [...sorted].some(
+      ([name, { binds }]) =>
+        plan.fields.get(name)?.group === owner.name &&
+        (binds.some(({ pinned }) => pinned) ||
+          (project.choices !== undefined &&
+            pinningHostPaths({ binds }).length > 0 &&
+            settingsOf(project, project.services.get(name) ?? {}, false).onNodeLoss !== 'reschedule')),
+    );
+    const onNodeLoss = isHeld ? 'wait' : given;
     const decider = decidingMember(project, members);
     const replication = decider && replicationOf(project, decider, true);
     return checked(project, decider ?? first, { onNodeLoss, priority, ...owner, replication, stack: project.name });
