@@ -126,6 +126,19 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('fixed addresses', { timeout:
     expect(await inside('home-app', get(STORE))).toBe('home-store.0');
   });
 
+  it('keep an internal container in while its removed task stops', async () => {
+    const command = ['sh', '-c', `while sleep 0.2; do ${get(`${lab.address(OUTSIDE)}/cgi-bin/client`)}; done`];
+    const slow = { image: BUSYBOX_IMAGE, command, stop_grace_period: '4s', ...on('==node1') };
+    const file = { services: { slow }, networks: { default: { internal: true } } };
+    expect(await up('leaving', file)).toMatchObject({ code: 0 });
+    const [log, removal] = await Promise.all([
+      net.sh(1, `docker logs -f ${containerOf('leaving-slow')}`),
+      cli(['--host', `unix:${net.fleet.socketPath(1)}`, 'rm', '-f', 'leaving-slow']),
+    ]);
+    expect(removal.code).toBe(0);
+    expect(new Set(log.split('\n'))).toEqual(new Set(['none']));
+  });
+
   it('follow their services through a power cut', async () => {
     const lost = await hostOf('home-dns');
     const survivor = `node${5 - lost}`;
