@@ -7,6 +7,9 @@ import { judgeStart } from '../../../src/features/adopt/moves/judge-start.ts';
 import { type BindContext, decideFates, type FoundBind } from '../../../src/features/adopt/plan/bind-fates.ts';
 import { expectData } from '../../../src/features/adopt/plan/copies.ts';
 import { compareMounts } from '../../../src/features/adopt/plan/find-mounts.ts';
+import type { ApiClient } from '../../../src/client/api-client.ts';
+import { listMachines, maxFolderBytes } from '../../../src/features/adopt/plan/space.ts';
+import { foldByKey } from '../../../src/features/adopt/plan/view.ts';
 import { waitingServices } from '../../../src/features/adopt/plan/waiting.ts';
 import { translateProject } from '../../../src/features/compose/translate/stack.ts';
 import { load } from '../compose/project.ts';
@@ -197,4 +200,16 @@ it('names each service that will not fail over, and why', () => {
     { service: 'writer', reason: '/srv/a stays on this machine' },
     { service: 'reader', reason: 'it runs with writer' },
   ]);
+});
+
+it('does not take a machine that has reported no disk yet for a full one', async () => {
+  const get = async () => ({ items: [{ id: 'b', name: 'b', status: 'alive', resources: null, load: null }] });
+  const machines = await listMachines({ get } as unknown as ApiClient, { id: 'a', name: 'a', dataDir: tmpdir() });
+  expect(maxFolderBytes(machines)).toBeGreaterThan(0);
+});
+
+it('gives one line to a warning that many mounts get', () => {
+  const lines = [1, 2, 3, 4].map((i) => `c.yaml:${i}: services.a.volumes[${i}].bind.selinux: is ignored`);
+  const other = 'c.yaml:9: services.a.isolation: is ignored';
+  expect(foldByKey([...lines, other])).toEqual([`${lines[0]}; likewise in 3 more places`, other]);
 });

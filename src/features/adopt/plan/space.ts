@@ -33,6 +33,8 @@ export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<
   const self = items.find(({ id }) => id === peer.id);
   const others = items
     .filter((node) => node !== self && node.status === 'alive' && node.role !== 'witness')
+    // One that has just joined has not reported its disk yet, which is not the same as a full one.
+    .filter(({ resources }) => (resources as NodeResources | null)?.diskBytes !== undefined)
     .map(describe);
   return [
     {

@@ -130,6 +130,12 @@ async function composeCommand({ name, options, prepared: { project } }: Plan): P
   return ['task-org compose', ...words.map(quoteWord)].join(' ');
 }
 
+/** One line for a key that gets the same warning in many places, such as `:z` on each mount, so that it hides nothing else. */
+export const foldByKey = (lines: Iterable<string>): string[] =>
+  [...Map.groupBy(lines, (line) => line.replace(/^\S+: \S+\./, '')).values()].flatMap((same) =>
+    same.length > 3 ? `${same[0]}; likewise in ${same.length - 1} more places` : same,
+  );
+
 async function differencesOf(plan: Plan): Promise<string[]> {
   const { describeNotices } = await loadProjectTools();
   const { prepared, containers, fates, machines, generated } = plan;
@@ -208,7 +214,7 @@ async function differencesOf(plan: Plan): Promise<string[]> {
     ...(hasData && machines.length === 1
       ? ['this is the only machine; the data gets its copies when others join']
       : []),
-    ...project.diagnostics.warnings,
+    ...foldByKey(project.diagnostics.warnings),
     ...plan.preview.warnings,
   ].filter((line, i, all) => all.indexOf(line) === i);
 }
