@@ -105,6 +105,12 @@ describe('a mount with a kind', () => {
       const loaded = project({ a: service([volume], { '/x': 'replicated' }) });
       await expect(planImports(client, loaded, ['a'], { mayImport: true })).rejects.toThrow('cannot be replicated');
     }
+    const left = withChoices(one('./a', 'replicated'), {
+      replication: true,
+      binds: [{ path: 'a', as: 'pinned' }],
+      volumes: [],
+    });
+    await expect(planImports(client, left, ['a'], { mayImport: true })).rejects.toThrow('by its absolute path');
     const compose = JSON.stringify({ name: 'shop', services: { a: service(['/srv/a:/x'], { '/x': 'replicated' }) } });
     expect(() => stackFromText({ compose })).toThrow(refusal('run task-org compose up'));
   });

@@ -90,6 +90,9 @@ export async function planImports(
       throw new TaskOrgError('refused', `${path} cannot be replicated: ${why}`, { hint: 'give it another kind' });
     printWarnings([`${path} is not imported: ${why}`]);
   };
+  // An import is known by its absolute path, so another clone would import its own files.
+  for (const path of declared.filter((one) => project.relativePaths.has(one)))
+    skip(path, 'adopt left it on the machine; to import it, bind it by its absolute path');
   for (const path of declared.filter((one) => !candidates.some((root) => isWithin(one, root.path))))
     skip(path, 'that needs a path which a service writes to, and which is in no other bind and on no shared storage');
   const paths = candidates.flatMap(({ path, obstacle }) => (obstacle === undefined ? path : []));

@@ -35,6 +35,8 @@ interface Context {
   readonly machines: readonly MachinePaths[];
   readonly chosen?: NodeId | undefined;
   readonly recreate?: boolean | undefined;
+  /** `adopt` has yet to allow the paths, so no machine has looked at them. */
+  readonly isAdoptionPlan?: boolean | undefined;
 }
 
 /** A bind that propagates mounts is meant to start before them. */
@@ -51,7 +53,12 @@ export async function planShares(api: ApiContext, specs: TaskSpec[], request: De
   if (paths.size === 0 || !clusterSupports(peer.state(), SHARES_VERSION)) return { specs, warnings: [], shares: [] };
   const machines = await survey(api, [...paths].slice(0, HOST_ACCESS_LIMITS.paths));
   const chosen = request.bindsOn === undefined ? undefined : findNode(peer, request.bindsOn);
-  return decideShares({ state: peer.state(), machines, chosen, recreate: request.recreate }, specs, request.tasks);
+  const isAdoptionPlan = request.dryRun && request.adoption !== undefined;
+  return decideShares(
+    { state: peer.state(), machines, chosen, recreate: request.recreate, isAdoptionPlan },
+    specs,
+    request.tasks,
+  );
 }
 
 export function decideShares(ctx: Context, given: readonly TaskSpec[], documents: readonly unknown[]): SharePlan {
@@ -99,7 +106,7 @@ function decideBind(ctx: Context, subject: Subject): Bind {
   const shared = bind.shared || before?.shared || (!bind.pinned && own === undefined && found?.isNetwork);
   if (isKept && isAbsent)
     warn(`no machine has ${remembered} at ${bind.source} now; if another share replaces it, use up --force-recreate`);
-  if (shared && mountedFrom === undefined && !isPutOff)
+  if (shared && mountedFrom === undefined && !isPutOff && !ctx.isAdoptionPlan)
     warn(`no machine has a share at ${bind.source} yet; once one has, run up again, so that only that share counts`);
   return { ...bind, ...(shared && { shared }), ...(mountedFrom !== undefined && { mountedFrom }) };
 }
