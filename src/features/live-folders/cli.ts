@@ -1,9 +1,8 @@
-import { mkdir } from 'node:fs/promises';
 import { posix, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import { clientAction, examples, forEachName, listOptions } from '../../terminal/command.ts';
-import { type ListOptions, note, printList } from '../../terminal/output.ts';
+import { type ListOptions, printList } from '../../terminal/output.ts';
 import * as folders from './client.ts';
 
 export function liveFolderCommands(volume: Command): void {
@@ -16,9 +15,8 @@ export function liveFolderCommands(volume: Command): void {
     if (task === undefined || path === undefined)
       throw new TaskOrgError('invalid_input', `${source}: expected TASK:PATH with an absolute path, as in web:/data`);
     const directory = await folders.realDirectory(resolve(given));
-    const present = await folders.checkDirectory(client, directory);
-    if (present.every((one) => one.directory !== directory)) await mkdir(directory, { recursive: true, mode: 0o700 });
-    await folders.mountFolder(client, { task, path: posix.resolve(path), directory });
+    await folders.checkDirectory(client, directory);
+    await folders.mountFolder(client, { task, path: posix.resolve(path), directory }, { newMode: 0o700 });
   });
 
   const list = listOptions(volume.command('mounts').description('list the live folders of this machine'));
@@ -42,8 +40,9 @@ export function liveFolderCommands(volume: Command): void {
   unmount.addHelpText('after', examples('task-org volume unmount /srv/scans'));
   clientAction(unmount, (client, directories: string[]) =>
     forEachName(directories, async (given) => {
-      const folder = await folders.unmountFolder(client, await folders.realDirectory(resolve(given)));
-      if (folder !== undefined) note(folders.describeUnmounted(folder));
+      const directory = await folders.realDirectory(resolve(given));
+      const { task, path } = (await folders.listFolders(client)).find((one) => one.directory === directory) ?? {};
+      await folders.unmountFolder(client, directory, `its files stay in the cluster, at ${task}:${path}`);
     }),
   );
 }

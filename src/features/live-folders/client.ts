@@ -1,6 +1,7 @@
 import { constants } from 'node:fs';
 import * as fs from 'node:fs/promises';
 import { basename, dirname, join, relative } from 'node:path';
+import { liveMounts } from '../../adapters/host/mounts.ts';
 import type { ApiClient } from '../../client/api-client.ts';
 import { queryString } from '../../client/query-string.ts';
 import { pollUntil } from '../../driver/retry.ts';
@@ -8,8 +9,6 @@ import { hasCode, hasErrno, ignoreEnoent, ignoreNotFound, TaskOrgError } from '.
 import { quoteWord } from '../../model/shell-words.ts';
 import { note, printWarnings } from '../../terminal/output.ts';
 import type { FolderView, MountRequest } from './model.ts';
-
-export type { FolderView } from './model.ts';
 
 // Makes a directory of this machine a live folder. Its files are moved and copied here, with the rights of the user.
 
@@ -21,23 +20,21 @@ const ATTEMPTS = 5;
 export const listFolders = async (client: ApiClient): Promise<FolderView[]> =>
   (await client.get<{ items: FolderView[] }>(ROUTE)).items;
 
-/** Of this machine. Empty with a peer of an earlier release. */
-export async function foldersOf(client: ApiClient, stack: string): Promise<FolderView[]> {
-  const all = client.isLocal ? await listFolders(client).catch(ignoreNotFound) : [];
-  return all?.filter((folder) => folder.stack === stack) ?? [];
-}
+/** The folders of this machine. It asks the peer only if there are any. */
+export const mountedHere = async (client: ApiClient): Promise<FolderView[]> =>
+  (client.isLocal && liveMounts().length > 0 && (await listFolders(client).catch(ignoreNotFound))) || [];
 
 /** Without symbolic links. The directory itself may be missing, or a mount that gives errors. */
 export const realDirectory = (path: string): Promise<string> =>
   fs.realpath(path).catch(async () => join(await realDirectory(dirname(path)), basename(path)));
 
-/** Throws unless the directory may become a live folder. Returns the present ones. */
-export async function checkDirectory(client: ApiClient, directory: string): Promise<FolderView[]> {
+/** Throws unless the directory may become a live folder. */
+export async function checkDirectory(client: ApiClient, directory: string): Promise<void> {
   if (!client.isLocal)
     throw new TaskOrgError('refused', 'a live folder needs the peer of this machine', {
       hint: 'run this on a machine of the cluster, without --host or a context',
     });
-  return (await client.get<{ items: FolderView[] }>(`${ROUTE}/check${queryString({ directory })}`)).items;
+  await client.get(`${ROUTE}/check${queryString({ directory })}`);
 }
 
 /** The version of everything below a directory that was last changed before `until`, by relative path. */
@@ -55,15 +52,16 @@ export async function listVersions(directory: string, until = Infinity): Promise
 
 /**
  * Mounts, and delivers the directory's files except for the `delivered` versions. Nothing is overwritten, and the originals stay in
- * a directory beside it.
+ * a directory beside it. A missing directory is created with `newMode`.
  */
 export async function mountFolder(
   client: ApiClient,
   request: MountRequest,
-  delivered = new Map<string, string>(),
+  { delivered = new Map(), newMode = 0o755 }: { delivered?: Map<string, string> | undefined; newMode?: number } = {},
 ): Promise<void> {
   const { directory, task, path } = request;
   let aside: string | undefined;
+  await fs.mkdir(directory, { recursive: true, mode: newMode });
   for (let attempt = 1; ; attempt++)
     try {
       await client.json('POST', ROUTE, request);
@@ -122,13 +120,10 @@ async function deliver(from: string, to: string, delivered: ReadonlyMap<string, 
   printWarnings(problems);
 }
 
-export async function unmountFolder(client: ApiClient, directory: string): Promise<FolderView | undefined> {
-  const folder = (await listFolders(client)).find((one) => one.directory === directory);
+/** `whereFilesAre` ends the message. */
+export async function unmountFolder(client: ApiClient, directory: string, whereFilesAre: string): Promise<void> {
   await client.json('DELETE', ROUTE + queryString({ directory }));
-  return folder;
+  note(`${directory} is an ordinary, empty directory again; ${whereFilesAre}`);
 }
-
-export const describeUnmounted = ({ directory, task, path }: FolderView): string =>
-  `${directory} is an empty directory again. Its files stay in the cluster, at ${task}:${path}; task-org volume cp copies them`;
 
 export const unmountCommand = (directory: string): string => `task-org volume unmount ${quoteWord(directory)}`;

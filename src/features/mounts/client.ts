@@ -1,12 +1,13 @@
 import { hash } from 'node:crypto';
 import type { ApiClient } from '../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
-import { resolveSource } from './host-files.ts';
+import { isLiveFolder, resolveSource } from './host-files.ts';
 import { DIRECTORY, directoryTree, type Manifest, readManifest } from './manifest.ts';
 import {
   type DeployedTask,
   importSeed,
   isBindVolume,
+  MOUNTED,
   type MountPlan,
   type MountProject,
   planMounts,
@@ -19,7 +20,7 @@ import type { ConflictView, Missing } from './routes.ts';
 import { type Progress, upload } from './upload.ts';
 
 export { type EngineFindings, type FoundVolume, inspectEngine } from './engine-findings.ts';
-export { checkImportable, expectUnused, hasChangedSince } from './host-files.ts';
+export { checkImportable, expectUnused, hasChangedSince, isLiveFolder } from './host-files.ts';
 export { Shipment } from './shipment.ts';
 export { expectCopyable, expectImportable, hasImportRoute, importVolumes } from './volume-import.ts';
 
@@ -28,10 +29,14 @@ export { expectCopyable, expectImportable, hasImportRoute, importVolumes } from 
 /** `manifests`: by the path of each bind. */
 export type PreparedMounts = MountPlan & { readonly manifests: ReadonlyMap<string, Manifest> };
 
-async function readBind(path: string): Promise<{ digest: string; manifest: Manifest }> {
+/** A live folder counts as missing, which leaves its mount alone. */
+const sourceOf = async (path: string) => ((await isLiveFolder(path)) ? undefined : await resolveSource(path));
+
+async function readBind(path: string, isWritten: boolean): Promise<{ digest: string; manifest: Manifest }> {
   try {
-    const source = await resolveSource(path);
-    if (source === undefined) return { digest: '', manifest: new Map([['', { content: DIRECTORY, mode: 0o755 }]]) };
+    const source = await (isWritten ? sourceOf : resolveSource)(path);
+    const digest = (await isLiveFolder(path)) ? MOUNTED : '';
+    if (source === undefined) return { digest, manifest: new Map([['', { content: DIRECTORY, mode: 0o755 }]]) };
     const manifest = await readManifest(directoryTree(source), source);
     if (manifest.size === 0) throw new Error('it is neither a file nor a directory');
     const named = [...manifest].map(([name, { content, mode }]) => [name, { content, mode }]);
@@ -52,9 +57,9 @@ export async function prepareMounts(
   reads: (volume: string) => boolean = () => true,
 ): Promise<PreparedMounts> {
   const [digests, manifests] = [new Map<string, string>(), new Map<string, Manifest>()];
-  for (const { path, volume } of planMounts(project, services).holdings)
+  for (const { path, volume, isData } of planMounts(project, services).holdings)
     if (path !== undefined && !digests.has(path) && reads(volume)) {
-      const { digest, manifest } = await readBind(path);
+      const { digest, manifest } = await readBind(path, isData);
       digests.set(path, digest);
       manifests.set(path, manifest);
     }
@@ -104,7 +109,7 @@ export async function deliverMounts(
   const missing = await client.json<Missing>('POST', projectRoute(project), { seeds: [...sources.keys()], volumes });
   for (const [seed, path] of sources)
     if (missing.seeds.includes(seed))
-      await upload(client, `seeds/${seed}`, await resolveSource(path), (message) => progress(`${path}: ${message}`));
+      await upload(client, `seeds/${seed}`, await sourceOf(path), (message) => progress(`${path}: ${message}`));
 }
 
 /** Uploads the files that the volume of an imported host path starts with, in place of those of an attempt that failed. */

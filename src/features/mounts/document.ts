@@ -34,6 +34,8 @@ export interface Mount {
   readonly adopted?: { readonly root: string; readonly storedAs: string };
   /** Of a bind: it is identified by its absolute path, wherever the project's directory is. */
   readonly isAbsolute?: boolean;
+  /** Of a bind: it is to become a live folder. */
+  readonly isLive?: boolean;
 }
 
 export interface ServiceMounts {
@@ -80,6 +82,7 @@ interface Store {
   readonly importedFrom?: string;
   /** The folder that `adopt` copied into the volume's `content`. */
   readonly adoptedFrom?: string;
+  readonly isLive?: boolean;
 }
 
 interface Use {
@@ -88,6 +91,9 @@ interface Use {
   readonly store: Store;
   readonly subPath: string | undefined;
 }
+
+/** In place of the digest of a bind whose directory is a live folder now. It keeps its deployed seed. */
+export const MOUNTED = 'mounted';
 
 const digest = (text: string, length: number): string => hash('sha256', text).slice(0, length);
 export const seedPrefix = (project: string): string => `files-${digest(project, 12)}-`;
@@ -183,6 +189,9 @@ function describe(service: ServiceMounts, owner: TaskDocument | undefined, backe
   return owner === undefined ? 'backed up' : `backed up and moved with the group ${owner.name}`;
 }
 
+const deployedSeed = (deployed: readonly DeployedTask[], volume: string): string | undefined =>
+  deployed.flatMap(({ volumes }) => volumes).find(({ name, seed }) => name === volume && seed)?.seed;
+
 function usesOf(
   project: MountProject,
   services: readonly ServiceMounts[],
@@ -218,8 +227,11 @@ function usesOf(
       const path = rootOf(mount.source);
       const isAbsolute = binds.some((bind) => bind.source === path && bind.isAbsolute);
       const relative = isAbsolute ? path : posix.relative(project.directory, path);
-      const seed = `${seedPrefix(project.name)}${digest(relative, 8)}-${digest(digests.get(path) ?? '', 32)}`;
-      const store = { volume: bindVolume(project.name, relative), path, seed };
+      const volume = bindVolume(project.name, relative);
+      const seed =
+        (digests.get(path) === MOUNTED && deployedSeed(project.deployed ?? [], volume)) ||
+        `${seedPrefix(project.name)}${digest(relative, 8)}-${digest(digests.get(path) ?? '', 32)}`;
+      const store = { volume, path, seed, ...(mount.isLive && { isLive: true }) };
       return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(path, mount.source)) };
     }),
   );
@@ -264,15 +276,13 @@ function ownerOf(
   others: readonly DeployedTask[],
 ): TaskDocument {
   const seeds = new Map<string, string | undefined>();
-  const seedOf = (volume: string): string | undefined =>
-    deployed.flatMap(({ volumes }) => volumes).find(({ name, seed }) => name === volume && seed)?.seed;
   const isMounted = (volume: string): boolean =>
     uses.some(({ store }) => store.volume === volume) ||
     others.some(({ volumes }) => volumes.some(({ name }) => name === volume));
   // Dropping a volume that only a tool mounted would restart the whole group.
   for (const { name, seed } of group.formerOwners.flatMap(({ volumes }) => volumes))
     if (seed === undefined && !isMounted(name)) seeds.set(name, undefined);
-  for (const { name } of group.others.flatMap(({ volumes }) => volumes)) seeds.set(name, seedOf(name));
+  for (const { name } of group.others.flatMap(({ volumes }) => volumes)) seeds.set(name, deployedSeed(deployed, name));
   for (const { service, store } of uses) if (members.includes(service)) seeds.set(store.volume, store.seed);
   const present = [...group.others, ...deployed.filter(({ name }) => group.members.includes(name))];
   if (

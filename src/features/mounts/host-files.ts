@@ -1,8 +1,10 @@
 import { lstat, readdir, realpath } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { liveMounts } from '../../adapters/host/mounts.ts';
 import { ignoreEnoent, TaskOrgError } from '../../model/errors.ts';
 import { isWithin } from '../../model/host-access.ts';
+import { overlaps } from '../../model/host-paths.ts';
 import { quoteWord } from '../../model/shell-words.ts';
 import { resolveLocalLinks } from '../host-access/client.ts';
 import { directoryTree, readManifest } from './manifest.ts';
@@ -13,8 +15,20 @@ import { directoryTree, readManifest } from './manifest.ts';
 const ENGINE_LAG_MS = 10_000;
 const POLL_MS = 100;
 
-/** Undefined if nothing is there. */
-export const resolveSource = (path: string): Promise<string | undefined> => realpath(path).catch(ignoreEnoent);
+/** Undefined if nothing is there. Throws refused if that would read a live folder. */
+export async function resolveSource(path: string): Promise<string | undefined> {
+  const real = await realpath(path).catch(ignoreEnoent);
+  const live = real && liveMounts().find((one) => overlaps(one, real));
+  if (!live) return real;
+  throw new TaskOrgError('refused', `${path} cannot be copied into the cluster: the live folder ${live} is there already`, {
+    hint: `keep that folder apart from other binds, or run task-org volume unmount ${quoteWord(live)}`,
+  });
+}
+
+export async function isLiveFolder(path: string): Promise<boolean> {
+  const mounts = liveMounts();
+  return mounts.length > 0 && mounts.includes(await realpath(path).catch(() => path));
+}
 
 /** Throws unless every file can be read, and a copy of `path` would serve each of the binds `sources` in it. */
 export async function checkImportable(path: string, sources: readonly string[]): Promise<void> {

@@ -1,10 +1,12 @@
 import { opendir, lstat } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
+import { liveMounts } from '../../../adapters/host/mounts.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import type { Adoption } from '../../../core/state/adoptions.ts';
 import { hasCode } from '../../../model/errors.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import type { Project } from '../loader/load-project.ts';
+import { liveBinds } from '../translate/mount-kinds.ts';
 import { stackRoute } from './project.ts';
 
 /** Entries of each adopted folder that `up` looks at, from the top down. */
@@ -19,22 +21,23 @@ export async function fetchAdoption(client: ApiClient, stack: string): Promise<A
 }
 
 /** An adopted folder is no longer mounted, so an edit in it would otherwise be ignored without a word. */
-export async function warnOfEditedFolders({ directory }: Project, adoption: Adoption | undefined): Promise<void> {
+export async function warnOfEditedFolders(project: Project, adoption: Adoption | undefined): Promise<void> {
   if (adoption?.phase !== 'adopted') return;
+  const live = [...liveMounts(), ...liveBinds(project).map(({ source }) => source)];
   for (const { path } of adoption.choices?.binds.filter(({ as }) => as === 'replicated') ?? []) {
-    const edited = await findEdited(resolve(directory, path), adoption.at).catch(() => undefined);
+    const edited = await findEdited(resolve(project.directory, path), adoption.at, live).catch(() => undefined);
     if (edited !== undefined)
       printWarnings([
-        `${edited} is not delivered: ${path} became a volume when it was adopted; copy files into it with task-org compose cp`,
+        `${edited} is not delivered: ${path} became a volume when it was adopted; copy files into it with task-org compose cp, or give it the kind live`,
       ]);
   }
 }
 
-async function findEdited(root: string, sinceMs: number): Promise<string | undefined> {
+async function findEdited(root: string, sinceMs: number, skipped: readonly string[]): Promise<string | undefined> {
   let examined = 0;
   const directories = [root];
   for (const directory of directories)
-    for await (const entry of await opendir(directory)) {
+    for await (const entry of skipped.includes(directory) ? [] : await opendir(directory)) {
       const path = join(directory, entry.name);
       if (++examined > MAX_EXAMINED) return undefined;
       if (entry.isDirectory()) directories.push(path);

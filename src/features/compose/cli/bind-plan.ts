@@ -100,7 +100,9 @@ export async function planBinds(
     for (const line of lines) if (printed.size < printed.add(line).size) note(escapeLine(line));
   };
   const binds: PlannedBind[] = [];
-  for (const { path: source, volume, seed, isData: writable } of own) {
+  // A withheld bind keeps its present seed, so nothing is uploaded or restarted for it.
+  const kept = new Map<string, string>();
+  for (const { path: source, volume, seed, isData: writable, isLive } of own) {
     const path = shownPath(source);
     const files = [...(manifests.get(source) ?? [])];
     const preview = (choice: Choice) =>
@@ -113,6 +115,11 @@ export async function planBinds(
     let choice = choices.get(source) ?? (flags.deleteFiles ? 'delete-files' : 'merge');
     const progress = setTimeout(show, QUIET_MS, [`${path}: comparing its files with the cluster's`]);
     let answer = await preview(choice).finally(() => clearTimeout(progress));
+    // A directory that was live holds only what has arrived since. Those files are copied once it is mounted again.
+    if (isLive && choice === 'merge' && answer?.change?.deleted.count) {
+      kept.set(volume, answer.change.presentSeed);
+      continue;
+    }
     if (answer?.change) show(describeDelivery(path, answer.change, flags.dryRun));
     const mayAsk =
       process.stdin.isTTY && !flags.dryRun && ['deletions', 'older'].includes(answer?.change?.withheld ?? '');
@@ -123,8 +130,6 @@ export async function planBinds(
     if (answer === undefined || answer.change || choice === 'use-project')
       binds.push({ path, volume, seed, writable, choice, id: randomBytes(6).toString('hex'), change: answer?.change });
   }
-  // A withheld bind keeps its present seed, so nothing is uploaded or restarted for it.
-  const kept = new Map<string, string>();
   for (const { volume, writable, choice, change } of binds)
     if (change && (change.withheld || (!writable && choice === 'use-cluster'))) kept.set(volume, change.presentSeed);
   const delivered = {
@@ -134,6 +139,8 @@ export async function planBinds(
   return {
     /** What to upload. */
     delivered,
+    /** The volumes that do not get the project's files. */
+    undelivered: [...kept.keys(), ...holdings.flatMap(({ task, volume }) => (untouched.includes(task) ? volume : []))],
     view: binds.flatMap(({ path, volume, change }) => (change ? { path, volume, ...change } : [])),
     withKeptSeeds: (task: unknown): unknown => {
       const { volumes } = (task ?? {}) as { readonly volumes?: readonly { name: string; seed?: string }[] };

@@ -3,6 +3,7 @@ import { queryString } from '../../../client/query-string.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
+import { mountedHere, unmountCommand, unmountFolder } from '../../live-folders/client.ts';
 import { projectVolumes, removeProjectFiles } from '../../mounts/client.ts';
 import { isBindVolume, planMounts } from '../../mounts/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
@@ -39,6 +40,9 @@ export async function down(
   printWarnings(warnings);
   if (volumes) await removeProjectFiles(client, name);
   for (const task of tasks) print(`${task} removed`);
+  for (const { directory } of (await mountedHere(client)).filter(({ stack }) => stack === name))
+    if (volumes) await unmountFolder(client, directory, 'its files were deleted with the volumes');
+    else note(`${directory} gives errors until the next up, and its files stay in the cluster; to remove it: ${unmountCommand(directory)}`);
   if (tasks.length === 0) note(`${name} has no services`);
   if (!volumes && tasks.length > 0) await noteOutdatedCopies(client, options);
   if (images) await removeImages(client, images);

@@ -9,7 +9,7 @@ import type { BackupView } from '../../../services/api/schemas-data.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { type Listing, note, printWarnings } from '../../../terminal/output.ts';
 import { inspectPath } from '../../host-access/client.ts';
-import { checkImportable, expectUnused, hasChangedSince, uploadImport } from '../../mounts/client.ts';
+import { checkImportable, expectUnused, hasChangedSince, isLiveFolder, uploadImport } from '../../mounts/client.ts';
 import { importSeed } from '../../mounts/document.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
@@ -48,16 +48,20 @@ export async function withImportedBinds(client: ApiClient, project: Project): Pr
   return imported;
 }
 
+export async function importedAt(client: ApiClient, project: string, path: string): Promise<number | undefined> {
+  const route = `/v1/backups?task=${importSeed(project, path)}`;
+  return (await client.get<Listing<BackupView>>(route).catch(ignoreNotFound))?.items[0]?.at;
+}
+
 /** An import is not repeated, so it must not succeed while an original has newer files than its volume started with. */
 export async function expectOriginalsUnchanged(
   client: ApiClient,
   { name, importedBinds = [] }: Pick<Project, 'name' | 'importedBinds'>,
 ): Promise<void> {
   for (const path of importedBinds) {
-    const route = `/v1/backups?task=${importSeed(name, path)}`;
-    const [upload] = (await client.get<Listing<BackupView>>(route).catch(ignoreNotFound))?.items ?? [];
+    const at = (await isLiveFolder(path)) ? undefined : await importedAt(client, name, path);
     // Another machine may not have the path.
-    if (upload && (await hasChangedSince(Buffer.from(path), upload.at).catch(() => false)))
+    if (at && (await hasChangedSince(Buffer.from(path), at).catch(() => false)))
       throw new TaskOrgError('refused', `nothing was imported: ${path} has changed since its import`, {
         hint: "to continue with the cluster's data, leave out --import-binds; to import again, first run task-org down -v, which deletes all data of the stack",
       });

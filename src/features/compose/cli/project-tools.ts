@@ -7,6 +7,7 @@ export { sortMounts } from '../translate/mounts.ts';
 export { fetchAdoption } from './adoption.ts';
 export { provideImages } from './images-for-up.ts';
 export { withImportedBinds } from './import-binds.ts';
+export { planLiveBinds } from './live-binds.ts';
 export { localOptions, stackRoute, unlessInvalid } from './project.ts';
 export { checkIngressPorts } from './published-ports.ts';
 export { describeNotices } from './up-notices.ts';

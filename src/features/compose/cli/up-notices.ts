@@ -1,3 +1,4 @@
+import { statSync } from 'node:fs';
 import { relative } from 'node:path';
 import type { NetworkAttachment } from '../../../model/task-spec.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
@@ -27,11 +28,21 @@ export function describeNotices(project: Project, draft: StackDraft, tasks: read
     });
   const binds = draft.holdings
     .filter(({ task }) => created.some(({ spec }) => spec.name === task))
-    .flatMap(({ path }) => (path === undefined ? [] : relative(project.directory, path) || '.'));
+    .flatMap(({ path, isLive }) => (path === undefined || isLive ? [] : relative(project.directory, path) || '.'));
   const attachedWith = (applies: (attachment: NetworkAttachment) => unknown): string[] =>
     created.flatMap(({ spec }) => (spec.networks?.some(applies) ? (spec.service ?? []) : []));
+  const offers = created.flatMap(({ spec: { service = '' } }): [string[], string][] => {
+    const lines = (project.services.get(service)?.volumes ?? []).flatMap(({ source, target, read_only }) => {
+      const isCopied = draft.holdings.some(({ path, isLive }) => path && path === source && !isLive);
+      const isFolder = isCopied && source !== project.directory && statSync(source ?? '', { throwIfNoEntry: false })?.isFile() !== true;
+      return isFolder && !read_only ? `${target}: live` : [];
+    });
+    const line = `x-task-org: {mounts: {${lines.join(', ')}}}`;
+    return lines.length === 0 ? [] : [[[service], `to exchange files with it while it runs, add ${line} for the folders that need it`]];
+  });
   const notices: [subjects: readonly string[], text: string][] = [
     [binds, 'copied, not mounted live; up or restart delivers edits, and nothing is written back'],
+    ...offers,
     [
       servicesWhere((service, policy) => hasNoPolicy(service) && policy !== 'no'),
       'restarted after a failure, unless you set restart: "no"',

@@ -10,6 +10,7 @@ import type { DeployView } from '../schemas.ts';
 import { planBinds } from './bind-plan.ts';
 import { planImages, provideImages } from './images-for-up.ts';
 import { describeImports, importAndDeploy } from './import-binds.ts';
+import { planLiveBinds } from './live-binds.ts';
 import { renameWarnings } from './other-names.ts';
 import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
@@ -30,10 +31,15 @@ export async function up(
 ): Promise<void> {
   if (flags.forceRecreate && (flags.recreate === false || flags.start === false))
     throw new TaskOrgError('invalid_input', '--force-recreate cannot be combined with --no-recreate or --no-start');
+  const since = Date.now();
   const { project, untouched, draft, request, imports, wholePlan, mountPlan } = await whileNoMaster(() =>
     prepare(client, { ...options, storage: flags.storage }, named, { ...flags, mayImport: true }),
   );
   if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
+  const mountLive = await planLiveBinds(client, { project, draft }, { since, useProject: flags.useProject }).catch((error: unknown) => {
+    if (!flags.dryRun || !(error instanceof TaskOrgError)) throw error;
+    printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
+  });
   const binds = await planBinds(client, mountPlan, flags, untouched);
   const withheld = binds.view.flatMap((bind) => (bind.withheld ? bind.path : []));
   const tasks = request.tasks.map(binds.withKeptSeeds);
@@ -126,6 +132,7 @@ export async function up(
       steps: result.steps,
     });
     await binds.report();
+    await mountLive?.(binds.undelivered);
   };
   await (isAttached ? attach(client, project, { named, flags, untilStarted }) : untilStarted());
 }

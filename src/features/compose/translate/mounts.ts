@@ -78,7 +78,8 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
           'is ignored for a relative bind: a missing source is an empty directory',
         );
       const named = (choice ? isAbsolute(choice.path) : !project.relativePaths.has(source)) && { isAbsolute: true };
-      sorted.mounts.push({ type, source: resolve(source), target, readOnly, ...named });
+      const live = declaredBindKind(project, source) === 'live' && { isLive: true };
+      sorted.mounts.push({ type, source: resolve(source), target, readOnly, ...named, ...live });
     } else if (importedFrom !== undefined) {
       sorted.mounts.push({ type: 'volume', source: resolve(source), target, readOnly, importedFrom });
     } else if (type === 'bind') {

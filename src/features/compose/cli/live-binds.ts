@@ -1,0 +1,60 @@
+import { stat } from 'node:fs/promises';
+import { resolve } from 'node:path';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
+import { isWithin } from '../../../model/host-access.ts';
+import { printWarnings } from '../../../terminal/output.ts';
+import * as folders from '../../live-folders/client.ts';
+import type { Project } from '../loader/load-project.ts';
+import { liveBinds } from '../translate/mount-kinds.ts';
+import { taskNameOf } from '../translate/names.ts';
+import type { StackDraft } from '../translate/stack.ts';
+import { fetchAdoption } from './adoption.ts';
+import { importedAt } from './import-binds.ts';
+
+// Mounts the binds of the kind `live`. Their files first reach the cluster like those of any other bind.
+
+type Deployment = { readonly project: Project; readonly draft: Pick<StackDraft, 'tasks' | 'holdings'> };
+
+/**
+ * Checks the folders, and changes nothing. `since`: the deployment takes the files that are older, because it reads them later.
+ * Returns the function that mounts the folders once the services run; `undelivered` are volumes whose bind it has left out after all.
+ */
+export async function planLiveBinds(
+  client: ApiClient,
+  { project, draft }: Deployment,
+  { since, isAdopting = false, useProject = [] }: { since: number; isAdopting?: boolean; useProject?: readonly string[] | undefined },
+): Promise<(undelivered?: readonly string[]) => Promise<void>> {
+  const binds = liveBinds(project).filter(({ service }) => draft.tasks.some(({ spec }) => spec.service === service));
+  if (binds.length > 0 && !client.isLocal)
+    printWarnings(binds.map(({ source }) => `${source} is not live here, since the peer is not this machine's`));
+  const mounted = await folders.mountedHere(client);
+  for (const { path } of draft.holdings) {
+    const real = path && mounted.length > 0 && (await folders.realDirectory(path));
+    const folder = mounted.find(({ directory }) => directory === real);
+    if (folder !== undefined && (folder.stack !== project.name || useProject.some((one) => resolve(one) === path)))
+      throw new TaskOrgError('refused', `${path} has no files of its own: it shows ${folder.task}:${folder.path}`, {
+        hint: `first run ${folders.unmountCommand(folder.directory)}`,
+      });
+  }
+  const steps: ((undelivered: readonly string[]) => Promise<void>)[] = [];
+  for (const { source, service, target } of client.isLocal ? binds : []) {
+    const request = { directory: await folders.realDirectory(source), task: taskNameOf(project.name, service), path: target };
+    const { directory } = request;
+    const present = mounted.find((one) => one.directory === directory);
+    if (present?.task === request.task && present.path === target) continue;
+    if ((await stat(directory).catch(ignoreEnoent))?.isDirectory() === false)
+      throw new TaskOrgError('invalid_input', `${source} cannot be live: it is no directory`, { hint: 'bind its directory instead' });
+    await folders.checkDirectory(client, directory);
+    const holding = draft.holdings.find((one) => isWithin(source, one.path ?? one.importedFrom ?? one.adoptedFrom ?? '\0'));
+    const copiedAt =
+      holding?.adoptedFrom && !isAdopting
+        ? (await fetchAdoption(client, project.name))?.at
+        : holding?.importedFrom && (await importedAt(client, project.name, holding.importedFrom));
+    const delivered = present ? undefined : await folders.listVersions(directory, copiedAt || since);
+    steps.push((undelivered) => folders.mountFolder(client, request, undelivered.includes(holding?.volume ?? '') ? {} : { delivered }));
+  }
+  return async (undelivered = []) => {
+    for (const step of steps) await step(undelivered);
+  };
+}
