@@ -17,6 +17,8 @@ export const AdoptionChoices = Closed({
   binds: Type.Array(Closed({ path: Str(1024), as: Type.Enum([...MOUNT_KINDS, 'host']) }), {
     maxItems: MAX_ADOPTED_MOUNTS,
   }),
+  /** The binds that are live folders, by the same paths. */
+  live: Type.Optional(Type.Array(Str(1024), { maxItems: MAX_ADOPTED_MOUNTS })),
   /** The volumes of images. They are declared as anonymous volumes, so that they exist before any container does. */
   volumes: Type.Array(Closed({ service: Str(128), target: Str(1024) }), { maxItems: MAX_ADOPTED_MOUNTS }),
   /** The machine that they were adopted on keeps the services which may use its devices without naming them. */

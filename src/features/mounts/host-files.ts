@@ -20,9 +20,13 @@ export async function resolveSource(path: string): Promise<string | undefined> {
   const real = await realpath(path).catch(ignoreEnoent);
   const live = real && liveMounts().find((one) => overlaps(one, real));
   if (!live) return real;
-  throw new TaskOrgError('refused', `${path} cannot be copied into the cluster: the live folder ${live} is there already`, {
-    hint: `keep that folder apart from other binds, or run task-org volume unmount ${quoteWord(live)}`,
-  });
+  throw new TaskOrgError(
+    'refused',
+    `${path} cannot be copied into the cluster: the live folder ${live} is there already`,
+    {
+      hint: `keep that folder apart from other binds, or run task-org volume unmount ${quoteWord(live)}`,
+    },
+  );
 }
 
 export async function isLiveFolder(path: string): Promise<boolean> {

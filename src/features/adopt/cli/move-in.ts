@@ -6,7 +6,7 @@ import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { printWarnings, shortId } from '../../../terminal/output.ts';
 import { type KeptBackup, loadProjectTools, type Prepared } from '../../compose/client.ts';
 import type { DeployView, StackDetail } from '../../compose/schemas.ts';
-import { allowOnAll } from '../../host-access/client.ts';
+import { allowHere, allowOnAll } from '../../host-access/client.ts';
 import { copyToSecondMachine } from '../../images/client.ts';
 import { deliverMounts, expectUnused } from '../../mounts/client.ts';
 import { engine, remember, retireContainers } from '../docker/containers.ts';
@@ -35,17 +35,19 @@ export async function moveIn(
 ): Promise<{ readonly downtimeMs: number }> {
   const { client, journal } = ctx;
   const attempt = randomBytes(16).toString('hex');
+  const { planLiveBinds } = await loadProjectTools();
   const ahead = async () => {
     await begin(client, plan, attempt);
     const data = await copyAhead(client, peer, plan, signal);
     await provideImages(client, plan);
+    const mountLive = await planLiveBinds(client, plan.prepared, { since: Date.now(), isAdopting: true });
     const waves = await containersInOrder(plan);
     signal.throwIfAborted();
     const move = describeMove(plan, attempt, waves.flat(), flags);
     await journal.write(move);
-    return { data, waves, move };
+    return { data, waves, move, mountLive };
   };
-  const { data, waves, move } = await ahead().catch((cause: unknown) => {
+  const { data, waves, move, mountLive } = await ahead().catch((cause: unknown) => {
     throw underDocker(plan, signal.aborted ? signal.reason : cause, 'is still under Docker');
   });
   const stoppedAt = performance.now();
@@ -76,6 +78,7 @@ export async function moveIn(
     },
   );
   await reportOutcome(client, plan, result, failure);
+  await mountLive();
   return {
     downtimeMs: move.containers.some(({ wasRunning }) => wasRunning) ? Math.round(performance.now() - stoppedAt) : 0,
   };
@@ -90,6 +93,8 @@ async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<vo
     await writeFile(generated.path, generated.text, { mode: 0o600, flag: 'wx', flush: true });
   }
   printWarnings(await allowOnAll(client, plan.allow.missing));
+  const live = plan.fates.flatMap(({ bind }) => (bind.chosen === 'live' ? bind.realPath : []));
+  printWarnings(await allowHere(client, live));
   await pullOrBuild(
     client,
     prepared.project,

@@ -7,6 +7,7 @@ import { confirm } from '../../../terminal/confirm.ts';
 import { bytes, print, printWarnings } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
+import { mountedHere, mountFolder, unmountFolder } from '../../live-folders/client.ts';
 import { requireLocalPeer, say, whileUnavailable, withJournal } from '../cli/local-move.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { machineName } from '../plan/space.ts';
@@ -82,7 +83,9 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       start: flags.start,
       compose,
     } as const;
-    const result = await carryOut(ctx, project, plan, { ...move, copies: [] }, flags, interrupted);
+    const result = await withoutLiveFolders(client, name, () =>
+      carryOut(ctx, project, plan, { ...move, copies: [] }, flags, interrupted),
+    );
     if (isJson) print(JSON.stringify({ ...summary, ...result }));
     else for (const { label, path } of result.older) print(escapeLine(`the older files of ${label} are in ${path}`));
     if (result.failure !== undefined) throw notStarted(name, result);
@@ -90,6 +93,27 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     say(`the cluster keeps its backups; task-org compose -p ${name} down -v deletes them`);
   };
   await (flags.dryRun ? run() : withJournal(client, peer, name, run));
+}
+
+/** Docker needs ordinary directories. They become live again if the stack stays in the cluster. */
+async function withoutLiveFolders(
+  client: ApiClient,
+  stack: string,
+  move: () => Promise<EjectResult>,
+): Promise<EjectResult> {
+  const folders = (await mountedHere(client)).filter((folder) => folder.stack === stack);
+  for (const { directory, task, path } of folders)
+    await unmountFolder(client, directory, `Docker gets its files, with ${task}:${path}`);
+  let result: EjectResult | undefined;
+  try {
+    result = await move();
+    return result;
+  } finally {
+    for (const { directory, task, path } of result?.side === 'docker' ? [] : folders)
+      await mountFolder(client, { directory, task, path }).catch((error: Error) =>
+        printWarnings([`${directory} is not live again: ${error.message}`]),
+      );
+  }
 }
 
 function loadFiles(load: () => Project): Project {

@@ -12,7 +12,7 @@ import { isOnLan } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { bytes } from '../../../terminal/output.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
-import { prepareMounts } from '../../mounts/client.ts';
+import { isLiveFolder, prepareMounts } from '../../mounts/client.ts';
 import type { MountPlan } from '../../mounts/document.ts';
 import { engine } from '../docker/containers.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
@@ -178,7 +178,7 @@ async function expectSpace(copies: readonly PlannedCopy[]): Promise<void> {
   const neededByDevice = new Map<number, number>();
   for (const { from, to } of copies) {
     let path = to.kind === 'path' ? to.path : join(DockerRootDir, 'volumes');
-    while (!(await realpath(path).catch(ignoreEnoent))) path = dirname(path);
+    while (!(await realpath(path).catch(ignoreEnoent)) || (await isLiveFolder(path))) path = dirname(path);
     const [{ dev }, { bavail, bsize }] = [await lstat(await realpath(path)), await statfs(path)];
     const needed = (neededByDevice.get(dev) ?? 0) + from.sizeBytes;
     neededByDevice.set(dev, needed);

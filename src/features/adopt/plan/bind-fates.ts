@@ -100,6 +100,7 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
   const size = bind.kind === 'missing' ? undefined : await ctx.measure(bind.realPath);
   const { files = 0, bytes = 0 } = size ?? {};
   const holdsProject = ctx.files.some((file) => isWithin(file, bind.path));
+  if (chosen === 'live') return { bind, size, as: 'replicated', reason: 'live, as you chose' };
   // A single file is delivered like a project's, and what a service writes to it is replicated all the same.
   if (chosen === 'copied' || chosen === 'replicated')
     return { bind, size, as: bind.kind === 'file' || holdsProject ? 'copied' : chosen, reason: CHOSEN };

@@ -234,7 +234,8 @@ function choicesOf(
     hasVolumes ||
     volumes.length > 0 ||
     fates.some(({ as, bind }) => as === 'replicated' || (as === 'copied' && bind.isWritten));
-  return { replication: canReplicate && hasData, binds, volumes };
+  const live = fates.flatMap(({ bind }) => (bind.chosen === 'live' ? bind.storedAs : []));
+  return { replication: canReplicate && hasData, binds, ...(live.length > 0 && { live }), volumes };
 }
 
 async function expectSpace({ dataDir }: LocalPeer, copies: readonly Copy[]): Promise<void> {

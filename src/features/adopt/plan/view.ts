@@ -136,6 +136,9 @@ export const foldByKey = (lines: Iterable<string>): string[] =>
     same.length > 3 ? `${same[0]}; likewise in ${same.length - 1} more places` : same,
   );
 
+/** A live folder is slower than a disk, so it is not offered for a library. */
+const MAX_OFFERED_LIVE = { files: 1000, bytes: 1024 ** 3 };
+
 async function differencesOf(plan: Plan): Promise<string[]> {
   const { describeNotices } = await loadProjectTools();
   const { prepared, containers, fates, machines, generated } = plan;
@@ -143,7 +146,18 @@ async function differencesOf(plan: Plan): Promise<string[]> {
   const specs = draft.tasks.map(({ spec }) => spec);
   const about = (subjects: readonly (string | undefined)[], text: string): string[] =>
     subjects.length === 0 ? [] : [`${[...new Set(subjects)].join(', ')}: ${text}`];
-  const folders = fates.filter(({ as }) => as === 'replicated').map(({ bind }) => bind);
+  const live = fates.filter(({ bind }) => bind.chosen === 'live').map(({ bind }) => bind);
+  const replicated = fates.filter(({ as, bind }) => as === 'replicated' && !live.includes(bind));
+  const folders = replicated.map(({ bind }) => bind);
+  const offers = replicated.flatMap(({ bind, size = { files: 0, bytes: 0 } }) => {
+    const isSmall = size.files <= MAX_OFFERED_LIVE.files && size.bytes <= MAX_OFFERED_LIVE.bytes;
+    const [flag] = [...project.services].flatMap(([service, { volumes = [] }]) =>
+      volumes.flatMap(({ source, target, read_only }) =>
+        source === bind.path && !read_only ? `${service}:${target}=live` : [],
+      ),
+    );
+    return isSmall && flag ? `${shown(bind.storedAs)}: if other programs use it, add --storage ${quoteWord(flag)}` : [];
+  });
   const sources = plan.copies.flatMap(({ source }) => source ?? []);
   const above = plan.others.filter(
     ({ realPath }) => realPath !== '/' && sources.some((source) => isWithin(source, realPath)),
@@ -163,6 +177,11 @@ async function differencesOf(plan: Plan): Promise<string[]> {
     ...about(
       folders.map(({ storedAs }) => shown(storedAs)),
       'no longer used or updated; task-org compose cp reaches the files in the cluster',
+    ),
+    ...offers,
+    ...about(
+      live.map(({ storedAs }) => shown(storedAs)),
+      'allowed on this machine, and mounted from the cluster; its present files are kept beside it',
     ),
     ...about(
       above.map(({ container }) => container),

@@ -42,7 +42,10 @@ export async function down(
   for (const task of tasks) print(`${task} removed`);
   for (const { directory } of (await mountedHere(client)).filter(({ stack }) => stack === name))
     if (volumes) await unmountFolder(client, directory, 'its files were deleted with the volumes');
-    else note(`${directory} gives errors until the next up, and its files stay in the cluster; to remove it: ${unmountCommand(directory)}`);
+    else
+      note(
+        `${directory} gives errors until the next up, and its files stay in the cluster; to remove it: ${unmountCommand(directory)}`,
+      );
   if (tasks.length === 0) note(`${name} has no services`);
   if (!volumes && tasks.length > 0) await noteOutdatedCopies(client, options);
   if (images) await removeImages(client, images);

@@ -23,7 +23,11 @@ type Deployment = { readonly project: Project; readonly draft: Pick<StackDraft, 
 export async function planLiveBinds(
   client: ApiClient,
   { project, draft }: Deployment,
-  { since, isAdopting = false, useProject = [] }: { since: number; isAdopting?: boolean; useProject?: readonly string[] | undefined },
+  {
+    since,
+    isAdopting = false,
+    useProject = [],
+  }: { since: number; isAdopting?: boolean; useProject?: readonly string[] | undefined },
 ): Promise<(undelivered?: readonly string[]) => Promise<void>> {
   const binds = liveBinds(project).filter(({ service }) => draft.tasks.some(({ spec }) => spec.service === service));
   if (binds.length > 0 && !client.isLocal)
@@ -39,20 +43,30 @@ export async function planLiveBinds(
   }
   const steps: ((undelivered: readonly string[]) => Promise<void>)[] = [];
   for (const { source, service, target } of client.isLocal ? binds : []) {
-    const request = { directory: await folders.realDirectory(source), task: taskNameOf(project.name, service), path: target };
+    const request = {
+      directory: await folders.realDirectory(source),
+      task: taskNameOf(project.name, service),
+      path: target,
+    };
     const { directory } = request;
     const present = mounted.find((one) => one.directory === directory);
     if (present?.task === request.task && present.path === target) continue;
     if ((await stat(directory).catch(ignoreEnoent))?.isDirectory() === false)
-      throw new TaskOrgError('invalid_input', `${source} cannot be live: it is no directory`, { hint: 'bind its directory instead' });
+      throw new TaskOrgError('invalid_input', `${source} cannot be live: it is no directory`, {
+        hint: 'bind its directory instead',
+      });
     await folders.checkDirectory(client, directory);
-    const holding = draft.holdings.find((one) => isWithin(source, one.path ?? one.importedFrom ?? one.adoptedFrom ?? '\0'));
+    const holding = draft.holdings.find((one) =>
+      isWithin(source, one.path ?? one.importedFrom ?? one.adoptedFrom ?? '\0'),
+    );
     const copiedAt =
       holding?.adoptedFrom && !isAdopting
         ? (await fetchAdoption(client, project.name))?.at
         : holding?.importedFrom && (await importedAt(client, project.name, holding.importedFrom));
     const delivered = present ? undefined : await folders.listVersions(directory, copiedAt || since);
-    steps.push((undelivered) => folders.mountFolder(client, request, undelivered.includes(holding?.volume ?? '') ? {} : { delivered }));
+    steps.push((undelivered) =>
+      folders.mountFolder(client, request, undelivered.includes(holding?.volume ?? '') ? {} : { delivered }),
+    );
   }
   return async (undelivered = []) => {
     for (const step of steps) await step(undelivered);

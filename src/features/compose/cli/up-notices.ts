@@ -34,11 +34,16 @@ export function describeNotices(project: Project, draft: StackDraft, tasks: read
   const offers = created.flatMap(({ spec: { service = '' } }): [string[], string][] => {
     const lines = (project.services.get(service)?.volumes ?? []).flatMap(({ source, target, read_only }) => {
       const isCopied = draft.holdings.some(({ path, isLive }) => path && path === source && !isLive);
-      const isFolder = isCopied && source !== project.directory && statSync(source ?? '', { throwIfNoEntry: false })?.isFile() !== true;
+      const isFolder =
+        isCopied &&
+        source !== project.directory &&
+        statSync(source ?? '', { throwIfNoEntry: false })?.isFile() !== true;
       return isFolder && !read_only ? `${target}: live` : [];
     });
     const line = `x-task-org: {mounts: {${lines.join(', ')}}}`;
-    return lines.length === 0 ? [] : [[[service], `to exchange files with it while it runs, add ${line} for the folders that need it`]];
+    return lines.length === 0
+      ? []
+      : [[[service], `to exchange files with it while it runs, add ${line} for the folders that need it`]];
   });
   const notices: [subjects: readonly string[], text: string][] = [
     [binds, 'copied, not mounted live; up or restart delivers edits, and nothing is written back'],

@@ -36,10 +36,12 @@ export async function up(
     prepare(client, { ...options, storage: flags.storage }, named, { ...flags, mayImport: true }),
   );
   if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
-  const mountLive = await planLiveBinds(client, { project, draft }, { since, useProject: flags.useProject }).catch((error: unknown) => {
-    if (!flags.dryRun || !(error instanceof TaskOrgError)) throw error;
-    printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
-  });
+  const mountLive = await planLiveBinds(client, { project, draft }, { since, useProject: flags.useProject }).catch(
+    (error: unknown) => {
+      if (!flags.dryRun || !(error instanceof TaskOrgError)) throw error;
+      printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
+    },
+  );
   const binds = await planBinds(client, mountPlan, flags, untouched);
   const withheld = binds.view.flatMap((bind) => (bind.withheld ? bind.path : []));
   const tasks = request.tasks.map(binds.withKeptSeeds);

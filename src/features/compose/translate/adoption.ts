@@ -18,6 +18,13 @@ export function withChoices(project: Project, choices: AdoptionChoices | undefin
     if (service !== undefined && !taken.some((one) => one.split(':')[0] === target))
       service.volumes = [...(service.volumes ?? []), { type: 'volume', target }];
   }
+  const live = (choices.live ?? []).map((path) => resolve(project.directory, path));
+  for (const service of services.values())
+    for (const mount of service.volumes ?? [])
+      if (mount.type === 'bind' && live.includes(resolve(mount.source ?? '')) && !declaredKind(project, mount)) {
+        service['x-task-org'] ??= {};
+        service['x-task-org'].mounts = { ...service['x-task-org'].mounts, [mount.target]: 'live' };
+      }
   return { ...project, choices };
 }
 

@@ -35,7 +35,9 @@ export function checkKindsFit(project: Project): void {
       else if ((replication && !asksForReplication(replication)) || (backup != null && !asksForBackup(backup)))
         refuse('the service turns replication or backups off; remove that setting, or this one');
     } else if (kind === 'live') {
-      const obstacle = isBind ? obstacleToLive(project, source) : 'only a bind can be; for a volume, use task-org volume mount';
+      const obstacle = isBind
+        ? obstacleToLive(project, source)
+        : 'only a bind can be; for a volume, use task-org volume mount';
       if (obstacle !== undefined) refuse(`${source || path} cannot be live: ${obstacle}`);
     } else if (isInCluster)
       refuse(`${source} cannot become ${kind}, since its present data is in the cluster; ${HOW_TO_MOVE_OUT}`);
@@ -52,7 +54,9 @@ export function checkKindsFit(project: Project): void {
 export function liveBinds(project: Project): { source: string; service: string; target: string }[] {
   const uses = [...project.services].flatMap(([service, { volumes = [] }]) =>
     volumes.flatMap(({ type, source = '', target, read_only }) =>
-      type === 'bind' && !read_only && declaredBindKind(project, source) === 'live' ? { source: resolve(source), service, target } : [],
+      type === 'bind' && !read_only && declaredBindKind(project, source) === 'live'
+        ? { source: resolve(source), service, target }
+        : [],
     ),
   );
   return uses.filter((use) => use === uses.find(({ source }) => source === use.source));
@@ -61,9 +65,13 @@ export function liveBinds(project: Project): { source: string; service: string; 
 function obstacleToLive(project: Project, source: string): string | undefined {
   const writer = liveBinds(project).find((one) => one.source === source);
   if (writer === undefined) return 'every service mounts it read-only; remove :ro from one';
-  if (project.services.get(writer.service)?.deploy?.mode === 'global') return 'a global service has other files on each machine';
-  if (project.files.some((file) => isWithin(file, source))) return "it holds the project's files; bind a directory in it";
-  const copied = [...sortMounts(project).values()].flatMap(({ mounts }) => mounts.filter(({ type }) => type === 'bind'));
+  if (project.services.get(writer.service)?.deploy?.mode === 'global')
+    return 'a global service has other files on each machine';
+  if (project.files.some((file) => isWithin(file, source)))
+    return "it holds the project's files; bind a directory in it";
+  const copied = [...sortMounts(project).values()].flatMap(({ mounts }) =>
+    mounts.filter(({ type }) => type === 'bind'),
+  );
   const outer = copied.find((one) => one.source !== source && isWithin(source, one.source));
   return outer && `it is inside the bind ${outer.source}; move it out of that, or make only that one live`;
 }
@@ -72,5 +80,7 @@ function obstacleToLive(project: Project, source: string): string | undefined {
 export function pathsToImport(project: Project, services: Iterable<string> = project.services.keys()): string[] {
   const sorted = sortMounts(project);
   const sources = [...services].flatMap((name) => sorted.get(name)?.binds ?? []).map(({ source }) => resolve(source));
-  return [...new Set(sources)].filter((source) => ['replicated', 'live'].includes(declaredBindKind(project, source) ?? ''));
+  return [...new Set(sources)].filter((source) =>
+    ['replicated', 'live'].includes(declaredBindKind(project, source) ?? ''),
+  );
 }
