@@ -30,6 +30,7 @@ import type { BenchReport } from './report.ts';
 import type { BenchContext } from './rig.ts';
 import { benchCompose } from './compose.ts';
 import { benchJobs, JOBS_PARTS } from './jobs.ts';
+import { benchLiveFolder } from './live-folder.ts';
 import { benchLogs } from './logs.ts';
 import { benchOffsite, OFFSITE_PARTS } from './offsite.ts';
 import { benchNetwork } from './network.ts';
@@ -183,6 +184,10 @@ export const BENCHES: ReadonlyMap<
     },
   ],
   ['adopt', { about: 'the first copy of adopt (against rsync -a), and its downtime', run: benchAdopt, trials: 3 }],
+  [
+    'live-folder',
+    { about: 'delay and throughput of a live folder (against rclone mount)', run: benchLiveFolder, trials: 5 },
+  ],
   ['page', { about: 'size and speed of the web page with 1,000 tasks (needs no hosts)', run: benchPage, trials: 5 }],
   [
     'scale',
