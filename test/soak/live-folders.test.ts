@@ -1,5 +1,6 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
@@ -68,8 +69,10 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     expect(await sh('cat outbox/old outbox.before-live-*/old')).toBe('old\nold\n');
   });
 
-  it('is not merged into itself by up, which restarts nothing', async () => {
+  it('is not merged into itself by up or restart', async () => {
     expect(await sh('task-org up -d')).toContain('papers-app unchanged');
+    expect(await sh('task-org compose restart')).not.toContain('uploaded');
+    await passThrough('first');
     await expect(sh('task-org up -d --use-project outbox')).rejects.toThrow('has no files of its own');
     await expect(sh('task-org compose -p copy up -d')).rejects.toThrow('it shows papers-app:/inbox');
     const outer = { services: { app: { image: BUSYBOX_IMAGE, volumes: ['.:/all'] } } };
@@ -78,9 +81,22 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     );
   });
 
+  it('holds a write back while the container is frozen', async () => {
+    const host = (await lab.runningContainers(2)).some((name) => name.includes('papers-app')) ? 2 : 3;
+    const docker = (words: string) => app.script(host, `docker ${words} $(docker ps -qf name=papers-app)`, '/');
+    await docker('pause');
+    const write = sh('echo x >outbox/.held').then(() => 'written');
+    try {
+      expect(await Promise.race([write, delay(2000, 'waiting')])).toBe('waiting');
+    } finally {
+      await docker('unpause');
+    }
+    expect(await write).toBe('written');
+  });
+
   it('keeps a closed file through a power cut of the task, and of the folder', async () => {
     const host = (await lab.runningContainers(2)).some((name) => name.includes('papers-app')) ? 2 : 3;
-    await eventually('task-org volume ls | grep -i "2/2\\|in sync"');
+    await eventually('task-org volume ls | grep "in sync 2/2"');
     await sh('echo last >outbox/last');
     cluster.fleet.setReachable([host], false);
     await lab.kill(host);

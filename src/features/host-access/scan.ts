@@ -1,3 +1,4 @@
+import { liveMounts } from '../../adapters/host/mounts.ts';
 import {
   bindGrants,
   ENGINE_SOCKETS,
@@ -21,8 +22,10 @@ export interface Scan extends Required<Pick<HostAccess, 'paths' | 'empty' | 'spe
 
 /** Looks at the allowed paths that the allow-list or a task names. */
 export async function scanPaths(specs: readonly TaskSpec[], allow: readonly string[]): Promise<Scan> {
+  const live = allow.length > 0 ? liveMounts() : [];
   const listed = [
-    ...allow.filter((grant) => grant.startsWith('/')).map(grantPath),
+    // Looking into a live folder would be a request to another machine.
+    ...allow.flatMap((grant) => (grant.startsWith('/') && !live.includes(grantPath(grant)) ? grantPath(grant) : [])),
     ...(allow.includes('engine-socket') ? ENGINE_SOCKETS : []),
   ];
   const wanted = specs

@@ -3,7 +3,8 @@ import { Closed } from '../../model/closed.ts';
 import { HOST_ACCESS_LIMITS } from '../../model/host-access.ts';
 
 export const METHOD_SERVE = 'live-folder.serve';
-export const MAX_FOLDERS = 32;
+/** Each holds a peer stream, and half of those must stay free for transfers. */
+export const MAX_FOLDERS = 16;
 /** In the data directory: the list of this machine's folders, and the mount process's two sockets. */
 export const FILES = { list: 'live-folders.json', control: 'live.sock', data: 'folders.sock' } as const;
 

@@ -3,7 +3,7 @@ import { describeNotices } from '../../../src/features/compose/cli/up-notices.ts
 import { withChoices } from '../../../src/features/compose/translate/adoption.ts';
 import { liveBinds, pathsToImport } from '../../../src/features/compose/translate/mount-kinds.ts';
 import { serviceMounts, translateProject } from '../../../src/features/compose/translate/stack.ts';
-import { deployedTasks, MOUNTED, planMounts } from '../../../src/features/mounts/document.ts';
+import { MOUNTED, planMounts } from '../../../src/features/mounts/document.ts';
 import { load } from './project.ts';
 
 const LIVE = { 'x-task-org': { mounts: { '/in': 'live' } } };
@@ -43,7 +43,7 @@ describe('a bind of the kind live', () => {
     const plan = (digest: string, rest = {}) =>
       planMounts({ ...loaded, ...rest }, serviceMounts(loaded), new Map([[source, digest]]));
     const first = plan('first');
-    const deployed = deployedTasks(translateProject(loaded, first).tasks.map(({ spec }) => spec));
+    const deployed = [{ name: `${loaded.name}-app`, service: 'app', volumes: first.fields.get('app')?.volumes ?? [] }];
     expect(plan(MOUNTED, { deployed }).fields).toEqual(first.fields);
     expect(plan('edited', { deployed }).fields).not.toEqual(first.fields);
   });

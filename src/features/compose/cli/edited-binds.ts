@@ -1,7 +1,8 @@
+import { liveMounts } from '../../../adapters/host/mounts.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { note, printWarnings } from '../../../terminal/output.ts';
-import { deliverMounts, type PreparedMounts, prepareMounts } from '../../mounts/client.ts';
+import { deliverMounts, deployedTasksOf, type PreparedMounts, prepareMounts } from '../../mounts/client.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { StackDetail } from '../schemas.ts';
 import type { Binds } from '../service/lifecycle-schemas.ts';
@@ -56,7 +57,9 @@ async function readBinds(
   // Another directory may hold another version of the files, or another project of the same name.
   if (project.files[0] !== source.split(',')[0])
     throw new TaskOrgError('refused', `the project was deployed from ${source}; run this there, or deploy with up`);
-  return await prepareMounts(project, serviceMounts(project), (volume) =>
+  // For the seeds that live folders keep.
+  const tasks = liveMounts().length > 0 ? await deployedTasksOf(client, project.name) : [];
+  return await prepareMounts({ ...project, deployed: tasks }, serviceMounts(project), (volume) =>
     deployed.some((one) => one.volume === volume),
   );
 }

@@ -2,7 +2,6 @@ import { once } from 'node:events';
 import { rmSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
 import { dirname, join } from 'node:path';
-import { hasSuccessor } from '../../../services/handover.ts';
 import { AgentConnection, type Envelope } from '../../../services/helper-process.ts';
 import { FILES, type MountConfig, type MountStatus } from '../model.ts';
 import { Device } from './device.ts';
@@ -13,14 +12,16 @@ import { messagesOf } from './protocol.ts';
 const CHECK_MS = 1000;
 const devices = new Map<string, Device>();
 
-async function apply({ id, folders }: MountConfig & Envelope): Promise<void> {
+async function apply({ id, version, folders }: MountConfig & Envelope): Promise<void> {
+  // The agent then starts the program of its own release, which mounts the folders again.
+  if (version !== process.argv[3]) process.exit(0);
   const errors: Record<string, string> = {};
   for (const [directory, device] of devices) {
     if (!device.isClosed && folders.some((folder) => folder.directory === directory)) continue;
     device.close();
     devices.delete(directory);
   }
-  for (const folder of folders.filter(({ directory }) => !devices.has(directory) && !hasSuccessor()))
+  for (const folder of folders.filter(({ directory }) => !devices.has(directory)))
     try {
       devices.set(folder.directory, new Device(folder));
     } catch (error) {

@@ -71,12 +71,12 @@ export class Folders {
     const { dataDir, allowList } = this.#ctx;
     const refusal = (problem: string, hint: string) => new TaskOrgError('refused', `${directory} ${problem}`, { hint });
     if (process.getuid?.() !== 0) throw refusal('cannot be mounted', 'a live folder needs a peer that runs as root');
+    if (this.#entries.has(directory)) return;
     const other = [await realpath(dataDir), ...this.#entries.keys()].find((one) => overlaps(one, directory));
-    if (other !== undefined && !this.#entries.has(directory))
-      throw refusal(`overlaps ${other}`, 'choose another directory');
+    if (other !== undefined) throw refusal(`overlaps ${other}`, 'choose another directory');
     if (!(await allowsTarget({ source: directory }, allowList.entries())))
       throw refusal('is not allowed on this machine', allowAdvice(bindGrants({ source: directory })));
-    if (this.#entries.size >= MAX_FOLDERS && !this.#entries.has(directory))
+    if (this.#entries.size >= MAX_FOLDERS)
       throw refusal(`cannot be mounted: a machine has at most ${MAX_FOLDERS} live folders`, 'unmount one');
   }
 
