@@ -1,5 +1,5 @@
 import { allowAdvice, allowCommand, missingGrants } from '../../model/host-access.ts';
-import type { Bind } from '../../model/task-container.ts';
+import { needsShare } from '../../model/shares.ts';
 import type { Filter, Machine, Prepared } from './types.ts';
 
 // Scheduler filters for host resources: the machine must have the data, allow the access, and have the bound paths.
@@ -7,7 +7,11 @@ import type { Filter, Machine, Prepared } from './types.ts';
 const notAllowed = (slot: Prepared, { candidate }: Machine): string[] =>
   missingGrants(slot.grants, candidate.hostAccess?.allow);
 const sources = ({ spec }: Prepared): string[] => spec.binds?.map(({ source }) => source) ?? [];
-const describeBind = ({ source, mountedFrom }: Bind): string => (mountedFrom ? `${source} on ${mountedFrom}` : source);
+
+function describeWanted({ spec: { binds = [] } }: Prepared): string {
+  const names = binds.map(({ source, mountedFrom = source }) => mountedFrom);
+  return `a path${binds.some(needsShare) ? ' or share' : ''} (${names.join(', ')} wanted)`;
+}
 
 function pathProblem(slot: Prepared, { candidate }: Machine): string | undefined {
   if (slot.request.pathProblems !== undefined) return slot.request.pathProblems.get(candidate.id);
@@ -51,7 +55,6 @@ export const HOST_FILTERS: readonly Filter[] = [
     name: 'host path',
     passes: (slot, machine) => slot.spec.binds === undefined || pathProblem(slot, machine) === undefined,
     reason: (slot, machine) => pathProblem(slot, machine) ?? '',
-    summary: (slot, one) =>
-      `${one ? 'lacks' : 'lack'} a path (${(slot.spec.binds ?? []).map(describeBind).join(', ')} wanted)`,
+    summary: (slot, one) => `${one ? 'lacks' : 'lack'} ${describeWanted(slot)}`,
   },
 ];
