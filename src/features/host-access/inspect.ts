@@ -72,7 +72,7 @@ export const isDanglingLink = (found: FoundPath | FailedPath): boolean =>
 
 export const describeCause = (cause: string): string => (cause === 'hanging' ? 'does not answer' : `fails (${cause})`);
 
-export function describeFailure(path: string, { cause, share }: FailedPath): string {
+function describeFailure(path: string, { cause, share }: FailedPath): string {
   if (cause === 'unmounted') return `${share} is not mounted at ${path}`;
   if (share === undefined) return `cannot read ${path} (${cause})`;
   return `the share ${share} at ${path} ${describeCause(cause)}`;

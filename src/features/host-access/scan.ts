@@ -11,7 +11,7 @@ import type { PathKind } from '../../model/host-paths.ts';
 import { needsShare, type ShareReport } from '../../model/shares.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { localPath } from './enforce.ts';
-import { describeFailure, examine, isDanglingLink, reportShare } from './inspect.ts';
+import { examine, isDanglingLink, reportShare } from './inspect.ts';
 import { type MountEntry, readMounts } from './mount-table.ts';
 
 export interface Scan extends Required<Pick<HostAccess, 'paths' | 'empty' | 'special' | 'missing'>> {
@@ -46,7 +46,7 @@ export async function scanPaths(specs: readonly TaskSpec[], allow: readonly stri
     if (onShares.has(path) || (found.kind === 'failed' && found.share)) shares.push(reportShare(path, found));
     // While it is unreported, no task is placed here for it, and no other machine starts one on an empty directory.
     if (found.kind === 'failed') {
-      if (found.share === undefined) errors.push(describeFailure(path, found));
+      if (found.cause !== 'hanging' && found.cause !== 'unmounted') errors.push(`cannot read ${path} (${found.cause})`);
       continue;
     }
     const list = found.kind === 'missing' ? byKind.missing : paths;

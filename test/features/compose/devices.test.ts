@@ -30,6 +30,17 @@ describe('a service that may use devices', () => {
     });
   });
 
+  it('keeps its group there, which it could not follow', () => {
+    const choices = { replication: false, binds: [], volumes: [], deviceHost: 'attic' };
+    const services = {
+      app: { image: 'a', volumes: ['data:/data'] },
+      radio: { image: 'a', volumes: ['data:/data'], privileged: true },
+    };
+    const project = withChoices(load(JSON.stringify({ services, volumes: { data: {} } })), choices);
+    const owner = translateProject(project).tasks.find(({ spec }) => spec.service === undefined);
+    expect(owner?.spec.onNodeLoss).toBe('wait');
+  });
+
   it.each([
     ['devices: [/dev/net/tun]'],
     ['devices: [/dev/ttyUSB0]', 'privileged: true'],

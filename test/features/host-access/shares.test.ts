@@ -109,6 +109,10 @@ describe('a host path on a share', () => {
   it('is any mount with onNodeLoss: reschedule, which changes no other setting', () => {
     const { spec, from } = cluster().up([UNKNOWN, EMPTY, EMPTY], { onNodeLoss: 'reschedule' });
     expect([from, spec.onPartition]).toEqual(['ocfs2 at /mnt/nas', 'keep']);
+    expect(cluster().up([NAS, NAS, NAS], { onNodeLoss: 'reschedule' })).toMatchObject({
+      from: 'nas:/films',
+      spec: { onPartition: 'keep' },
+    });
     expect(cluster().up([UNKNOWN, LOCAL, EMPTY], { onNodeLoss: 'reschedule' }).from).toBeUndefined();
   });
 

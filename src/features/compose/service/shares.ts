@@ -89,7 +89,7 @@ interface Subject {
 }
 
 function decideBind(ctx: Context, subject: Subject): Bind {
-  const { spec, bind, warn } = subject;
+  const { spec, stated, bind, warn } = subject;
   const sameBind = (other: TaskSpec | undefined) => other?.binds?.find(({ source }) => source === bind.source);
   const own = sameBind(taskNamed(ctx.state, spec.name)?.spec);
   const others = stackTasks(ctx.state, spec.stack ?? '').flatMap((task) => sameBind(task.spec) ?? []);
@@ -102,8 +102,9 @@ function decideBind(ctx: Context, subject: Subject): Bind {
   const found =
     isKept || isPutOff ? undefined : findShare(ctx, subject, bind.shared === true || before?.shared === true);
   const mountedFrom = found?.from ?? remembered;
-  // A service that is deployed with this path keeps its pin and its settings.
-  const shared = bind.shared || before?.shared || (!bind.pinned && own === undefined && found?.isNetwork);
+  // These keep the defaults that they had before shares were recognised.
+  const keepsSettings = bind.pinned || own !== undefined || stated.onNodeLoss === 'reschedule';
+  const shared = bind.shared || before?.shared || (!keepsSettings && found?.isNetwork);
   if (isKept && isAbsent)
     warn(`no machine has ${remembered} at ${bind.source} now; if another share replaces it, use up --force-recreate`);
   if (shared && mountedFrom === undefined && !isPutOff && !ctx.isAdoptionPlan)

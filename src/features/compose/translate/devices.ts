@@ -1,4 +1,5 @@
 import type { Service } from '../loader/file-schema.ts';
+import type { Project } from '../loader/load-project.ts';
 
 // Placement follows the devices that a service names. These rules are for one that may use others.
 
@@ -16,3 +17,7 @@ export function hasUnnamedDevices(service: Service, defaults: Service['x-task-or
   );
   return (privileged === true || paths.length > 0) && paths.every((path) => ALL_DEVICES.test(path));
 }
+
+/** The machine that such a service stays on. Only `adopt` knows one. */
+export const deviceHostOf = ({ choices, model }: Project, service: Service): string | undefined =>
+  hasUnnamedDevices(service, model['x-task-org']) ? choices?.deviceHost : undefined;

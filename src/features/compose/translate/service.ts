@@ -1,7 +1,7 @@
 import { parseDurationMs } from '../../../model/human-units.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
-import { hasUnnamedDevices } from './devices.ts';
+import { deviceHostOf } from './devices.ts';
 import { imageOf, taskNameOf } from './names.ts';
 import { networkFields } from './network.ts';
 
@@ -144,7 +144,8 @@ const fileReferences = ({ model }: Project, service: Service, kind: 'secrets' | 
     mode: mode?.padStart(4, '0'),
   }));
 
-function placementFields({ diagnostics, choices, model }: Project, service: Service): Fields {
+function placementFields(project: Project, service: Service): Fields {
+  const { diagnostics } = project;
   const { placement = {}, mode } = service.deploy ?? {};
   const written = placement.constraints ?? [];
   const constraints = written.filter((text) => !/^\s*node\.role\b/.test(text));
@@ -153,8 +154,8 @@ function placementFields({ diagnostics, choices, model }: Project, service: Serv
       diagnostics.locate(placement, 'constraints'),
       'node.role is ignored: all machines have the same role',
     );
-  if (choices?.deviceHost !== undefined && hasUnnamedDevices(service, model['x-task-org']))
-    constraints.push(`node.name==${choices.deviceHost}`);
+  const deviceHost = deviceHostOf(project, service);
+  if (deviceHost !== undefined) constraints.push(`node.name==${deviceHost}`);
   const arch = service.platform?.replace(/^linux\/?/, '').split('/')[0];
   return {
     ...(mode === 'global' ? { mode } : { replicas: replicasOf(service) }),
