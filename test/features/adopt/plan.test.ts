@@ -96,6 +96,16 @@ describe("a project's files and its containers", () => {
     expect(await compare(['db:/db/', '/cache'], ...mounts)).toEqual([{ service: 'db', target: '/image' }]);
   });
 
+  it.each(['{type: nfs, device: "nas:/db"}', '{type: none, o: bind, device: /srv/db}'])(
+    'agree on a volume with the driver_opts %s',
+    async (options) => {
+      const project = load(
+        `services: {db: {image: pg, volumes: ['db:/db']}}\nvolumes: {db: {driver_opts: ${options}}}`,
+      );
+      expect(await compareMounts(project, [{ service: 'db', container: { Mounts: [named] } } as never])).toEqual([]);
+    },
+  );
+
   it('agree through a symbolic link', async () => {
     const dir = realpathSync(mkdtempSync(join(tmpdir(), 'task-org-adopt-')));
     onTestFinished(() => rmSync(dir, { recursive: true }));

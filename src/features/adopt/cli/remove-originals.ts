@@ -55,14 +55,12 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       adoption.choices?.binds.flatMap(({ path, as }) =>
         as === 'replicated' ? resolve(project.directory, path) : [],
       ) ?? [];
+    const inspected = await Promise.all(volumes.map((volume) => engine().getVolume(volume).inspect()));
     const candidates = [
-      ...(await Promise.all(
-        volumes.map(async (volume) => ({
-          kind: 'volume',
-          name: volume,
-          path: (await engine().getVolume(volume).inspect()).Mountpoint,
-        })),
-      )),
+      // A volume with a device stands for a share or a path, which the cluster may still use.
+      ...inspected.flatMap(({ Name, Mountpoint, Options }) =>
+        Options?.device === undefined ? { kind: 'volume', name: Name, path: Mountpoint } : [],
+      ),
       ...folders.map((path) => ({ kind: 'folder', name: path, path })),
     ];
     const data = [];
