@@ -74,7 +74,6 @@ it.each([
 });
 
 it.each([
-  'network_mode: container:vpn',
   'pid: container:a',
   'restart: sometimes',
   'mem_limit: 1k',
