@@ -39,7 +39,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
   };
   /** Only the application's user can read what is dropped. */
   const passThrough = async (name: string): Promise<void> => {
-    await eventually('rm outbox/.ready; ls inbox');
+    await eventually('ls inbox; rm outbox/.ready');
     await sh(`umask 77; echo ${name} >inbox/${name}`);
     await eventually(`grep -x ${name} outbox/${name}`);
   };
@@ -150,5 +150,13 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     );
     expect(await sh('task-org eject --yes')).toContain('Docker gets its files');
     expect(await sh('echo d >consume/d; docker compose exec -T app ls /consume')).toBe('a\nb\nc\nd\n');
+  });
+
+  it('can be mounted for another task while its own is gone, and is released by uninstall', async () => {
+    project = 'renamed';
+    await define({ volumes: ['./in:/in'], 'x-task-org': { mounts: { '/in': 'live' } } });
+    await sh('task-org allow $PWD/in; task-org up -d; echo a >in/a; task-org down; sed -i s/app/web/ compose.yaml');
+    expect(await sh('task-org up -d; cat in/a')).toMatch(/renamed-web:\/in\na\n$/);
+    await sh('task-org uninstall --yes; echo b >in/b; rm -r in');
   });
 });

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { liveMounts } from '../../../src/adapters/host/mounts.ts';
+import { argumentsOf, listProcesses } from '../../../src/adapters/process/proc-fs.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import type { FolderView } from '../../../src/features/live-folders/model.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
@@ -48,7 +49,7 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
   test('needs a grant, a volume and a directory of its own, and changes nothing without them', async () => {
     const refusal = async (...args: string[]) => (await cluster.cli(1, ['volume', ...args])).stderr;
     expect(await refusal('mount', 'app:/data', inbox)).toContain(`task-org allow '${inbox}'`);
-    await ok('allow', cluster.dir);
+    await ok('allow', inbox, cluster.dataDir(1));
     expect(await refusal('mount', 'app:/etc', inbox)).toContain('at or below /data');
     expect(await refusal('mount', 'app:/data', join(cluster.dataDir(1), 'x'))).toContain('overlaps');
     expect(await refusal('unmount', inbox)).toContain('is no live folder');
@@ -108,6 +109,17 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
     } finally {
       await held.close();
     }
+  });
+
+  test('is mounted again after its mount process was killed, and takes many writers at once', async () => {
+    const socket = join(cluster.dataDir(1), 'live.sock');
+    const { pid } = listProcesses().find((one) => argumentsOf(one.pid).includes(socket)) ?? expect.unreachable();
+    process.kill(pid, 'SIGKILL');
+    await untilConnected(false);
+    await untilConnected(true);
+    expect(liveMounts().filter((path) => path === inbox)).toHaveLength(1);
+    await sh('seq 50000 >numbers; for i in $(seq 40); do cp numbers many/$i & done; wait', { cwd: inbox });
+    expect(await inTask('cd data; for i in $(seq 40); do cmp numbers many/$i; done; echo same')).toBe('same\n');
   });
 
   test('follows a failover, and fails the close of a file that was open', async () => {

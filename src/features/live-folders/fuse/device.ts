@@ -79,6 +79,8 @@ export class Device {
     const { opcode, unique } = request;
     if (opcode === fuse.OP.interrupt) return;
     if (opcode === fuse.OP.init) this.#send(fuse.reply(unique, 0, INIT));
+    // The kernel then sends getattr instead.
+    else if (opcode === fuse.OP.statx) this.#send(fuse.reply(unique, os.errno.ENOSYS));
     else if (this.#socket !== undefined) {
       if (this.#pending.size === 0) this.#stall.refresh();
       if (fuse.needsReply(request)) this.#pending.add(unique);

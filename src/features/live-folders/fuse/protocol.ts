@@ -29,6 +29,7 @@ export const OP = {
   create: 35,
   interrupt: 36,
   batchForget: 42,
+  statx: 52,
 } as const;
 export const ROOT_ID = 1n;
 export const MAX_DATA_BYTES = 1024 * 1024;
