@@ -6,6 +6,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openFileSystem } from '../../../src/features/live-folders/fuse/file-system.ts';
 import { OP, ROOT_ID, struct } from '../../../src/features/live-folders/fuse/protocol.ts';
 import type { ServerConfig } from '../../../src/features/live-folders/model.ts';
+import { createRng } from '../../../src/model/random.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // The requests that a kernel sends, with the application's changes between them.
@@ -80,6 +81,26 @@ describe.skipIf(lacks('linux'))('the file server of a live folder', () => {
     expect(ask(OP.flush, node, handle).errno).toBe(ESTALE);
     expect(ask(OP.flush, lookUp('scan'), handle).errno).toBe(EIO);
     first.ask(OP.release, node, handle);
+  });
+
+  test('answers random requests, and changes nothing outside the folder', () => {
+    const rng = createRng('live-folder');
+    const { ask, lookUp } = serve();
+    fs.symlinkSync(join(dir, 'outside'), inFolder('link'));
+    fs.symlinkSync(join(dir, 'outside', 'secret'), inFolder('secret'));
+    const nodes = [ROOT_ID, 0n, 99n, ...['sub', 'link', 'secret'].map((name) => lookUp(name))];
+    const names = ['', '.', '..', 'a', 'b', '../../outside/secret', 'link/secret', 'link/new'];
+    const outside = () => [fs.readdirSync(join(dir, 'outside')), fs.statSync(join(dir, 'outside', 'secret')).ctimeMs];
+    const before = outside();
+    const errors = new Set<number>();
+    for (let i = 0; i < 3000; i++) {
+      const fields = Array.from({ length: rng.pick([0, 1, 2, 4, 22]) ?? 0 }, () => rng.pick([0, 1, 9, 0o777, -1]) ?? 0);
+      const parts = [struct(4 * fields.length, ...fields), rng.pick(names) ?? '', rng.pick(names) ?? ''];
+      errors.add(ask(rng.pick(Object.values(OP)) ?? 0, rng.pick(nodes) ?? 0n, ...parts).errno);
+    }
+    expect([...errors]).toEqual(expect.arrayContaining([0, EINVAL, EIO, ESTALE]));
+    expect(outside()).toEqual(before);
+    execFileSync('chmod', ['-R', 'u+rwX', join(dir, 'volume')]);
   });
 
   test.skipIf(lacks('root'))(
