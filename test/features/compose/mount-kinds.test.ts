@@ -42,6 +42,7 @@ describe('x-task-org.mounts', () => {
   it.each([
     ['mounts nothing at /confg', { a: service(['/srv/a:/config'], { '/confg': 'pinned' }) }],
     ['from its volumes: /config', { a: service(['/srv/a:/config'], { '/srv/a': 'pinned' }) }],
+    ['mounts nothing at ./config', { a: service(['./config:/config'], { './config': 'live' }) }],
     ['expected one of replicated, copied', { a: service(['/srv/a:/config'], { '/config': 'moved' }) }],
     [
       '/srv/a cannot be shared here and pinned at a:/x',

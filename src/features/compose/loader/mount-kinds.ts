@@ -1,4 +1,4 @@
-import { resolve } from 'node:path';
+import { isAbsolute, resolve } from 'node:path';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { MOUNT_KINDS, type MountKind } from '../../../model/mount-kinds.ts';
 import { didYouMean } from '../../../model/suggest.ts';
@@ -18,7 +18,7 @@ const sourceOf = ({ type, source }: Mount): string | undefined =>
 export const kindLines = ({ allServices }: Services) =>
   [...allServices].flatMap(([service, { volumes = [], 'x-task-org': { mounts: lines = {} } = {} }]) =>
     Object.entries(lines).map(([path, kind]) => {
-      const mount = volumes.find(({ target }) => target === resolve('/', path));
+      const mount = volumes.find(({ target }) => isAbsolute(path) && target === resolve(path));
       return { service, lines, path, kind, volumes, mount, source: mount && sourceOf(mount) };
     }),
   );

@@ -32,7 +32,8 @@ export function joinProblem(state: ClusterState, spec: TaskSpec): string | undef
 /** Replaces the container's name by its task's. A dry run goes on without it: its project may be deployed first. */
 export function withJoinedTask(state: ClusterState, spec: TaskSpec, isDryRun: boolean): TaskSpec {
   const problem = joinProblem(state, spec);
-  if (problem !== undefined && !isDryRun) throw new TaskOrgError('refused', problem);
+  if (problem !== undefined && !isDryRun)
+    throw new TaskOrgError('refused', problem, { hint: 'task-org ps lists the tasks' });
   if (problem !== undefined || spec.runsWith === undefined || spec.namespaces?.network !== spec.runsWith) return spec;
   const name = tasksCalled(state, spec.runsWith, spec)[0]?.name ?? spec.runsWith;
   return { ...spec, runsWith: name, namespaces: { ...spec.namespaces, network: name } };
