@@ -29,6 +29,7 @@ printf '[global]\\nserver role = standalone\\n' >>/etc/samba/smb.conf
 useradd ann
 printf '%s\\n' '${PASSWORD}' '${PASSWORD}' | smbpasswd -sa ann
 printf '[nfsd]\\ngrace-time=10\\nlease-time=10\\n' >/etc/nfs.conf
+systemctl stop nmbd
 systemctl restart nfs-server smbd
 echo 'nas:/srv/nas/auto /mnt/auto nfs x-systemd.automount,retry=0 0 0' >>/etc/fstab
 systemctl daemon-reload
@@ -98,7 +99,6 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('NFS and Samba', { timeout: T
       // Its time limits are too short for the emulator, but the peer starts all the same.
       machine.sh('sh /usr/local/release/install.sh -- --config /usr/local/etc/peer.yaml || true'),
     ]);
-    await eventually(api('nodes')).toContain('"condition":"ok"');
   }, 2 * TIMEOUT_MS);
   afterEach(async ({ task }) => {
     if (task.result?.state !== 'fail') return;
@@ -113,6 +113,9 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('NFS and Samba', { timeout: T
   });
 
   it('recognises the host paths, mounts the volumes, and shows the password nowhere', async () => {
+    await eventually(api('nodes')).toContain('"condition":"ok"');
+    // Here the first automount takes longer than a share may.
+    await machine.sh('ls /mnt/auto');
     const plan = await compose('up --dry-run');
     for (const share of ['nas:/srv/nas/auto', 'nas:/srv/nas/plain/new', '//nas/media'])
       expect(plan).toContain(`shared: ${share}, mounted on stock`);

@@ -13,6 +13,7 @@ import type { ByteStream } from '../../ports/transport.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { allowsTarget } from './enforce.ts';
 import { inspectPath, PathState } from './inspect.ts';
+import { HANG_MS } from './share-helper.ts';
 
 // Asks every machine what it has at some paths, before any task names them.
 
@@ -53,8 +54,10 @@ export async function survey(
     const allow = facts && (hostAccessOf(peer.state(), facts)?.allow ?? []);
     const asked = paths.filter((path) => allow === undefined || missingGrants([`${path}:ro`], allow).length === 0);
     if (asked.length === 0) return new Map();
-    if (peer.members().get(id)?.status === 'dead') return undefined;
-    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    const status = peer.members().get(id)?.status ?? 'alive';
+    if (status === 'dead') return undefined;
+    // A machine that is well may first have to wait for an automount, or find that a share hangs.
+    const signal = AbortSignal.timeout(TIMEOUT_MS + (status === 'alive' ? HANG_MS : 0));
     const { source } = await openStream(id, METHOD_INSPECT, encode(asked), signal);
     const states = readMessage(await unlessAborted(buffer(source), signal), Answer, 'the state of paths');
     return new Map(asked.flatMap((path, i) => (states[i] ? [[path, states[i]]] : [])));
