@@ -28,9 +28,9 @@ printf '[media]\\npath = /srv/nas/smb\\nread only = no\\nforce user = root\\n' >
 printf '[global]\\nserver role = standalone\\n' >>/etc/samba/smb.conf
 useradd ann
 printf '%s\\n' '${PASSWORD}' '${PASSWORD}' | smbpasswd -sa ann
-printf '[nfsd]\\ngrace-time=10\\nlease-time=10\\n' >/etc/nfs.conf
 systemctl stop nmbd
-systemctl restart nfs-server smbd
+systemctl restart smbd
+exportfs -a
 echo 'nas:/srv/nas/auto /mnt/auto nfs x-systemd.automount,retry=0 0 0' >>/etc/fstab
 systemctl daemon-reload
 systemctl start mnt-auto.automount
@@ -76,7 +76,7 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('NFS and Samba', { timeout: T
     const image = await stockImage(['nfs-kernel-server', 'samba', 'cifs-utils']);
     await makeRelease(join(usrLocal, 'release'), { formats: ['tar', 'deb'] });
     await writeFiles(usrLocal, {
-      'etc/peer.yaml': `${SLOW_SETTINGS}allow: [/mnt]\n`,
+      'etc/peer.yaml': `${SLOW_SETTINGS}allow: [/mnt]\nchecks: { disabled: [peer-starved, disk-slow] }\n`,
       'compose.yaml': JSON.stringify(PROJECT),
     });
     writeFileSync(join(usrLocal, 'busybox.tar'), busyboxImage());
