@@ -22,7 +22,8 @@ const runningOf = (ctx: ReconcileState, joiner: Replica, name: string): Replica 
 /** Why shared namespaces keep a replica from starting; '' if they do not. */
 export function waitsForNamespaces(ctx: ReconcileState, replica: Replica): string {
   const missing = targetsOf(replica).find((name) => runningOf(ctx, replica, name) === undefined);
-  if (missing !== undefined) return `waits for ${missing}, whose namespaces it shares`;
+  const next = missing === replica.spec?.runsWith ? `; see task-org why ${missing}` : '';
+  if (missing !== undefined) return `waits for ${missing}, whose namespaces it shares${next}`;
   // Otherwise a restarted agent could not tell that a running joiner is still in the previous container's namespaces.
   for (const other of ctx.joiners)
     if (mayRun(other) && joins(other, replica))

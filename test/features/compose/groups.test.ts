@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { stackFromText } from '../../../src/features/compose/document.ts';
+import { joinerWarnings } from '../../../src/features/compose/service/joined-container.ts';
 import { deployedTasks } from '../../../src/features/mounts/document.ts';
 import type { TaskRecord } from '../../../src/model/records.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
@@ -148,6 +149,9 @@ describe('the network of a container in another stack', () => {
       const specs = [...state.tasks.values()].map(({ spec }) => spec);
       expect(specs.map((spec) => spec.name)).toEqual(['vpn-gate', 'tv-app']);
       expect(specs[1]).toMatchObject({ runsWith: 'vpn-gate', namespaces: { network: 'vpn-gate' } });
+      const [gate, app] = state.tasks.values();
+      const warnings = [gate, app].map((task) => joinerWarnings(state, task ? [task] : []));
+      expect(warnings).toEqual([[expect.stringContaining('tv-app uses the network of vpn-gate')], []]);
     },
   );
 

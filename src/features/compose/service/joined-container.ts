@@ -1,6 +1,7 @@
 import type { ClusterState } from '../../../core/state/types.ts';
 import { hasContainerName } from '../../../model/container-name.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
+import type { TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 
 // `network_mode: container:NAME` for a container of another stack.
@@ -37,4 +38,14 @@ export function withJoinedTask(state: ClusterState, spec: TaskSpec, isDryRun: bo
   if (problem !== undefined || spec.runsWith === undefined || spec.namespaces?.network !== spec.runsWith) return spec;
   const name = tasksCalled(state, spec.runsWith, spec)[0]?.name ?? spec.runsWith;
   return { ...spec, runsWith: name, namespaces: { ...spec.namespaces, network: name } };
+}
+
+/** About the tasks of other stacks that stop with these. */
+export function joinerWarnings(state: ClusterState, removed: readonly TaskRecord[]): string[] {
+  return [...state.tasks.values()].flatMap(({ spec, desired }) => {
+    const joined = removed.find((one) => one.spec.name === spec.namespaces?.network && one.spec.stack !== spec.stack);
+    return joined && desired === 'running'
+      ? `${spec.name} uses the network of ${joined.spec.name}, and stops until that runs again`
+      : [];
+  });
 }

@@ -12,6 +12,7 @@ import { stopWaves } from '../core/start-plan.ts';
 import { holdRefusal } from '../core/volume-holds.ts';
 import { stackTasks } from '../model.ts';
 import type { StackChange } from '../schemas.ts';
+import { joinerWarnings } from './joined-container.ts';
 
 /** The records version in which a stop or restart can name a grace, keep files and deliver binds. */
 export const ORDERS_SINCE = 9;
@@ -52,7 +53,7 @@ export async function takeDown(api: ApiContext, name: string, data: boolean, tim
   if (timeout !== undefined) expectOrders(api, 'a timeout');
   // The holders of an adoption have a partial copy, which needs no backup.
   const isChecked = !data && adoptionPhase(api.driver.peer.state(), { stack: name }) !== 'copying';
-  const warnings: string[] = [];
+  const warnings = joinerWarnings(api.driver.peer.state(), tasks);
   for (const wave of stopWaves(tasks))
     await Promise.all(
       // A one-off task, or the holder of its volumes, may have been removed meanwhile.
