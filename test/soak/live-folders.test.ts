@@ -119,8 +119,10 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     expect(await sh('ls outbox')).toBe('first\nlast\nold\nsecond\nthird\n');
   });
 
-  it('adds what arrived while it was unmounted, and deletes nothing', async () => {
-    await sh('task-org volume unmount outbox; echo new >outbox/new; task-org up -d --wait');
+  it('keeps aside what arrived while it was unmounted, and deletes nothing', async () => {
+    const said = await sh('task-org volume unmount outbox; echo new >outbox/new; task-org up -d --wait');
+    expect(said).toContain("were not added to the cluster's: new;");
+    await sh('cp outbox.before-live-*/new outbox');
     expect(await sh('ls outbox')).toBe('first\nlast\nnew\nold\nsecond\nthird\n');
     expect(await sh('task-org down -v --yes; rm -r inbox outbox')).toContain('its files were deleted');
   });

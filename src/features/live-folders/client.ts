@@ -51,13 +51,13 @@ export async function listVersions(directory: string, until = Infinity): Promise
 }
 
 /**
- * Mounts, and delivers the directory's files except for the `delivered` versions. Nothing is overwritten, and the originals stay in
- * a directory beside it. A missing directory is created with `newMode`.
+ * Mounts, and delivers the directory's files except for the `skipped` versions. Nothing is overwritten, and the originals stay in
+ * a directory beside it. `withheld` names the skipped files that the task has not got. A missing directory is created with `newMode`.
  */
 export async function mountFolder(
   client: ApiClient,
   request: MountRequest,
-  { delivered = new Map(), newMode = 0o755 }: { delivered?: Map<string, string> | undefined; newMode?: number } = {},
+  { skipped = new Map<string, string>(), withheld = [] as readonly string[], newMode = 0o755 } = {},
 ): Promise<void> {
   const { directory, task, path } = request;
   let aside: string | undefined;
@@ -75,6 +75,21 @@ export async function mountFolder(
       if (attempt === 1) note(`${directory}: the files that it had are kept in ${aside}`);
       await moveEntries(directory, aside);
     }
+  if (aside !== undefined && withheld.length > 0)
+    printWarnings([
+      `${directory}: these files may be outdated, and were not added to the cluster's: ${withheld.slice(0, 5).join(', ')}${withheld.length > 5 ? ', ...' : ''}; ` +
+        `copy those that you want from ${aside} into the folder`,
+    ]);
+  await untilConnected(client, request, aside);
+  if (aside !== undefined) await deliver(aside, directory, skipped);
+  note(`${directory} is live: it shows ${task}:${path}`);
+}
+
+export async function untilConnected(
+  client: ApiClient,
+  { directory, task }: MountRequest,
+  aside?: string,
+): Promise<void> {
   let folder: FolderView | undefined;
   await pollUntil(async () => {
     folder = (await listFolders(client)).find((one) => one.directory === directory);
@@ -86,8 +101,6 @@ export async function mountFolder(
         ? `once task-org volume mounts shows it as connected, copy the files from ${aside}`
         : `task-org why ${task}`,
     });
-  if (aside !== undefined) await deliver(aside, directory, delivered);
-  note(`${directory} is live: it shows ${task}:${path}`);
 }
 
 async function moveEntries(from: string, to: string): Promise<void> {
@@ -97,10 +110,10 @@ async function moveEntries(from: string, to: string): Promise<void> {
   }
 }
 
-async function deliver(from: string, to: string, delivered: ReadonlyMap<string, string>): Promise<void> {
+async function deliver(from: string, to: string, skipped: ReadonlyMap<string, string>): Promise<void> {
   const problems: string[] = [];
   for (const [name, version] of await listVersions(from)) {
-    if (delivered.get(name) === version) continue;
+    if (skipped.get(name) === version) continue;
     const [source, target] = [join(from, name), join(to, name)];
     const found = await fs.lstat(source);
     try {

@@ -1,8 +1,7 @@
 import { hash } from 'node:crypto';
 import type { ApiClient } from '../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
-import { isLiveFolder, resolveSource } from './host-files.ts';
-import { DIRECTORY, directoryTree, type Manifest, readManifest } from './manifest.ts';
+import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
 import {
   type DeployedTask,
   importSeed,
@@ -14,7 +13,8 @@ import {
   type ServiceMounts,
   storedVolumes,
 } from './document.ts';
-import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
+import { isLiveFolder, resolveSource } from './host-files.ts';
+import { DIRECTORY, directoryTree, type Manifest, readManifest } from './manifest.ts';
 import type { BindPreview, PreviewRequest } from './preview.ts';
 import type { ConflictView, Missing } from './routes.ts';
 import { type Progress, upload } from './upload.ts';
@@ -108,8 +108,10 @@ export async function deliverMounts(
   const volumes = movesVolumes ? storedVolumes(holdings) : [];
   const missing = await client.json<Missing>('POST', projectRoute(project), { seeds: [...sources.keys()], volumes });
   for (const [seed, path] of sources)
-    if (missing.seeds.includes(seed))
-      await upload(client, `seeds/${seed}`, await sourceOf(path), (message) => progress(`${path}: ${message}`));
+    if (missing.seeds.includes(seed)) {
+      const isQuiet = await isLiveFolder(path);
+      await upload(client, `seeds/${seed}`, await sourceOf(path), (text) => isQuiet || progress(`${path}: ${text}`));
+    }
 }
 
 /** Uploads the files that the volume of an imported host path starts with, in place of those of an attempt that failed. */

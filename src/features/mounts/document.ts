@@ -1,8 +1,8 @@
-import { LIMITS } from '../../model/limits.ts';
 import { hash } from 'node:crypto';
 import { posix } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
 import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
+import { LIMITS } from '../../model/limits.ts';
 import type { TaskDocument } from '../../model/task-document-schema.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { NAME_PATTERN, type TaskSpec } from '../../model/task-spec.ts';
@@ -94,6 +94,10 @@ interface Use {
 
 /** In place of the digest of a bind whose directory is a live folder now. It keeps its deployed seed. */
 export const MOUNTED = 'mounted';
+
+/** Ends the seed of a live bind, by which every copy of the project can tell that the volume is a live folder's. */
+const LIVE_SUFFIX = '000000000000';
+export const isLiveSeed = (seed = ''): boolean => seed.endsWith(LIVE_SUFFIX);
 
 const digest = (text: string, length: number): string => hash('sha256', text).slice(0, length);
 export const seedPrefix = (project: string): string => `files-${digest(project, 12)}-`;
@@ -228,10 +232,13 @@ function usesOf(
       const isAbsolute = binds.some((bind) => bind.source === path && bind.isAbsolute);
       const relative = isAbsolute ? path : posix.relative(project.directory, path);
       const volume = bindVolume(project.name, relative);
-      const seed =
-        (digests.get(path) === MOUNTED && deployedSeed(project.deployed ?? [], volume)) ||
-        `${seedPrefix(project.name)}${digest(relative, 8)}-${digest(digests.get(path) ?? '', 32)}`;
-      const store = { volume, path, seed, ...(mount.isLive && { isLive: true }) };
+      const isLive = binds.some((bind) => bind.source === path && bind.isLive);
+      const present = digests.get(path) === MOUNTED ? deployedSeed(project.deployed ?? [], volume) : undefined;
+      const suffix = isLive ? LIVE_SUFFIX : '';
+      const seed = present?.endsWith(suffix)
+        ? present
+        : `${seedPrefix(project.name)}${digest(relative, 8)}-${digest(digests.get(path) ?? '', 32 - suffix.length)}${suffix}`;
+      const store = { volume, path, seed, ...(isLive && { isLive }) };
       return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(path, mount.source)) };
     }),
   );

@@ -11,6 +11,7 @@ import { until } from '../../../src/chaos/scenario/until.ts';
 import type { FolderView } from '../../../src/features/live-folders/model.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { PATIENT } from '../../fixtures/environment.ts';
+import { liveBindsStory } from '../../fixtures/live-binds-story.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // A process task on node2, and its volume as a live folder of node1. test/soak/live-folders.test.ts has containers and Compose.
@@ -153,4 +154,6 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
     await fs.rmdir(inbox);
     expect(await inTask('cat data/after')).toBe('after\n');
   });
+
+  describe('of a project', () => liveBindsStory(() => cluster));
 });

@@ -2,12 +2,12 @@ import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from 'node:
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import type { ApiClient } from '../../../src/client/api-client.ts';
 import { isServiceOf } from '../../../src/features/adopt/docker/inventory.ts';
 import { judgeStart } from '../../../src/features/adopt/moves/judge-start.ts';
 import { type BindContext, decideFates, type FoundBind } from '../../../src/features/adopt/plan/bind-fates.ts';
 import { expectData } from '../../../src/features/adopt/plan/copies.ts';
 import { compareMounts } from '../../../src/features/adopt/plan/find-mounts.ts';
-import type { ApiClient } from '../../../src/client/api-client.ts';
 import { listMachines, maxFolderBytes } from '../../../src/features/adopt/plan/space.ts';
 import { foldByKey } from '../../../src/features/adopt/plan/view.ts';
 import { waitingServices } from '../../../src/features/adopt/plan/waiting.ts';
@@ -71,6 +71,12 @@ describe('the fate of a bind', () => {
     ['a link that leaves its folder', [bind('data'), bind('data/a', { realPath: '/disk/a' })], 'replicated,replicated'],
     ['two ways to one folder', [bind('data'), bind('link', { realPath: '/shop/data/a' })], 'host,host'],
   ])('%s', async (_, binds, expected, ctx) => expect(await fates(binds, ctx)).toBe(expected));
+
+  it('names the way to make a folder live that another container uses', async () => {
+    await expect(fates([bind('in', { chosen: 'live' })], other('/shop/in', true))).rejects.toMatchObject({
+      hint: expect.stringContaining('stop that container, run adopt again, and then start it'),
+    });
+  });
 
   it('is refused, and not replaced, if it was chosen and cannot be met', async () => {
     const chosen = bind('data/a', { chosen: 'replicated' });

@@ -94,7 +94,10 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
   const obstacle = obstacleTo(bind, all, ctx);
   if (obstacle !== undefined && chosen !== undefined)
     throw new TaskOrgError('refused', `${bind.storedAs} cannot be ${chosen}: ${obstacle}`, {
-      hint: 'change that, or give it another kind',
+      hint:
+        chosen === 'live' && obstacleTo(bind, all, { ...ctx, others: [] }) === undefined
+          ? 'stop that container, run adopt again, and then start it; to keep the folder through a reboot, it must bind the parent directory with rslave'
+          : 'change that, or give it another kind',
     });
   if (obstacle !== undefined) return { bind, as: 'host', reason: obstacle };
   const size = bind.kind === 'missing' ? undefined : await ctx.measure(bind.realPath);

@@ -7,8 +7,15 @@ import { quoteWord } from '../../../model/shell-words.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { ask } from '../../../terminal/confirm.ts';
 import { note, printWarnings } from '../../../terminal/output.ts';
-import { chooseForBind, deliveryReports, type PreparedMounts, previewBind } from '../../mounts/client.ts';
+import {
+  chooseForBind,
+  deliveryReports,
+  type PreparedMounts,
+  previewBind,
+  projectVolumes,
+} from '../../mounts/client.ts';
 import type { Choice, FileList, Summary } from '../../mounts/core.ts';
+import { isLiveSeed } from '../../mounts/document.ts';
 import { whileNoMaster } from './retry.ts';
 import type { UpFlags } from './up-flags.ts';
 
@@ -55,6 +62,18 @@ export function describeDelivery(path: string, summary: Summary, isPlanOnly = fa
     `${path}: run task-org up with ${deliver}, or with --use-cluster ${word} to keep the mount as it is`,
   ];
 }
+
+const describeLive = (path: string, isLive = false): string[] => [
+  `warning: ${path}: nothing is delivered, because the cluster has the data of this live folder`,
+  ...(isLive ? [] : [`${path}: to make it an ordinary bind, run task-org up with --use-cluster ${quoteWord(path)}`]),
+];
+
+/** False without a peer, when only a dry run gets any further. */
+const hasData = (client: ApiClient, project: string, volume: string): Promise<boolean> =>
+  whileNoMaster(() => projectVolumes(client, project)).then(
+    (volumes) => volumes.includes(volume),
+    (error: unknown) => (hasCode(error, 'unreachable') ? false : Promise.reject(error)),
+  );
 
 /** No line if nothing was deleted or overwritten. */
 export const describeUndo = (path: string, summary: Summary, project: string, volume: string, id: string): string[] =>
@@ -115,10 +134,27 @@ export async function planBinds(
     let choice = choices.get(source) ?? (flags.deleteFiles ? 'delete-files' : 'merge');
     const progress = setTimeout(show, QUIET_MS, [`${path}: comparing its files with the cluster's`]);
     let answer = await preview(choice).finally(() => clearTimeout(progress));
-    // A directory that was live holds only what has arrived since. Those files are copied once it is mounted again.
-    if (isLive && choice === 'merge' && answer?.change?.deleted.count) {
-      kept.set(volume, answer.change.presentSeed);
-      continue;
+    const { change } = answer ?? {};
+    const wasLive = writable && isLiveSeed(change?.presentSeed);
+    if (
+      (isLive || wasLive) &&
+      !choices.has(source) &&
+      (change || !answer) &&
+      (await hasData(client, project, volume))
+    ) {
+      // The manifest includes the directory itself.
+      const hasFiles = files.length > 1;
+      // The seed is no base for a merge: users have changed the volume through the folder since.
+      if (change && wasLive) {
+        if (hasFiles) show(describeLive(path, isLive));
+        kept.set(volume, change.presentSeed);
+        continue;
+      }
+      // An ordinary bind becomes live. Its last edits are merged only if that deletes nothing.
+      if (!hasFiles || !change || change.withheld || change.deleted.count > 0) {
+        choice = 'use-cluster';
+        answer = answer && (await preview(choice));
+      }
     }
     if (answer?.change) show(describeDelivery(path, answer.change, flags.dryRun));
     const mayAsk =
@@ -140,7 +176,11 @@ export async function planBinds(
     /** What to upload. */
     delivered,
     /** The volumes that do not get the project's files. */
-    undelivered: [...kept.keys(), ...holdings.flatMap(({ task, volume }) => (untouched.includes(task) ? volume : []))],
+    undelivered: [
+      ...kept.keys(),
+      ...binds.flatMap(({ choice, volume }) => (choice === 'use-cluster' ? volume : [])),
+      ...holdings.flatMap(({ task, volume }) => (untouched.includes(task) ? volume : [])),
+    ],
     view: binds.flatMap(({ path, volume, change }) => (change ? { path, volume, ...change } : [])),
     withKeptSeeds: (task: unknown): unknown => {
       const { volumes } = (task ?? {}) as { readonly volumes?: readonly { name: string; seed?: string }[] };

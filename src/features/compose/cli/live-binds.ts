@@ -50,7 +50,19 @@ export async function planLiveBinds(
     };
     const { directory } = request;
     const present = mounted.find((one) => one.directory === directory);
-    if (present?.task === request.task && present.path === target) continue;
+    if (present?.task === request.task && present.path === target) {
+      steps.push(() => folders.untilConnected(client, request));
+      continue;
+    }
+    const twin = mounted.find(({ task, path }) => task === request.task && path === target);
+    if (twin !== undefined && !isAdopting)
+      throw new TaskOrgError(
+        'refused',
+        `${source} may be an old copy: ${twin.task}:${target} is live at ${twin.directory}`,
+        {
+          hint: `run this in that project's directory, or first run ${folders.unmountCommand(twin.directory)}`,
+        },
+      );
     if ((await stat(directory).catch(ignoreEnoent))?.isDirectory() === false)
       throw new TaskOrgError('invalid_input', `${source} cannot be live: it is no directory`, {
         hint: 'bind its directory instead',
@@ -63,10 +75,15 @@ export async function planLiveBinds(
       holding?.adoptedFrom && !isAdopting
         ? (await fetchAdoption(client, project.name))?.at
         : holding?.importedFrom && (await importedAt(client, project.name, holding.importedFrom));
-    const delivered = present ? undefined : await folders.listVersions(directory, copiedAt || since);
-    steps.push((undelivered) =>
-      folders.mountFolder(client, request, undelivered.includes(holding?.volume ?? '') ? {} : { delivered }),
-    );
+    const before = (time: number) => (present ? new Map<string, string>() : folders.listVersions(directory, time));
+    // The directory may be an old copy, so the cluster's data gets only the files that arrive during this command.
+    const skipped = await before(since);
+    const taken = copiedAt ? await before(copiedAt) : skipped;
+    steps.push((undelivered) => {
+      const delivered = undelivered.includes(holding?.volume ?? '') ? new Map() : taken;
+      const withheld = [...skipped].flatMap(([name, version]) => (version && !delivered.has(name) ? name : []));
+      return folders.mountFolder(client, request, { skipped, withheld });
+    });
   }
   return async (undelivered = []) => {
     for (const step of steps) await step(undelivered);
