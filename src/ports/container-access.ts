@@ -27,6 +27,8 @@ export interface ContainerAccess {
   write(directory: string, archive: AsyncIterable<Uint8Array>, asUser: boolean, signal: AbortSignal): Promise<void>;
   /** The user that the first process runs as. Known before the container has started. */
   user(signal: AbortSignal): Promise<ContainerUser>;
+  /** Of the first process. Undefined if it has ended, or if this peer cannot see it. */
+  pid(signal: AbortSignal): Promise<number | undefined>;
   processes(signal: AbortSignal): Promise<ProcessList>;
   /** Whether the kernel reports its processes as frozen or gone. */
   isHalted(): boolean;

@@ -163,6 +163,20 @@ describe.skipIf(lacks('soak', 'lab', ...FUSE_SHARE, 'program:mpd'))(
       await eventually('why music-mpd').not.toContain('does not answer');
     });
 
+    it('is restarted on a share that was mounted anew', async () => {
+      const host = await hostOf();
+      await shell(host, `kill -KILL $(cat /run/share.pid); umount -l ${POINT}`);
+      await mount(host);
+      await eventually('why music-mpd').toContain(`the share at ${POINT} was mounted anew`);
+      await untilSong();
+      writeFileSync(join(nas, 'lists', 'new.m3u'), '');
+      await expect.poll(() => ask('listplaylists').catch(String), { timeout: WAIT_MS }).toContain('playlist: new');
+      rmSync(join(nas, 'lists', 'new.m3u'));
+      await eventually('why music-mpd').not.toContain('earlier mount');
+      expect(await hostOf()).toBe(host);
+      await until('it is in sync', WAIT_MS, async () => (await view()).slots[0]?.replication?.state === 'in-sync');
+    });
+
     it('has every acknowledged write after a power cut, once another machine has the share', async () => {
       const host = await hostOf();
       const others = HOSTS.filter((one) => one !== host);

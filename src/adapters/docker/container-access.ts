@@ -3,6 +3,7 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ContainerAccess, PathInfo } from '../../ports/container-access.ts';
+import { cgroupsOf } from '../process/cgroup-fs.ts';
 import { isFrozen } from '../process/fence-target.ts';
 import { isAlive } from '../process/kill-target.ts';
 import { dockerClient } from './docker-client.ts';
@@ -45,6 +46,10 @@ export function containerAccess(api: EngineApi, id: string, target: KillTarget):
       const { readTable, resolveContainerUser } = await import('./container-user.ts');
       const { Config } = await dockerClient(api, { signal }).getContainer(id).inspect();
       return await resolveContainerUser(Config.User, (path) => readTable(access, path, signal));
+    },
+    pid: async (signal) => {
+      const { Pid } = (await dockerClient(api, { signal }).getContainer(id).inspect()).State;
+      return [...(cgroupsOf(Pid)?.values() ?? [])].some((group) => group.includes(id)) ? Pid : undefined;
     },
     processes: async (signal) => {
       const { Titles, Processes } = await api

@@ -17,6 +17,7 @@ import {
   sendStop,
   settle,
   started,
+  stop,
   stopDone,
   stopRetryAt,
   waitsFor,
@@ -119,6 +120,7 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
       onLease(ctx, event);
       return;
     case 'incident':
+    case 'restart':
     case 'start-progress':
     case 'start-failed':
     case 'exited':
@@ -142,6 +144,11 @@ function onReplicaEvent(ctx: ReconcileState, replica: Replica, event: ReplicaEve
   switch (event.type) {
     case 'incident':
       ctx.report(replica, event.kind, event.reason);
+      return;
+    case 'restart':
+      if (replica.phase !== 'running' || replica.frozen || replica.desired === undefined) return;
+      replica.restartReason = event.reason;
+      stop(ctx, replica, true, event.reason);
       return;
     case 'start-progress':
       if (replica.phase !== 'starting' || replica.error === event.words) return;

@@ -127,6 +127,8 @@ export type ReconcileEvent =
     }
   /** Something that the driver or the supervisor did to a replica, for `why` and `events`. */
   | { readonly type: 'incident'; readonly replicaId: ReplicaId; readonly kind: IncidentKind; readonly reason: string }
+  /** The run cannot work any more, through no fault of its own. It is stopped and started again, whatever its restart policy. */
+  | { readonly type: 'restart'; readonly replicaId: ReplicaId; readonly reason: string }
   | { readonly type: 'exited'; readonly replicaId: ReplicaId; readonly exitCode: number | null; readonly error: string }
   | { readonly type: 'stopped'; readonly replicaId: ReplicaId }
   | { readonly type: 'stop-failed'; readonly replicaId: ReplicaId; readonly error: string }

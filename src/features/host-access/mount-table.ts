@@ -7,6 +7,8 @@ import { isWithin } from '../../model/host-access.ts';
 export interface MountEntry {
   readonly id: string;
   readonly parent: string;
+  /** `MAJOR:MINOR` */
+  readonly device: string;
   /** The directory of the file system that appears at `point`. */
   readonly root: string;
   readonly point: string;
@@ -38,9 +40,9 @@ function readTable(file: string): string[][] {
 }
 
 export const readMounts = (file = '/proc/self/mountinfo'): MountEntry[] =>
-  readTable(file).flatMap(([id = '', parent = '', , root = '', point, ...rest]) => {
+  readTable(file).flatMap(([id = '', parent = '', device = '', root = '', point, ...rest]) => {
     const [type = '', source = ''] = rest.slice(rest.indexOf('-') + 1);
-    return point === undefined ? [] : { id, parent, root, point, type, source };
+    return point === undefined ? [] : { id, parent, device, root, point, type, source };
   });
 
 /** The mount that a path without links is on. A mount hides those that were below its mount point before. */

@@ -17,6 +17,7 @@ import type { Bind, Share } from '../../model/task-container.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
+import { watchDeadMounts } from './dead-mounts.ts';
 import { type CreationCheck, enforceAllowList, expectUsable } from './enforce.ts';
 import { OwnMounts } from './own-mounts.ts';
 import { allowRoutes, type IsLocalRequest } from './routes.ts';
@@ -33,6 +34,7 @@ const SCAN_EVERY_MS = 1000;
 /** Other machines look at a new task's paths in their next scan. */
 const REPORT_WAIT_MS = 5 * SCAN_EVERY_MS;
 const REPORT_POLL_MS = 100;
+const ENGINE_WAIT_MS = 2000;
 const MAX_NAMED_TASKS = 5;
 const SHARE_CHECK = { kind: 'share', everyMs: 5000, raiseAfterMs: 10_000 };
 
@@ -44,12 +46,21 @@ export interface HostAccessService extends FeatureService {
 }
 
 export function createHostAccessService(
-  { allowList, driver, dataDir, notices, onHostChanged }: FeatureContext,
+  { allowList, driver, dataDir, notices, onHostChanged, runtime }: FeatureContext,
   isLocal: IsLocalRequest,
   secretValue: (name: string) => Buffer,
 ): HostAccessService {
   const { peer } = driver;
   const ownMounts = new OwnMounts(dataDir);
+  const deadMounts = watchDeadMounts({
+    specOf: (taskId) => peer.state().tasks.get(taskId)?.spec,
+    pidOf: async (replicaId) => {
+      const signal = AbortSignal.timeout(ENGINE_WAIT_MS);
+      return await (await runtime('docker')?.access?.(replicaId, signal))?.pid(signal);
+    },
+    canStart: (spec) => enforceAllowList(spec, allowList.entries()).then(Boolean, () => false),
+    restart: (replicaId, reason) => driver.post({ type: 'runtime', event: { type: 'restart', replicaId, reason } }),
+  });
   let found: Omit<HostAccess, 'allow'> = { paths: [] };
   let unreadable: string[] = [];
   let shareReports: ShareReport[] = [];
@@ -63,7 +74,8 @@ export function createHostAccessService(
     const inDetail = clusterSupports(peer.state(), HOST_PATHS_VERSION);
     const index = grantsIndex(peer.state(), peer.self);
     const { errors, shares, ...detail } = await scanPaths(specs, allowList.entries());
-    shareReports = [...(await ownMounts.review(assignedShares)), ...shares].slice(0, HOST_ACCESS_LIMITS.paths);
+    const failing = [...(await ownMounts.review(assignedShares)), ...(await deadMounts.review())];
+    shareReports = [...failing, ...shares].slice(0, HOST_ACCESS_LIMITS.paths);
     const next = {
       ...(inDetail ? detail : { paths: detail.paths }),
       ...(shareReports.length > 0 && clusterSupports(peer.state(), SHARES_VERSION) && { shares: shareReports }),
@@ -171,6 +183,7 @@ export function createHostAccessService(
       for (const bind of spec.binds?.filter(needsShare) ?? []) beforeRun?.(async () => void (await expectUsable(bind)));
       return { ...replica, spec };
     },
+    onReplicaEvent: deadMounts.onEvent,
     onRemoved: () => ownMounts.unmountAll(),
     stop: () => {
       stopped = true;

@@ -1,4 +1,5 @@
 import { lookup } from 'node:dns/promises';
+import { statfs } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { getSystemErrorName } from 'node:util';
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
@@ -42,6 +43,7 @@ async function mountCall(request: Extract<HelperRequest, { type: 'mount' }>): Pr
 
 async function answer(request: HelperRequest): Promise<HelperAnswer> {
   if (request.type === 'examine') return await examineNow(request);
+  if (request.type === 'probe') return await statfs(request.path).then(() => ({ kind: 'data', path: request.path }));
   const errno = await callAside(
     request.type === 'mount'
       ? await mountCall(request)

@@ -7,6 +7,8 @@ import type { FailedPath, FoundPath, PathQuestion } from './examine.ts';
 
 export type HelperRequest =
   | ({ readonly type: 'examine' } & PathQuestion)
+  /** Whether the file system answers. Unlike `examine`, it can reach a container's through /proc. */
+  | { readonly type: 'probe'; readonly path: string }
   | { readonly type: 'unmount'; readonly path: string }
   | {
       readonly type: 'mount';

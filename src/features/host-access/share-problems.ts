@@ -9,16 +9,19 @@ import type { FeatureContext } from '../context.ts';
 
 // What is wrong with the shares of a task's machines, for listings, `why` and the machine's faults.
 
+/** For a problem that only the task's own containers have. */
+export const taskReportName = ({ name }: TaskSpec): string => `task ${name}`;
+
 /** `reports` name a bind by its source, and a share that the peer mounts by the share's name. */
-export function shareProblems({ binds = [], shares = [] }: TaskSpec, reports: readonly ShareReport[] = []): string[] {
+export function shareProblems(spec: TaskSpec, reports: readonly ShareReport[] = []): string[] {
+  const { binds = [], shares = [] } = spec;
   const reportOf = (name: string) => reports.find(({ path }) => path === name);
   const problemOf = (bind: Bind): string | undefined => {
     const report = reportOf(bind.source);
     return report && needsShare(bind) ? shareProblem(bind, report) : report?.problem;
   };
-  return [...binds.map(problemOf), ...shares.map((share) => reportOf(shareName(share))?.problem)].flatMap(
-    (problem) => problem ?? [],
-  );
+  const named = [...shares.map(shareName), taskReportName(spec)].map((name) => reportOf(name)?.problem);
+  return [...binds.map(problemOf), ...named].flatMap((problem) => problem ?? []);
 }
 
 /** It moves no task: one that hangs on a share cannot be stopped, and the share probably hangs everywhere. */

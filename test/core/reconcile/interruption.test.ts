@@ -31,6 +31,16 @@ it('starts an interrupted service again, whatever its exit code, and counts no a
   expect(restartEngine(0)).toEqual([]);
 });
 
+it('restarts a replica once on request, whatever its policy, and reports why', () => {
+  const replica = service('no');
+  const { machine, id } = running(replica);
+  const restart = () => machine.run({ type: 'restart', replicaId: id, reason: 'dead mount' });
+  expect(restart()).toEqual([expect.stringContaining(`stop ${id}`)]);
+  expect([...restart(), ...machine.exited(replica, 0)]).toEqual([]);
+  expect(machine.run({ type: 'stopped', replicaId: id })).toEqual([`start ${id}`]);
+  expect(machine.incidents).toMatchObject([{ kind: 'restarting', reason: 'dead mount' }]);
+});
+
 it('never reports an interrupted one-shot as finished', () => {
   const alone = running(service('no'));
   expect(alone.restartEngine(0)).toEqual([`end ${alone.id} failed null`]);

@@ -1,9 +1,12 @@
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readdirSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { watchDeadMounts } from '../../../src/features/host-access/dead-mounts.ts';
 import { enforceAllowList } from '../../../src/features/host-access/enforce.ts';
 import { inspectPath } from '../../../src/features/host-access/inspect.ts';
 import {
@@ -140,6 +143,62 @@ describe.skipIf(lacks(...FUSE_SHARE))('a share on FUSE', { timeout: 120_000 }, (
 
     share.resume();
     await expect.poll(async () => shareFault([spec], (await scan()).shares), { timeout: 30_000 }).toBe('healthy');
+  });
+});
+
+describe.skipIf(lacks(...FUSE_SHARE))('a share that is mounted anew', { timeout: 120_000 }, () => {
+  /** A process with a mount namespace of its own stands in for the container. */
+  async function contained(patch: Partial<TaskSpec> = {}) {
+    const dir = scratch('files', 'point', 'target');
+    const [files, point, target] = [join(dir, 'files'), join(dir, 'point'), join(dir, 'target')];
+    const share = await mountShare(files, point);
+    const script = 'mount --bind "$0" "$1" && echo && exec cat';
+    const container = spawn('unshare', ['--mount', 'sh', '-c', script, point, target]);
+    onTestFinished(() => void container.kill('SIGKILL'));
+    await once(container.stdout, 'data');
+    const spec = { ...binding({ source: point, target }), ...patch };
+    const restart = vi.fn();
+    const watch = watchDeadMounts({
+      specOf: () => spec,
+      pidOf: async () => container.pid,
+      canStart: async () => true,
+      restart,
+    });
+    const replica = { replicaId: 'app.0', runtime: 'docker', running: true } as never;
+    watch.onEvent({ type: 'listing', runtime: 'docker', replicas: [replica] });
+    const fault = async () => shareFault([spec], await watch.review());
+    const startAgain = () => watch.onEvent({ type: 'started', replica });
+    return { share, point, restart, fault, startAgain, mount: () => mountShare(files, point) };
+  }
+
+  it('restarts a container once the share is back, and not again if that did not help', async () => {
+    const { share, point, restart, fault, startAgain, mount } = await contained();
+    expect(await fault()).toBe('healthy');
+    await share.unmount();
+    const cause = `app has an earlier mount of ${point}, which fails (ENOTCONN)`;
+    expect(await fault()).toMatchObject({ cause });
+    expect(restart).not.toHaveBeenCalled();
+    await mount();
+    expect(await fault()).toMatchObject({ cause });
+    startAgain();
+    expect(await fault()).toMatchObject({ cause: `${cause}; restart it` });
+    expect(restart.mock.calls).toEqual([['app.0', expect.stringContaining(`${point} was mounted anew`)]]);
+  });
+
+  it('leaves a container alone while its earlier mount works', async () => {
+    const { point, restart, fault, mount } = await contained();
+    execFileSync('umount', ['--lazy', point]);
+    await mount();
+    expect(await fault()).toBe('healthy');
+    expect(restart).not.toHaveBeenCalled();
+  });
+
+  it('does not run a one-off task twice', async () => {
+    const { share, restart, fault, mount } = await contained({ oneOff: true });
+    await share.unmount();
+    await mount();
+    expect(await fault()).toMatchObject({ cause: expect.stringContaining('restart it') });
+    expect(restart).not.toHaveBeenCalled();
   });
 });
 
