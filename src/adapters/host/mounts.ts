@@ -1,16 +1,47 @@
 import { readFileSync } from 'node:fs';
+import { hasErrno } from '../../model/errors.ts';
+
+// Mount tables. Reading one touches no mounted file system.
 
 export const LIVE_FOLDER_TYPE = 'fuse.task-org-live';
+
+export interface MountEntry {
+  readonly id: string;
+  readonly parent: string;
+  /** `MAJOR:MINOR` */
+  readonly device: string;
+  /** The directory of the file system that appears at `point`. */
+  readonly root: string;
+  readonly point: string;
+  readonly type: string;
+  readonly source: string;
+  /** Those of the mount and those of its file system. */
+  readonly options: readonly string[];
+}
 
 const unescaped = (field: string): string =>
   field.replaceAll(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8)));
 
-/** Touches no mounted file system. Empty except on Linux. */
-export const mounts = () =>
-  (process.platform === 'linux' ? readFileSync('/proc/self/mounts', 'utf8').split('\n') : []).map((line) => {
-    const [device = '', path = '', type = '', options = ''] = line.split(' ').map(unescaped);
-    return { device, path, type, options: options.split(',') };
+/** The fields of each line of a mountinfo or fstab file. */
+export function readTable(file: string, separator: string | RegExp): string[][] {
+  try {
+    return readFileSync(file, 'utf8')
+      .split('\n')
+      .map((line) => line.trim().split(separator).map(unescaped));
+  } catch (error) {
+    // Not Linux, no such file, or a process that has ended. Other errors must not read as "nothing is mounted".
+    if (hasErrno(error, 'ENOENT', 'ESRCH', 'EINVAL', 'EACCES')) return [];
+    throw error;
+  }
+}
+
+export const readMounts = (file = '/proc/self/mountinfo'): MountEntry[] =>
+  readTable(file, ' ').flatMap(([id = '', parent = '', device = '', root = '', point, own, ...rest]) => {
+    const [type = '', source = '', shared] = rest.slice(rest.indexOf('-') + 1);
+    const options = `${own},${shared}`.split(',');
+    return point === undefined ? [] : { id, parent, device, root, point, type, source, options };
   });
 
 /** The paths at which live folders are mounted, whether or not they answer. */
-export const liveMounts = (): string[] => mounts().flatMap(({ path, type }) => (type === LIVE_FOLDER_TYPE ? path : []));
+export const liveMounts = (): string[] =>
+  readMounts().flatMap(({ point, type }) => (type === LIVE_FOLDER_TYPE ? point : []));

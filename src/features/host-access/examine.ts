@@ -1,8 +1,9 @@
 import { lstat, mkdir, opendir, realpath, stat, statfs } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { type MountEntry, readMounts } from '../../adapters/host/mounts.ts';
 import { hasErrno } from '../../model/errors.ts';
 import type { PathKind } from '../../model/host-paths.ts';
-import { absentShare, describeMount, isNetwork, type MountEntry, mayHang, mountOf, readMounts } from './mount-table.ts';
+import { absentShare, describeMount, isNetwork, mayHang, mountOf } from './mount-table.ts';
 
 // Looks at one host path. It blocks while a share hangs, so call it through `inspect.ts`.
 

@@ -2,13 +2,14 @@ import { readlink, realpath } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
+import { type MountEntry, readMounts } from '../../adapters/host/mounts.ts';
 import { readText } from '../../adapters/host/sysfs.ts';
 import { isMachinePath } from '../../model/bind-imports.ts';
 import { PATH_KINDS } from '../../model/host-paths.ts';
 import { Str } from '../../model/record-schemas.ts';
 import type { ShareReport } from '../../model/shares.ts';
 import { examineNow, type FailedPath, type FoundPath, type PathQuestion, pathMount } from './examine.ts';
-import { absentShare, type MountEntry, mayHang, mountOf, readMounts } from './mount-table.ts';
+import { absentShare, mayHang, mountOf } from './mount-table.ts';
 import { askHelper } from './share-helper.ts';
 
 // What this machine has at a path. Every look at a user's host path goes through `examine`.

@@ -1,49 +1,14 @@
-import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
+import { type MountEntry, readTable } from '../../adapters/host/mounts.ts';
 import { isWithin } from '../../model/host-access.ts';
 
-// This machine's mounts, from /proc/self/mountinfo and /etc/fstab. Reading those touches no mounted file system.
-
-export interface MountEntry {
-  readonly id: string;
-  readonly parent: string;
-  /** `MAJOR:MINOR` */
-  readonly device: string;
-  /** The directory of the file system that appears at `point`. */
-  readonly root: string;
-  readonly point: string;
-  readonly type: string;
-  readonly source: string;
-}
+// What the mount table and /etc/fstab say about shares.
 
 /** Their source means the same files on every machine. The tag of a 9p or virtiofs mount does not. */
 const NETWORK_TYPE =
   /^(nfs4?|cifs|smb3|ceph|glusterfs|lustre|afs|beegfs|sshfs|rclone|fuse\.(sshfs|rclone|glusterfs|juicefs|mfs))$/;
 const OWN_SERVER = /^(\/\/)?(localhost|127\.[\d.]+|\[::1\])[:/]/;
 const MAX_NAME_LENGTH = 512;
-
-function readTable(file: string): string[][] {
-  const unescaped = (field: string): string =>
-    field.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
-  try {
-    return readFileSync(file, 'utf8')
-      .split('\n')
-      .map((line) =>
-        line
-          .trim()
-          .split(/[ \t]+/)
-          .map(unescaped),
-      );
-  } catch {
-    return []; // Not Linux, or no such file.
-  }
-}
-
-export const readMounts = (file = '/proc/self/mountinfo'): MountEntry[] =>
-  readTable(file).flatMap(([id = '', parent = '', device = '', root = '', point, ...rest]) => {
-    const [type = '', source = ''] = rest.slice(rest.indexOf('-') + 1);
-    return point === undefined ? [] : { id, parent, device, root, point, type, source };
-  });
 
 /** The mount that a path without links is on. A mount hides those that were below its mount point before. */
 export function mountOf(mounts: readonly MountEntry[], path: string): MountEntry | undefined {
@@ -83,7 +48,7 @@ export function describeMount(mount: MountEntry, path: string): string {
 /** The share that should be mounted at or above `path` but is not. `mount`: the one that the path is on instead. */
 export function absentShare(path: string, mount: MountEntry | undefined, file = '/etc/fstab'): string | undefined {
   const [source] =
-    readTable(file).find(
+    readTable(file, /[ \t]+/).find(
       ([source = '#', point = '', type = '', options = '']) =>
         !source.startsWith('#') &&
         NETWORK_TYPE.test(type) &&

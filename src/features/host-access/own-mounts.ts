@@ -1,6 +1,7 @@
 import { hash } from 'node:crypto';
 import { mkdir, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { readMounts } from '../../adapters/host/mounts.ts';
 import { serialQueue } from '../../driver/serial-queue.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { isWithin } from '../../model/host-access.ts';
@@ -8,7 +9,6 @@ import { type ShareReport, serverOf, shareName } from '../../model/shares.ts';
 import type { Bind, Share } from '../../model/task-container.ts';
 import type { FailedPath } from './examine.ts';
 import { describeCause, examine } from './inspect.ts';
-import { readMounts } from './mount-table.ts';
 import { askHelper } from './share-helper.ts';
 
 // Mounts the `shares` of this machine's tasks. They are outside the data directory, so that deleting that never reaches a NAS.

@@ -1,4 +1,4 @@
-import { liveMounts } from '../../adapters/host/mounts.ts';
+import { liveMounts, type MountEntry, readMounts } from '../../adapters/host/mounts.ts';
 import {
   bindGrants,
   ENGINE_SOCKETS,
@@ -12,7 +12,6 @@ import { needsShare, type ShareReport } from '../../model/shares.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { localPath } from './enforce.ts';
 import { examine, isDanglingLink, reportShare } from './inspect.ts';
-import { type MountEntry, readMounts } from './mount-table.ts';
 
 export interface Scan extends Required<Pick<HostAccess, 'paths' | 'empty' | 'special' | 'missing'>> {
   readonly isPartial?: true;

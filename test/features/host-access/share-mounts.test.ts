@@ -6,16 +6,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { readMounts } from '../../../src/adapters/host/mounts.ts';
 import { watchDeadMounts } from '../../../src/features/host-access/dead-mounts.ts';
 import { enforceAllowList } from '../../../src/features/host-access/enforce.ts';
 import { inspectPath } from '../../../src/features/host-access/inspect.ts';
-import {
-  absentShare,
-  describeMount,
-  isNetwork,
-  mountOf,
-  readMounts,
-} from '../../../src/features/host-access/mount-table.ts';
+import { absentShare, describeMount, isNetwork, mountOf } from '../../../src/features/host-access/mount-table.ts';
 import { OwnMounts } from '../../../src/features/host-access/own-mounts.ts';
 import { scanPaths } from '../../../src/features/host-access/scan.ts';
 import { HANG_MS } from '../../../src/features/host-access/share-helper.ts';
@@ -194,7 +189,7 @@ describe.skipIf(lacks(...FUSE_SHARE))('a share that is mounted anew', { timeout:
   });
 
   it('does not run a one-off task twice', async () => {
-    const { share, restart, fault, mount } = await contained({ oneOff: true });
+    const { share, restart, fault, mount } = await contained({ oneOff: { service: 'app' } });
     await share.unmount();
     await mount();
     expect(await fault()).toMatchObject({ cause: expect.stringContaining('restart it') });

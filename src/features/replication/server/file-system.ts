@@ -5,7 +5,7 @@ import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
-import { mounts } from '../../../adapters/host/mounts.ts';
+import { readMounts } from '../../../adapters/host/mounts.ts';
 import { readText } from '../../../adapters/host/sysfs.ts';
 import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
@@ -182,14 +182,14 @@ export const flush = (dir: string): Promise<string> => run('sync', ['-f', dir]);
 
 /** The mount points below `dir`, which must be a real path. */
 export const mountsBelow = (dir: string): Set<string> =>
-  new Set(mounts().flatMap(({ path }) => (path.startsWith(`${dir}/`) ? [path] : [])));
+  new Set(readMounts().flatMap(({ point }) => (point.startsWith(`${dir}/`) ? [point] : [])));
 
-export const deviceAt = (dir: string): string => mounts().find(({ path }) => path === dir)?.device ?? '';
+export const deviceAt = (dir: string): string => readMounts().find(({ point }) => point === dir)?.source ?? '';
 
 /** Kernels differ in how they show that an error has made a file system read-only, and some do not. All count the error. */
 export function whyStopped(dir: string): 'errors' | 'read-only' | undefined {
-  const { device = '', options = [] } = mounts().find(({ path }) => path === dir) ?? {};
-  const errors = Number(readText(`/sys/fs/ext4/${basename(device)}/errors_count`) ?? 0);
+  const { source = '', options = [] } = readMounts().find(({ point }) => point === dir) ?? {};
+  const errors = Number(readText(`/sys/fs/ext4/${basename(source)}/errors_count`) ?? 0);
   if (errors > 0 || options.includes('emergency_ro') || options.includes('shutdown')) return 'errors';
   return options.includes('ro') ? 'read-only' : undefined;
 }
