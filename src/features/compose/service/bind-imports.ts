@@ -1,11 +1,14 @@
 import { once } from 'node:events';
 import { type Static, Type } from 'typebox';
+import { adoptions } from '../../../core/state/adoptions.ts';
 import { hostPins } from '../../../core/state/host-pins.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { HOST_PATHS_VERSION, overlaps, usesPath } from '../../../model/host-paths.ts';
+import { isWithin } from '../../../model/host-access.ts';
+import { HOST_PATHS_VERSION, isPerMachine, overlaps, usesPath } from '../../../model/host-paths.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { Str } from '../../../model/record-schemas.ts';
 import { AbsolutePath } from '../../../model/task-container.ts';
@@ -18,7 +21,7 @@ import { itemsOf } from '../../../services/api/schemas.ts';
 import { NDJSON_TYPE, openLines, whileWaited } from '../../../services/api/streaming.ts';
 import { findNode } from '../../../services/api/views.ts';
 import { locateData, type MachinePaths, survey } from '../../host-access/service.ts';
-import { importedPaths, MAX_IMPORTS, outdatedBind } from '../core/bind-imports.ts';
+import { bindImports, importedPaths, MAX_IMPORTS, outdatedBind } from '../core/bind-imports.ts';
 import { stopWavesKeepingEnded } from '../core/start-plan.ts';
 import { STACK_LIMITS, stackTasks } from '../model.ts';
 import { StackParams as params } from '../schemas.ts';
@@ -183,4 +186,33 @@ export function expectNoOutdatedBind(state: ClusterState, spec: TaskSpec): void 
     throw new TaskOrgError('refused', problem, {
       hint: 'run task-org compose up, which mounts the volume for that path and those below it',
     });
+}
+
+/**
+ * A renamed project is a new stack, which would start on the files that another one moved into the cluster. Throws refused for an
+ * adopted folder, and returns warnings for imported ones.
+ */
+export function checkPathsOfOtherStacks(state: ClusterState, spec: TaskSpec): string[] {
+  const usedBy = ({ binds = [], volumes }: TaskSpec): string[] => [
+    ...binds.flatMap(({ source, readOnly, pinned, shared }) => (readOnly || pinned || shared ? [] : source)),
+    ...volumes.flatMap(({ importedFrom }) => importedFrom ?? []),
+  ];
+  const before = taskNamed(state, spec.name)?.spec;
+  const added = isPerMachine(spec) ? [] : usedBy(spec).filter((path) => !before || !usedBy(before).includes(path));
+  const problem = (stack: string, paths: readonly string[]): string | undefined => {
+    const path = stack === spec.stack ? undefined : added.find((one) => paths.some((root) => isWithin(one, root)));
+    return (
+      path &&
+      `${spec.name} would start on outdated files in ${path}: the cluster has the present ones, in the stack ${stack}`
+    );
+  };
+  for (const [stack, { phase, choices }] of adoptions.all(state)) {
+    const folders = (choices?.binds ?? []).flatMap(({ path, as }) => (as === 'replicated' ? path : []));
+    const message = phase === 'adopted' ? problem(stack, folders) : undefined;
+    if (message !== undefined)
+      throw new TaskOrgError('refused', message, {
+        hint: `if the project was renamed, give its file name: ${stack}; to use the machine's files, make that mount pinned`,
+      });
+  }
+  return [...bindImports.all(state)].flatMap(([stack, { paths }]) => problem(stack, paths) ?? []);
 }

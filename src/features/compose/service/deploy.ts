@@ -32,7 +32,7 @@ import { withJoinedDockerNetworks } from './docker-networks.ts';
 import { withImportedImageVolumes } from './imported-volumes.ts';
 import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
-import { expectNoOutdatedBind } from './bind-imports.ts';
+import { checkPathsOfOtherStacks, expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
 import { joinProblem } from './joined-container.ts';
 import { planRegrouping, type Regrouping, withoutOwnReplication } from './regroup.ts';
@@ -76,6 +76,7 @@ export async function deploy(
   const { specs: wanted, warnings: deferred } = keepUnchangedBinds(peer.state(), name, sharing.specs, request);
   const requested = keepDeployed(peer.state(), wanted, request.keep);
   for (const spec of requested) expectNoOutdatedBind(peer.state(), spec);
+  const outdated = requested.flatMap((spec) => checkPathsOfOtherStacks(peer.state(), spec));
   const notAllowed = allowListProblem(api, requested, request);
   const before = stackTasks(peer.state(), name);
   const deployed = before.map(({ spec }) => spec);
@@ -119,7 +120,7 @@ export async function deploy(
     warnings.push(...recoveryPointWarnings([...specs, ...untouched]));
   }
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
-  warnings.push(...deferred, ...sharing.warnings, ...hostPaths.warnings);
+  warnings.push(...outdated, ...deferred, ...sharing.warnings, ...hostPaths.warnings);
   const created = plan.steps.flatMap(({ action, spec }) => (action === 'create' ? [spec] : []));
   warnings.push(...(await api.views.creationWarnings(created)));
   const blocked = notAllowed ?? hostPaths.blocked;

@@ -4,6 +4,7 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as delay } from 'node:timers/promises';
+import { liveMounts } from '../../../adapters/host/mounts.ts';
 import { writeWhole } from '../../../adapters/data-dir/data-dir.ts';
 import { RELEASE } from '../../../adapters/host/own-release.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
@@ -103,6 +104,7 @@ export class Folders {
   unmount(directory: string): Promise<void> {
     return this.#inTurn(async () => {
       const folder = this.#entries.get(directory)?.folder;
+      if (folder !== undefined && (await this.#configure()).errors[directory] === undefined) expectInPlace(directory);
       if (folder !== undefined) return await this.#remove(folder);
       throw new TaskOrgError('not_found', `${directory} is no live folder`, {
         hint: 'task-org volume mounts lists them',
@@ -182,6 +184,7 @@ export class Folders {
   /** Throws unless the task's machine is alive and the directory is still allowed. */
   #locate({ task: name, directory }: Folder) {
     const { peer } = this.#ctx.driver;
+    expectInPlace(directory);
     const task = taskNamed(peer.state(), name);
     if (task === undefined) throw new TaskOrgError('not_found', `there is no task ${name}`);
     if (missingGrants(bindGrants({ source: directory }), this.#ctx.allowList.entries()).length > 0)
@@ -236,6 +239,12 @@ export class Folders {
       ending.abort();
     }
   }
+}
+
+/** For a folder that the mount process has mounted. A mount moves with the directories above it. */
+function expectInPlace(directory: string): void {
+  if (!liveMounts().includes(directory))
+    throw new TaskOrgError('refused', `a directory above ${directory} was moved; move it back`);
 }
 
 async function inspectEmpty(directory: string): Promise<Folder['access']> {
