@@ -96,6 +96,21 @@ describe.skipIf(lacks('live-folders'))('a live folder', () => {
     await expect(fs.readFile(join(inbox, 'link'))).rejects.toThrow('ELOOP');
   });
 
+  test('gives errors while a directory above it is moved, and says so', async () => {
+    const [project, moved] = [join(cluster.dir, 'project'), join(cluster.dir, 'moved')];
+    await ok('allow', project);
+    await ok('volume', 'mount', 'app:/data', join(project, 'in'));
+    await fs.rename(project, moved);
+    try {
+      await expect.poll(() => ok('volume', 'mounts'), { timeout: WAIT_MS }).toContain('was moved');
+      await expect(fs.readdir(join(moved, 'in'))).rejects.toThrow('ENOTCONN');
+      expect((await cluster.cli(1, ['volume', 'unmount', join(project, 'in')])).stderr).toContain('move it back');
+    } finally {
+      await fs.rename(moved, project);
+      await ok('volume', 'unmount', join(project, 'in'));
+    }
+  });
+
   test('gives errors while the task is stopped, and comes back after a restart of the agent', async () => {
     await ok('stop', 'app');
     await untilConnected(false);
