@@ -83,6 +83,18 @@ describe.skipIf(lacks('linux'))('the file server of a live folder', () => {
     first.ask(OP.release, node, handle);
   });
 
+  test('lists each entry with its type, so that no reader needs a blocking lstat', () => {
+    const { ask } = serve();
+    fs.writeFileSync(inFolder('file'), '');
+    fs.symlinkSync('file', inFolder('link'));
+    const { body } = ask(OP.readdir, ROOT_ID, struct(40, 1n, 0n, 4096));
+    const types = [0, 32, 64, 96, 128].map((at) => [
+      body.toString('latin1', at + 24, at + 24 + body.readUInt32LE(at + 16)),
+      body.readUInt32LE(at + 20),
+    ]);
+    expect(Object.fromEntries(types)).toEqual({ '.': 4, '..': 4, sub: 4, file: 8, link: 10 });
+  });
+
   test('answers random requests, and changes nothing outside the folder', () => {
     const rng = createRng('live-folder');
     const { ask, lookUp } = serve();

@@ -13,6 +13,8 @@ const FOPEN_DIRECT_IO = 1;
 /** Bits of `fuse_setattr_in.valid`. */
 const SET = { mode: 1, size: 8, atime: 16, mtime: 32 };
 const UNKNOWN_INODE = 0xffff_ffffn;
+/** Values of `d_type`. No special file can be opened, so all appear as pipes. */
+const DT = { special: 1, directory: 4, file: 8, link: 10 };
 const BIG = { bigint: true } as const;
 
 type Handler = ((request: Request, node: Node) => Buffer[]) | ((request: Request, node: Node) => void);
@@ -24,7 +26,7 @@ const syncDirectory = (fd: number): void => closing(fs.openSync(pathOf(fd), fs.c
 export function openFileSystem(config: ServerConfig): (request: Request) => Buffer {
   const nodes = new Nodes(config);
   const files = new Map<bigint, { readonly fd: number; readonly node: Node; isChanged: boolean }>();
-  const listings = new Map<bigint, readonly string[]>();
+  const listings = new Map<bigint, readonly Listed[]>();
   if (!nodes.with(nodes.root, (fd) => fs.fstatSync(fd).isDirectory())) throw failure('ENOTDIR');
 
   function attributesOf(node: Node, stats: fs.BigIntStats): Buffer {
@@ -171,8 +173,7 @@ export function openFileSystem(config: ServerConfig): (request: Request) => Buff
     [OP.opendir]: () => [struct(16, nodes.newId())],
     [OP.readdir]: ({ body }, node) => {
       const [handle, offset] = [body.readBigUInt64LE(0), numberAt(body, 8)];
-      if (offset === 0)
-        listings.set(handle, ['.', '..', ...nodes.with(node, (fd) => fs.readdirSync(pathOf(fd), 'latin1'))]);
+      if (offset === 0) listings.set(handle, nodes.with(node, list));
       const names = listings.get(handle);
       if (names === undefined) throw failure('EIO');
       return directoryEntries(names, offset, body.readUInt32LE(16));
@@ -201,12 +202,26 @@ export function openFileSystem(config: ServerConfig): (request: Request) => Buff
   };
 }
 
+type Listed = readonly [name: string, type: number];
+
+/** For an entry without a type, Node's `opendir` calls lstat synchronously. In the agent that would wait for the agent itself. */
+function list(directory: number): Listed[] {
+  const typeOf = (entry: fs.Dirent<Buffer>): number =>
+    entry.isDirectory() ? DT.directory : entry.isSymbolicLink() ? DT.link : entry.isFile() ? DT.file : DT.special;
+  const found = fs.readdirSync(pathOf(directory), { encoding: 'buffer', withFileTypes: true });
+  return [
+    ['.', DT.directory],
+    ['..', DT.directory],
+    ...found.map((entry): Listed => [entry.name.toString('latin1'), typeOf(entry)]),
+  ];
+}
+
 /** As many `fuse_dirent` as fit. */
-function directoryEntries(names: readonly string[], offset: number, maxBytes: number): Buffer[] {
+function directoryEntries(names: readonly Listed[], offset: number, maxBytes: number): Buffer[] {
   const entries: Buffer[] = [];
   for (let i = offset, bytes = 0; i < names.length; i++) {
-    const name = names[i] ?? '';
-    const entry = struct(24 + Math.ceil(name.length / 8) * 8, UNKNOWN_INODE, BigInt(i + 1), name.length);
+    const [name, type] = names[i] ?? ['', 0];
+    const entry = struct(24 + Math.ceil(name.length / 8) * 8, UNKNOWN_INODE, BigInt(i + 1), name.length, type);
     entry.write(name, 24, 'latin1');
     bytes += entry.length;
     if (bytes > maxBytes) break;
