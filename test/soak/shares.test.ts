@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { cpSync, globSync, mkdirSync, mkdtempSync, readdirSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -60,7 +61,7 @@ function wave(): Buffer {
   return file;
 }
 
-describe.skipIf(lacks('soak', 'lab', ...FUSE_SHARE, 'program:mpd'))(
+describe.skipIf(lacks('soak', 'lab', ...FUSE_SHARE, 'program:mpd', 'program:sqlite3'))(
   'a library on a share',
   { timeout: 240_000 },
   () => {
@@ -126,6 +127,9 @@ describe.skipIf(lacks('soak', 'lab', ...FUSE_SHARE, 'program:mpd'))(
           // ldd lists only one of the two names under which this library is loaded.
           for (const path of globSync('/lib/*/libsndio.so.*')) cpSync(realpathSync(path), join(root, path));
           writeFileSync(join(root, 'etc/mpd.conf'), CONFIG);
+          // In SQLite's default journal mode, a power cut can undo the last commit on any disk.
+          mkdirSync(join(root, 'data'));
+          execFileSync('sqlite3', [join(root, 'data/stickers.sqlite'), 'pragma journal_mode=wal']);
           return ['CMD ["/usr/local/bin/mpd", "--no-daemon", "--stderr", "/etc/mpd.conf"]'];
         },
       });
