@@ -63,6 +63,8 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
       'x-task-org': { replication: 'sync', mounts: { '/inbox': 'live', '/outbox': 'live' } },
     });
     await sh(`mkdir tools; mkdir -m 777 inbox outbox; echo old >outbox/old; cc -static -o tools/watcher ${WATCHER}`);
+    // The project must outlast the power cut of its host.
+    await sh('sync . .. compose.yaml tools tools/watcher');
     await expect(sh('task-org up -d')).rejects.toThrow('task-org allow');
     await sh('task-org allow $PWD; task-org up -d --wait');
     await passThrough('first');

@@ -128,7 +128,6 @@ describe.skipIf(lacks('soak', 'lab', ...FUSE_SHARE, 'program:mpd', 'program:sqli
           for (const path of globSync('/lib/*/libsndio.so.*')) cpSync(realpathSync(path), join(root, path));
           writeFileSync(join(root, 'etc/mpd.conf'), CONFIG);
           // In SQLite's default journal mode, a power cut can undo the last commit on any disk.
-          mkdirSync(join(root, 'data'));
           execFileSync('sqlite3', [join(root, 'data/stickers.sqlite'), 'pragma journal_mode=wal']);
           return ['CMD ["/usr/local/bin/mpd", "--no-daemon", "--stderr", "/etc/mpd.conf"]'];
         },
