@@ -150,7 +150,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     expect(await sh('task-org exec adopted-app cat /consume/a /consume/b')).toBe('a\nb\n');
     expect(await sh('task-org up -d')).not.toContain('warning');
     await sh(
-      'task-org adopt --remove-originals --yes; task-org volume unmount consume; task-org up -d; echo c >consume/c',
+      'task-org backup now adopted-app; task-org adopt --remove-originals --yes; task-org volume unmount consume; task-org up -d; echo c >consume/c',
     );
     expect(await sh('task-org eject --yes')).toContain('Docker gets its files');
     expect(await sh('echo d >consume/d; docker compose exec -T app ls /consume')).toBe('a\nb\nc\nd\n');
