@@ -1,36 +1,11 @@
 import type { BigIntStats } from 'node:fs';
+import { OP } from '../../../model/fuse-opcodes.ts';
 import { splitFrames } from '../../../model/framing.ts';
 import type { Access } from '../model.ts';
 
 // The messages of FUSE 7.31, little endian. The names in backticks are those of the kernel's `fuse.h`.
 
-export const OP = {
-  lookup: 1,
-  forget: 2,
-  getattr: 3,
-  setattr: 4,
-  readlink: 5,
-  symlink: 6,
-  mkdir: 9,
-  unlink: 10,
-  rmdir: 11,
-  rename: 12,
-  open: 14,
-  read: 15,
-  write: 16,
-  statfs: 17,
-  release: 18,
-  fsync: 20,
-  flush: 25,
-  init: 26,
-  opendir: 27,
-  readdir: 28,
-  releasedir: 29,
-  create: 35,
-  interrupt: 36,
-  batchForget: 42,
-  statx: 52,
-} as const;
+export { OP };
 export const ROOT_ID = 1n;
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_MESSAGE_BYTES = MAX_DATA_BYTES + 4096;

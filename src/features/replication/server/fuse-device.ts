@@ -1,5 +1,6 @@
 import { readSync, writeSync } from 'node:fs';
 import { constants } from 'node:os';
+import { OP } from '../../../model/fuse-opcodes.ts';
 import { MAX_VOLUME_BYTES } from '../../../model/task-replication.ts';
 import { free } from '../../../storage/chunks/free.ts';
 import type { Range, Write } from '../core/messages.ts';
@@ -13,22 +14,6 @@ import { MAX_WRITE_BYTES } from './wire.ts';
 // they are answered, and the successor of a killed server carries them out again. Reads and flushes move to a table of slots. A write
 // stays in the buffer, and nothing more is read until it is answered, so repeating it cannot undo a later one.
 
-const OP = {
-  forget: 2,
-  getattr: 3,
-  open: 14,
-  read: 15,
-  write: 16,
-  statfs: 17,
-  release: 18,
-  fsync: 20,
-  flush: 25,
-  init: 26,
-  interrupt: 36,
-  destroy: 38,
-  batchForget: 42,
-  fallocate: 43,
-} as const;
 /** Offsets in a request: `fuse_in_header`, then the range of `fuse_read_in`, `fuse_write_in` and `fuse_fallocate_in`. */
 const IN = { opcode: 4, unique: 8, offset: 48, size: 56, mode: 64, data: 80 } as const;
 const OUT_HEADER_BYTES = 16;
