@@ -23,7 +23,7 @@ test('a machine passes up its turn once to copy images to its successors, even i
     },
     clock: { wall: () => 0 },
     log: { error: () => {} },
-    departure: { stopTasks: () => new Promise(() => steps.push('stop')) },
+    departure: { stopTasks: (_: number, isAlone: boolean) => new Promise(() => steps.push(`stop, alone: ${isAlone}`)) },
   };
   const system = { bootId: () => 'boot', obstacle: () => undefined };
   const machine = new Machine(ctx as never, system as never, {
@@ -45,5 +45,5 @@ test('a machine passes up its turn once to copy images to its successors, even i
   expect([rebootMachines.get(state, N1)?.state, steps]).toEqual(['waiting', [`copy to ${N2}`]]);
   giveTurn();
   void machine.step();
-  await expect.poll(() => steps).toEqual([`copy to ${N2}`, 'stop']);
+  await expect.poll(() => steps).toEqual([`copy to ${N2}`, 'stop, alone: true']);
 });
