@@ -34,7 +34,8 @@ export async function openApi(deps: {
   const { backup, images, replication, all } = deps.features;
   const { remote, views, waiting, openStream, makeToken } = deps.others;
   const { self } = transport;
-  const { clusterId, dataKeys } = credentials.current();
+  const { clusterId } = credentials.current();
+  const { dataKeys } = credentials;
   const featureViews = new FeatureViews(all.flatMap((feature) => feature.views ?? []));
   let metrics: ApiContext['metrics'] | undefined;
   const ctx: ApiContext = {

@@ -3,8 +3,11 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { type ClusterCredentials, saveCredentials } from '../adapters/data-dir/data-dir.ts';
 import { diskRefusal } from '../adapters/level/errors.ts';
 import type { Libp2pTransport } from '../adapters/libp2p/transport.ts';
+import { keyContext, rotationsOf } from '../core/state/key-rotations.ts';
 import type { ClusterState } from '../core/state/types.ts';
+import { decrypt } from '../features/secrets/service.ts';
 import { clusterVersion } from '../model/cluster-version.ts';
+import { KeyRing } from '../storage/chunks/key-ring.ts';
 
 /** Setting in the replicated records that holds the cluster secret once it was rotated. */
 export const SECRET_SETTING = 'cluster.secret';
@@ -24,8 +27,8 @@ async function saveWhenWritable(dataDir: string, credentials: ClusterCredentials
 }
 
 /**
- * Follows the records: committed invitations admit joiners, and a rotated secret replaces the present one (peers
- * struck from the allow-list never receive it, since they no longer receive the log).
+ * Follows the records: committed invitations admit joiners, and a rotated secret or data key replaces the present one.
+ * Removed peers never receive those, since they no longer receive the log.
  */
 export function createCredentialStore(
   options: {
@@ -37,6 +40,7 @@ export function createCredentialStore(
   initial: ClusterCredentials,
 ) {
   let credentials = initial;
+  const ring = new KeyRing(initial.dataKeys);
   let saving = Promise.resolve();
   const closed = new AbortController();
 
@@ -47,8 +51,12 @@ export function createCredentialStore(
 
   return {
     current: (): ClusterCredentials => credentials,
+    /** Those of `current()`, which a joiner gets, and those of rotations. The array grows in place. */
+    dataKeys: ring.keys,
     founded: (): void => save({ ...credentials, founding: false }),
     refresh(state: ClusterState): void {
+      for (const { number, sealedKey } of rotationsOf(state).slice(ring.keys.length - initial.dataKeys.length))
+        ring.add(decrypt(ring.keys, keyContext(number), sealedKey));
       options.transport.setClusterVersion(clusterVersion(state));
       options.transport.setInvitations(
         [...state.invitations.values()].map((i) => ({

@@ -37,7 +37,7 @@ interface PeerServicesDeps {
 /** From here on this peer is one of the cluster: it looks for the others, and answers them. */
 export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerServices> {
   const { exits, notices } = deps;
-  const { clock, credentials, transport } = deps.adapters;
+  const { clock, transport } = deps.adapters;
   const { driver, runtimeDriver } = deps.peer;
   const { peer } = driver;
   const remote = createRemoteReplicas({ peer, transport, runtimes: () => runtimeDriver });
@@ -45,7 +45,6 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
   const waiting = createWaitingTasks({ peer, transport });
   const serving = createRpcRouter({ driver, features: deps.features, remote, views, waiting });
   const { admit, makeToken } = createAdmission(driver, deps.adapters, deps.announce);
-  credentials.refresh(driver.peer.state());
   notices.subscribe(({ type }) => {
     if (type !== 'remote-replicas-changed' || clusterVersion(peer.state()) > FIRST_RELEASED_VERSION) return;
     const outdated = [...peer.facts().values()].filter((facts) => facts.wireVersion < FIRST_RELEASED_VERSION);

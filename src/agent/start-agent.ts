@@ -90,7 +90,8 @@ export async function startAgent(
     onAvailable: onHostChanged,
   });
   await peer.driver.ready;
-  const { clusterId, dataKeys } = credentials.current();
+  credentials.refresh(peer.driver.peer.state());
+  const { clusterId } = credentials.current();
   if (loaded.configFile === serviceConfigFile()) createConfigFile(loaded.configFile);
   const allowList = watchAllowList(loaded, () => loadSettings(argv, env), peer.driver.peer, log);
   let departed: Promise<void> | undefined;
@@ -112,7 +113,7 @@ export async function startAgent(
     settings,
     dataDir,
     clusterId,
-    dataKeys,
+    dataKeys: credentials.dataKeys,
     driver: peer.driver,
     transport,
     fast: new FastConnections({

@@ -29,6 +29,8 @@ export interface Target {
   readonly token?: string | undefined;
   /** CA certificate in PEM. Default: Node's roots. */
   readonly ca?: string | undefined;
+  /** Sent with every request. */
+  readonly headers?: Readonly<Record<string, string>>;
 }
 
 type Body = AsyncIterable<Uint8Array> | string | undefined;
@@ -131,7 +133,13 @@ export class ApiClient {
       let isSent = false;
       try {
         return await this.#request(
-          { ...options, method, path, signal, headers: { ...options.headers, ...connection, ...headers } },
+          {
+            ...options,
+            method,
+            path,
+            signal,
+            headers: { ...this.#target.headers, ...options.headers, ...connection, ...headers },
+          },
           (req) => {
             isSent = true;
             writeBody(req, body).catch((error: unknown) =>

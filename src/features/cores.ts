@@ -6,6 +6,7 @@ import { codeCore } from './code/core.ts';
 import { bindImportsCore, composeCore, oneOffCore, stackSecretsCore } from './compose/core.ts';
 import { containersCore } from './containers/core.ts';
 import { domainsCore } from './domains/core.ts';
+import { keysCore } from './keys/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
 import { offsiteCore } from './offsite/core.ts';
@@ -50,4 +51,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   domainsCore,
   adoptCore,
   powerCore,
+  keysCore,
 ];

@@ -26,6 +26,7 @@ import { hasSecret, SECRET_TABLES } from './secrets/model.ts';
 import { createSecretService, secretValue } from './secrets/service.ts';
 import { createJobFilesService } from './job-files/service.ts';
 import { createJobService } from './jobs/service.ts';
+import { createKeyService } from './keys/service.ts';
 import { createLiveFolderService } from './live-folders/service.ts';
 import { createLogService } from './logs/service.ts';
 import { createMachineService } from './machine/service.ts';
@@ -125,6 +126,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createSocketViewService(ctx),
     createLiveFolderService(ctx, replication.withActiveRoot),
     createWhatIfService(),
+    createKeyService(),
     createWebService(ownersOf),
     machine,
     createCodeService(ctx, blobs, images),

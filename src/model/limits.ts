@@ -15,6 +15,8 @@ export const LIMITS = {
   replicasPerTask: 500,
   /** Of a task, and so of a group. Until records version 11: 32. */
   volumesPerTask: 256,
+  /** The first data key, and one for each rotation. */
+  dataKeys: 64,
   /** One task document as JSON, bytes. */
   taskSpecBytes: 48 * 1024,
   /** Submissions heard and not yet settled, per peer. */

@@ -46,3 +46,6 @@ export const BULK_KIND = { open: 0, data: 1, credit: 2, end: 3, error: 4 } as co
 export const BULK_WINDOW_BYTES = 1024 * 1024;
 /** Largest data frame of a bulk stream: with its own header, the muxer's 12 bytes and a tag of 16 it fills one noise message of 65535. */
 export const BULK_CHUNK_BYTES = 65_535 - 16 - 12 - 5;
+
+/** On the Unix socket, marks the requests of the peer's own background work, which the audit log leaves out. */
+export const SCHEDULED_HEADER = 'task-org-scheduled';

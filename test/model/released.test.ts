@@ -94,6 +94,8 @@ describe('the current schemas', () => {
       'certificate.attempt.certificate.sealedKey',
       'certificate.set-key.key.sealedKey',
       'certificate.set-own.certificate.sealedKey',
+      'keys.rotate.rotation.sealedKey',
+      'keys.rotate.targets.sealed',
     ]);
   });
 });

@@ -1,6 +1,7 @@
 import { VERSION_SETTING } from '../../model/cluster-version.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import type { LogEntry } from '../consensus/types.ts';
+import { ROTATE_KEYS } from '../state/key-rotations.ts';
 import { applyEntry } from '../state/state.ts';
 import type { Applied, ReadCommand, StatePut } from '../state/types.ts';
 import { SHRINK_VOTERS_SETTING } from '../consensus/voters.ts';
@@ -26,8 +27,10 @@ export interface RecordListeners {
   tasksChanged(tasks: ReadonlySet<TaskId>): void;
 }
 
-const affectsCredentials = (type: string): boolean =>
-  type.startsWith('invitation.') || type === 'setting.set' || type === 'peer.admit' || type === 'cluster.init';
+const affectsCredentials = (command: Applied['command']): boolean =>
+  command.type === 'feature'
+    ? command.name === ROTATE_KEYS
+    : command.type.startsWith('invitation.') || ['setting.set', 'peer.admit', 'cluster.init'].includes(command.type);
 
 export function createLogApplier(
   ctx: PeerContext,
@@ -59,7 +62,7 @@ export function createLogApplier(
         leaderRole.mark({ all: true });
     }
     for (const node of assignedByFeatures(results)) listeners.assigned(node);
-    if (results.some((r) => affectsCredentials(r.command.type))) ctx.emit({ type: 'credentials-changed' });
+    if (results.some((r) => affectsCredentials(r.command))) ctx.emit({ type: 'credentials-changed' });
     submissions.settle(results);
     if (results.some((r) => r.peersChanged)) listeners.peersChanged();
     if (tasks.size === 0) return;

@@ -147,7 +147,7 @@ function putInvitation(change: Change, invitation: InvitationRecord): void {
   change.puts.set(invitationKey(invitation.id), invitation);
 }
 
-function deleteInvitation(change: Change, id: string): void {
+export function deleteInvitation(change: Change, id: string): void {
   change.state.invitations.delete(id);
   change.puts.set(invitationKey(id), null);
 }

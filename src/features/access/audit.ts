@@ -6,11 +6,11 @@ import { nodeName } from '../../services/api/views.ts';
 import type { FeatureContext } from '../context.ts';
 import { appendAudit } from './core.ts';
 import type { Principal } from './credentials.ts';
-import { ACCESS_LIMITS, type AuditEntry } from './model.ts';
+import { ACCESS_LIMITS, type AuditEntry, LOCAL_AUDIT_SINCE, SOCKET_ADDRESS } from './model.ts';
 
 const RETRY_MS = 2000;
 
-/** Logs each change made over the network, and replicates the entries in batches whenever there is a quorum. */
+/** Logs each change made through the API, and replicates the entries in batches whenever there is a quorum. */
 export class AuditLog {
   readonly #ctx: FeatureContext;
   readonly #queue: AuditEntry[] = [];
@@ -20,11 +20,14 @@ export class AuditLog {
     this.#ctx = ctx;
   }
 
-  track(request: FastifyRequest, reply: FastifyReply, { name: user, role }: Principal): void {
+  track(request: FastifyRequest, reply: FastifyReply, { name: user, role }: Principal, isLocal = false): void {
     const { driver, clock, log } = this.#ctx;
     const { method, url, ip } = request;
-    const start = { at: clock.wall(), user, role, address: String(ip).slice(0, 64), method, path: url.slice(0, 256) };
+    const address = isLocal ? SOCKET_ADDRESS : String(ip).slice(0, 64);
+    const start = { at: clock.wall(), user, role, address, method, path: url.slice(0, 256) };
     log.info(start, 'API change requested');
+    // Earlier releases would let these entries push out those of the network.
+    if (isLocal && !clusterSupports(driver.peer.state(), LOCAL_AUDIT_SINCE)) return;
     reply.raw.once('close', () => {
       if (this.#queue.length >= ACCESS_LIMITS.auditEntries) return log.warn(start, 'audit queue is full');
       const name = (request.body as { name?: unknown } | null | undefined)?.name;

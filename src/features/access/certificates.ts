@@ -3,7 +3,7 @@ import { isIP } from 'node:net';
 import * as x509 from '@peculiar/x509';
 import type { FeatureContext } from '../context.ts';
 
-// The CA's key is derived from the oldest data key, so every peer issues its own certificate, with or without a quorum.
+// The CA's key is derived from the newest data key, so every peer issues its own certificate, with or without a quorum.
 // CA certificates from different peers differ in their bytes, but have one subject and key, and are interchangeable.
 
 type Cluster = Pick<FeatureContext, 'clusterId' | 'dataKeys'>;
@@ -22,7 +22,7 @@ interface KeyPair {
 }
 
 async function authority({ clusterId, dataKeys }: Cluster) {
-  const scalar = Buffer.from(hkdfSync('sha256', dataKeys.at(-1) as Uint8Array, clusterId, 'task-org api ca v1', 32));
+  const scalar = Buffer.from(hkdfSync('sha256', dataKeys[0] as Uint8Array, clusterId, 'task-org api ca v1', 32));
   // Keeps it below the order of the curve.
   scalar.writeUInt8(scalar.readUInt8(0) & 0x7f, 0);
   const curve = createECDH('prime256v1');

@@ -4,7 +4,7 @@ import { addEvent } from '../../core/state/change.ts';
 import { defineCommand, defineRecord } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
 import { Closed } from '../../model/record-schemas.ts';
-import { ACCESS_LIMITS, AuditEntry, TokenRecord } from './model.ts';
+import { ACCESS_LIMITS, AuditEntry, SOCKET_ADDRESS, TokenRecord } from './model.ts';
 
 // Not exported with backups: a restore would bring revoked tokens back.
 export const apiTokens = defineRecord({ prefix: 'api-token', schema: TokenRecord, since: 8 });
@@ -62,11 +62,12 @@ export const appendAudit = defineCommand({
   schema: Closed({ entries: Type.Array(AuditEntry, { maxItems: ACCESS_LIMITS.auditBatch }) }),
   apply: (change, { entries }) => {
     for (const entry of entries) auditEntries.put(change, entry.id, entry);
-    const all = auditEntries.all(change.state);
+    const byOrigin = Map.groupBy(auditEntries.all(change.state).values(), ({ address }) => address === SOCKET_ADDRESS);
     // The slack keeps the sort rare.
-    if (all.size > ACCESS_LIMITS.auditEntries + 100)
-      for (const { id } of [...all.values()].sort(oldestFirst).slice(0, -ACCESS_LIMITS.auditEntries))
-        auditEntries.delete(change, id);
+    for (const all of byOrigin.values())
+      if (all.length > ACCESS_LIMITS.auditEntries + 100)
+        for (const { id } of all.sort(oldestFirst).slice(0, -ACCESS_LIMITS.auditEntries))
+          auditEntries.delete(change, id);
     return OK;
   },
 });

@@ -1,6 +1,7 @@
 import type { IncomingMessage, RequestListener } from 'node:http';
 import type { FastifyContextConfig, FastifyInstance, FastifyRequest } from 'fastify';
 import { TaskOrgError } from '../../model/errors.ts';
+import { SCHEDULED_HEADER } from '../../model/wire.ts';
 import type { AuditLog } from './audit.ts';
 import { type Credentials, type Principal, unauthorized } from './credentials.ts';
 import { includesRole, LOCAL_USER, type Role } from './model.ts';
@@ -82,9 +83,13 @@ export function installGuard(
   });
 
   app.addHook('onRequest', async (request, reply) => {
-    if (!networkRequests.has(request.raw)) return;
-    checkHostAndOrigin(request, isOwnHost);
     const { config } = request.routeOptions;
+    const isAudited = !request.is404 && (config.audit ?? !['GET', 'HEAD'].includes(request.method));
+    if (isLocalRequest(request)) {
+      if (isAudited && request.headers[SCHEDULED_HEADER] === undefined) audit.track(request, reply, SOCKET_OWNER, true);
+      return;
+    }
+    checkHostAndOrigin(request, isOwnHost);
     const needed = request.is404 ? 'viewer' : requiredRole(config);
     if (needed === 'public') return;
     const token = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
@@ -97,8 +102,7 @@ export function installGuard(
       });
     if (reply.raw.closed) throw new TaskOrgError('aborted', 'the client left');
     networkRequests.set(request.raw, principal);
-    const isAudited = config.audit ?? !['GET', 'HEAD'].includes(request.method);
-    if (isAudited && !request.is404) audit.track(request, reply, principal);
+    if (isAudited) audit.track(request, reply, principal);
     if (principal.stacks && !request.is404) ruleOf(request);
     // Streams end with their token. A DELETE is no stream, and may be revoking that very token.
     if (request.method === 'DELETE') return;

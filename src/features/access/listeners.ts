@@ -48,7 +48,7 @@ export class Listeners {
   #certificate: X509Certificate | undefined;
   #issuedFor = '';
   #timer: NodeJS.Timeout | undefined;
-  #refreshing: Promise<void> | undefined;
+  #refreshing = Promise.resolve();
   problems: readonly string[] = [];
 
   /** Throws invalid_input for wrong settings. */
@@ -71,13 +71,17 @@ export class Listeners {
       server.on('request', handler).on('error', (error) => log.debug({ error: String(error) }, 'API listener error'));
     await this.#refresh();
     log.info({ urls: this.urls() }, 'network API started');
-    this.#timer = setInterval(() => {
-      this.#refreshing = this.#refresh();
-    }, REFRESH_MS).unref();
+    this.#timer = setInterval(() => this.refresh(), REFRESH_MS).unref();
+  }
+
+  /** Issues a new certificate if one is due, and retries what has failed. */
+  refresh(): void {
+    if (this.#timer !== undefined) this.#refreshing = this.#refreshing.then(() => this.#refresh());
   }
 
   async stop(): Promise<void> {
     clearInterval(this.#timer);
+    this.#timer = undefined;
     await this.#refreshing;
     for (const server of this.#servers()) server.close().closeAllConnections();
   }
@@ -141,7 +145,7 @@ export class Listeners {
     const hosts = [
       ...new Set([...this.#names, '127.0.0.1', ...lanAddresses(), ...this.#secure.map(({ host }) => host)]),
     ];
-    const wanted = `${Math.floor(Date.now() / RENEW_MS)} ${hosts}`;
+    const wanted = `${Math.floor(Date.now() / RENEW_MS)} ${this.#ctx.dataKeys.length} ${hosts}`;
     if (wanted === this.#issuedFor) return;
     const { serverCertificate } = await import('./certificates.ts');
     this.#use(

@@ -15,12 +15,16 @@ export const ACCESS_LIMITS = {
   linkMs: 10 * 60_000,
   attemptsPerMinute: 20,
   connections: 512,
+  /** For the network, and as many for the Unix socket. */
   auditEntries: 2000,
   auditBatch: 32,
 } as const;
 
 /** The user behind the Unix socket. Not a valid token name. */
 export const LOCAL_USER = '(local)';
+/** The address of its requests in the audit log. */
+export const SOCKET_ADDRESS = 'unix';
+export const LOCAL_AUDIT_SINCE = 11;
 export const Name = Type.String({ pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,62}$' });
 const text = (maxLength: number) => Type.String({ maxLength });
 

@@ -124,7 +124,7 @@ export function infoRoutes(app: Routes, ctx: FeatureContext, listeners: Listener
   }));
   app.get(
     '/audit',
-    route('operator', 'Who changed what over the network', itemsOf(AuditEntry), {
+    route('operator', 'Who changed what', itemsOf(AuditEntry), {
       querystring: fields({ since: Type.Optional(Type.Number({ description: 'epoch ms' })) }),
     }),
     ({ query: { since = 0 } }) => ({

@@ -1,4 +1,5 @@
 import type { RequestListener } from 'node:http';
+import { keyRotations } from '../../core/state/key-rotations.ts';
 import { encodeCbor } from '../../model/cbor.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
@@ -32,7 +33,14 @@ export function createAccessService(ctx: FeatureContext, lookups: StackLookups):
       sessionRoutes(app, credentials, listeners);
       infoRoutes(app, ctx, listeners);
     },
-    onApiReady: () => listeners.start(handler),
+    onApiReady: async () => {
+      await listeners.start(handler);
+      ctx.notices.subscribe((notice) => {
+        if (notice.type !== 'records-changed') return;
+        if (notice.keys === 'all' || notice.keys.some((key) => key.startsWith(`${keyRotations.prefix}/`)))
+          listeners.refresh();
+      });
+    },
     onRequest: (method) => (method === METHOD_ENDPOINTS ? Promise.resolve(encodeCbor(listeners.urls())) : undefined),
     problems: () => listeners.problems,
     stop: () => audit.stop(),

@@ -1,6 +1,13 @@
 export { describeDamage, type Listed, listSnapshots, throwIfDamaged } from './cli/verify.ts';
 export type { ExportedData, Manifest } from './manifest.ts';
-export { parseRecoveryKey, recoveryKeyId } from './recovery-key.ts';
+export {
+  formatRecoveryKey,
+  includesKey,
+  parseRecoveryKey,
+  recoveryKeyId,
+  replaces,
+  retiredKey,
+} from './recovery-key.ts';
 export { directoryStore } from './repository/directory-store.ts';
 export { ignoreDamaged } from './repository/header.ts';
 export { clusterOf } from './repository/manifests.ts';

@@ -4,7 +4,7 @@ import { lockExport } from './export-lock.ts';
 import { directoryError, directoryStore } from './repository/directory-store.ts';
 import { openRepository } from './repository/repository.ts';
 import type { ExportView } from './view.ts';
-import { type Exported, type ExportOptions, exportPath, writeExport } from './write-export.ts';
+import { type Exported, type ExportOptions, exportPath, refuseRetired, writeExport } from './write-export.ts';
 
 export interface DirectoryOptions extends ExportOptions {
   readonly dir: string;
@@ -12,6 +12,8 @@ export interface DirectoryOptions extends ExportOptions {
   readonly keep: number;
   /** A recovery key that the operator supplied. */
   readonly key: Uint8Array | undefined;
+  /** `onKey` writes the key to a file. */
+  readonly savesKey?: boolean;
   /** Gets the key before its first use. */
   onKey(key: Uint8Array, isNew: boolean): Promise<void>;
 }
@@ -30,10 +32,17 @@ export async function exportToDirectory(client: ApiClient, options: DirectoryOpt
     const release = await lockExport(dir);
     try {
       const repository = openRepository(directoryStore(dir), new AbortController().signal);
-      const { key, initialise } = await repository.keyFor({ clusterId: view.clusterId, dataKeys, given: options.key });
+      const request = {
+        clusterId: view.clusterId,
+        dataKeys,
+        given: options.key,
+        mayReplace: options.savesKey === true,
+      };
+      const { key, initialise } = await repository.keyFor(request);
+      refuseRetired(view, key, dir);
       await options.onKey(key, initialise !== undefined);
       await initialise?.();
-      const exported = await writeExport(client, repository, { ...options, key });
+      const exported = await writeExport(client, repository, { ...options, key, dataKey: view.dataKeys[0] });
       await repository.prune({ clusterId: view.clusterId, key, keep: (snapshots) => snapshots.slice(0, keep) });
       return exported;
     } finally {

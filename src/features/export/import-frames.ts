@@ -11,7 +11,7 @@ export const FRAMES_TYPE = 'application/x-task-org-chunks';
 /** An image's header is a single frame, with about 60 bytes for each 1 MiB block. */
 const MAX_HEAD_BYTES = 8 * LIMITS.rpcFrameBytes;
 
-const Keys = Type.Array(Bytes, { minItems: 1, maxItems: 64 });
+const Keys = Type.Array(Bytes, { minItems: 1, maxItems: LIMITS.dataKeys });
 const SnapshotMessage = Closed({ dataKeys: Keys, root: ChunkIdSchema });
 export type SnapshotHead = Static<typeof SnapshotMessage>;
 const ImageMessage = Closed({

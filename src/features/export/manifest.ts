@@ -99,7 +99,7 @@ export type ExportedImage = Static<typeof ImageSchema>;
 
 const ManifestSchema = Closed({
   clusterId: Str(128),
-  dataKeys: Type.Array(Bytes, { minItems: 1, maxItems: 64 }),
+  dataKeys: Type.Array(Bytes, { minItems: 1, maxItems: LIMITS.dataKeys }),
   /** Features' records, each as base64url of dag-cbor. */
   records: Type.Optional(Type.Array(Closed({ key: Str(1024), value: Type.String() }))),
   settings: Type.Record(Str(128), Str(4096)),
@@ -161,7 +161,7 @@ export function decodeManifest(bytes: Uint8Array, name: string): SealedManifest 
     const packed = unseal(key, sealed, encodeCbor(about));
     if (packed === undefined)
       throw new TaskOrgError('refused', `${name} was changed, or sealed with another recovery key`, {
-        hint: 'give the key that was shown when this export was made first, or take another of its exports with --at',
+        hint: 'if the keys were rotated, give the newest key file; or take an earlier export with --at',
       });
     return decode(zstdDecompressSync(packed, { maxOutputLength: MAX_BYTES }), check, name);
   }

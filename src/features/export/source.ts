@@ -12,7 +12,7 @@ import { type ClusterChoice, chooseCluster, describeClusters } from './choose-cl
 import { readKeyFile } from './cli/recovery-key-file.ts';
 import type { SourceFlags } from './cli/source-options.ts';
 import type { Manifest } from './manifest.ts';
-import { parseRecoveryKey, recoveryKeyId } from './recovery-key.ts';
+import { includesKey, parseRecoveryKey } from './recovery-key.ts';
 import { directoryStore } from './repository/directory-store.ts';
 import { ignoreDamaged } from './repository/header.ts';
 import { clusterOf, timeOf as timeIn } from './repository/manifests.ts';
@@ -179,7 +179,7 @@ async function listChecked(repository: Repository, key: Uint8Array) {
       hint: 'check the path; task-org backup export and task-org offsite now make one',
     });
   // A damaged header does not block a restore, because opening a manifest checks the key too.
-  if (header !== undefined && header.keyId !== recoveryKeyId(key))
+  if (header !== undefined && !includesKey(key, header.keyId))
     throw new TaskOrgError('refused', `this is not the recovery key of ${repository.label}`, {
       hint: 'it was shown at the first export or by offsite add; if that cluster still exists: task-org backup export ... --key-file FILE, or task-org offsite key',
     });

@@ -5,7 +5,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { StoredContents } from '../../ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../../storage/chunks/chunk-files.ts';
-import { Chunker } from '../../storage/chunks/chunker.ts';
+import { type Chunker, chunkerFor } from '../../storage/chunks/chunker.ts';
 
 // Stores the large files of one upload as they arrive, cut where a capture would cut them.
 
@@ -61,5 +61,5 @@ export class UploadWorker {
 export function serveUpload(port: MessagePort, given: unknown): void {
   const options = given as ChunkFilesOptions;
   const chunks = openChunkFiles(options);
-  serve(port, new UploadWorker(chunks, new Chunker(options.dataKeys[0] as Uint8Array)), () => chunks.close());
+  serve(port, new UploadWorker(chunks, chunkerFor(options.dataKeys)()), () => chunks.close());
 }

@@ -15,6 +15,7 @@ import {
 import { offsiteController } from './core/controller.ts';
 import { pins, targets } from './model.ts';
 
+export { accessDigest, ReplacedAccess, replaceAccess } from './core/commands.ts';
 export { coverageOf } from './core/coverage.ts';
 export { offsiteProblems } from './core/problems.ts';
 

@@ -26,6 +26,7 @@ const BOOKKEEPING = new Set([
   'api-token',
   'audit',
   'host-grant',
+  'key-rotation',
 ]);
 
 /** Undefined if nothing is lost when this peer gives up its cluster. */

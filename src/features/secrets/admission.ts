@@ -58,7 +58,8 @@ export function admitSpec(
 /** Encrypts the environment of a stack's task. */
 export function sealSpec(ctx: Context, spec: TaskSpec): TaskSpec {
   if (spec.stack === undefined) return spec;
-  const sealed = { ...spec, env: sealEnv(ctx.dataKeys, spec.stack, spec.env) };
+  const stored = taskNamed(ctx.driver.peer.state(), spec.name)?.spec.env;
+  const sealed = { ...spec, env: sealEnv(ctx.dataKeys, spec.stack, spec.env, stored) };
   if (
     Buffer.byteLength(JSON.stringify(sealed)) > LIMITS.taskSpecBytes ||
     Object.values(sealed.env).some((value) => value.length > MAX_VALUE_LENGTH)

@@ -58,10 +58,19 @@ export const openEnv = (keys: Keys, stack: string, env: Env): Record<string, str
       : value,
   );
 
-/** Idempotent, so a stored spec can be submitted again. */
-export const sealEnv = (keys: Keys, stack: string, env: Env): Record<string, string> =>
-  mapEnv(
-    stack,
-    openEnv(keys, stack, env),
-    (context, value) => SEALED_PREFIX + Buffer.from(encrypt(keys, context, Buffer.from(value))).toString('base64url'),
-  );
+/** The keys as they were after each rotation, the present ones first. */
+export const keyHistory = (keys: Keys): Keys[] => keys.map((_, i) => keys.slice(i));
+
+/**
+ * Idempotent, so a stored spec can be submitted again. A value that `stored` has already keeps its ciphertext, so that a rotation
+ * changes no spec.
+ */
+export function sealEnv(keys: Keys, stack: string, env: Env, stored: Env = {}): Record<string, string> {
+  const known = new Set(Object.values(stored));
+  return mapEnv(stack, openEnv(keys, stack, env), (context, value) => {
+    const sealed = keyHistory(keys).map(
+      (then) => SEALED_PREFIX + Buffer.from(encrypt(then, context, Buffer.from(value))).toString('base64url'),
+    );
+    return sealed.find((one) => known.has(one)) ?? (sealed[0] as string);
+  });
+}

@@ -5,7 +5,7 @@ import { type ApiContext, expectOk, metaOf, proposeCommand } from '../../service
 import { fields, flag, route, type Routes } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { listing } from '../../services/api/views.ts';
-import { encrypt, fingerprint } from './cipher.ts';
+import { encrypt, fingerprint, keyHistory } from './cipher.ts';
 import { createSecret, isSameSecret, removeSecret } from './core.ts';
 import { SECRET_LIMITS, SECRET_METADATA, SECRET_TABLES, type SecretRecord, SecretView, usersOf } from './model.ts';
 import { parseLogin } from './values.ts';
@@ -38,10 +38,16 @@ export async function storeSecret(
 ): Promise<Static<typeof Changed>> {
   const { data, replace = false, versioned, dryRun, ...metadata } = body;
   const value = decodeValue(data);
-  const name = versioned
-    ? `${body.name.slice(0, 110)}-${fingerprint(ctx.dataKeys, `version/${body.name}`, value).toString('hex', 0, 8)}`
-    : body.name;
-  const before = SECRET_TABLES[kind].get(ctx.driver.peer.state(), name);
+  const forms = keyHistory(ctx.dataKeys).map((keys) => {
+    const name = versioned
+      ? `${body.name.slice(0, 110)}-${fingerprint(keys, `version/${body.name}`, value).toString('hex', 0, 8)}`
+      : body.name;
+    const before = SECRET_TABLES[kind].get(ctx.driver.peer.state(), name);
+    return { name, before, sealed: encrypt(keys, `${kind}/${name}`, value) };
+  });
+  // A value that was stored before a rotation keeps its name and ciphertext, so giving it again changes nothing.
+  const unchanged = forms.find(({ before, sealed }) => before && Buffer.compare(before.sealed, sealed) === 0);
+  const { name, before, sealed } = unchanged ?? (forms[0] as (typeof forms)[0]);
   const meta = metaOf(ctx);
   const record: SecretRecord = {
     ...before,
@@ -49,7 +55,7 @@ export async function storeSecret(
     ...(versioned && { versionOf: body.name }),
     name,
     createdAt: meta.at,
-    sealed: encrypt(ctx.dataKeys, `${kind}/${name}`, value),
+    sealed,
   };
   if (record.registry !== undefined) {
     if (kind !== 'secret') throw new TaskOrgError('invalid_input', 'registry: only a secret can be a login');

@@ -75,8 +75,7 @@ interface Pending {
 class ThreadChunkFiles implements OpenChunkFiles {
   readonly #host: StoreHost;
   readonly #layout: Layout;
-  readonly #dataKeys: readonly Uint8Array[];
-  #cachedSealing: Sealing | undefined;
+  readonly #sealing: Sealing;
   readonly #quota: Quota;
   readonly #known: KnownChunks;
   readonly #sealer: ParallelSealer;
@@ -102,21 +101,15 @@ class ThreadChunkFiles implements OpenChunkFiles {
   constructor(layout: Layout, options: ChunkFilesOptions) {
     this.#host = layout.host;
     this.#layout = layout;
-    this.#dataKeys = options.dataKeys;
+    this.#sealing = new Sealing(options.dataKeys);
     this.#quota = new Quota(layout, options);
     this.#isCache = options.isCache === true;
     this.#isUnencrypted = options.isUnencrypted === true;
     this.#makeDurable = this.#isCache ? () => {} : makeDurable;
     this.#isSteady = options.steadyMs !== undefined;
     this.#writeDir = join(layout.write, ownerName(layout.host, threadId));
-    this.#known = new KnownChunks(layout.host, join(layout.dir, 'known'), options.dataKeys[0] as Uint8Array);
+    this.#known = new KnownChunks(layout.host, join(layout.dir, 'known'), options.dataKeys);
     this.#sealer = new ParallelSealer(options.dataKeys, (plain) => this.#seal(plain));
-  }
-
-  /** Lazy, because a thread that only moves stored forms needs no derived keys. */
-  get #sealing(): Sealing {
-    this.#cachedSealing ??= new Sealing(this.#dataKeys);
-    return this.#cachedSealing;
   }
 
   store(plain: Uint8Array, kept?: ChunkId | null): StoredChunk {

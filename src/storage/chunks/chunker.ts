@@ -1,5 +1,6 @@
 import { hkdfSync } from 'node:crypto';
 import { LIMITS } from '../../model/limits.ts';
+import { derivedFrom } from './key-ring.ts';
 
 // Content-defined chunking: FastCDC (Xia et al., "FastCDC: a Fast and Efficient Content-Defined Chunking Approach for Data
 // Deduplication", USENIX ATC 2016), sections 3.2 (gear hash), 3.4 (no cut below the minimum) and 3.5 (normalized chunking, level
@@ -27,6 +28,10 @@ const WINDOW_BYTES = 32;
 const LEVEL = 2;
 /** Read buffer size, in maximal chunks. Each refill copies the leftover to the front, so a larger buffer copies less. */
 const BUFFER_CHUNKS = 4;
+
+/** Follows the newest data key. */
+export const chunkerFor = (dataKeys: readonly Uint8Array[]): (() => Chunker) =>
+  derivedFrom(dataKeys, ([key]) => new Chunker(key as Uint8Array));
 
 export class Chunker {
   readonly #gear: Int32Array;

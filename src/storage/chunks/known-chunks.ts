@@ -5,6 +5,7 @@ import { chunkDigest, chunkIdOf, DIGEST_BYTES } from '../../model/chunk-id.ts';
 import type { StoredChunk } from '../../ports/chunks.ts';
 import { gmac } from './gmac.ts';
 import type { StoreHost } from './host.ts';
+import { derivedFrom } from './key-ring.ts';
 import { storeError } from './layout.ts';
 
 // A cache from plain bytes to the id they were last stored under. An id is the hash of the sealed bytes, so without this cache a
@@ -26,15 +27,18 @@ export class KnownChunks {
   /** Undefined if the disk was too full to create the file. Nothing is cached then. */
   #fd: number | undefined;
   readonly #host: StoreHost;
-  readonly #secret: Buffer;
-  readonly #fingerprintKey: KeyObject;
+  readonly #keys: () => { readonly secret: Buffer; readonly fingerprintKey: KeyObject };
   readonly #entry = Buffer.alloc(ENTRY_BYTES);
 
-  /** `key` is the data key that currently encrypts. */
-  constructor(host: StoreHost, path: string, key: Uint8Array) {
+  /** Only the newest data key counts, so a rotation empties the cache. */
+  constructor(host: StoreHost, path: string, dataKeys: readonly Uint8Array[]) {
     this.#host = host;
-    this.#secret = createHmac('sha256', key).update('task-org known chunks v1').digest();
-    this.#fingerprintKey = createSecretKey(this.#secret);
+    this.#keys = derivedFrom(dataKeys, ([key]) => {
+      const secret = createHmac('sha256', key as Uint8Array)
+        .update('task-org known chunks v1')
+        .digest();
+      return { secret, fingerprintKey: createSecretKey(secret) };
+    });
     try {
       this.#fd = host.openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600);
     } catch (cause) {
@@ -44,7 +48,7 @@ export class KnownChunks {
   }
 
   fingerprintOf(plain: Uint8Array): Buffer {
-    return gmac(this.#fingerprintKey, plain);
+    return gmac(this.#keys().fingerprintKey, plain);
   }
 
   find(fingerprint: Buffer): Omit<StoredChunk, 'isNew'> | undefined {
@@ -106,7 +110,7 @@ export class KnownChunks {
   }
 
   #checkOf(key: Buffer, entry: Buffer): Buffer {
-    const bound = Buffer.concat([this.#secret, key, entry.subarray(0, AT.check)]);
+    const bound = Buffer.concat([this.#keys().secret, key, entry.subarray(0, AT.check)]);
     return hash('sha256', bound, 'buffer').subarray(0, ENTRY_BYTES - AT.check);
   }
 }

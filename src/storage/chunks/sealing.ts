@@ -3,6 +3,7 @@ import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { free } from './free.ts';
+import { derivedFrom } from './key-ring.ts';
 
 // Sealing compresses and encrypts a chunk into its stored form, which is the same on disk and on the wire:
 //   u8 version | u8 codec | u32 plain length, big endian | 8 bytes key id | 32 bytes content tag | ciphertext | 16 bytes GCM tag
@@ -53,16 +54,18 @@ const derive = (key: Uint8Array, text: string): Buffer => createHmac('sha256', k
 
 /** Seals with the newest data key, and opens chunks sealed with any of them. */
 export class Sealing {
-  readonly #keys: readonly DataKey[];
+  readonly #keys: () => readonly DataKey[];
 
   /** Newest first. */
   constructor(dataKeys: readonly Uint8Array[]) {
     if (dataKeys.length === 0) throw new RangeError('there must be a data key');
-    this.#keys = dataKeys.map((key) => ({
-      id: derive(key, 'task-org chunk key id v1').subarray(0, KEY_ID_BYTES),
-      contentKey: createSecretKey(derive(key, 'task-org chunk content v1')),
-      sealKey: createSecretKey(derive(key, 'task-org chunk seal v1')),
-    }));
+    this.#keys = derivedFrom(dataKeys, (keys) =>
+      keys.map((key) => ({
+        id: derive(key, 'task-org chunk key id v1').subarray(0, KEY_ID_BYTES),
+        contentKey: createSecretKey(derive(key, 'task-org chunk content v1')),
+        sealKey: createSecretKey(derive(key, 'task-org chunk seal v1')),
+      })),
+    );
   }
 
   seal(plain: Uint8Array): Buffer {
@@ -85,7 +88,7 @@ export class Sealing {
   }
 
   #encrypt(body: Uint8Array, codec: number, plainLength: number): Buffer {
-    const key = this.#keys[0] as DataKey;
+    const key = this.#keys()[0] as DataKey;
     const out = Buffer.allocUnsafe(SEALING_BYTES + body.length);
     out.writeUInt8(VERSION, 0);
     out.writeUInt8(codec, AT.codec);
@@ -122,10 +125,10 @@ export class Sealing {
       throw new TaskOrgError('wrong_version', `a chunk has form ${bytes[0]}, this release knows form ${VERSION}`, {
         hint: 'update task-org on this machine',
       });
-    const key = this.#keys.find((k) => k.id.equals(bytes.subarray(AT.keyId, AT.content)));
+    const key = this.#keys().find((k) => k.id.equals(bytes.subarray(AT.keyId, AT.content)));
     if (key === undefined)
       throw new TaskOrgError('refused', 'a chunk was sealed with a data key that this machine does not have', {
-        hint: 'it may be of another cluster; or this machine missed a new key: join it again with a new token',
+        hint: 'it may be of another cluster, or this machine has yet to learn of a rotation; task-org cluster status shows whether it is behind',
       });
     const codec = bytes[AT.codec];
     const length = bytes.readUInt32BE(AT.length);

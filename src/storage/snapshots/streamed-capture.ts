@@ -8,7 +8,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 import type { ChunkFiles, StoredChunk } from '../../ports/chunks.ts';
 import type { Capture } from '../../ports/data-trees.ts';
-import { Chunker } from '../chunks/chunker.ts';
+import { chunkerFor } from '../chunks/chunker.ts';
 import { Sealing } from '../chunks/sealing.ts';
 import { captureTrees } from './capture.ts';
 import { type Flag, guardOf } from './flag.ts';
@@ -45,7 +45,7 @@ export class StreamedCapture {
     const chunks = postedChunks(job, new Sealing(this.#dataKeys), guard);
     const { parts } = job;
     const what = { parts, previous: null, cachePath: '', stagingDir: '', layerBytes: LIMITS.layerBytes };
-    const chunker = new Chunker(this.#dataKeys[0] as Uint8Array);
+    const chunker = chunkerFor(this.#dataKeys)();
     for (const stage of captureTrees({ ...what, canPause: false, isStreamed: true }, chunks, chunker, guard))
       if (stage.ask === 'nothing') return stage.captured;
     throw new TaskOrgError('internal', 'a capture ended without a snapshot');

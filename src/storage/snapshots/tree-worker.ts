@@ -4,7 +4,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { LiveRequest, TreeChange, TreeEntry, TreeFile, UpdateResult, WalkedPath } from '../../ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
-import { Chunker } from '../chunks/chunker.ts';
+import { type Chunker, chunkerFor } from '../chunks/chunker.ts';
 import { Moved, serve } from '../../adapters/worker/serve.ts';
 import type { CaptureJob } from './capture-run.ts';
 import { captureTrees, type Stage } from './capture.ts';
@@ -43,18 +43,18 @@ export class TreeWorkerMethods {
   readonly #chunks: ChunkFiles;
   /** For restores, which may begin before all chunks have arrived. */
   readonly #loader: BlockingLoader;
-  readonly #chunker: Chunker;
+  readonly #chunker: () => Chunker;
   readonly #trackers = new ChangeTrackers();
 
   constructor(options: ChunkFilesOptions) {
     this.#chunks = openChunkFiles(options);
     this.#loader = new BlockingLoader(this.#chunks);
-    this.#chunker = new Chunker(options.dataKeys[0] as Uint8Array);
+    this.#chunker = chunkerFor(options.dataKeys);
   }
 
   capture({ job, flag }: { readonly job: CaptureJob; readonly flag: Flag }): Generator<Stage, void, undefined> {
     const tracker = this.#trackers.for(job.cachePath, job.tracking !== undefined);
-    return captureTrees(job, this.#chunks, this.#chunker, guardOf(flag), undefined, tracker);
+    return captureTrees(job, this.#chunks, this.#chunker(), guardOf(flag), undefined, tracker);
   }
 
   /** Returns as soon as the thread has started. */

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { rotateKeysCommand } from '../../../features/keys/cli.ts';
 import { type NetworkStatus, printNetworkSummary } from '../../../features/network/client.ts';
 import { powerCommands } from '../../../features/power/cli.ts';
 import { provisionCommands } from '../../../features/provision/cli.ts';
@@ -18,6 +19,7 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
   restoreCommand(cluster);
   rebalanceCommand(cluster);
   configureCommand(cluster);
+  rotateKeysCommand(cluster);
   const command = wideOption(cluster.command('status'))
     .description('show the master, term, quorum and connectivity between peers')
     .addOption(formatOption('table, or json'));

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { clientAction, examples } from '../../../terminal/command.ts';
-import { print } from '../../../terminal/output.ts';
+import { note, print } from '../../../terminal/output.ts';
 
 export function rmCommand(node: Command): void {
   const command = node
@@ -13,5 +13,6 @@ export function rmCommand(node: Command): void {
       await client.json('DELETE', `/v1/nodes/${encodeURIComponent(n)}${options.force ? '?force=true' : ''}`);
       print(n);
     }
+    note("A removed machine keeps the cluster's keys. Unless its disk is erased, run: task-org cluster rotate-keys");
   });
 }

@@ -68,7 +68,7 @@ export function apiTokenCommands(program: Command): void {
 }
 
 export function auditCommand(program: Command): void {
-  const command = listOptions(program.command('audit').description('show who changed what over the network'))
+  const command = listOptions(program.command('audit').description('show who changed what'))
     .option('--since <when>', AGE_OR_DATE, pastTime)
     .addHelpText('after', examples('task-org audit --since 1d --filter user=ci'));
   clientAction(command, async (client, options: ListOptions & { since?: number }) =>

@@ -65,6 +65,7 @@ async function exportTasks(
   const onKey = async (key: Uint8Array, isNew: boolean): Promise<void> => {
     if (keyFile !== undefined) {
       if (given === undefined) await writeKeyFile(keyFile, key);
+      if (given === undefined && isNew) note(`Wrote a new recovery key to ${keyFile}. Keep it away from this disk.`);
     } else if (isNew) {
       note(`Recovery key: ${formatRecoveryKey(key)}`);
       note('Keep it away from this disk. Once the cluster is lost, nobody can read the export without it.');
@@ -76,6 +77,7 @@ async function exportTasks(
     // A peer's socket is in its data directory.
     dataDir: host.startsWith('unix:') ? dirname(host.slice('unix:'.length)) : undefined,
     progress,
+    savesKey: keyFile !== undefined,
     onKey,
   }).finally(progress.end);
   if (format === 'json') print(JSON.stringify(done));

@@ -2,7 +2,7 @@ import { createHmac, hash } from 'node:crypto';
 import type { ChunkId } from '../../../model/backups.ts';
 import { chunkDigest, chunkIdOf } from '../../../model/chunk-id.ts';
 import type { StoredBytes } from '../../../ports/chunk-store.ts';
-import { seal, unseal } from '../recovery-key.ts';
+import { keyParts, seal, unseal } from '../recovery-key.ts';
 
 // An entry is what a pack stores under a 16-byte key. Anybody can check one, so verifying and repacking need no recovery key.
 // - A sealed chunk or a part of a chunk list is stored as it is. Its key is the start of its SHA-256.
@@ -14,6 +14,8 @@ export const KEY_BYTES = 16;
 const SEALED_VERSION = 1;
 
 export type Key = Buffer;
+
+type Names = [Key, ...Key[]];
 
 export interface Entry {
   readonly key: Key;
@@ -47,33 +49,34 @@ export function checkEntry(key: Key, bytes: Uint8Array): CheckedEntry | undefine
   return isHidden ? { key, bytes, digest: undefined } : undefined;
 }
 
-/** The operations on entries that need the recovery key. */
+/** The operations on entries that need the recovery key. Lists of names have one for each part of it, first the one for writing. */
 export class EntryCipher {
-  readonly #nameKey: Buffer;
+  readonly #nameKeys: readonly Buffer[];
   readonly #sealKey: Buffer;
 
   constructor(recoveryKey: Uint8Array) {
-    const derive = (text: string): Buffer => createHmac('sha256', recoveryKey).update(text).digest();
-    this.#nameKey = derive('task-org export name v2');
-    this.#sealKey = derive('task-org export seal v2');
+    const derive = (text: string): Buffer[] =>
+      keyParts(recoveryKey).map((part) => createHmac('sha256', part).update(text).digest());
+    this.#nameKeys = derive('task-org export name v2');
+    this.#sealKey = Buffer.concat(derive('task-org export seal v2'));
   }
 
-  hiddenKey(id: ChunkId): Key {
-    return this.#name(`chunk ${id}`);
+  hiddenKeys(id: ChunkId): Names {
+    return this.#names(`chunk ${id}`);
   }
 
   /** Stands for a list's id in a manifest's public summary, because an image's id would identify the image. */
-  label(list: ChunkId): Key {
-    return this.#name(`list ${list}`);
+  labels(list: ChunkId): Names {
+    return this.#names(`list ${list}`);
   }
 
-  #name(text: string): Key {
-    return createHmac('sha256', this.#nameKey).update(text).digest().subarray(0, KEY_BYTES);
+  #names(text: string): Names {
+    return this.#nameKeys.map((key) => createHmac('sha256', key).update(text).digest().subarray(0, KEY_BYTES)) as Names;
   }
 
   entryOf({ id, stored }: StoredBytes): Entry {
     if (stored[0] === SEALED_VERSION) return { key: plainKey(id), bytes: stored };
-    const key = this.hiddenKey(id);
+    const [key] = this.hiddenKeys(id);
     const sealed = seal(this.#sealKey, stored, key);
     return { key, bytes: Buffer.concat([hiddenChecksum(key, sealed), sealed]) };
   }

@@ -3,7 +3,16 @@ import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { parseJson } from '../../../model/json.ts';
 import { checker, Str, Whole } from '../../../model/record-schemas.ts';
 import { damaged, FORMAT_VERSION, laterVersion } from '../manifest.ts';
-import { newRecoveryKey, recoveryKeyId, seal, unseal } from '../recovery-key.ts';
+import {
+  includesKey,
+  keyParts,
+  newRecoveryKey,
+  recoveryKeyId,
+  replaces,
+  retiredKey,
+  seal,
+  unseal,
+} from '../recovery-key.ts';
 import { readSnapshots } from './manifests.ts';
 import { HEADER, type Objects } from './objects.ts';
 import type { FoundKey, Header, KeyRequest } from './types.ts';
@@ -15,7 +24,7 @@ const HINT = 'restore with: task-org cluster restore --from LOCATION --key-file 
 const IGNORED_NAME = /^(exporting|\.DS_Store|export\.json\..*|lost\+found\/.*)$/;
 
 const checkHeader = checker(
-  Type.Object({ version: Whole(1), clusterId: Str(128), keyId: Str(64), sealedKey: Str(1024) }),
+  Type.Object({ version: Whole(1), clusterId: Str(128), keyId: Str(64), sealedKey: Str(8192) }),
 );
 
 export async function readHeader(objects: Objects): Promise<Header | undefined> {
@@ -47,7 +56,7 @@ export async function prepareToWrite(objects: Objects, key?: Uint8Array): Promis
     throw new TaskOrgError('not_found', `${objects.label} has no ${HEADER}, so nothing was written there`, {
       hint: 'is its disk mounted? If it was emptied on purpose, set it up again',
     });
-  if (key !== undefined && recoveryKeyId(key) !== header.keyId) throw otherKey(objects);
+  if (key !== undefined && !includesKey(key, header.keyId)) throw otherKey(objects);
   if (header.version < FORMAT_VERSION) await writeHeader(objects, header);
   return header;
 }
@@ -58,21 +67,26 @@ export const otherKey = (
 ): TaskOrgError => new TaskOrgError('refused', `${label} has another recovery key than the one given`, { hint });
 
 export async function keyFor(objects: Objects, request: KeyRequest): Promise<FoundKey> {
-  const { clusterId, dataKeys, given } = request;
+  const { given } = request;
   // With the key given, a damaged header can be written again. It holds nothing else that could be lost.
   const header = await (given === undefined ? readHeader(objects) : readHeader(objects).catch(ignoreDamaged));
-  if (header !== undefined) return { key: existingKey(objects, header, request), initialise: undefined };
+  if (header !== undefined) return existingKey(objects, header, request);
   if (given !== undefined) await checkOpens(objects, given);
   else if ((await objects.list('')).some(({ name }) => !IGNORED_NAME.test(name)))
     throw new TaskOrgError('refused', `${objects.label} is not empty, and holds no export that can be continued`, {
       hint: `name an empty or new directory; where ${HEADER} was lost, give the recovery key once more (--key-file)`,
     });
   const key = given ?? newRecoveryKey();
-  const sealedKey = Buffer.from(seal(dataKeys[0] as Uint8Array, key, Buffer.from(clusterId))).toString('base64url');
-  return { key, initialise: () => writeHeader(objects, { clusterId, keyId: recoveryKeyId(key), sealedKey }) };
+  // Its oldest part, so that the keys that it has replaced still open the earlier snapshots.
+  return withHeader(objects, request, key, recoveryKeyId(keyParts(key).at(-1) as Uint8Array));
 }
 
-function existingKey(objects: Objects, header: Header, request: KeyRequest): Uint8Array {
+function withHeader(objects: Objects, { clusterId, dataKeys }: KeyRequest, key: Uint8Array, keyId: string): FoundKey {
+  const sealedKey = Buffer.from(seal(dataKeys[0] as Uint8Array, key, Buffer.from(clusterId))).toString('base64url');
+  return { key, initialise: () => writeHeader(objects, { clusterId, keyId, sealedKey }) };
+}
+
+function existingKey(objects: Objects, header: Header, request: KeyRequest): FoundKey {
   const { clusterId, dataKeys, given, anyCluster = false } = request;
   const isOwn = header.clusterId === clusterId;
   if (!isOwn && !(anyCluster && given !== undefined))
@@ -81,15 +95,26 @@ function existingKey(objects: Objects, header: Header, request: KeyRequest): Uin
         ? 'to continue them, give their recovery key (--key-file); or name an empty location'
         : 'name a directory of its own for each cluster',
     });
-  if (given !== undefined) {
-    if (recoveryKeyId(given) === header.keyId) return given;
-    throw otherKey(objects, anyCluster ? undefined : 'later exports need none: leave --key-file out');
-  }
   const sealed = Buffer.from(header.sealedKey, 'base64url');
-  const key = dataKeys.map((dataKey) => unseal(dataKey, sealed, Buffer.from(clusterId))).find(Boolean);
-  if (key === undefined || recoveryKeyId(key) !== header.keyId)
-    throw damaged(`${objects.label}/${HEADER}`, 'its recovery key cannot be unsealed');
-  return key;
+  const opened = dataKeys.map((dataKey) => unseal(dataKey, sealed, Buffer.from(clusterId)));
+  const stored = opened.find((key) => key !== undefined && includesKey(key, header.keyId));
+  const key = given ?? stored;
+  if (key === undefined) throw damaged(`${objects.label}/${HEADER}`, 'its recovery key cannot be unsealed');
+  if (!includesKey(key, stored === undefined ? header.keyId : recoveryKeyId(stored)))
+    throw otherKey(objects, anyCluster ? undefined : 'later exports need none: leave --key-file out');
+  if (stored === undefined) return { key, initialise: undefined };
+  // An off-site target's header is never replaced, because that write could be cut short.
+  if (replaces(key, [stored]))
+    return anyCluster ? { key, initialise: undefined } : withHeader(objects, request, key, header.keyId);
+  if (stored === opened[0]) return { key, initialise: undefined };
+  if (given === undefined && request.mayReplace)
+    return withHeader(objects, request, newRecoveryKey([key]), header.keyId);
+  throw retiredKey(
+    objects.label,
+    anyCluster
+      ? 'give the key that rotate-keys wrote, or use an empty location and a new key'
+      : 'give --key-file with the name of a new file. It gets a new key, which opens the earlier exports too',
+  );
 }
 
 /** Without a header, only the manifests can tell that a key is wrong. */

@@ -55,10 +55,10 @@ export const nameOf = (ref: ListRef): string => (typeof ref === 'string' ? ref :
 export function listFinder(abouts: readonly About[], cipher: EntryCipher): (id: ChunkId) => ListRef | undefined {
   const refs = new Map<string, ListRef>();
   for (const about of abouts.toReversed()) {
-    for (const id of about.whole) refs.set(nameOf(cipher.label(id)), id);
+    for (const id of about.whole) refs.set(nameOf(cipher.labels(id)[0]), id);
     for (const { label, head } of labelled(about)) refs.set(nameOf(label), head);
   }
-  return (id) => refs.get(nameOf(cipher.label(id)));
+  return (id) => cipher.labels(id).flatMap((label) => refs.get(nameOf(label)) ?? [])[0];
 }
 
 export async function readList(catalog: Catalog, ref: ListRef): Promise<ChunkList> {

@@ -27,10 +27,8 @@ export async function openReader(
   const cipher = new EntryCipher(recoveryKey);
   const findList = listFinder([snapshot.about], cipher);
 
-  function keyOf(id: ChunkId): Key {
-    const hidden = cipher.hiddenKey(id);
-    return catalog.places(hidden).length > 0 ? hidden : plainKey(id);
-  }
+  const keyOf = (id: ChunkId): Key =>
+    cipher.hiddenKeys(id).find((key) => catalog.places(key).length > 0) ?? plainKey(id);
 
   async function intactList(id: ChunkId): Promise<ChunkList | undefined> {
     const ref = findList(id);

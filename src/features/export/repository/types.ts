@@ -10,7 +10,7 @@ export interface Repository {
   /** Undefined if there is none. Throws invalid_input if it is damaged, or wrong_version. */
   header(): Promise<Header | undefined>;
   /**
-   * Finds or creates the recovery key, and writes nothing. Throws refused for a wrong key, for another cluster's
+   * Finds or creates the recovery key, and writes nothing. Throws refused for a wrong or retired key, for another cluster's
    * exports, and for a location that holds other files.
    */
   keyFor(request: KeyRequest): Promise<FoundKey>;
@@ -41,11 +41,13 @@ export interface KeyRequest {
   readonly given: Uint8Array | undefined;
   /** Accept another cluster's repository if `given` is its key. */
   readonly anyCluster?: boolean;
+  /** After a rotation, create a key that replaces the location's. The caller has a place to save it. */
+  readonly mayReplace?: boolean;
 }
 
 export interface FoundKey {
   readonly key: Uint8Array;
-  /** Present if the location has no usable header. Writes one; call it once the user has the key. */
+  /** Present if the location has no usable header, or gets a new key. Writes one; call it once the user has the key. */
   readonly initialise: (() => Promise<void>) | undefined;
 }
 

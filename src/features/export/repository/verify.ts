@@ -1,6 +1,6 @@
 import { hasCode, toTaskOrgError } from '../../../model/errors.ts';
 import { contentsOf } from '../contents.ts';
-import { recoveryKeyId } from '../recovery-key.ts';
+import { includesKey } from '../recovery-key.ts';
 import { type Catalog, isSafe, loadCatalog } from './catalog.ts';
 import { encodeCondemnation, randomName } from './encoding.ts';
 import { EntryCipher, type Key, keysIn } from './entries.ts';
@@ -17,7 +17,7 @@ const MAX_CONDEMNED = 100_000;
 export async function verify(objects: Objects, { sampleBytes, key, onRead }: VerifyOptions): Promise<Verified> {
   // A restore needs no header, so a check does not either.
   const header = await readHeader(objects).catch(ignoreDamaged);
-  if (key && header && header.keyId !== recoveryKeyId(key)) throw otherKey(objects);
+  if (key && header && !includesKey(key, header.keyId)) throw otherKey(objects);
   const { sound, broken } = opened(await readSnapshots(objects), key);
   const catalog = await loadCatalog(objects);
   const refs = new Map(sound.flatMap(({ about }) => listsOf(about)).map((ref) => [nameOf(ref), ref]));

@@ -41,9 +41,7 @@ export async function openWriter(
   const hasKey = (key: Key): boolean => packs.has(key) || catalog.hasSafe(key);
   function keyOf(id: ChunkId): Key | undefined {
     const plain = plainKey(id);
-    if (hasKey(plain)) return plain;
-    const hidden = cipher.hiddenKey(id);
-    return hasKey(hidden) ? hidden : undefined;
+    return hasKey(plain) ? plain : cipher.hiddenKeys(id).find(hasKey);
   }
 
   async function storeList(chunks: Buffer): Promise<ChunkList> {
@@ -89,7 +87,7 @@ export async function openWriter(
       clusterId: manifest.clusterId,
       ...((isIncomplete || incomplete.length > 0) && { isIncomplete: true as const }),
       whole: refs.flatMap(({ ref }) => (typeof ref === 'string' ? [ref] : [])),
-      lists: Buffer.concat(refs.flatMap(({ id, ref }) => (typeof ref === 'object' ? [cipher.label(id), ref] : []))),
+      lists: Buffer.concat(refs.flatMap(({ id, ref }) => (typeof ref === 'object' ? [cipher.labels(id)[0], ref] : []))),
     };
     await packs.flush();
     const name = newManifestName(order);

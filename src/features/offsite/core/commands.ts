@@ -2,6 +2,7 @@ import { type Static, type TProperties, Type } from 'typebox';
 import { addEvent } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
+import { digestOf } from '../../../core/state/stable.ts';
 import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import { CLOSED, Closed, NodeIdSchema, Whole } from '../../../model/record-schemas.ts';
@@ -86,6 +87,23 @@ export const updateTarget = defineCommand({
     return OK;
   },
 });
+
+export const ReplacedAccess = Type.Array(Closed({ name, sealed: Sealed }), { maxItems: OFFSITE_LIMITS.targets });
+
+/** Changes with the set of targets, their credentials and their keys. */
+export const accessDigest = (state: ClusterState): string =>
+  digestOf([...targets.all(state).keys()].sort().map((name) => targets.get(state, name)?.sealed));
+
+/** For a new recovery key. A run that has the old key must not commit, and a backup is due at once. */
+export function replaceAccess(change: Change, replaced: Static<typeof ReplacedAccess>): void {
+  for (const { name, sealed } of replaced) {
+    const target = targets.get(change.state, name);
+    if (target === undefined) continue;
+    const { lastAt: _lastAt, ...backup } = target.backup;
+    const updated = { ...target, sealed, backup };
+    targets.put(change, name, attemptOf(target) ? release(change, updated, {}, true) : updated);
+  }
+}
 
 export const removeTarget = defineCommand({
   name: 'offsite.remove',

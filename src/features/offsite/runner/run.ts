@@ -4,8 +4,9 @@ import { ApiClient } from '../../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { allowAdvice, bindGrants } from '../../../model/host-access.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
+import { SCHEDULED_HEADER } from '../../../model/wire.ts';
 import type { ObjectStore } from '../../../ports/object-store.ts';
-import { openRepository, parseRecoveryKey, type Repository, recoveryKeyId } from '../../export/client.ts';
+import { openRepository, parseRecoveryKey, type Repository, includesKey } from '../../export/client.ts';
 import type { Outcome } from '../core/commands.ts';
 import { openStore } from '../open-store.ts';
 import { guardedStore } from './guarded-store.ts';
@@ -34,7 +35,7 @@ async function checkDirectory(source: string, allow: readonly string[]): Promise
 /** From then on, the repository itself notices if the location vanishes. */
 async function checkHeader(repository: Repository, { recoveryKey }: RunJob): Promise<void> {
   const header = await repository.header();
-  if (header?.keyId === recoveryKeyId(parseRecoveryKey(recoveryKey))) return;
+  if (header !== undefined && includesKey(parseRecoveryKey(recoveryKey), header.keyId)) return;
   // A listing tells a missing bucket or wrong credentials from a missing object.
   if (header === undefined) await repository.snapshots(0);
   const found = header === undefined ? 'has no export.json' : 'holds backups with another recovery key';
@@ -58,7 +59,7 @@ const packBytesAt = (bytesPerSecond = Infinity): number =>
 
 function workOf(job: RunJob, store: ObjectStore, agent: Agent): Work {
   const guarded = guardedStore(store, agent, { mayDelete: job.mayDelete, now: () => performance.now() });
-  const client = new ApiClient({ host: `unix:${join(job.dataDir, 'api.sock')}` });
+  const client = new ApiClient({ host: `unix:${join(job.dataDir, 'api.sock')}`, headers: { [SCHEDULED_HEADER]: '1' } });
   return { job, agent, client, repository: openRepository(guarded, NEVER, packBytesAt(job.settings.bytesPerSecond)) };
 }
 

@@ -30,7 +30,7 @@ import {
   UpdateBody,
   VerifyBody,
 } from '../schemas.ts';
-import { openAccess, readConnection, sealAccess } from './access.ts';
+import { openAccess, readConnection, refuseRetired, sealAccess } from './access.ts';
 import type { OffsiteRpc } from './rpc.ts';
 import { DEFAULT_SETTINGS, readBody, readSettings } from './settings.ts';
 
@@ -91,6 +91,7 @@ async function add(ctx: Context, body: AddBody): Promise<Added> {
     throw new TaskOrgError('refused', 'off-site backups need this release on every machine', {
       hint: 'finish the upgrade; task-org node ls shows the releases',
     });
+  await refuseRetired(driver.peer.state(), about(name), recoveryKey);
   const refusal = additionRefusal(driver.peer.state(), added);
   if (refusal !== undefined)
     throw new TaskOrgError(

@@ -125,9 +125,10 @@ describe('the header', () => {
     expect(store.objects.size).toBe(0);
   });
 
-  it('gives its cluster the key, also after new data keys', async () => {
+  it('gives its cluster the key, and refuses that key after a rotation', async () => {
     const dataKeys = [newRecoveryKey(), ...CLUSTER.dataKeys];
-    const request = { clusterId: 'c1', dataKeys, given: undefined };
+    const request = { clusterId: 'c1', dataKeys: CLUSTER.dataKeys, given: undefined };
+    await expect(repository.keyFor({ ...request, dataKeys })).rejects.toThrow(/before the rotation/);
     expect(await repository.keyFor(request)).toEqual({ key: Buffer.from(KEY), initialise: undefined });
     await expect(repository.keyFor({ ...request, dataKeys: dataKeys.slice(0, 1) })).rejects.toThrow(/be unsealed/);
     await expect(repository.keyFor({ ...request, given: newRecoveryKey() })).rejects.toThrow(/another recovery key/);

@@ -1,0 +1,37 @@
+import { type Static, Type } from 'typebox';
+import { Bytes, Closed, Str, Whole } from '../../model/record-schemas.ts';
+import { defineRecord } from './descriptors.ts';
+import type { ClusterState } from './types.ts';
+
+// The data keys after the first, which is in each data directory. Whatever a key encrypts is recorded later in the log than that key,
+// so a peer that knows of a backup or a secret can also open it. A removed peer no longer receives the log.
+
+export const KEY_ROTATION_VERSION = 11;
+export const ROTATE_KEYS = 'keys.rotate';
+
+export const KeyRotation = Closed({
+  /** From 1. */
+  number: Whole(1),
+  at: Whole(),
+  /** The new data key, encrypted with the one before. */
+  sealedKey: Bytes,
+  /** The ids of the off-site targets' recovery keys before it, and of the one that replaced them. */
+  replacedKeyIds: Type.Array(Str(64), { maxItems: 16 }),
+  recoveryKeyId: Type.Optional(Str(64)),
+});
+export type KeyRotation = Static<typeof KeyRotation>;
+
+export const keyRotations = defineRecord({ prefix: 'key-rotation', schema: KeyRotation, since: KEY_ROTATION_VERSION });
+
+/** Oldest first. */
+export const rotationsOf = (state: ClusterState): KeyRotation[] =>
+  [...keyRotations.all(state).values()].sort((a, b) => a.number - b.number);
+
+/** What a rotation's key is encrypted under. */
+export const keyContext = (number: number): string => `data key ${number}`;
+
+/** The ids of the recovery keys that members had before the last rotation. */
+export const retiredKeyIds = (state: ClusterState): string[] =>
+  rotationsOf(state).flatMap(({ replacedKeyIds, recoveryKeyId }, i, all) =>
+    replacedKeyIds.concat(i < all.length - 1 ? (recoveryKeyId ?? []) : []),
+  );

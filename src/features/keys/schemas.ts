@@ -1,0 +1,24 @@
+import { type Static, Type } from 'typebox';
+
+export const CredentialKind = Type.Enum([
+  'offsite-target',
+  'registry',
+  'secret',
+  'stack',
+  'task',
+  'webhook',
+  'certificate',
+  'api-token',
+]);
+export type CredentialKind = Static<typeof CredentialKind>;
+
+export const RotationView = Type.Object({
+  rotations: Type.Integer({ description: 'how often the keys have been replaced' }),
+  rotatedAt: Type.Union([Type.Number(), Type.Null()], { description: 'the last time, epoch ms' }),
+  ca: Type.String({ description: "the cluster's CA certificate, in PEM" }),
+  absent: Type.Array(Type.String(), { description: 'members that are not alive; they get new keys when they return' }),
+  credentials: Type.Array(Type.Object({ kind: CredentialKind, names: Type.Array(Type.String()) }), {
+    description: 'what a removed machine may know, and only you can change',
+  }),
+});
+export type RotationView = Static<typeof RotationView>;

@@ -1,0 +1,89 @@
+import { Type } from 'typebox';
+import { KEY_ROTATION_VERSION, keyContext, keyRotations, rotationsOf } from '../../core/state/key-rotations.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../services/api/context.ts';
+import { fields, route } from '../../services/api/openapi.ts';
+import { viewNode } from '../../services/api/views.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import { apiTokens } from '../access/core.ts';
+import { loadClusterCa } from '../access/service.ts';
+import { ownCertificates } from '../domains/core.ts';
+import { accessDigest } from '../offsite/core.ts';
+import { targets } from '../offsite/model.ts';
+import { withRecoveryKey } from '../offsite/service.ts';
+import { SECRET_TABLES } from '../secrets/model.ts';
+import { encrypt } from '../secrets/service.ts';
+import { webhooks } from '../webhooks/core.ts';
+import { rotateKeys } from './core.ts';
+import { type CredentialKind, RotationView } from './schemas.ts';
+
+const WHAT = 'rotation of the keys';
+
+function outsideCredentials(state: ClusterState): RotationView['credentials'] {
+  const secrets = [...SECRET_TABLES.secret.all(state).values()];
+  const withEnv = [...state.tasks.values()]
+    .map(({ spec }) => spec)
+    .filter(({ env, managed }) => !managed && Object.keys(env).length > 0);
+  const found: Record<CredentialKind, Iterable<string>> = {
+    'offsite-target': targets.all(state).keys(),
+    registry: secrets.flatMap(({ registry }) => registry ?? []),
+    secret: secrets.flatMap(({ name, versionOf = name, registry }) => (registry === undefined ? versionOf : [])),
+    stack: withEnv.flatMap(({ stack }) => stack ?? []),
+    task: withEnv.flatMap(({ name, stack }) => (stack === undefined ? name : [])),
+    webhook: webhooks.all(state).keys(),
+    certificate: [...ownCertificates.all(state).values()].flatMap(({ names }) => names.slice(0, 1)),
+    'api-token': [...apiTokens.all(state).values()].flatMap(({ kind, name }) => (kind === 'token' ? name : [])),
+  };
+  return Object.entries(found)
+    .map(([kind, names]) => ({ kind: kind as CredentialKind, names: [...new Set(names)].sort() }))
+    .filter(({ names }) => names.length > 0);
+}
+
+async function view(api: ApiContext): Promise<RotationView> {
+  const { peer } = api.driver;
+  const rotations = rotationsOf(peer.state());
+  const members = [...peer.state().peers.keys()].map((id) => viewNode(peer, id, api.clock.mono()));
+  return {
+    rotations: rotations.length,
+    rotatedAt: rotations.at(-1)?.at ?? null,
+    ca: await (await loadClusterCa()).caCertificate(api),
+    absent: members.flatMap(({ name, status }) => (status === 'alive' ? [] : name)).sort(),
+    credentials: outsideCredentials(peer.state()),
+  };
+}
+
+async function rotate(api: ApiContext, recoveryKey: unknown): Promise<RotationView> {
+  expectOk(await api.driver.readCurrent(), WHAT);
+  if (!clusterSupports(api.driver.peer.state(), KEY_ROTATION_VERSION))
+    throw new TaskOrgError('refused', 'rotating the keys needs this release on every machine', {
+      hint: 'finish the upgrade; task-org node ls shows the releases',
+    });
+  const state = api.driver.peer.state();
+  const key = api.random.bytes(32);
+  const number = keyRotations.all(state).size + 1;
+  const sealedKey = encrypt(api.dataKeys, keyContext(number), key);
+  const basis = accessDigest(state);
+  const { targets: replaced, ...ids } = await withRecoveryKey(state, [key, ...api.dataKeys], recoveryKey);
+  await api.rotateSecret();
+  const body = { rotation: { number, sealedKey, ...ids }, targets: replaced, basis };
+  await commitAndApply(api, WHAT, rotateKeys.create(metaOf(api), body));
+  return await view(api);
+}
+
+export function createKeyService(): FeatureService {
+  // Checked by hand: a schema error would quote the key.
+  const recoveryKey = Type.Unknown({ description: "the off-site targets' new recovery key, if there are any" });
+  const body = fields({ recoveryKey: Type.Optional(recoveryKey) });
+  return {
+    routes: (app, api) => {
+      app.get('/cluster/keys', route('admin', 'Show the last rotation of the keys', RotationView), () => view(api));
+      app.post(
+        '/cluster/keys/rotate',
+        route('admin', 'Replace the keys that a removed machine has', RotationView, { body }),
+        (request) => rotate(api, request.body.recoveryKey),
+      );
+    },
+  };
+}
