@@ -8,7 +8,8 @@ const FULL = Object.assign(new Error('ENOSPC: no space left on device'), { code:
 
 describe('credentials on a full disk', () => {
   const onFailure = vi.fn();
-  const open = () => createCredentialStore({ dataDir: '/unused', onFailure } as never, { secrets: [] } as never);
+  const open = () =>
+    createCredentialStore({ dataDir: '/unused', onFailure } as never, { secrets: [], dataKeys: [] } as never);
   afterEach(() => {
     expect(onFailure).not.toHaveBeenCalled();
     save.mockReset();
