@@ -10,7 +10,7 @@ in_zone() { case ".$1" in *".$zone") true ;; *) false ;; esac; }
 changes() {
   for name in ${TASKORG_DOMAINS-}; do
     in_zone "$name" || continue
-    case $name in '*.'*) echo "update delete _acme-challenge.${name#??}. TXT" ;; esac
+    echo "update delete _acme-challenge.${name#'*.'}. TXT"
     # No machine is public, so the addresses are someone else's to set.
     [ -n "$TASKORG_ADDRESSES" ] || continue
     echo "update delete $name. A"

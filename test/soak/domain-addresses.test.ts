@@ -1,5 +1,4 @@
-import { randomBytes } from 'node:crypto';
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
@@ -13,6 +12,7 @@ import { CADDY_IMAGE } from '../fixtures/caddy-image.ts';
 import { HOSTS, report } from '../fixtures/example-cluster.ts';
 import { type ImageRecipes, install, loadImages } from '../fixtures/example-images.ts';
 import { createHostLab } from '../fixtures/host-lab.ts';
+import { startKnot, TSIG_SECRET } from '../fixtures/knot.ts';
 import { DOMAIN_NEEDS, Pebble } from '../fixtures/pebble.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
@@ -24,7 +24,6 @@ const LAN = '10.231.0';
 const FLOATING = `${LAN}.50`;
 const [SHOP, PRIVATE, WILDCARD] = ['shop.example.org', 'app.home.arpa', '*.apps.example.org'];
 const EXAMPLE = join(import.meta.dirname, '../../examples/dns-update');
-const KEY = randomBytes(32).toString('base64');
 
 /** A stand-in for the example's image, which serves as the application too. */
 const IMAGE: ImageRecipes = {
@@ -36,26 +35,6 @@ const IMAGE: ImageRecipes = {
     return [];
   },
 };
-
-const knotConfig = (dir: string): string => `server:
-  rundir: ${dir}
-  listen: ${LAN}.${OUTSIDE}@53
-database:
-  storage: ${dir}
-key:
-  - id: task-org
-    algorithm: hmac-sha256
-    secret: ${KEY}
-acl:
-  - id: hook
-    key: task-org
-    action: update
-zone:
-  - domain: example.org
-    file: ${dir}/zone
-    acl: hook
-`;
-const ZONE = `$TTL 30\n@ SOA ns1 admin 1 60 60 600 1\n@ NS ns1\nns1 A ${LAN}.${OUTSIDE}\nshop A ${LAN}.99\n`;
 
 const NEEDS = ['soak', 'lab', 'program:knotd', 'program:nsupdate', 'program:dig', 'program:arping'] as const;
 
@@ -127,11 +106,7 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
 
   beforeAll(async () => {
     await lab.up();
-    const knot = join(dir, 'knot');
-    mkdirSync(knot, { recursive: true });
-    writeFileSync(join(knot, 'knot.conf'), knotConfig('/run'));
-    await lab.run(OUTSIDE, ['sh', '-c', 'cat >/run/zone'], { input: ZONE });
-    await lab.spawn(OUTSIDE, 'knotd', [requireTool('knotd', 'knot'), '-c', join(knot, 'knot.conf')]);
+    await startKnot(lab, OUTSIDE, `shop A ${LAN}.99`);
     ca = await Pebble.start(lab, OUTSIDE, HOSTS, undefined, true);
     await loadImages(lab, HOSTS, { ...CADDY_IMAGE, ...IMAGE });
     await cluster.form();
@@ -150,7 +125,7 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
 
   it('changes nothing before it is the hook, and shows a failure until a run succeeds', async () => {
     await expect(taskOrg('domain configure --hook dns-update')).rejects.toThrow('there is no task dns-update');
-    await taskOrg('secret create dns-key -', `key "task-org" { algorithm hmac-sha256; secret "${KEY}"; };`);
+    await taskOrg('secret create dns-key -', `key "task-org" { algorithm hmac-sha256; secret "${TSIG_SECRET}"; };`);
     await apply({ ...hook, env: { ...hook.env, ZONE: 'org' } });
     await expect.poll(async () => (await slotOf(hook.name))?.state, WAIT).toBe('finished');
     await taskOrg('domain configure --hook dns-update');
@@ -232,6 +207,14 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('reaching a live machine', { t
     await serve(SHOP, PRIVATE, WILDCARD);
     await expect.poll(() => curl('--cacert', ca.rootFile, 'https://any.apps.example.org', '-4'), WAIT).toBe('shop');
     await expect.poll(() => dig('_acme-challenge.apps.example.org', 'TXT'), WAIT).toEqual([]);
+  });
+
+  it('validates an ordinary name through DNS on request, and removes the challenge', async () => {
+    await taskOrg('domain configure --challenge dns');
+    await serve(SHOP, PRIVATE, WILDCARD, 'dns.example.org');
+    await expect.poll(() => curl('--cacert', ca.rootFile, 'https://dns.example.org', '-4'), WAIT).toBe('shop');
+    expect(ca.output()).not.toContain('http://dns.example.org');
+    await expect.poll(() => dig('_acme-challenge.dns.example.org', 'TXT'), WAIT).toEqual([]);
   });
 
   it('has both again after a restore on two other machines with settings of their own', async () => {

@@ -58,6 +58,8 @@ export interface Owner {
   readonly nodeId: NodeId;
   /** Of a sandbox: no network but a loopback, no port published, volumes that no other machine's replicas have. */
   readonly isolated?: boolean;
+  /** Gives a sandbox the machine's network. */
+  readonly hasHostNetwork?: boolean;
 }
 
 /** `taskorg-NAME-SLOT-SHORT`; SHORT tells replicas and machines apart, so a second create of the same replica is refused. */
@@ -167,7 +169,7 @@ function hostConfig(
     RestartPolicy: { Name: 'no' },
     Privileged: false,
     OomScoreAdj: oomScoreOf(replica),
-    ...(owner.isolated ? { NetworkMode: 'none' } : networkHostConfig(replica)),
+    ...(owner.isolated ? { NetworkMode: owner.hasHostNetwork ? 'host' : 'none' } : networkHostConfig(replica)),
     PortBindings: Object.fromEntries(bindings),
     ...(pins !== undefined ? { CpusetCpus: pins } : spec.cpus > 0 ? { NanoCpus: Math.round(spec.cpus * NANO) } : {}),
     // As much swap as memory would let a task have twice its limit.

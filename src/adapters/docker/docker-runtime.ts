@@ -61,6 +61,7 @@ export interface DockerRuntimeOptions {
   readonly nodeId: NodeId;
   /** For a sandbox (`Owner`). */
   readonly isolated?: boolean;
+  readonly hasHostNetwork?: boolean;
   /** Undefined: DOCKER_HOST, or the default socket. */
   readonly socketPath?: string;
   /** The supervisor, where it fences this runtime's replicas by freezing. */

@@ -42,5 +42,10 @@ function lsCommand(domain: Command): void {
       const isOfAll = affected.length > 1 && affected.length === listing.items.length;
       note(`${isOfAll ? 'all domains' : affected.map((one) => one.domain).join(', ')}: ${problem}`);
     }
+    const retries = applyFilters(listing.items, options.filter).flatMap(({ failure }) => failure?.retryAt ?? []);
+    if (retries.length > 0)
+      note(
+        `next attempt at a certificate: ${utcTime(Math.min(...retries)).slice(0, 19)} UTC; task-org domain retry starts it now`,
+      );
   });
 }

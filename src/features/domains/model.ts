@@ -5,15 +5,19 @@ import { taskId } from '../../model/ids.ts';
 import { Closed, Str } from '../../model/record-schemas.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { domainKey, type TaskDomain } from '../../model/task-domains.ts';
+import { SecretName } from '../../model/task-secrets.ts';
 
 export { ADDRESS_TASK } from './core/names.ts';
 
 export const DOMAINS_VERSION = 10;
 /** The records version of `holdAddress`. */
 export const CLUSTER_ADDRESS_VERSION = 11;
+/** The records version of the settings for DNS validation and account binding, and of the kinds of failure that came with them. */
+export const DNS_VALIDATION_VERSION = 11;
 export const MAX_DOMAINS = 500;
 export const PROXY_TASK = 'task-org-proxy';
 export const DEFAULT_IMAGE = 'caddy:2.11';
+export const DEFAULT_LEGO_IMAGE = 'goacme/lego:v4.35.2';
 export const DEFAULT_ACME_URL = 'https://acme-v02.api.letsencrypt.org/directory';
 export const PROXY_PORTS: readonly number[] = [80, 443];
 /** Where the proxy finds its start configuration and opens its admin socket. */
@@ -21,6 +25,7 @@ export const CONTROL_DIRECTORY = '/run/task-org';
 /** In the peer's data directory. */
 export const DATA_DIRECTORY = 'caddy';
 export const METHOD_CHECK = 'domains.check';
+export const METHOD_PUBLISH = 'domains.publish';
 /** Every proxy answers it on port 80, for any name, with the cluster's id. */
 export const HEALTH_PATH = '/.well-known/task-org';
 
@@ -37,6 +42,17 @@ export const DomainSettings = Closed({
   address: Type.Optional(Type.String({ maxLength: 64, description: 'a floating IPv4 address of the LAN' })),
   holdAddress: Type.Optional(Type.Literal(true, { description: 'hold the address also while there is no domain' })),
   hook: Type.Optional(Type.String({ maxLength: 64, description: 'the task that updates DNS' })),
+  challenge: Type.Optional(
+    Type.Enum(['http', 'dns'], { description: 'how the CA validates names other than wildcards' }),
+  ),
+  dnsProvider: Type.Optional(
+    Type.String({ pattern: '^[a-z0-9][a-z0-9-]{0,63}$', description: "lego's code of the DNS provider" }),
+  ),
+  dnsSecret: Type.Optional(SecretName),
+  dnsResolver: Type.Optional(Type.String({ maxLength: 64, description: 'a resolver that sees public DNS' })),
+  legoImage: Type.Optional(Type.String({ pattern: '^\\S{1,512}$', description: 'the image of lego 4' })),
+  eabKeyId: Type.Optional(Type.String({ pattern: '^\\S{1,512}$', description: 'for external account binding' })),
+  eabSecret: Type.Optional(SecretName),
 });
 export type DomainSettings = Static<typeof DomainSettings>;
 

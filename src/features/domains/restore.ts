@@ -1,6 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import type { ApiClient } from '../../client/api-client.ts';
 import type { RecordTable } from '../../core/state/descriptors.ts';
+import { toTaskOrgError } from '../../model/errors.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
 import { coversName } from '../../model/task-domains.ts';
 import {
@@ -11,6 +12,7 @@ import {
   recordsOf,
   type TaskToRestore,
 } from '../restore.ts';
+import { secretRestore } from '../secrets/restore.ts';
 import { privateKeyOf, sealKey } from './certificates/keys.ts';
 import { acmeUrlOf } from './core/certificate-plan.ts';
 import { type Certificate, certificates, type IssuerKey, issuerKeys, ownCertificates } from './core/certificates.ts';
@@ -52,7 +54,7 @@ export function domainRestore(
     if (wanted?.length === 0 || obtained.length + own.length + keys.size + Object.keys(settings).length === 0)
       return [];
     const target = await client.get<Target>('/v1/export');
-    const problems = await restoreSettings(client, settings, target);
+    const problems = await restoreSettings(client, exported, target, only !== undefined);
     const dataKeys = target.dataKeys.map((key) => Buffer.from(key, 'base64url'));
     const add = <T extends { sealedKey: Uint8Array }>(table: RecordTable<T>, id: string, record: T) =>
       importRecord(client, table, id, {
@@ -106,18 +108,47 @@ async function stillServed(clusterId: string, names: readonly string[]): Promise
   return (await Promise.all(asked.map((name) => ask(name).catch(() => [])))).flat();
 }
 
-/** A cluster without domains takes the image and the CA unless it has chosen its own. Only a full restore brings the other settings. */
-async function restoreSettings(client: ApiClient, exported: DomainSettings, target: Target): Promise<string[]> {
-  const present = settingsIn(target);
-  const fields =
-    present.acmeUrl === undefined
-      ? (['image', 'email', 'acmeUrl', 'acmeRoot'] as const)
-      : (['image', 'email'] as const);
+/** Settings that only make sense together. A cluster that has chosen the first of a group keeps all of its own. */
+const SETTING_GROUPS = [
+  ['image'],
+  ['email'],
+  ['acmeUrl', 'acmeRoot', 'eabKeyId', 'eabSecret'],
+  ['dnsProvider', 'dnsSecret', 'challenge'],
+  ['dnsResolver'],
+  ['legoImage'],
+] as const;
+
+/** A cluster without domains takes these settings and their secrets unless it has chosen its own. Only a full restore brings the others. */
+async function restoreSettings(
+  client: ApiClient,
+  state: ExportedState,
+  target: Target,
+  isPartial: boolean,
+): Promise<string[]> {
+  const [exported, present] = [settingsIn(state), settingsIn(target)];
+  const fields = SETTING_GROUPS.flatMap((group) => (present[group[0]] === undefined ? group : []));
   const missing = namesOf(target.tasks).length > 0 ? [] : fields.filter((key) => exported[key] && !present[key]);
-  const set = Object.fromEntries(missing.map((key) => [key, exported[key]]));
-  if (missing.length > 0) await client.json('POST', '/v1/domains/settings', { set, reset: [] });
+  const set: DomainSettings = Object.fromEntries(missing.map((key) => [key, exported[key]]));
+  const secrets = [set.dnsSecret, set.eabSecret].flatMap((source) => (source ? { source } : []));
+  const user = { name: 'domains', document: { secrets }, data: [] };
+  const problems = [...((isPartial && (await secretRestore(client, state, [user]).importRecords?.())) || [])];
+  const save = (settings: DomainSettings) => client.json('POST', '/v1/domains/settings', { set: settings, reset: [] });
+  const { dnsSecret, eabKeyId, eabSecret, ...plain } = set;
+  if (Object.keys(plain).length > 0) await save(plain);
+  // A secret that was removed before the export must not stop the restore.
+  for (const part of [dnsSecret && { dnsSecret }, eabKeyId && eabSecret && { eabKeyId, eabSecret }])
+    if (part)
+      await save(part).catch((error: unknown) => {
+        const { code, message } = toTaskOrgError(error);
+        if (code !== 'invalid_input') throw error;
+        problems.push(`a setting of the domains was not restored: ${message}`);
+      });
   const acmeUrl = acmeUrlOf({ ...present, ...set });
-  return acmeUrl === acmeUrlOf(exported)
-    ? []
-    : [`the CA ${acmeUrlOf(exported)} was not restored: this cluster orders certificates from ${acmeUrl}`];
+  if (acmeUrl !== acmeUrlOf(exported))
+    problems.push(`the CA ${acmeUrlOf(exported)} was not restored: this cluster orders certificates from ${acmeUrl}`);
+  if (exported.dnsProvider && !present.dnsProvider && !set.dnsProvider)
+    problems.push(
+      `the DNS provider ${exported.dnsProvider} was not restored: this cluster has domains; set it with task-org domain configure`,
+    );
+  return problems;
 }

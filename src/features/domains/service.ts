@@ -5,10 +5,11 @@ import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { ImageService } from '../images/service.ts';
 import type { Service } from '../network/core.ts';
+import type { DnsProvider } from './certificates/provider.ts';
 import { certificateRoutes } from './certificates/routes.ts';
 import { startIssuer } from './certificates/service.ts';
 import { hookEnvironment } from './core/hook.ts';
-import { DEFAULT_IMAGE, hasDomains, METHOD_CHECK, PROXY_TASK, routesOf, settingsOf } from './model.ts';
+import { DEFAULT_IMAGE, hasDomains, METHOD_CHECK, METHOD_PUBLISH, PROXY_TASK, routesOf, settingsOf } from './model.ts';
 import { addressRoutes } from './service/address.ts';
 import { certificateViews } from './service/certificate-views.ts';
 import { closedPorts } from './service/closed-ports.ts';
@@ -31,7 +32,10 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
   let checker: Promise<CheckDirectives> | undefined;
   let opening: Promise<LocalProxy> | undefined;
   let proxy: LocalProxy | undefined;
+  let provider: Promise<DnsProvider> | undefined;
 
+  const dnsProvider = (): Promise<DnsProvider> =>
+    (provider ??= import('./certificates/provider.ts').then((module) => module.createDnsProvider(ctx, images)));
   const check: CheckDirectives = async (image, domain) => {
     checker ??= import('./service/directive-check.ts').then((module) => module.createDirectiveCheck(ctx, images));
     return await (await checker)(image, domain);
@@ -89,7 +93,8 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
       const input = hookEnvironment(peer.state(), taskId);
       return input ? { ...replica, spec: { ...spec, env: { ...spec.env, ...input } } } : replica;
     },
-    onRequest: (method, payload) => {
+    onRequest: (method, payload, _signal, from) => {
+      if (method === METHOD_PUBLISH) return dnsProvider().then((one) => one.answer(payload, from));
       if (method === METHOD_REPORT) return ownReport().then(encodeCbor);
       return method === METHOD_CHECK
         ? import('./service/verify.ts').then(({ answerCheck }) => answerCheck(check, payload))
@@ -97,7 +102,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
     },
     problems: () => proxy?.problems() ?? [],
     start: (api) => {
-      startIssuer(api, reports, stopped.signal);
+      startIssuer(api, reports, async (challenge) => (await dnsProvider()).publish(challenge), stopped.signal);
       ctx.notices.subscribe(({ type }) => type === 'records-changed' && follow());
       follow();
     },

@@ -5,8 +5,8 @@ import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, vi } from 'vitest';
-import { lookUp } from '../../../src/features/domains/certificates/causes.ts';
 import { CertificateIssuer } from '../../../src/features/domains/certificates/issuer.ts';
+import type { Publish } from '../../../src/features/domains/certificates/provider.ts';
 import { certificateRoutes } from '../../../src/features/domains/certificates/routes.ts';
 import {
   accountThumbprint,
@@ -19,7 +19,9 @@ import { DOMAINS_VERSION, type DomainSettings, settingsOf } from '../../../src/f
 import type { AskProxies } from '../../../src/features/domains/service/reports.ts';
 import { domainRoutes } from '../../../src/features/domains/service/routes.ts';
 import { exportRoutes } from '../../../src/features/export/routes.ts';
+import { secretRoutes } from '../../../src/features/secrets/routes.ts';
 import type { Command } from '../../../src/model/commands.ts';
+import { TaskOrgError } from '../../../src/model/errors.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { type ApiContext, metaOf } from '../../../src/services/api/context.ts';
 import { createApi } from '../../../src/services/api/server.ts';
@@ -68,6 +70,7 @@ export async function certificateCluster(seed = 1, version = DOMAINS_VERSION) {
   const needs = async () => ({ images: [], seeds: [], dataOwners: [] });
   const app = await createApi(api, [
     { routes: certificateRoutes },
+    { routes: secretRoutes },
     {
       routes: (routes) =>
         domainRoutes(
@@ -82,7 +85,7 @@ export async function certificateCluster(seed = 1, version = DOMAINS_VERSION) {
   onTestFinished(() => app.close());
   const call = async (method: string, url: string, payload?: object) => {
     const answer = await app.inject({ method: method as 'GET', url, ...(payload && { payload }) });
-    if (answer.statusCode >= 400) throw new Error(answer.body);
+    if (answer.statusCode >= 400) throw new TaskOrgError(answer.json().error.code, answer.body);
     return answer.json();
   };
   const nameServer = { port: await freePort() };
@@ -90,11 +93,16 @@ export async function certificateCluster(seed = 1, version = DOMAINS_VERSION) {
   const proxies: AskProxies = async () => new Map([[nodeId('n1'), report()]]);
 
   /** `propose` replaces the way into the log. */
-  function master(options: { propose?: (command: Command) => Promise<unknown>; proxies?: AskProxies } = {}) {
+  function master(
+    options: { propose?: (command: Command) => Promise<unknown>; proxies?: AskProxies; publish?: Publish } = {},
+  ) {
     expect(settingsOf(state).acmeUrl, 'no test may reach a real CA').toMatch('https://127.0.0.1:');
     const driver = { ...api.driver, ...(options.propose && { propose: options.propose }) };
-    const issuer = new CertificateIssuer({ ...api, driver } as ApiContext, options.proxies ?? proxies, (name) =>
-      lookUp(name, resolverFor(`127.0.0.1:${nameServer.port}`)),
+    const issuer = new CertificateIssuer(
+      { ...api, driver } as ApiContext,
+      options.proxies ?? proxies,
+      options.publish ?? (() => expect.unreachable()),
+      () => resolverFor(`127.0.0.1:${nameServer.port}`),
     );
     onTestFinished(() => issuer.stop());
     const until = (holds: () => unknown) =>
@@ -122,6 +130,8 @@ export async function certificateCluster(seed = 1, version = DOMAINS_VERSION) {
     call,
     master,
     configure: (set: DomainSettings) => run(configureDomains.create(metaOf(api), { set, reset: [] })),
+    secret: (name: string, value: string, stack?: string) =>
+      call('POST', '/v1/secrets', { name, stack, data: btoa(value) }),
     serve: (name: string, ...domains: unknown[]) => call('POST', '/v1/tasks', { name, image: 'shop', domains }),
     remove: (name: string) => run({ type: 'task.remove', taskId: task(name).id }),
     certificate: (name: string) => certificateFor(state, name, clock.wall()),
@@ -135,7 +145,7 @@ export type CertificateCluster = Awaited<ReturnType<typeof certificateCluster>>;
  * Pebble and its DNS server on loopback, and a responder that answers challenges as the proxy does. Pebble takes seconds to generate
  * its keys, so tests may share it: the returned function makes it the CA of a cluster, and counts from then on.
  */
-export async function launchCa(onEnd: OnEnd) {
+export async function launchCa(onEnd: OnEnd, config: object = {}) {
   const dir = scratch(onEnd);
   const endpoint = selfSigned('IP:127.0.0.1', undefined, dir);
   let cluster: CertificateCluster;
@@ -157,6 +167,7 @@ export async function launchCa(onEnd: OnEnd) {
     httpPort,
     certificateValidityPeriod: 3600,
     domainBlocklist: ['blocked.example.org'],
+    ...config,
   };
   writeFileSync(join(dir, 'config'), JSON.stringify({ pebble }));
   let output = '';
@@ -186,4 +197,5 @@ export async function launchCa(onEnd: OnEnd) {
 }
 
 /** A CA for one test. */
-export const startCa = async (cluster: CertificateCluster) => (await launchCa(onTestFinished))(cluster);
+export const startCa = async (cluster: CertificateCluster, config?: object) =>
+  (await launchCa(onTestFinished, config))(cluster);

@@ -109,12 +109,14 @@ describe('what is due', () => {
     expect([plan(89 * DAY).obsolete, plan(91 * DAY).obsolete]).toEqual([[], [`certificate/${SHOP}`]]);
   });
 
-  it('allows five rejections in the first hour, and asks an unreachable CA sooner', () => {
-    const attempts = (kind: Parameters<typeof failed>[0]): number[] => {
+  it('allows five rejections in the first hour, then backs off to a day, and asks an unreachable CA sooner', () => {
+    const attempts = (kind: Parameters<typeof failed>[0], length = 8): number[] => {
       let order: Order | undefined;
-      return Array.from({ length: 8 }, () => (order = failed(kind, order?.failure?.retryAt ?? 0, order)).at);
+      return Array.from({ length }, () => (order = failed(kind, order?.failure?.retryAt ?? 0, order)).at);
     };
-    expect(attempts('port-closed').map((at) => at / MINUTE)).toEqual([0, 1, 6, 21, 51, 111, 171, 231]);
+    expect(attempts('port-closed', 12).map((at) => at / MINUTE)).toEqual([
+      0, 1, 6, 21, 51, 111, 231, 471, 951, 1911, 3351, 4791,
+    ]);
     expect(attempts('ca-unreachable').map((at) => at / 1000)).toEqual([0, 10, 30, 70, 150, 310, 630, 1230]);
   });
 
@@ -147,7 +149,7 @@ describe('what is due', () => {
 
 it("bounds and cleans a CA's text", () => {
   expect(refusal({ detail: `a\u001b[2J\nb${'c'.repeat(5000)}` }).message).toMatch(
-    /^the CA refused: a \[2J bc{393}; correct/,
+    /^the CA refused; correct .* The CA said: a \[2J bc{393}$/,
   );
 });
 

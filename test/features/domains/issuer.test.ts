@@ -1,9 +1,18 @@
-import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { createPrivateKey, hash, X509Certificate } from 'node:crypto';
+import { Resolver } from 'node:dns/promises';
 import acme from 'acme-client';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { OrderFailure } from '../../../src/features/domains/certificates/causes.ts';
 import { privateKeyOf } from '../../../src/features/domains/certificates/keys.ts';
+import type { Publish } from '../../../src/features/domains/certificates/provider.ts';
 import { planCertificates } from '../../../src/features/domains/core/certificate-plan.ts';
-import { dnsChallenges, issuerKeys, orders } from '../../../src/features/domains/core/certificates.ts';
+import {
+  accountThumbprint,
+  challengeName,
+  dnsChallenges,
+  issuerKeys,
+  orders,
+} from '../../../src/features/domains/core/certificates.ts';
 import { hookOutcome } from '../../../src/features/domains/core/hook.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import { monoMs, nodeId, wallMs } from '../../../src/model/ids.ts';
@@ -20,8 +29,8 @@ const SHOP = 'shop.example.org';
 
 let useSharedCa: Awaited<ReturnType<typeof launchCa>>;
 
-async function shop() {
-  const cluster = await certificateCluster();
+async function shop(version?: number) {
+  const cluster = await certificateCluster(1, version);
   const ca = useSharedCa(cluster);
   await cluster.serve('shop', SHOP, `${SHOP}/api`);
   return { ...cluster, cluster, ca };
@@ -216,5 +225,112 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
     vi.mocked(hookOutcome).mockReturnValue('applied');
     await until(() => certificate('*.example.org'));
     expect(dnsChallenges(state)).toEqual([]);
+  });
+
+  it("validates an ordinary name through the hook, and waits for a record that appears after the hook's run", async () => {
+    const { ca, certificate, configure, events, master, remove, serve, state } = await shop(11);
+    const name = 'late.example.org';
+    remove('shop');
+    configure({ challenge: 'dns' });
+    vi.mocked(hookOutcome).mockReturnValue('applied');
+    await serve('late', name);
+    const lookups = vi.spyOn(Resolver.prototype, 'resolveTxt');
+    const { until } = master({ proxies: async () => new Map() });
+    await until(() => lookups.mock.settledResults.some(({ type }) => type === 'rejected'));
+    const [{ name: host, value } = expect.unreachable()] = dnsChallenges(state);
+    expect([host, ca.count('POST /chalZ/')]).toEqual([`_acme-challenge.${name}`, 0]);
+    await ca.dns('set-txt', { host: `${host}.`, value });
+    await until(() => certificate(name));
+    expect(events()).toEqual(['certificate.issued']);
+  });
+
+  it.each([
+    [11, 'no-txt'],
+    [10, 'ca-refused'],
+  ])('asks the CA after the limit for a record, and at records version %i reports %s', async (version, kind) => {
+    const { failure, master, remove, serve, time } = await shop(version);
+    const name = `*.v${version}.example.org`;
+    remove('shop');
+    vi.mocked(hookOutcome).mockReturnValue('applied');
+    await serve('never', name);
+    const lookups = vi.spyOn(Resolver.prototype, 'resolveTxt').mockClear();
+    const { until } = master();
+    await until(() => lookups.mock.calls.length > 0);
+    time.aheadMs = 120_000;
+    await until(() => failure(name));
+    expect(failure(name)).toMatchObject({
+      kind,
+      message: expect.stringContaining(`TXT record at ${challengeName(name)}`),
+    });
+  });
+
+  async function withProvider(...names: string[]) {
+    const made = await shop(11);
+    vi.mocked(hookOutcome).mockReturnValue('none');
+    made.remove('shop');
+    made.configure({ dnsProvider: 'example' });
+    await made.serve('app', ...names);
+    const calls: string[] = [];
+    const publish: Publish = async ({ name, token }) => {
+      const host = `${challengeName(name)}.`;
+      const value = hash('sha256', `${token}.${accountThumbprint(made.state)}`, 'base64url');
+      await made.ca.dns('set-txt', { host, value });
+      calls.push('publish');
+      return async () => calls.push('withdraw') && (await made.ca.dns('clear-txt', { host }));
+    };
+    return { ...made, calls, publish };
+  }
+
+  it('has the provider publish one record at a time', async () => {
+    const { calls, certificate, master, publish } = await withProvider('one.example.org', '*.one.example.org');
+    await master({ publish }).until(() => calls.length === 4);
+    expect(calls).toEqual(['publish', 'withdraw', 'publish', 'withdraw']);
+    for (const name of ['one.example.org', '*.one.example.org']) expect(certificate(name)?.names).toEqual([name]);
+  });
+
+  it('finishes the order of a master that died after publishing, without a second record', async () => {
+    const { ca, calls, certificate, master, publish } = await withProvider('two.example.org');
+    const old = master({ publish: (challenge) => publish(challenge).then(() => new Promise(() => {})) });
+    await old.until(() => calls.length > 0);
+    await master({ publish }).until(() => certificate('two.example.org'));
+    expect([calls, ca.count('Added order'), ca.issued()]).toEqual([['publish'], 1, 1]);
+  });
+
+  it('keeps the order through a missing secret and a failure of the provider', async () => {
+    const name = 'three.example.org';
+    const { ca, call, certificate, configure, failure, master, publish, secret } = await withProvider(name);
+    configure({ dnsSecret: 'dns' });
+    const flaky = vi.fn(publish).mockRejectedValueOnce(new OrderFailure('provider-failed', 'no'));
+    const { until } = master({ publish: flaky });
+    await until(() => failure(name)?.kind === 'needs-secret');
+    await secret('dns', 'TOKEN=abc');
+    await call('POST', '/v1/domains/retry', {});
+    await until(() => failure(name)?.kind === 'provider-failed');
+    await call('POST', '/v1/domains/retry', {});
+    await until(() => certificate(name));
+    expect(ca.count('Added order')).toBe(1);
+  });
+
+  it('binds the account to an external one, and only once', async () => {
+    const cluster = await certificateCluster(1, 11);
+    const { certificate, configure, failure, master, secret, serve } = cluster;
+    const key = Buffer.alloc(32, 0xfb).toString('base64url');
+    const ca = await startCa(cluster, { externalAccountBindingRequired: true, externalAccountMACKeys: { kid: key } });
+    await secret('right', `${key}\n`);
+    await secret('wrong', 'A'.repeat(43));
+    await serve('shop', SHOP);
+    const { until } = master();
+    await until(() => failure(SHOP));
+    expect(failure(SHOP)?.message).toContain('--eab-key-id');
+    configure({ eabKeyId: 'kid', eabSecret: 'wrong' });
+    await until(() => failure(SHOP));
+    expect(failure(SHOP)?.kind).toBe('ca-refused');
+    configure({ eabSecret: 'right' });
+    await until(() => certificate(SHOP));
+    configure({ eabSecret: 'wrong' });
+    await ca.dns('add-a', { host: 'blog.example.org', addresses: ['127.0.0.1'] });
+    await serve('blog', 'blog.example.org');
+    await until(() => certificate('blog.example.org'));
+    expect(ca.issued()).toBe(2);
   });
 });

@@ -5,14 +5,15 @@ import acme, { type Client, type Order as AcmeOrder } from 'acme-client';
 import { acmeUrlOf } from '../core/certificate-plan.ts';
 import type { Order } from '../core/certificates.ts';
 import type { DomainSettings } from '../model.ts';
-import { isProblem, OrderFailure, type Problem, refusal, unreachable } from './causes.ts';
+import { isProblem, OrderFailure, type Problem, refusal, retryAfterMs, unreachable } from './causes.ts';
+import type { Binding } from './credentials.ts';
 
 const REQUEST_TIMEOUT_MS = 30_000;
 const ORDER_TIMEOUT_MS = 120_000;
 const MAX_ANSWER_BYTES = 256 * 1024;
 
 /** Registers the account, or finds it and updates its contact. */
-export async function connect(settings: DomainSettings, accountKey: string): Promise<Client> {
+export async function connect(settings: DomainSettings, accountKey: string, binding?: Binding): Promise<Client> {
   const { acmeRoot, email } = settings;
   const directoryUrl = acmeUrlOf(settings);
   // With `ca` instead, each request would parse all roots again.
@@ -28,15 +29,22 @@ export async function connect(settings: DomainSettings, accountKey: string): Pro
   });
   response.use(
     (answer) => {
-      const { status, data } = answer;
+      const { status, data, headers } = answer;
       if (status < 300 || isProblem(data, 'badNonce')) return answer;
-      if (status >= 500 || data?.type === undefined) throw unreachable(directoryUrl, { message: `HTTP ${status}` });
-      throw Object.assign(refusal(data), { status });
+      const wait = { retryAfterMs: retryAfterMs(headers['retry-after'], Date.now()) };
+      if (status >= 500 || data?.type === undefined)
+        throw Object.assign(unreachable(directoryUrl, { message: `HTTP ${status}` }), wait);
+      throw Object.assign(refusal(data), { status }, wait);
     },
     (error) =>
       Promise.reject(unreachable(directoryUrl, error.code === 'ERR_CANCELED' ? { message: 'timeout' } : error)),
   );
-  const client = new acme.Client({ directoryUrl, accountKey });
+  const client = new acme.Client({ directoryUrl, accountKey, ...(binding && { externalAccountBinding: binding }) });
+  // Some CAs accept a binding only once, so an existing account is looked up without it.
+  if (binding)
+    await client.createAccount({ onlyReturnExisting: true }).catch((error: OrderFailure) => {
+      if (error.kind !== 'ca-refused' || error.status === 429) throw error;
+    });
   await client.createAccount({ termsOfServiceAgreed: true, contact: email ? [`mailto:${email}`] : [] });
   return client;
 }
@@ -46,11 +54,13 @@ export async function placeOrder(client: Client, name: string): Promise<string> 
 }
 
 export interface OrderSteps {
+  readonly type: 'dns-01' | 'http-01';
   /** Throws if this attempt must end. */
   check(): void;
   /** Resolves once DNS has the value. */
-  publish(txt: string): Promise<void>;
-  explain(problem: Problem): Promise<OrderFailure>;
+  publish(txt: string, token: string): Promise<void>;
+  /** `txt` is the value that a DNS challenge needed. */
+  explain(problem: Problem, txt: string): Promise<OrderFailure>;
 }
 
 /** Takes the order from any state to its chain. The CA issues once for an order, however many masters finalize it. */
@@ -59,12 +69,12 @@ export async function finishOrder(
   { name, key, url, acmeUrl }: NonNullable<Order['placed']> & { name: string; key: string },
   steps: OrderSteps,
 ): Promise<string> {
-  const type = name.startsWith('*') ? 'dns-01' : 'http-01';
+  const { type } = steps;
   let isAnswered = false;
   const refusals = { challenge: 0, finalize: 0 };
   // Another master may have made the same request since the order was read, so its first refusal only leads to another look.
   const lookAgain = (request: keyof typeof refusals) => (error: OrderFailure) => {
-    if (error.kind !== 'ca-refused' || refusals[request]++ > 0) throw error;
+    if (error.kind !== 'ca-refused' || error.retryAfterMs > 0 || refusals[request]++ > 0) throw error;
   };
   const challengeOf = async (order: AcmeOrder) =>
     (await client.getAuthorizations(order))[0]?.challenges.find((one) => one.type === type);
@@ -76,9 +86,9 @@ export async function finishOrder(
     });
     if (order.status === 'valid') return await client.getCertificate(order);
     if (order.status === 'invalid') {
-      const problem = (await challengeOf(order).catch(() => undefined))?.error;
-      const failure = problem
-        ? await steps.explain(problem)
+      const challenge = await challengeOf(order).catch(() => undefined);
+      const failure = challenge?.error
+        ? await steps.explain(challenge.error, await client.getChallengeKeyAuthorization(challenge))
         : refusal(order.error ?? { detail: 'the order has expired' });
       throw Object.assign(failure, { endsOrder: true });
     }
@@ -93,7 +103,8 @@ export async function finishOrder(
       if (challenge === undefined)
         throw Object.assign(refusal({ detail: `it offers no ${type} challenge` }), { endsOrder: true });
       if (challenge.status === 'pending') {
-        if (type === 'dns-01') await steps.publish(await client.getChallengeKeyAuthorization(challenge));
+        if (type === 'dns-01')
+          await steps.publish(await client.getChallengeKeyAuthorization(challenge), challenge.token);
         isAnswered = (await client.completeChallenge(challenge).catch(lookAgain('challenge'))) !== undefined;
       }
     }

@@ -1,10 +1,12 @@
-import { Resolver } from 'node:dns/promises';
 import type { Failure } from '../core/certificates.ts';
-import { publicMachines } from '../core/public-addresses.ts';
+import { isGlobal, publicMachines } from '../core/public-addresses.ts';
 import { settingsOf } from '../model.ts';
+import type { Answer, DnsFault, TxtStatus } from './dns.ts';
 import { plainText } from './key-pair.ts';
 
 const RETRY = 'then run task-org domain retry';
+const MAX_MESSAGE = 1024;
+const MAX_DETAIL = 400;
 
 /** A problem document (RFC 8555, section 6.7). */
 export interface Problem {
@@ -14,7 +16,18 @@ export interface Problem {
 
 export const isProblem = (problem: Problem | undefined, type: string): boolean =>
   problem?.type === `urn:ietf:params:acme:error:${type}`;
-const detailOf = ({ detail, type }: Problem): string => plainText(detail ?? type ?? 'no reason given', 400);
+const detailOf = ({ detail, type }: Problem): string => plainText(detail ?? type ?? 'no reason given', 8192);
+
+/** Adds the CA's words. Their last link stays whole and comes last, since Let's Encrypt unpauses a name only through it. */
+function withDetail(text: string, detail: string): string {
+  const link = detail.match(/https:\/\/\S+/g)?.at(-1) ?? '';
+  const start = `${text}. The CA said: `;
+  if (detail.length <= MAX_DETAIL && start.length + detail.length <= MAX_MESSAGE) return start + detail;
+  if (link === '' || link.length >= MAX_MESSAGE) return start + detail.slice(0, MAX_DETAIL);
+  // An alert is shorter than such a link.
+  const words = `${text}. task-org domain ls has the CA's whole link. The CA said: ${detail.replace(link, '').trim().slice(0, MAX_DETAIL)}`;
+  return `${words.slice(0, MAX_MESSAGE - link.length - 1)} ${link}`;
+}
 
 export class OrderFailure extends Error {
   readonly kind: Failure['kind'];
@@ -22,18 +35,33 @@ export class OrderFailure extends Error {
   endsOrder = false;
   /** Of the CA's answer. */
   status: number | undefined;
+  /** From the answer's Retry-After. */
+  retryAfterMs = 0;
 
   constructor(kind: Failure['kind'], message: string) {
-    super(plainText(message, 1024));
+    super(plainText(message, MAX_MESSAGE));
     this.kind = kind;
   }
 }
 
-export const refusal = (problem: Problem): OrderFailure =>
-  new OrderFailure(
-    'ca-refused',
-    `the CA refused: ${detailOf(problem)}; ${isProblem(problem, 'rateLimited') ? 'wait until its limit has passed' : `correct that, ${RETRY}`}`,
-  );
+const NEXT_STEPS = {
+  caa: `a CAA record of the name or of a parent forbids this CA; add one that allows it, ${RETRY}`,
+  rateLimited: `the CA refused; wait until its limit has passed, or follow its link, ${RETRY}`,
+  externalAccountRequired:
+    'the CA needs external account binding; give it with task-org domain configure --eab-key-id and --eab-secret',
+};
+
+export function refusal(problem: Problem): OrderFailure {
+  const [type, text = `the CA refused; correct the cause, ${RETRY}`] =
+    Object.entries(NEXT_STEPS).find(([one]) => isProblem(problem, one)) ?? [];
+  return new OrderFailure(type === 'caa' ? 'caa' : 'ca-refused', withDetail(text, detailOf(problem)));
+}
+
+/** Seconds or a date (RFC 9110, section 10.2.3). 0 if it is absent or invalid. */
+export function retryAfterMs(header: unknown, now: number): number {
+  const text = String(header).trim();
+  return Math.max(0, /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - now || 0);
+}
 
 export function unreachable(
   acmeUrl: string,
@@ -48,16 +76,22 @@ export function unreachable(
   );
 }
 
-/** Undefined if DNS does not answer. */
-export type Lookup = (name: string) => Promise<string[] | undefined>;
+const DNS_FAULTS: Record<DnsFault, string> = {
+  'dns-servfail': "is answered with SERVFAIL; check the zone's name servers and DNSSEC",
+  'dns-timeout': "gets no answer; check that the zone's name servers can be reached",
+  'dns-error': "fails; check the zone's name servers, DNSSEC and CAA records",
+};
 
-export async function lookUp(name: string, resolver = new Resolver({ timeout: 2000, tries: 2 })): ReturnType<Lookup> {
-  const answers = await Promise.allSettled([resolver.resolve4(name), resolver.resolve6(name)]);
-  const found = answers.flatMap((one) => (one.status === 'fulfilled' ? one.value : []));
-  const isCertain = answers.every(
-    (one) => one.status === 'fulfilled' || ['ENOTFOUND', 'ENODATA'].includes(one.reason.code),
-  );
-  return found.length > 0 || isCertain ? found.sort() : undefined;
+const dnsFailure = (kind: DnsFault, name: string, detail: string): OrderFailure =>
+  new OrderFailure(kind, withDetail(`the DNS lookup of ${name} ${DNS_FAULTS[kind]}, ${RETRY}`, detail));
+
+/** Why the CA could not validate a DNS challenge. ACME has one type for all failed lookups, so the master's own tells them apart. */
+export function txtFailure(problem: Problem, { name, outcome }: TxtStatus): OrderFailure {
+  if (!['dns', 'unauthorized', 'incorrectResponse'].some((type) => isProblem(problem, type))) return refusal(problem);
+  if (outcome !== 'present' && outcome !== 'no-txt') return dnsFailure(outcome, name, detailOf(problem));
+  if (outcome === 'present' && isProblem(problem, 'dns')) return dnsFailure('dns-error', name, detailOf(problem));
+  const text = `public DNS lacks the challenge's TXT record at ${name}; check that the provider or the hook updates the public zone, ${RETRY}`;
+  return new OrderFailure('no-txt', withDetail(text, detailOf(problem)));
 }
 
 type Cluster = Parameters<typeof publicMachines>[0];
@@ -68,31 +102,35 @@ const clusterAddresses = ({ state, facts }: Cluster): (string | undefined)[] => 
   ...[...state.peers].flatMap(([id, peer]) => (facts.get(id) ?? peer).addresses.map((one) => one.split('/')[2])),
 ];
 
-/** Why the CA could not validate the name. `addresses` are those that the name has here. */
+/** Why the CA could not validate an HTTP challenge. `addresses` are those that the name has here. */
 export function validationFailure(
   cluster: Cluster,
   name: string,
   problem: Problem,
-  addresses: readonly string[] | undefined,
+  { values: addresses, fault }: Answer,
 ): OrderFailure {
-  const said = `The CA said: ${detailOf(problem).replace(/\/\.well-known\/acme-challenge\/[\w-]+/g, '/...')}`;
+  const detail = detailOf(problem).replace(/\/\.well-known\/acme-challenge\/[\w-]+/g, '/...');
+  const failure = (kind: Failure['kind'], text: string) =>
+    new OrderFailure(kind, withDetail(`${text}, ${RETRY}`, detail));
   if (isProblem(problem, 'caa')) return refusal(problem);
-  if (addresses?.length === 0 || isProblem(problem, 'dns'))
-    return new OrderFailure(
+  const isDns = isProblem(problem, 'dns');
+  if (isDns && (fault || addresses.some(isGlobal))) return dnsFailure(fault ?? 'dns-error', name, detail);
+  if (isDns || (addresses.length === 0 && !fault))
+    return failure(
       'no-address',
-      `${name} has no address in public DNS; add an A or AAAA record for a machine, ${RETRY}. ${said}`,
+      `${name} has no address in public DNS; add an A or AAAA record for a machine, or validate through DNS`,
     );
   const own = clusterAddresses(cluster);
-  const foreign = addresses?.filter((address) => !own.includes(address)).slice(0, 4) ?? [];
+  const foreign = addresses.filter((address) => !own.includes(address)).slice(0, 4);
   if (foreign.length > 0)
-    return new OrderFailure(
+    return failure(
       'points-elsewhere',
-      `${name} points to ${foreign.join(', ')}, which is no machine of this cluster; correct its DNS records, or let the router at that address forward port 80, ${RETRY}. ${said}`,
+      `${name} points to ${foreign.join(', ')}, which is no machine of this cluster; correct its DNS records, or let the router at that address forward port 80`,
     );
   return isProblem(problem, 'connection')
-    ? new OrderFailure(
+    ? failure(
         'port-closed',
-        `the CA cannot connect to port 80 of ${name}; open that port to the internet, ${RETRY}. ${said}`,
+        `the CA cannot connect to port 80 of ${name}; open that port to the internet, or validate through DNS`,
       )
     : refusal(problem);
 }

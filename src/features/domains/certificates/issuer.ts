@@ -3,6 +3,7 @@ import type { Client } from 'acme-client';
 import { digestOf } from '../../../core/state/stable.ts';
 import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { pollUntil } from '../../../driver/retry.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../../services/api/context.ts';
 import { loadClusterCa } from '../../access/service.ts';
@@ -18,22 +19,37 @@ import {
   type Issuer,
   planCertificates,
   renewalTime,
+  usesDns,
 } from '../core/certificate-plan.ts';
-import { accountThumbprint, type Certificate, type IssuerKey, issuerKeys, type Order } from '../core/certificates.ts';
+import {
+  accountThumbprint,
+  type Certificate,
+  challengeName,
+  type IssuerKey,
+  issuerKeys,
+  type Order,
+} from '../core/certificates.ts';
 import { hookOutcome } from '../core/hook.ts';
-import type { DomainSettings } from '../model.ts';
+import { DNS_VALIDATION_VERSION, type DomainSettings, settingsOf } from '../model.ts';
 import type { AskProxies } from '../service/reports.ts';
-import { type Lookup, lookUp, OrderFailure, refusal, unreachable, validationFailure } from './causes.ts';
+import { OrderFailure, type Problem, refusal, txtFailure, unreachable, validationFailure } from './causes.ts';
+import { bindingOf, providerVariables, UnusableSecret } from './credentials.ts';
+import { addressesOf, findTxt, type OpenResolver, openResolver } from './dns.ts';
 import { readKeyPair } from './key-pair.ts';
 import { privateKeyOf, sealKey } from './keys.ts';
+import type { Publish } from './provider.ts';
 
 const MAX_RUNNING = { acme: 4, cluster: 16 } as const;
 const PROXY_WAIT_MS = 30_000;
 const HOOK_WAIT_MS = { name: 30_000, challenge: 300_000 } as const;
+/** For a TXT record to appear, by whether the master sees what the CA sees. The CA is then asked anyway. */
+const TXT_WAIT_MS = { publicView: 900_000, otherView: 120_000 } as const;
+const TXT_POLL_MS = 2000;
+const RELEASED_KINDS = ['no-address', 'points-elsewhere', 'port-closed', 'needs-hook', 'ca-refused', 'ca-unreachable'];
 /** After an error that could not be recorded. */
 const ERROR_PAUSE_MS = 30_000;
 const NO_HOOK =
-  'a wildcard needs a DNS challenge; set a hook with task-org domain configure --hook, add your own certificate, or give the domain issuer: cluster';
+  'nothing publishes its DNS challenge; use task-org domain configure with --dns-provider or --hook, add your own certificate, or give the domain issuer: cluster';
 const HOOK_FAILED = "the hook has not published the DNS challenge; see its task's logs, then run task-org domain retry";
 
 const newKey = (): string =>
@@ -43,17 +59,19 @@ const newKey = (): string =>
 export class CertificateIssuer {
   readonly #api: ApiContext;
   readonly #askProxies: AskProxies;
-  readonly #lookUp: Lookup;
+  readonly #publish: Publish;
+  readonly #openResolver: OpenResolver;
   readonly #running = new Map<string, Issuer>();
   #session: { readonly digest: string; readonly client: Promise<Client> } | undefined;
   #firstProxyAt: number | undefined;
   #pausedUntil = 0;
   #isStopped = false;
 
-  constructor(api: ApiContext, askProxies: AskProxies, lookup: Lookup = lookUp) {
+  constructor(api: ApiContext, askProxies: AskProxies, publish: Publish, resolver: OpenResolver = openResolver) {
     this.#api = api;
     this.#askProxies = askProxies;
-    this.#lookUp = lookup;
+    this.#publish = publish;
+    this.#openResolver = resolver;
   }
 
   /** Starts what is due, without waiting for it. Call it regularly, one call at a time. Never throws. */
@@ -64,12 +82,16 @@ export class CertificateIssuer {
       const { due, obsolete } = planCertificates(this.#state(), clock.wall());
       if (obsolete.length > 0) await this.#commit(pruneCertificates, { keys: obsolete.slice(0, 100) });
       if (due.size === 0) this.#firstProxyAt = undefined;
+      const settings = settingsOf(this.#state());
       for (const issuer of ['cluster', 'acme'] as const) {
-        const free = MAX_RUNNING[issuer] - [...this.#running.values()].filter((one) => one === issuer).length;
+        // Some providers keep one TXT record for a name and its wildcard, or for a whole account.
+        const limit = issuer === 'acme' && settings.dnsProvider ? 1 : MAX_RUNNING[issuer];
+        const free = limit - [...this.#running.values()].filter((one) => one === issuer).length;
         const names = [...due.keys()]
           .filter((name) => due.get(name) === issuer && !this.#running.has(name))
-          .slice(0, free);
-        if (names.length === 0 || (issuer === 'acme' && !(await this.#proxiesAnswer()))) continue;
+          .slice(0, Math.max(0, free));
+        const needsProxies = issuer === 'acme' && names.some((name) => !usesDns(settings, name));
+        if (needsProxies && !(await this.#proxiesAnswer())) continue;
         for (const name of names) {
           this.#running.set(name, issuer);
           void this.#attempt(name, issuer)
@@ -169,8 +191,11 @@ export class CertificateIssuer {
     const account = await this.#key('account');
     const { connect } = await import('./acme.ts');
     const digest = digestOf(settings);
-    if (this.#session?.digest !== digest)
-      this.#session = { digest, client: connect(settings, privateKeyOf(this.#api.dataKeys, account)) };
+    if (this.#session?.digest !== digest) {
+      const { dataKeys } = this.#api;
+      const binding = bindingOf(this.#state(), dataKeys, settings);
+      this.#session = { digest, client: connect(settings, privateKeyOf(dataKeys, account), binding) };
+    }
     const client = await this.#session.client;
     const contact = contactOf(settings);
     if (account.contact !== contact) await this.#commit(setIssuerKey, { id: 'account', key: { ...account, contact } });
@@ -178,17 +203,20 @@ export class CertificateIssuer {
   }
 
   async #order(attempt: Attempt): Promise<void> {
-    const { clock, dataKeys, driver } = this.#api;
+    const { clock, dataKeys } = this.#api;
     const { name, basis } = attempt;
     const acmeUrl = acmeUrlOf(basis.settings);
-    const isWildcard = name.startsWith('*');
+    const isDns = name !== ACCOUNT && usesDns(basis.settings, name);
+    const hasProvider = basis.settings.dnsProvider !== undefined;
+    let withdraw: Awaited<ReturnType<Publish>> | undefined;
     const current = (): Order => ({ rejections: 0, ...attempt.basis.order, at: clock.wall() });
     try {
-      if (isWildcard && hookOutcome(this.#state()) === 'none') throw new OrderFailure('needs-hook', NO_HOOK);
+      if (isDns && hasProvider) providerVariables(this.#state(), dataKeys, basis.settings);
+      else if (isDns && hookOutcome(this.#state()) === 'none') throw new OrderFailure('needs-hook', NO_HOOK);
       const client = await this.#client(basis.settings);
       if (name === ACCOUNT) return await this.#record(attempt, {});
       // The hook may be about to create the name's address records, and a failed validation costs a minute.
-      if (!isWildcard) await this.#awaitHook(attempt, HOOK_WAIT_MS.name);
+      if (!isDns || hasProvider) await this.#awaitHook(attempt, HOOK_WAIT_MS.name);
       const { finishOrder, placeOrder } = await import('./acme.ts');
       const resumed = basis.order?.placed?.acmeUrl === acmeUrl ? basis.order.placed : undefined;
       const placed = resumed ?? {
@@ -202,31 +230,63 @@ export class CertificateIssuer {
         client,
         { ...placed, name, key },
         {
+          type: isDns ? 'dns-01' : 'http-01',
           check: () => this.#check(attempt),
-          publish: async (txt) => {
-            await this.#record(attempt, { order: { ...current(), placed: { ...placed, txt } } });
-            if (!(await this.#awaitHook(attempt, HOOK_WAIT_MS.challenge)))
-              throw new OrderFailure('needs-hook', HOOK_FAILED);
+          publish: async (txt, token) => {
+            if (!hasProvider) {
+              await this.#record(attempt, { order: { ...current(), placed: { ...placed, txt } } });
+              if (!(await this.#awaitHook(attempt, HOOK_WAIT_MS.challenge)))
+                throw new OrderFailure('needs-hook', HOOK_FAILED);
+            } else if ((await this.#findTxt(attempt, txt)).outcome !== 'present') {
+              // An earlier master may have left the record, and providers refuse a duplicate.
+              withdraw ??= await this.#publish({ name, token });
+            }
+            await this.#awaitTxt(attempt, txt);
           },
-          explain: async (problem) =>
-            isWildcard
-              ? refusal(problem)
-              : validationFailure(
-                  { state: this.#state(), facts: driver.peer.facts() },
-                  name,
-                  problem,
-                  await this.#lookUp(name),
-                ),
+          explain: async (problem, txt) =>
+            isDns ? txtFailure(problem, await this.#findTxt(attempt, txt)) : await this.#httpFailure(attempt, problem),
         },
       );
       await this.#store(attempt, { ...readIssued(dataKeys, name, chain, key), source: 'acme', acmeUrl });
     } catch (error) {
       if (error instanceof TaskOrgError) throw error;
       this.#session = undefined;
-      const failure = error instanceof OrderFailure ? error : unreachable(acmeUrl, error as Error);
-      const { placed, ...order } = afterFailure(current(), failure, clock.wall());
-      await this.#record(attempt, { order: { ...order, ...(placed && !failure.endsOrder && { placed }) } });
+      const failure =
+        error instanceof UnusableSecret
+          ? new OrderFailure('needs-secret', error.message)
+          : error instanceof OrderFailure
+            ? error
+            : unreachable(acmeUrl, error as Error);
+      const { kind, message, retryAfterMs, endsOrder } = failure;
+      const isKnown = RELEASED_KINDS.includes(kind) || clusterSupports(this.#state(), DNS_VALIDATION_VERSION);
+      const cause = { kind: isKnown ? kind : 'ca-refused', message, retryAfterMs } as const;
+      const { placed, ...order } = afterFailure(current(), cause, clock.wall());
+      await this.#record(attempt, { order: { ...order, ...(placed && !endsOrder && { placed }) } });
+    } finally {
+      await withdraw?.();
     }
+  }
+
+  async #httpFailure({ name, basis }: Attempt, problem: Problem): Promise<OrderFailure> {
+    const addresses = await addressesOf(name, this.#openResolver(basis.settings.dnsResolver));
+    return validationFailure({ state: this.#state(), facts: this.#api.driver.peer.facts() }, name, problem, addresses);
+  }
+
+  #findTxt({ name, basis }: Attempt, txt: string) {
+    return findTxt(challengeName(name), txt, this.#openResolver, basis.settings.dnsResolver);
+  }
+
+  async #awaitTxt(attempt: Attempt, txt: string): Promise<void> {
+    const { clock } = this.#api;
+    const since = clock.mono();
+    let limitMs: number = TXT_WAIT_MS.otherView;
+    const isOver = async () => {
+      const { outcome, isPublicView } = await this.#findTxt(attempt, txt);
+      this.#check(attempt);
+      if (isPublicView) limitMs = TXT_WAIT_MS.publicView;
+      return outcome === 'present' || clock.mono() - since >= limitMs;
+    };
+    await pollUntil(isOver, { everyMs: TXT_POLL_MS, timeoutMs: TXT_WAIT_MS.publicView, clock });
   }
 
   /** Whether the hook has applied the current names and challenges. */

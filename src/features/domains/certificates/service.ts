@@ -3,13 +3,14 @@ import type { ApiContext } from '../../../services/api/context.ts';
 import { certificates, orders, ownCertificates } from '../core/certificates.ts';
 import { domainTasks } from '../model.ts';
 import type { AskProxies } from '../service/reports.ts';
+import type { Publish } from './provider.ts';
 
 const STEP_MS = 1000;
 
 /** Runs the issuer from the first domain or certificate until `signal` aborts. */
-export function startIssuer(api: ApiContext, askProxies: AskProxies, signal: AbortSignal): void {
+export function startIssuer(api: ApiContext, askProxies: AskProxies, publish: Publish, signal: AbortSignal): void {
   async function run(): Promise<void> {
-    const issuer = new (await import('./issuer.ts')).CertificateIssuer(api, askProxies);
+    const issuer = new (await import('./issuer.ts')).CertificateIssuer(api, askProxies, publish);
     signal.addEventListener('abort', () => issuer.stop());
     for (; !signal.aborted; await delay(STEP_MS, undefined, { ref: false })) await issuer.step();
   }

@@ -22,6 +22,13 @@ export function configureCommand(domain: Command): void {
     .option('--email <address>', 'contact for the CA')
     .option('--address <ip>', 'free IPv4 address of the LAN, kept on a machine whose proxy is healthy')
     .option('--hook <task>', 'task that updates DNS when the healthy public machines change')
+    .option('--challenge <type>', 'http or dns: how the CA validates names; dns if there is a DNS provider')
+    .option('--dns-provider <code>', "DNS provider that publishes challenges, by lego's code, such as cloudflare")
+    .option('--dns-secret <secret>', "secret with the provider's variables, a NAME=VALUE on each line")
+    .option('--dns-resolver <ip>', "resolver that sees public DNS, if the machines' own does not")
+    .option('--lego-image <image>', 'image of lego 4')
+    .option('--eab-key-id <id>', "key id of the CA's external account binding")
+    .option('--eab-secret <secret>', "secret with that binding's HMAC key")
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org domain configure --email admin@example.org'));
   clientAction(command, async (client, { format, ...given }: DomainSettings & { format: string }) => {

@@ -18,8 +18,13 @@ import {
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
-/** After each rejection, and then an hour. Let's Encrypt allows five failed validations of a name in an hour. */
-const PAUSE_MINUTES = [1, 5, 15, 30];
+/**
+ * After each rejection, and then a day. Let's Encrypt allows five failed validations of a name in an hour, and in the long run pauses
+ * a name that fails more than once a day.
+ */
+const PAUSE_MINUTES = [1, 5, 15, 30, 60, 120, 240, 480, 960];
+/** The longest of Let's Encrypt's limits. A faulty header must not stop renewals for good. */
+const MAX_RETRY_AFTER_MS = 7 * 24 * HOUR_MS;
 const MAX_UNUSED = 2 * MAX_DOMAINS;
 const PRIVATE_NAME = /^[^.]+$|\.(internal|local|localhost|home\.arpa|lan|home|corp)$/;
 /** In place of a domain name: the update of the account's contact. */
@@ -29,6 +34,9 @@ export type Issuer = 'acme' | 'cluster';
 
 export const acmeUrlOf = (settings: DomainSettings): string => settings.acmeUrl ?? DEFAULT_ACME_URL;
 export const contactOf = (settings: DomainSettings): string => `${acmeUrlOf(settings)} ${settings.email ?? ''}`;
+
+export const usesDns = ({ challenge, dnsProvider }: DomainSettings, name: string): boolean =>
+  name.startsWith('*') || (challenge === undefined ? dnsProvider !== undefined : challenge === 'dns');
 
 /** The names that no valid certificate of the user's covers, sorted. None is ordered for a name that a restore left out. */
 function wantedNames(state: ClusterState, now: number): Map<string, Issuer> {
@@ -82,13 +90,17 @@ export function renewalTime({ notBefore, notAfter }: Pick<Certificate, 'notBefor
 }
 
 /** Adds a failure and its pause. One that did not count against the CA's limits is retried sooner. */
-export function afterFailure(order: Order, { kind, message }: Pick<Failure, 'kind' | 'message'>, at: number): Order {
-  const isRejection = kind !== 'ca-unreachable' && kind !== 'needs-hook';
+export function afterFailure(
+  order: Order,
+  { kind, message, retryAfterMs = 0 }: Pick<Failure, 'kind' | 'message'> & { readonly retryAfterMs?: number },
+  at: number,
+): Order {
+  const isRejection = kind !== 'ca-unreachable' && kind !== 'needs-hook' && kind !== 'needs-secret';
   const lastPauseMs = order.failure?.kind === kind ? order.failure.retryAt - order.failure.at : 5000;
   const pauseMs = isRejection
-    ? (PAUSE_MINUTES[order.rejections] ?? 60) * MINUTE_MS
+    ? (PAUSE_MINUTES[order.rejections] ?? 24 * 60) * MINUTE_MS
     : Math.min(2 * lastPauseMs, 10 * MINUTE_MS);
-  const failure = { kind, message, at, retryAt: at + pauseMs };
+  const failure = { kind, message, at, retryAt: at + Math.max(pauseMs, Math.min(retryAfterMs, MAX_RETRY_AFTER_MS)) };
   return { ...order, at, rejections: order.rejections + Number(isRejection), failure };
 }
 

@@ -50,6 +50,14 @@ export const FailureKind = Type.Union([
   Type.Literal('needs-hook'),
   Type.Literal('ca-refused'),
   Type.Literal('ca-unreachable'),
+  // Since DNS_VALIDATION_VERSION.
+  Type.Literal('no-txt'),
+  Type.Literal('dns-servfail'),
+  Type.Literal('dns-timeout'),
+  Type.Literal('dns-error'),
+  Type.Literal('caa'),
+  Type.Literal('provider-failed'),
+  Type.Literal('needs-secret'),
 ]);
 /** `message` names the cause and the next step. */
 export const Failure = Closed({ kind: FailureKind, message: Str(1024), at: Whole(), retryAt: Whole() });
@@ -86,10 +94,10 @@ export const failureOf = (state: ClusterState, name: string): Failure | undefine
 /** Of the ACME account's key. With it, any proxy can answer any HTTP challenge (RFC 8555, section 8.3). */
 export const accountThumbprint = (state: ClusterState): string | undefined => issuerKeys.get(state, 'account')?.public;
 
-/** The TXT records that pending orders need, sorted. */
+export const challengeName = (name: string): string => `_acme-challenge.${name.replace('*.', '')}`;
+
+/** The TXT records that pending orders need from the hook, sorted. */
 export const dnsChallenges = (state: ClusterState): { name: string; value: string }[] =>
   [...orders.all(state)]
-    .flatMap(([name, { placed }]) =>
-      placed?.txt ? { name: name.replace('*', '_acme-challenge'), value: placed.txt } : [],
-    )
+    .flatMap(([name, { placed }]) => (placed?.txt ? { name: challengeName(name), value: placed.txt } : []))
     .sort((a, b) => (a.name < b.name ? -1 : 1));

@@ -11,7 +11,8 @@ const SPECIAL_IPV4 =
 const GLOBAL_IPV6 = /^(?!2001:(db8|0)?:|2002:)[23][\da-f]{3}:/;
 
 const isIp = (text: string): boolean => IsIPv4(text) || IsIPv6(text);
-const isGlobal = (ip: string): boolean => (IsIPv4(ip) ? !SPECIAL_IPV4.test(ip) : IsIPv6(ip) && GLOBAL_IPV6.test(ip));
+export const isGlobal = (ip: string): boolean =>
+  IsIPv4(ip) ? !SPECIAL_IPV4.test(ip) : IsIPv6(ip) && GLOBAL_IPV6.test(ip);
 
 export interface PublicMachine {
   readonly id: NodeId;

@@ -5,6 +5,7 @@ import { type ApiContext, commitAndApply, expectVersion, metaOf } from '../../..
 import { route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { listing } from '../../../services/api/views.ts';
+import { checkIssuerSettings } from '../certificates/settings.ts';
 import { configureDomains, SettingsChange } from '../core/commands.ts';
 import { proxyDocument } from '../core/managed-tasks.ts';
 import { DEFAULT_ACME_URL, DEFAULT_IMAGE, DOMAINS_VERSION, DomainSettings, settingsOf } from '../model.ts';
@@ -47,6 +48,7 @@ export function domainRoutes(
     async ({ body }) => {
       expectVersion(api, DOMAINS_VERSION, 'a domain');
       checkSettings(body.set);
+      checkIssuerSettings(api.driver.peer.state(), api.dataKeys, body);
       checkReach(api.driver.peer.state(), body.set);
       const image = body.reset.includes('image') ? DEFAULT_IMAGE : body.set.image;
       if (image !== undefined) await verifyImage(image);

@@ -1,0 +1,49 @@
+import { parseEnv } from 'node:util';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { hasSecret } from '../../secrets/model.ts';
+import { secretValue } from '../../secrets/service.ts';
+import type { DomainSettings } from '../model.ts';
+
+// The secrets that the settings name. No error quotes a value.
+
+export class UnusableSecret extends Error {}
+
+function textOf(state: ClusterState, dataKeys: readonly Uint8Array[], name: string): string {
+  if (!hasSecret(state, 'secret', name))
+    throw new UnusableSecret(`there is no secret ${name}; create it with task-org secret create ${name} FILE`);
+  return secretValue(state, dataKeys, 'secret', name).toString().trim();
+}
+
+/** lego's environment variables. */
+export function providerVariables(
+  state: ClusterState,
+  dataKeys: readonly Uint8Array[],
+  { dnsSecret }: DomainSettings,
+): [name: string, value: string][] {
+  if (dnsSecret === undefined) return [];
+  const variables = Object.entries(parseEnv(textOf(state, dataKeys, dnsSecret)));
+  // A bare token that ends in = would pass for a name without a value.
+  const isValid = ([name, value = '']: [string, string | undefined]) =>
+    /^[A-Z][A-Z\d_]*$/.test(name) && /[^=]/.test(value);
+  if (variables.length === 0 || !variables.every(isValid))
+    throw new UnusableSecret(`secret ${dnsSecret} must have lines such as CF_DNS_API_TOKEN=VALUE; replace it`);
+  return variables.map(([name, value = '']) => [name, value]);
+}
+
+/** External account binding (RFC 8555, section 7.3.4). */
+export interface Binding {
+  readonly kid: string;
+  readonly hmacKey: string;
+}
+
+export function bindingOf(
+  state: ClusterState,
+  dataKeys: readonly Uint8Array[],
+  { eabKeyId, eabSecret }: DomainSettings,
+): Binding | undefined {
+  if (eabKeyId === undefined || eabSecret === undefined) return undefined;
+  const hmacKey = textOf(state, dataKeys, eabSecret);
+  if (!/^[\w+/-]+=*$/.test(hmacKey))
+    throw new UnusableSecret(`secret ${eabSecret} must have only the HMAC key, in base64url; replace it`);
+  return { kid: eabKeyId, hmacKey };
+}

@@ -1,0 +1,88 @@
+import { Resolver } from 'node:dns/promises';
+import { isGlobal } from '../core/public-addresses.ts';
+
+const MAX_ALIASES = 8;
+const MAX_SERVERS = 8;
+
+/** For the server `IP` or `IP:PORT`, or else for the machine's resolver. */
+export type OpenResolver = (server?: string) => Resolver;
+
+export const openResolver: OpenResolver = (server) => {
+  const resolver = new Resolver({ timeout: 2000, tries: 2 });
+  if (server !== undefined) resolver.setServers([server]);
+  return resolver;
+};
+
+export type DnsFault = 'dns-servfail' | 'dns-timeout' | 'dns-error';
+
+/** No values and no fault: there is no such record. */
+export interface Answer {
+  readonly values: readonly string[];
+  readonly fault?: DnsFault;
+}
+
+const answerOf = (query: Promise<string[]>): Promise<Answer> =>
+  query.then(
+    (values) => ({ values }),
+    ({ code }: NodeJS.ErrnoException) =>
+      code === 'ENOTFOUND' || code === 'ENODATA'
+        ? { values: [] }
+        : {
+            values: [],
+            fault: code === 'ESERVFAIL' ? 'dns-servfail' : code === 'ETIMEOUT' ? 'dns-timeout' : 'dns-error',
+          },
+  );
+
+export async function addressesOf(name: string, resolver: Resolver): Promise<Answer> {
+  const answers = await Promise.all([answerOf(resolver.resolve4(name)), answerOf(resolver.resolve6(name))]);
+  const values = answers.flatMap((one) => one.values).sort();
+  return values.length > 0 ? { values } : (answers.find(({ fault }) => fault) ?? { values });
+}
+
+/** One address of each name server of the zone that has `name`, IPv4 if there is one. */
+async function nameServersOf(name: string, resolver: Resolver): Promise<string[]> {
+  for (let zone = name; zone.includes('.'); zone = zone.slice(zone.indexOf('.') + 1)) {
+    const { values: hosts, fault } = await answerOf(resolver.resolveNs(zone));
+    if (fault) break;
+    // The answer for an alias has the servers of its target.
+    if (hosts.length === 0 || (await answerOf(resolver.resolveCname(zone))).values.length > 0) continue;
+    const found = await Promise.all(hosts.slice(0, MAX_SERVERS).map((host) => addressesOf(host, resolver)));
+    return found.flatMap(({ values }) => values.find((one) => !one.includes(':')) ?? values[0] ?? []);
+  }
+  return [];
+}
+
+export interface TxtStatus {
+  /** Where the record belongs, after any CNAMEs. */
+  readonly name: string;
+  readonly outcome: 'present' | 'no-txt' | DnsFault;
+  /** Public authoritative servers have answered, so the CA sees the same. A cache or a LAN's own copy of the zone may differ. */
+  readonly isPublicView: boolean;
+}
+
+/** `present` once all of the zone's name servers that answer have the value. If none answers, the resolver is asked instead. */
+export async function findTxt(start: string, value: string, open: OpenResolver, resolver?: string): Promise<TxtStatus> {
+  const ask = async (name: string, server: string | undefined) => {
+    const [txt, alias] = await Promise.all([
+      answerOf(
+        open(server)
+          .resolveTxt(name)
+          .then((records) => records.map((parts) => parts.join(''))),
+      ),
+      answerOf(open(server).resolveCname(name)),
+    ]);
+    return { ...txt, alias: alias.values[0], server };
+  };
+  for (let name = start, aliases = 0; ; aliases++) {
+    const servers = await nameServersOf(name, open(resolver));
+    const direct = (await Promise.all(servers.map((one) => ask(name, one)))).filter(({ fault }) => !fault);
+    const answers = direct.length > 0 ? direct : [await ask(name, resolver)];
+    const lacking = answers.find(({ values }) => !values.includes(value));
+    if (lacking?.alias !== undefined && aliases < MAX_ALIASES) {
+      name = lacking.alias;
+      continue;
+    }
+    const outcome = lacking ? (lacking.fault ?? 'no-txt') : 'present';
+    return { name, outcome, isPublicView: direct.some(({ server = '' }) => isGlobal(server)) };
+  }
+}

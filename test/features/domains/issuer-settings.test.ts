@@ -1,0 +1,89 @@
+import { expect, it } from 'vitest';
+import type { ApiClient } from '../../../src/client/api-client.ts';
+import { bindingOf, providerVariables } from '../../../src/features/domains/certificates/credentials.ts';
+import { type DomainSettings, settingsOf } from '../../../src/features/domains/model.ts';
+import { domainRestore } from '../../../src/features/domains/restore.ts';
+import type { ExportView } from '../../../src/features/export/view.ts';
+import type { TaskToRestore } from '../../../src/features/restore.ts';
+import { secretRestore } from '../../../src/features/secrets/restore.ts';
+import { type CertificateCluster, certificateCluster } from './certificate-fixtures.ts';
+
+const SETTINGS: DomainSettings = {
+  acmeUrl: 'https://127.0.0.1:1/dir',
+  challenge: 'dns',
+  dnsProvider: 'example',
+  dnsSecret: 'dns',
+  dnsResolver: '[::1]:5353',
+  legoImage: 'lego:4',
+  eabKeyId: 'kid',
+  eabSecret: 'eab',
+};
+
+const configure = ({ call }: CertificateCluster, set: DomainSettings) =>
+  call('POST', '/v1/domains/settings', { set, reset: [] });
+
+async function withSecrets() {
+  const cluster = await certificateCluster(1, 11);
+  await cluster.secret('dns', '# a comment\nAPI_TOKEN="hidden one"\nTTL=60\n');
+  await cluster.secret('eab', 'hidden_key\n');
+  return cluster;
+}
+
+it.each<[DomainSettings, string]>([
+  [{ dnsSecret: 'dns' }, 'add --dns-provider'],
+  [{ dnsProvider: 'example', dnsSecret: 'none' }, 'there is no secret none'],
+  [{ dnsProvider: 'example', dnsSecret: 'eab' }, 'must have lines such as'],
+  [{ dnsProvider: 'example', dnsSecret: 'of-stack' }, 'belongs to the stack shop'],
+  [{ dnsProvider: '--help' }, 'dnsProvider'],
+  [{ eabKeyId: 'kid' }, 'give both'],
+  [{ eabKeyId: 'kid', eabSecret: 'dns' }, 'only the HMAC key'],
+  [{ dnsResolver: 'dns.example.org' }, 'expected IP or IP:PORT'],
+  [{ dnsResolver: '127.0.0.1:0' }, 'expected IP or IP:PORT'],
+])('refuses %j without quoting a secret', async (set, text) => {
+  const cluster = await withSecrets();
+  await cluster.secret('of-stack', 'TOKEN=hidden', 'shop');
+  const error = await configure(cluster, set).catch(String);
+  expect(error).toContain(text);
+  expect(error).not.toContain('hidden');
+  expect(settingsOf(cluster.state)).toEqual({});
+});
+
+it('refuses the settings while a member has an earlier release', async () => {
+  const cluster = await certificateCluster(1, 10);
+  await expect(configure(cluster, { challenge: 'dns' })).rejects.toThrow('upgrade');
+});
+
+async function restore(old: CertificateCluster, isPartial: boolean) {
+  await old.serve('shop', 'shop.example.org');
+  const view: ExportView = await old.call('GET', '/v1/export');
+  const exported = { clusterId: view.clusterId, records: view.records ?? [], dataKeys: old.api.dataKeys };
+  const next = await certificateCluster(2, 11);
+  const client = { json: next.call, get: (path: string) => next.call('GET', path) } as unknown as ApiClient;
+  const only = isPartial ? (view.tasks as TaskToRestore[]) : undefined;
+  await secretRestore(client, exported, only).importRecords?.();
+  return { ...next, problems: await domainRestore(client, exported, only).importRecords?.() };
+}
+
+it.each([false, true])(
+  'restores the settings and their secrets under another data key (single tasks: %s)',
+  async (isPartial) => {
+    const old = await withSecrets();
+    await configure(old, SETTINGS);
+    const { api, state, problems } = await restore(old, isPartial);
+    expect([problems, settingsOf(state)]).toEqual([[], SETTINGS]);
+    expect(Object.fromEntries(providerVariables(state, api.dataKeys, SETTINGS))).toEqual({
+      API_TOKEN: 'hidden one',
+      TTL: '60',
+    });
+    expect(bindingOf(state, api.dataKeys, SETTINGS)).toEqual({ kid: 'kid', hmacKey: 'hidden_key' });
+  },
+);
+
+it('restores the rest if a secret was removed before the export', async () => {
+  const old = await withSecrets();
+  await configure(old, SETTINGS);
+  await old.call('DELETE', '/v1/secrets/dns');
+  const { state, problems } = await restore(old, false);
+  expect(problems).toEqual([expect.stringContaining('there is no secret dns')]);
+  expect(settingsOf(state)).toEqual({ ...SETTINGS, dnsSecret: undefined });
+});
