@@ -4,6 +4,7 @@ import { answerInterfacesAtOnce } from '../adapters/host/interfaces.ts';
 import { protectFromOomKiller } from '../adapters/host/oom.ts';
 import { raisePriority } from '../adapters/host/priority.ts';
 import { awaitedCondition } from '../adapters/host/start-wait.ts';
+import { withholdDescriptors } from '../adapters/process/inherited-descriptors.ts';
 import { reasonOfStop } from '../agent/departure.ts';
 import { handleFaults } from '../agent/faults.ts';
 import { reportWait, waitForPrerequisites } from '../agent/prerequisites.ts';
@@ -51,6 +52,7 @@ handleFaults();
 setFlagsFromString('--external-memory-accounted-in-global-limit');
 // For the worker threads, which would otherwise get the main thread's small young generation.
 setFlagsFromString('--max-semi-space-size=16');
+withholdDescriptors();
 raisePriority();
 protectFromOomKiller();
 await answerInterfacesAtOnce();

@@ -1,5 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { parentPort, workerData } from 'node:worker_threads';
+import { withholdDescriptors } from '../adapters/process/inherited-descriptors.ts';
 import type { WorkerStart } from '../adapters/worker/data-worker-file.ts';
 
 // The entry point of the data worker threads, which keep hashing, compression and disk reads off the agent's main thread. The
@@ -8,6 +9,7 @@ import type { WorkerStart } from '../adapters/worker/data-worker-file.ts';
 const { role, options } = workerData as WorkerStart;
 if (parentPort === null) throw new Error('data-worker runs as a worker thread only');
 const port = parentPort;
+withholdDescriptors();
 
 const ROLES: Readonly<Record<string, () => Promise<void>>> = {
   chunks: async () => (await import('../storage/chunks/store-worker.ts')).serveChunks(port, options),
