@@ -18,6 +18,7 @@ import { BASE_SPEC, replicaFrom, LOOP, nextEvent, run, runtimeContract, text } f
 import { lives } from './runtime-process-bed.ts';
 import { sandboxContract } from './sandbox-contract.ts';
 import { imageSettingsContract } from './image-settings-contract.ts';
+import { subPathContract } from './sub-path-contract.ts';
 import { keptFilesContract } from './kept-files-contract.ts';
 import { lacks, skipWithoutEngine } from '../fixtures/prerequisites.ts';
 
@@ -54,6 +55,7 @@ else {
 
   runtimeContract('docker', () => ({ open: () => open(), spec }));
   imageSettingsContract({ socketPath, owner, spec });
+  subPathContract({ socketPath, owner, spec });
   keptFilesContract({
     open: () => open(),
     spec,

@@ -1,16 +1,36 @@
 import { lstatSync, realpathSync } from 'node:fs';
-import { mkdir } from 'node:fs/promises';
+import { mkdir, open, readlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
+
+// A running task can replace any directory of its volume with a symbolic link, so a checked path is used through a descriptor.
+
+const O_PATH = 0o10000000;
+
+/** Runs `work` with a path that names the file at the real path `path`, whatever is renamed meanwhile. Throws if it now has a link. */
+export async function withOpened<T>(path: string, work: (opened: string) => Promise<T>): Promise<T> {
+  if (process.platform !== 'linux') return await work(path);
+  const file = await open(path, O_PATH);
+  try {
+    const opened = `/proc/${process.pid}/fd/${file.fd}`;
+    if ((await readlink(opened)) !== path)
+      throw new TaskOrgError('refused', `${path} was replaced by a symbolic link after it was checked`, {
+        hint: 'find the task that changed it, and restart the task that mounts it',
+      });
+    return await work(opened);
+  } finally {
+    await file.close();
+  }
+}
 
 /** The real path of `subPath` in a volume's directory; created as a directory if missing. Links may not lead outside. */
 export async function resolveSubPath(volume: string, subPath = ''): Promise<string> {
   const root = realpathSync(volume);
   let path = root;
   for (const name of subPath.split('/').filter(Boolean)) {
-    path = join(path, name);
-    if (lstatSync(path, { throwIfNoEntry: false }) === undefined) await mkdir(path, { recursive: true, mode: 0o755 });
-    path = realpathSync(path);
+    if (lstatSync(join(path, name), { throwIfNoEntry: false }) === undefined)
+      await withOpened(path, (parent) => mkdir(join(parent, name), { recursive: true, mode: 0o755 }));
+    path = realpathSync(join(path, name));
     if (!`${path}/`.startsWith(`${root}/`))
       throw new TaskOrgError('invalid_input', `subPath ${subPath} leads out of its volume`, {
         hint: 'mount the target of the symbolic link instead',

@@ -8,16 +8,24 @@ import { isFrozen } from '../process/fence-target.ts';
 import { isAlive } from '../process/kill-target.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError, runtimeFailed } from './engine-api.ts';
+import { subPathLinks, withSubPathsMounted } from './sub-path-mounts.ts';
 
 /** The engine reports a file's type in the bits of Go's `fs.FileMode`. */
 const MODE = { directory: 0x8000_0000, link: 0x0800_0000, anyType: 0x8f28_0000 };
 
 export function containerAccess(api: EngineApi, id: string, target: KillTarget): ContainerAccess {
   const archivePath = `/containers/${id}/archive`;
+  /** The engine mounts the container's binds again for each request about its files. */
+  const mounting = async <T>(signal: AbortSignal, request: () => Promise<T>): Promise<T> => {
+    const { Mounts } = await dockerClient(api, { signal }).getContainer(id).inspect();
+    return await withSubPathsMounted(subPathLinks(Mounts.map(({ Source }) => Source)), request);
+  };
   const access: ContainerAccess = {
     stat: async (path, signal) => {
       try {
-        const response: IncomingMessage = await dockerClient(api, { signal }).getContainer(id).infoArchive({ path });
+        const response: IncomingMessage = await mounting(signal, () =>
+          dockerClient(api, { signal }).getContainer(id).infoArchive({ path }),
+        );
         return pathInfoOf(String(response.resume().headers['x-docker-container-path-stat']));
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
@@ -31,16 +39,17 @@ export function containerAccess(api: EngineApi, id: string, target: KillTarget):
     },
     async *read(path, signal) {
       try {
-        yield* await api.stream({ method: 'GET', path: archivePath, query: { path }, signal });
+        yield* await mounting(signal, () => api.stream({ method: 'GET', path: archivePath, query: { path }, signal }));
       } catch (error) {
         throw failed(error, `cannot read ${path}`);
       }
     },
     write: async (path, archive, asUser, signal) => {
       const query = { path, noOverwriteDirNonDir: true, ...(asUser && { copyUIDGID: true }) };
-      await api
-        .upload({ method: 'PUT', path: archivePath, query, signal, timeoutMs: LIMITS.dataWorkMs }, archive, () => {})
-        .catch((error: unknown) => Promise.reject(failed(error, `cannot write to ${path}`)));
+      const call = { method: 'PUT', path: archivePath, query, signal, timeoutMs: LIMITS.dataWorkMs } as const;
+      await mounting(signal, () => api.upload(call, archive, () => {})).catch((error: unknown) =>
+        Promise.reject(failed(error, `cannot write to ${path}`)),
+      );
     },
     user: async (signal) => {
       const { readTable, resolveContainerUser } = await import('./container-user.ts');

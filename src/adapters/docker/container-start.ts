@@ -25,6 +25,7 @@ import { type EngineApi, EngineError, ignoreMissing } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import { readHealthLabel, withImageHealth } from './image-health.ts';
 import { resolveMounts, withSelinuxLabels } from './shared-mounts.ts';
+import { withSubPathsMounted } from './sub-path-mounts.ts';
 import { coresToPin } from '../../model/reservations.ts';
 import { withContainerOptions } from './container-options.ts';
 import { readAddressLabel } from './container-network.ts';
@@ -51,6 +52,7 @@ interface Created {
   readonly running?: ObservedReplica;
   /** For example, about a limit that the kernel cannot enforce. */
   readonly warning?: string;
+  readonly subPathLinks?: string | undefined;
 }
 
 interface Inspection {
@@ -95,7 +97,10 @@ export async function startContainer(
     state.containers.set(replicaId, { id, target });
     await register(target);
     signal.throwIfAborted();
-    const { note } = await begin(api, id, beginning);
+    const { note } = await withSubPathsMounted(made.subPathLinks, () => {
+      signal.throwIfAborted();
+      return begin(api, id, beginning);
+    });
     signal.throwIfAborted();
     const observed = await learn(deps, replica, id, register);
     signal.throwIfAborted();
@@ -121,6 +126,7 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
   // A sandbox does not know which cores the machine's replicas are pinned to, so it uses a share of all cores.
   const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(replica.spec), replica.spec.cpuset);
   const body = containerBody(owner, replica, pins, deps.untilReady === undefined, deps.imageMounts);
+  let subPathLinks: string | undefined;
   const create = async (): Promise<Created> => {
     const asked = withContainerOptions(body, replica.spec, replica.joined);
     const complete = await withImageHealth(
@@ -134,12 +140,12 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
       query: { name },
       body: deps.inheritance?.withHostname(complete) ?? complete,
     });
-    if (!Warnings?.length) return { id: Id };
+    if (!Warnings?.length) return { id: Id, subPathLinks };
     deps.log.warn({ copyId: replicaId, warnings: Warnings }, 'the engine created the container with warnings');
-    return { id: Id, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
+    return { id: Id, subPathLinks, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
   };
   try {
-    await resolveMounts(api, owner, replica, body, deps.imageMounts);
+    subPathLinks = await resolveMounts(api, owner, replica, body, deps.imageMounts, engine.rootDir);
     return await create();
   } catch (error) {
     if (error instanceof EngineError && error.status === 409) {

@@ -42,11 +42,12 @@ import { ContainerRemovals } from './container-removal.ts';
 import { ContainerPauses } from './container-pause.ts';
 import { followEvents } from './engine-events.ts';
 import { isEngineOutage } from './engine-outage.ts';
-import { type ContainerRuntimeState, openEngine } from './engine-state.ts';
+import { type ContainerRuntimeState, type Engine, openEngine } from './engine-state.ts';
 import { ImageCheck } from './image-check.ts';
 import { ImageVolumes } from './image-volumes.ts';
 import { PendingStarts } from './pending-starts.ts';
 import { isKeptStopped, StoppedContainers } from './stopped-containers.ts';
+import { releaseSubPaths } from './sub-path-mounts.ts';
 import { RecentIds } from './waiting.ts';
 import { containerEndpoint } from './container-address.ts';
 import { updateLimits } from './container-limits.ts';
@@ -145,10 +146,13 @@ class DockerRuntime implements Runtime {
   }
 
   #opened(signal: AbortSignal): ReturnType<typeof openEngine> {
-    this.#engine ??= openEngine(this.#api, signal).catch((error: unknown) => {
-      this.#engine = undefined;
-      throw runtimeFailed(error, 'the Docker Engine cannot be used');
-    });
+    const released = (engine: Engine) => releaseSubPaths(engine.rootDir, this.#o).then(() => engine);
+    this.#engine ??= openEngine(this.#api, signal)
+      .then(released)
+      .catch((error: unknown) => {
+        this.#engine = undefined;
+        throw runtimeFailed(error, 'the Docker Engine cannot be used');
+      });
     return this.#engine;
   }
 

@@ -7,27 +7,36 @@ import { replicatedDirectory, volumeDirectory } from './container-data.ts';
 import { type ImageMount, type Owner, volumeLabels, volumeName } from './container-spec.ts';
 import type { EngineApi } from './engine-api.ts';
 import type { ContainerBody } from './image-health.ts';
+import { linkSubPaths } from './sub-path-mounts.ts';
 
 const ENGINE_TIMEOUT_MS = 30_000;
 
-/** Rewrites, in a container's create request, the mounts of its group's volumes, of replicated ones and of parts of volumes. */
+/**
+ * Rewrites, in a container's create request, the mounts of its group's volumes, of replicated ones and of parts of volumes.
+ * Returns the directory for `withSubPathsMounted`.
+ */
 export async function resolveMounts(
   api: EngineApi,
   owner: Owner,
   replica: DesiredReplica,
   body: object,
   imageMounts: readonly ImageMount[],
-): Promise<void> {
+  engineDir: string,
+): Promise<string | undefined> {
   const { Mounts } = (body as { HostConfig: { Mounts: Record<string, unknown>[] } }).HostConfig;
-  const adopted = imageMounts.map((mount) => ({ ...mount, readOnly: false, subPath: undefined }));
-  for (const { name, path, readOnly, subPath } of [...replica.spec.volumes, ...adopted]) {
+  const adopted = imageMounts.map((mount) => ({ ...mount, readOnly: false, subPath: undefined, seed: undefined }));
+  const replaceable: { Source: string }[] = [];
+  for (const { name, path, readOnly, subPath, seed } of [...replica.spec.volumes, ...adopted]) {
     const inGroup = replica.sharedVolumes?.get(name) ?? imageMounts.find((mount) => mount.path === path)?.directory;
     const shared = inGroup ?? (await replicatedDirectory(replica, name));
     const at = Mounts.findIndex((mount) => mount.Target === path);
     const plain = Mounts[at];
     if (subPath !== undefined) {
       const dir = shared ?? (await volumeDirectory(api, owner, replica, name, AbortSignal.timeout(ENGINE_TIMEOUT_MS)));
-      Mounts[at] = { Type: 'bind', Source: await resolveSubPath(dir, subPath), Target: path, ReadOnly: readOnly };
+      const bind = { Type: 'bind', Source: await resolveSubPath(dir, subPath), Target: path, ReadOnly: readOnly };
+      Mounts[at] = bind;
+      // No container can write to the directory above the top of a relative bind.
+      if (seed === undefined || subPath !== SEED_CONTENT) replaceable.push(bind);
       // `docker volume prune` removes a volume that is only reached through a bind.
       if (shared === undefined && subPath === SEED_CONTENT)
         Mounts.push({ ...plain, Target: `/dev/.task-org-${at}`, ReadOnly: true });
@@ -38,12 +47,16 @@ export async function resolveMounts(
       Mounts[at] = { ...plain, Source, VolumeOptions: { Labels: volumeLabels(owner), DriverConfig } };
     }
   }
+  const sources = replaceable.map(({ Source }) => Source);
+  const links = await linkSubPaths(engineDir, owner, replica, sources);
+  if (links !== undefined) for (const [i, bind] of replaceable.entries()) bind.Source = `${links}/${i}`;
   // Once a container that owns a group is no longer replicated, this is an engine volume, which `docker volume prune` would remove.
   const { spec, memberRoot } = replica;
-  if (spec.group === undefined || imageMounts.length === 0) return;
+  if (spec.group === undefined || imageMounts.length === 0) return links;
   const Source = volumeName(owner, { ...replica, slot: 0, spec: { ...spec, name: spec.group } }, MEMBER_VOLUMES);
   if (memberRoot?.includes(`/${Source}/`))
     Mounts.push({ Type: 'volume', Source, Target: '/dev/.task-org-members', ReadOnly: true });
+  return links;
 }
 
 /**
