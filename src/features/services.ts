@@ -17,7 +17,7 @@ import { seedPrefix } from './mounts/document.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
 import { createReplicationService, openMountedVolumes, type ReplicationService } from './replication/service.ts';
 import { createRolloutService } from './rollout/service.ts';
-import { dataOwnersOf, movedVolumes, stacks } from './compose/model.ts';
+import { dataOwnersOf, isStackData, movedVolumes, stacks } from './compose/model.ts';
 import { createComposeService, createOneOffService } from './compose/service.ts';
 import { withSlotHostname } from './containers/core.ts';
 import { createContainerService } from './containers/service.ts';
@@ -76,14 +76,14 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       },
     },
     volumes,
-    movedVolumes,
+    { isStackData, movedVolumes },
   );
   const replication = createReplicationService(ctx, volumes, backup);
   const mounts = createMountService(
     ctx,
     blobs,
     { ...backup, hooks: replication.hooks },
-    { dataOwnersOf, movedVolumes },
+    { dataOwnersOf, isStackData, movedVolumes },
     replication.withActiveRoot,
   );
   const network = await createNetworkService(ctx);

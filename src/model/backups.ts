@@ -114,5 +114,9 @@ export interface DataPart {
   readonly path: string;
 }
 
+/** The names of the volumes among a snapshot's parts. */
+export const volumesAmong = (parts: readonly string[]): string[] =>
+  parts.flatMap((part) => /^volume\/(.+)/.exec(part)?.[1] ?? []);
+
 export const backupOf = (set: DataSetRecord | undefined, root: ChunkId): BackupRecord | undefined =>
   set?.backups.find((b) => b.root === root) ?? set?.branches.find((b) => b.root === root);

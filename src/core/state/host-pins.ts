@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { pinningHostPaths } from '../../model/host-access.ts';
 import { overlaps } from '../../model/host-paths.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -7,6 +8,7 @@ import { Closed, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts'
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
 import { defineRecord } from './descriptors.ts';
+import { taskNamed } from './task-named.ts';
 import type { Change, ClusterState } from './types.ts';
 
 // A pin keeps a slot on the machine whose host paths it writes to. Pins are stored by task name and outlive the task.
@@ -22,6 +24,8 @@ export const hostPins = defineRecord({
     node: NodeIdSchema,
     paths: Type.Array(Str(4096), { maxItems: MAX_PATHS }),
     index: Whole(),
+    /** Of the task. Since version 11. */
+    stack: Type.Optional(Str(63)),
   }),
 });
 
@@ -43,7 +47,8 @@ export function pinPaths(
   if (written.length === 0) return;
   // Earlier paths stay, since a rollback may return to them.
   const paths = [...new Set([...written, ...(before?.node === node ? before.paths : [])])].slice(0, MAX_PATHS);
-  hostPins.put(change, id, { task, node, paths, index: change.index });
+  const stack = clusterSupports(change.state, 11) ? taskNamed(change.state, task)?.spec.stack : undefined;
+  hostPins.put(change, id, { task, node, paths, index: change.index, ...(stack !== undefined && { stack }) });
   const all = hostPins.all(change.state);
   if (all.size <= LIMITS.dataSets) return;
   const [oldest] = [...all]

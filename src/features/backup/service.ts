@@ -30,7 +30,7 @@ import type { ApiContext } from '../../services/api/context.ts';
 import { resumeAbandoned } from '../../services/api/replace-data.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import type { MovedVolumes } from './routes/context.ts';
+import type { StackLookups } from './routes/context.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { moveForShutdown } from './service/shutdown.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
@@ -69,7 +69,7 @@ export async function createBackupService(
   blobs: BlobService,
   drillDeps: DrillDeps,
   volumes: MountedVolumes,
-  movedVolumes: MovedVolumes,
+  stacks: StackLookups,
 ): Promise<BackupService> {
   const { dataDir, driver, transport, clock, log } = deps;
   const ctx: BackupContext = {
@@ -125,7 +125,7 @@ export async function createBackupService(
     betweenBackups: ctx.locks.run,
     captureChange: (...args) => captureChange(ctx, ...args),
     standbys: () => standbyFacts(ctx),
-    routes: (app, api) => backupRoutes(app, { ...api, movedVolumes, data: { ...remote, ctx } }),
+    routes: (app, api) => backupRoutes(app, { ...api, ...stacks, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>
       remote.onRequest(method, payload, signal) ?? coverage.onRequest(method, payload, from),
     start: (api) => {

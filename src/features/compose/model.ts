@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { defineRecord } from '../../core/state/descriptors.ts';
+import { taskNamed } from '../../core/state/task-named.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import { Closed, Str, Whole } from '../../model/record-schemas.ts';
 import type { TaskRecord } from '../../model/records.ts';
@@ -60,10 +61,36 @@ export const stackTasks = (state: Pick<ClusterState, 'tasks'>, stack: string): T
 export const dataOwnersOf = (state: ClusterState, stack: string): readonly string[] =>
   stacks.get(state, stack)?.dataOwners ?? [];
 
+/**
+ * Whether the data under a task's name is the stack's. The name alone cannot tell: `shop-db-main` may be of `shop` or of `shop-db`.
+ * If no record says, as after `task-org rm` or an import, the `volumes` in the data decide. Without them it may be of either.
+ */
+export function isStackData(state: ClusterState, stack: string, task: string, volumes?: readonly string[]): boolean {
+  // Long names are cut.
+  if (!task.startsWith(`${stack}-`.slice(0, 48))) return false;
+  const live = taskNamed(state, task);
+  if (live !== undefined) return live.spec.stack === stack;
+  const recorded = stacksWithData(state, task);
+  if (recorded.length > 0 || volumes === undefined) return recorded.length === 0 || recorded.includes(stack);
+  const exists = (name: string): boolean => name === stack || stacks.get(state, name) !== undefined;
+  const prefixes = [...task.matchAll(/-/g)].map(({ index }) => task.slice(0, index));
+  const candidates = [...new Set([stack, ...prefixes])].sort((a, b) => b.length - a.length);
+  // Compose calls a named volume `STACK_NAME`, and a relative bind `STACK-PATH-HASH`.
+  const creators = volumes.flatMap(
+    (volume) =>
+      candidates.find((name) => volume.startsWith(`${name}_`) || (exists(name) && volume.startsWith(`${name}-`))) ?? [],
+  );
+  return creators.length > 0 ? creators.includes(stack) : candidates.find(exists) === stack;
+}
+
+/** The stacks that keep data of a removed task with this name. */
+export const stacksWithData = (state: ClusterState, task: string): string[] =>
+  [...stacks.all(state).values()].flatMap(({ name, dataOwners }) => (dataOwners.includes(task) ? name : []));
+
 /** The volumes that have moved within the stack that has or had this task, with their present holders. */
 export const movedVolumes = (state: ClusterState, task: string): [volume: string, holder: string][] =>
-  [...stacks.all(state).values()].flatMap(({ name, volumeHolders = {} }) =>
-    task.startsWith(`${name}-`) ? Object.entries(volumeHolders) : [],
+  [...stacks.all(state).values()].flatMap(({ name, volumeHolders }) =>
+    volumeHolders && isStackData(state, name, task) ? Object.entries(volumeHolders) : [],
   );
 
 export const StackNetwork = Type.Object({

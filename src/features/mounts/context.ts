@@ -8,6 +8,8 @@ export type MountContext = Pick<PeerDriver, 'peer' | 'propose'> &
     readonly blobs: BlobService;
     /** The removed tasks of a project whose data is kept. */
     readonly dataOwnersOf: (state: ClusterState, project: string) => readonly string[];
+    /** Whether the data under a task's name, with these volumes if they are known, is the project's. */
+    readonly isStackData: (state: ClusterState, project: string, task: string, volumes?: readonly string[]) => boolean;
     /** The volumes that deployments have moved within this task's stack, with their present holders. */
     readonly movedVolumes: (state: ClusterState, task: string) => [volume: string, holder: string][];
   };

@@ -1,3 +1,4 @@
+import { volumesAmong } from '../../model/backups.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import type { MountContext } from './context.ts';
 import { newestOf, partsIn } from './stored-volumes.ts';
@@ -14,7 +15,7 @@ export async function volumesWithData(ctx: MountContext, project: string, signal
   for (const owner of ctx.dataOwnersOf(state, project)) {
     if (state.taskNames.has(owner)) continue;
     const parts = await partsIn(ctx, newestOf(ctx, owner), signal);
-    volumes.push(...parts.flatMap((part) => /^volume\/(.+)/.exec(part)?.[1] ?? []));
+    volumes.push(...volumesAmong(parts));
   }
   return [...new Set(volumes)].sort();
 }

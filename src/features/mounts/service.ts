@@ -47,7 +47,7 @@ export function createMountService(
     withLock,
     volumeData,
   }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock' | 'volumeData'>,
-  stacks: Pick<MountContext, 'dataOwnersOf' | 'movedVolumes'>,
+  stacks: Pick<MountContext, 'dataOwnersOf' | 'isStackData' | 'movedVolumes'>,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
 ): MountService {
   const ctx: MountContext = { peer: driver.peer, propose: driver.propose, runtime, blobs, clock, log, ...stacks };

@@ -1,8 +1,14 @@
 import { lstat, mkdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { DEFAULT_COPIES } from '../../core/backup/recovery-estimate.ts';
-import { taskNamed } from '../../core/state/task-named.ts';
-import { type BackupRecord, type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import {
+  type BackupRecord,
+  type DataSetId,
+  dataSetOf,
+  newestBackup,
+  partsOfDataSet,
+  volumesAmong,
+} from '../../model/backups.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { ignoreEnoent, TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
@@ -198,9 +204,7 @@ export async function locateVolumes(
   recorded: Readonly<Record<string, string>> = {},
 ): Promise<Map<string, string>> {
   if (volumes.length === 0) return new Map();
-  const isOwn = (name: string): boolean =>
-    (taskNamed(ctx.peer.state(), name)?.spec ?? { stack: project }).stack === project;
-  const stored = await storedData(ctx, project, AbortSignal.timeout(LIMITS.dataWorkMs), isOwn);
+  const stored = await storedData(ctx, project, AbortSignal.timeout(LIMITS.dataWorkMs), () => true);
   return new Map(
     volumes.flatMap((volume) => {
       const having = stored.filter(({ parts }) => parts.includes(`volume/${volume}`));
@@ -210,7 +214,7 @@ export async function locateVolumes(
   );
 }
 
-/** The data under the project's task names, newest first. By default only what removed tasks have left. */
+/** The data of the project's tasks, newest first. By default only what removed tasks have left. */
 async function storedData(
   ctx: MountContext,
   project: string,
@@ -222,8 +226,10 @@ async function storedData(
   for (const set of [...dataSets.values()]) {
     const { taskName: name, slot } = partsOfDataSet(set.id);
     const backup = newestBackup(set);
-    if (backup !== undefined && slot === 0 && name.startsWith(`${project}-`.slice(0, 48)) && includes(name))
-      found.push({ name, backup, parts: await partsIn(ctx, backup, signal) });
+    if (backup === undefined || slot !== 0 || !includes(name) || !ctx.isStackData(ctx.peer.state(), project, name))
+      continue;
+    const parts = await partsIn(ctx, backup, signal);
+    if (ctx.isStackData(ctx.peer.state(), project, name, volumesAmong(parts))) found.push({ name, backup, parts });
   }
   // Generations start at the log index of a task's submission, so they order the tasks without any clock.
   return found.sort((a, b) => b.backup.generation.g - a.backup.generation.g);

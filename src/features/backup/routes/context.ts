@@ -3,10 +3,13 @@ import type { ApiContext } from '../../../services/api/context.ts';
 import type { BackupContext } from '../service/context.ts';
 import type { RemoteData } from '../service/remote-data.ts';
 
-/** The volumes that have moved within a task's stack, with their present holders. */
-export type MovedVolumes = (state: ClusterState, task: string) => readonly [volume: string, holder: string][];
+export interface StackLookups {
+  /** Whether the data under a task's name, with these volumes if they are known, is the stack's. */
+  readonly isStackData: (state: ClusterState, stack: string, task: string, volumes?: readonly string[]) => boolean;
+  /** The volumes that have moved within a task's stack, with their present holders. */
+  readonly movedVolumes: (state: ClusterState, task: string) => readonly [volume: string, holder: string][];
+}
 
-export interface BackupApiContext extends ApiContext {
-  readonly movedVolumes: MovedVolumes;
+export interface BackupApiContext extends ApiContext, StackLookups {
   readonly data: RemoteData & { readonly ctx: BackupContext };
 }

@@ -2,7 +2,13 @@ import { mkdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
-import { type BackupRecord, dataSetOf, partsOfDataSet, type TakenBackup } from '../../../model/backups.ts';
+import {
+  type BackupRecord,
+  dataSetOf,
+  partsOfDataSet,
+  type TakenBackup,
+  volumesAmong,
+} from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '../../../model/image-volumes.ts';
 import { LIMITS } from '../../../model/limits.ts';
@@ -26,13 +32,14 @@ const partsOf = ({ spec }: TaskRecord): string[] =>
   ownDataVolumes(spec).flatMap(({ name }) => (name.startsWith(`${spec.stack}`.slice(0, 54)) ? `volume/${name}` : []));
 
 /** The holders in the stack that the name belongs to, if any data of that stack was left under a former holder's name. */
-function holdersAfterMove(state: ClusterState, name: string): TaskRecord[] {
+function holdersAfterMove({ isStackData }: BackupApiContext, state: ClusterState, name: string): TaskRecord[] {
   const former = [...state.dataSets.keys()]
     .map((id) => partsOfDataSet(id).taskName)
     .filter((one) => !isHolder(taskNamed(state, one)));
   return [...state.tasks.values()].filter((task) => {
-    const isInStack = (one: string): boolean => one.startsWith(`${task.spec.stack}-`);
-    return isHolder(task) && task.spec.stack !== undefined && isInStack(name) && former.some(isInStack);
+    const { stack } = task.spec;
+    const isInStack = (one: string): boolean => stack !== undefined && isStackData(state, stack, one);
+    return isHolder(task) && isInStack(name) && former.some(isInStack);
   });
 }
 
@@ -45,7 +52,7 @@ export async function restoreMoved(
 ): Promise<RestoreView | undefined> {
   const { peer, blobs, trees } = ctx.data.ctx;
   const { taskName } = partsOfDataSet(id);
-  const holders = slot === 0 ? holdersAfterMove(peer.state(), taskName) : [];
+  const holders = slot === 0 ? holdersAfterMove(ctx, peer.state(), taskName) : [];
   const undeployed = ctx
     .movedVolumes(peer.state(), taskName)
     .filter(
@@ -63,9 +70,9 @@ export async function restoreMoved(
     throw new TaskOrgError('refused', `the volume ${volume} has moved to ${holder}, which is not deployed`, {
       hint: 'nothing was changed; run task-org compose up --no-start, and then restore again',
     });
-  const targets = holders.filter(
-    (task) => partsOf(task).some((part) => names.includes(part)) || task.spec.name === own?.spec.group,
-  );
+  const targets = holders
+    .filter(({ spec }) => ctx.isStackData(peer.state(), spec.stack ?? '', taskName, volumesAmong(names)))
+    .filter((task) => partsOf(task).some((part) => names.includes(part)) || task.spec.name === own?.spec.group);
   const isComplete = isHolder(own) && partsOf(own).every((part) => names.includes(part));
   if (targets.length === 0 || (isComplete && targets.every((task) => task.id === own.id))) return undefined;
   const restarted = checkStop(targets, mayStop);

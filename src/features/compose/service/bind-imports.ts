@@ -23,7 +23,7 @@ import { findNode } from '../../../services/api/views.ts';
 import { locateData, type MachinePaths, survey } from '../../host-access/service.ts';
 import { bindImports, importedPaths, MAX_IMPORTS, outdatedBind } from '../core/bind-imports.ts';
 import { stopWavesKeepingEnded } from '../core/start-plan.ts';
-import { STACK_LIMITS, stackTasks } from '../model.ts';
+import { isStackData, STACK_LIMITS, stackTasks } from '../model.ts';
 import { StackParams as params } from '../schemas.ts';
 import { chooseServices } from './lifecycle.ts';
 
@@ -71,7 +71,9 @@ export const usedHostPaths = (state: ClusterState, stack: string): UsedHostPath[
       hasKind: pinned ?? shared,
     })),
   ...[...hostPins.all(state).values()]
-    .filter(({ task }) => task.startsWith(`${stack}-`) && !state.taskNames.has(task))
+    .filter(
+      (pin) => !state.taskNames.has(pin.task) && (pin.stack ?? stack) === stack && isStackData(state, stack, pin.task),
+    )
     .flatMap(({ paths, node }) =>
       paths.map((path) => ({ path, isWritten: true, hasKind: false, lastOn: peerName(state, node) })),
     ),

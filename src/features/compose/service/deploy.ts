@@ -1,4 +1,5 @@
 import { adoptions } from '../../../core/state/adoptions.ts';
+import { dataSetsOf } from '../../../core/state/apply-data.ts';
 import { dataLocation, dataSetLocation } from '../../../core/state/data-location.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
@@ -30,7 +31,7 @@ import { holdsData, recoveryPointWarnings } from '../core/recovery-points.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { withJoinedDockerNetworks } from './docker-networks.ts';
 import { withImportedImageVolumes } from './imported-volumes.ts';
-import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
+import { dataOwnersOf, stacks, stacksWithData, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { checkPathsOfOtherStacks, expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
@@ -111,6 +112,7 @@ export async function deploy(
       `stack ${name} was not changed: ${plan.reason}`,
     );
   expectNoOneOffInterrupted(peer.state(), plan.steps);
+  for (const { action, spec } of plan.steps) if (action === 'create') expectNoForeignData(peer.state(), name, spec);
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap(socketWarnings), ...specs.flatMap((spec) => joinProblem(peer.state(), spec) ?? []));
   warnings.push(...specs.flatMap((spec) => api.views.warnings(spec, specs)));
@@ -159,6 +161,19 @@ export async function deploy(
     ...(action !== 'remove' && spec.imagePins?.some(({ held }) => held) && { imageHeld: true }),
   }));
   return { name, changed, steps, warnings, ...(blocked && { blocked }), ...(shares.length > 0 && { shares }) };
+}
+
+/** Data is kept by task name, and the service `db-main` of `shop` has the same one as `main` of `shop-db`. */
+function expectNoForeignData(state: ClusterState, stack: string, { name }: TaskSpec): void {
+  const owners = stacksWithData(state, name);
+  if (owners.length > 0 && !owners.includes(stack) && dataSetsOf(state, name).length > 0)
+    throw new TaskOrgError(
+      'name_in_use',
+      `stack ${stack} was not changed: ${name} has data of the stack ${owners[0]}`,
+      {
+        hint: `rename the service, or delete that stack with its data: task-org compose -p ${owners[0]} down -v`,
+      },
+    );
 }
 
 /** A client that does not know the choices would mount the folders of an adopted stack as they were under Docker. */
