@@ -11,6 +11,9 @@ if (parentPort === null) throw new Error('data-worker runs as a worker thread on
 const port = parentPort;
 withholdDescriptors();
 
+const serveDocuments = async (readers: object): Promise<void> =>
+  (await import('../adapters/worker/documents.ts')).serveDocuments(port, readers);
+
 const ROLES: Readonly<Record<string, () => Promise<void>>> = {
   chunks: async () => (await import('../storage/chunks/store-worker.ts')).serveChunks(port, options),
   trees: async () => (await import('../storage/snapshots/tree-worker.ts')).serveTrees(port, options),
@@ -21,6 +24,10 @@ const ROLES: Readonly<Record<string, () => Promise<void>>> = {
   code: async () => (await import('../features/code/worker.ts')).serveCode(port, options),
   upload: async () => (await import('../features/job-files/worker.ts')).serveUpload(port, options),
   mirror: async () => (await import('../features/adopt/worker.ts')).serveMirror(port),
+  edits: async () => serveDocuments((await import('../features/rollout/worker.ts')).editReaders),
+  compose: async () => serveDocuments((await import('../features/compose/worker.ts')).composeReaders),
+  strategies: async () => serveDocuments((await import('../features/strategies/worker.ts')).strategyReaders),
+  previews: async () => serveDocuments((await import('../features/mounts/worker.ts')).previewReaders),
   sealing: async () => (await import('../storage/chunks/parallel-sealer.ts')).runSealingHelper(options as never),
   reading: async () => (await import('../storage/snapshots/parallel-reader.ts')).runReadingHelper(options as never),
 };

@@ -15,6 +15,8 @@ export class SourceScalar {
 
 /** Deepest nesting of maps and lists in a document. */
 export const MAX_DEPTH = 64;
+/** Most entries of one map. */
+export const MAX_KEYS = 10_000;
 
 interface Schema {
   readonly type?: string | readonly string[];

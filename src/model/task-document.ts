@@ -72,7 +72,7 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
     issues.push(...targetIssues(spec));
     if (issues.length === 0) {
       issues.push(...mountIssues(spec), ...namespaceIssues(spec), ...replicationIssues(spec));
-      for (const e of specValidator.Errors(spec))
+      for (const e of specValidator.Check(spec) ? [] : specValidator.Errors(spec))
         issues.push({ path: pointerPath(e.instancePath), message: e.message });
       if (new TextEncoder().encode(JSON.stringify(spec)).length > LIMITS.taskSpecBytes) {
         issues.push({

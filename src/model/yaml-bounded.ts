@@ -15,12 +15,11 @@ import {
 } from 'yaml';
 import { LIMITS } from './limits.ts';
 import { describeValue, isRecord, MAX_ISSUES } from './schema-check.ts';
-import { MAX_DEPTH, SourceScalar } from './schema-coerce.ts';
+import { MAX_DEPTH, MAX_KEYS, SourceScalar } from './schema-coerce.ts';
 
 // YAML in linear time and bounded memory. Limits are checked during parsing. Duplicate keys and aliases are handled here because
 // the library searches linearly for each key and each alias.
 
-const MAX_KEYS = 10_000;
 const MAX_TOKENS = 1_000_000;
 /** Total size of all documents with aliases expanded: the length of each scalar, plus NODE_SIZE for each value. */
 const MAX_EXPANDED_SIZE = 32 * 1024 * 1024;

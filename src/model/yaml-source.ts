@@ -36,6 +36,8 @@ export interface SourceOptions {
   readonly schema?: TSchema;
   /** Values with one of these tags become TaggedValues. */
   readonly tags?: readonly string[];
+  /** By index: whether a document knows the lines of its values, which takes most of its memory. By default all do. */
+  readonly keepsLines?: (index: number) => boolean;
 }
 
 /** `issues` are the `errors` with their place in the message. */
@@ -70,7 +72,7 @@ export function readSingleSource(
 }
 
 /** Empty documents are left out. Never throws. */
-export function readSource(source: string, { file, format, schema, tags }: SourceOptions): SourceResult {
+export function readSource(source: string, { file, format, schema, tags, keepsLines }: SourceOptions): SourceResult {
   if (source.length > MAX_SOURCE_CHARS)
     return failure(file, [{ line: 1, column: 1, message: `is longer than ${MAX_SOURCE_CHARS / 1024 / 1024} MiB` }]);
   const text = source.replace(/^\ufeff/, '');
@@ -103,6 +105,7 @@ export function readSource(source: string, { file, format, schema, tags }: Sourc
       if (errors.length === MAX_ERRORS) break;
       if (errors.length > 0 || isEmpty(document)) continue;
       const value = reader.read(document);
+      if (keepsLines?.(documents.length) === false) document.contents = null;
       const placeOf = (path: string): string => place(file, lineOf(document, lines, path));
       documents.push({
         value: schema ? coerceValue(schema, value) : value,

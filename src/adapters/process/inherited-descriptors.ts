@@ -51,7 +51,7 @@ export const inheritableDescriptors = (pid: number, first: number): number[] =>
 /** The `stdio` with which a child that is started at once gets no other file of this process. */
 export function withoutInherited<T>(stdio: T): T | (T | 'ignore' | number)[] {
   if (fcntl === undefined) fcntl = loadFcntl();
-  if (fcntl !== null) {
+  if (fcntl) {
     for (const fd of descriptorsOf(process.pid, 3)) fcntl(fd, F_SETFD, 'int', FD_CLOEXEC);
     return stdio;
   }

@@ -2,6 +2,8 @@
 export interface WorkerStart {
   readonly role: string;
   readonly options: unknown;
+  /** A worker whose heap grows beyond this is ended, and its calls fail with too_large. */
+  readonly heapMib?: number;
 }
 
 /** The worker's entry point: beside the running bundle, or its source file when Node runs the sources (tests). */

@@ -1,5 +1,5 @@
 import { type Transferable, Worker } from 'node:worker_threads';
-import { TaskOrgError } from '../../model/errors.ts';
+import { hasErrno, TaskOrgError } from '../../model/errors.ts';
 import { dataWorkerFile, type WorkerStart } from './data-worker-file.ts';
 import { type FromWorker, type ToWorker, unpackError } from './messages.ts';
 import type { WorkerMethods, Moved } from './serve.ts';
@@ -88,6 +88,11 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     await ended;
   }
 
+  /** Ends the thread at once, also in a synchronous method. The next call starts another. */
+  async terminate(): Promise<void> {
+    await this.#worker?.terminate();
+  }
+
   #endIfIdle(): void {
     if (this.#waiting.size + this.#streams > 0) return;
     this.#worker?.postMessage({ id: 0, do: 'close' } satisfies ToWorker);
@@ -128,7 +133,9 @@ export class WorkerLink<D extends WorkerMethods<D>> {
   }
 
   #launch(): Worker {
-    const worker = new Worker(this.#file, { workerData: this.#start, name: `data ${this.#start.role}` });
+    const { role, heapMib } = this.#start;
+    const limits = heapMib !== undefined && { resourceLimits: { maxOldGenerationSizeMb: heapMib } };
+    const worker = new Worker(this.#file, { workerData: this.#start, name: `data ${role}`, ...limits });
     let cause: unknown;
     worker.on('message', (message: FromWorker) => {
       const waiter = this.#settled(message.id);
@@ -141,6 +148,12 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     worker.on('exit', () => {
       if (this.#worker !== worker) return;
       this.#worker = undefined;
+      if (limits && hasErrno(cause, 'ERR_WORKER_OUT_OF_MEMORY'))
+        return this.#failAll(
+          new TaskOrgError('too_large', `the document takes more than ${heapMib} MiB of memory to read`, {
+            hint: 'nothing was changed; make it smaller',
+          }),
+        );
       const why = cause instanceof Error ? `: ${cause.message}` : '';
       this.#failAll(new TaskOrgError('internal', `the data worker stopped${why}`, { cause, retryable: true }));
     });

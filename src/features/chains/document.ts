@@ -14,6 +14,8 @@ export type ChainDocumentResult = { readonly ok: true; readonly spec: ChainSpec 
 
 const DEFAULT_PORT = 8080;
 const ONLY_VARIANT = 'default';
+/** No document is this many times as large as its spec. */
+const EXPANSION = 4;
 
 /** Reads one chain document, already parsed from YAML or JSON. Never throws. */
 export function parseChainDocument(document: unknown): ChainDocumentResult {
@@ -24,10 +26,10 @@ export function parseChainDocument(document: unknown): ChainDocumentResult {
   const entries = Object.entries(doc.handlers);
   if (entries.length === 0 || entries.length > CHAIN_LIMITS.handlers)
     return refuse('handlers', `expected 1 to ${CHAIN_LIMITS.handlers} handlers, found ${entries.length}`);
-  const handlers = sortHandlers(
-    entries.map(([name, handler]) => readHandler(name, handler, issues)),
-    issues,
-  );
+  const budget = { bytes: EXPANSION * CHAIN_LIMITS.specBytes };
+  const read = entries.map(([name, handler]) => readHandler(name, handler, issues, budget));
+  if (budget.bytes < 0) return TOO_LARGE;
+  const handlers = sortHandlers(read, issues);
   if (issues.length > 0) return { ok: false, issues: issues.slice(0, MAX_ISSUES) };
   const delivery = doc.delivery ?? 'retry';
   const spec: ChainSpec = {
@@ -45,7 +47,7 @@ export function parseChainDocument(document: unknown): ChainDocumentResult {
     handlers,
   };
   if (new TextEncoder().encode(JSON.stringify(spec)).length <= CHAIN_LIMITS.specBytes) return { ok: true, spec };
-  return refuse('handlers', `exceed ${CHAIN_LIMITS.specBytes / 1024} KiB; move long values into configs or images`);
+  return TOO_LARGE;
 }
 
 /** Reads a file that holds one chain. Messages end with `source` and the line. */
@@ -63,7 +65,13 @@ export function parseChainFile(
 
 const refuse = (path: string, message: string): Refused => ({ ok: false, issues: [{ path, message }] });
 
-function readHandler(name: string, doc: HandlerDocument, issues: FieldIssue[]): Handler {
+const TOO_LARGE = refuse(
+  'handlers',
+  `exceed ${CHAIN_LIMITS.specBytes / 1024} KiB; move long values into configs or images`,
+);
+
+/** Each variant reads the handler's fields again, and takes their size from `budget`. None is read once that is used up. */
+function readHandler(name: string, doc: HandlerDocument, issues: FieldIssue[], budget: { bytes: number }): Handler {
   const path = `handlers.${name}`;
   const { after = [], variants, variant, node, replicas, maxReplicas = 8, ...defaults } = doc;
   const entries = Object.entries(variants ?? { [ONLY_VARIANT]: {} });
@@ -81,7 +89,9 @@ function readHandler(name: string, doc: HandlerDocument, issues: FieldIssue[]): 
       const isInherited = variants === undefined || (top in defaults && !(top in own));
       return [path, ...(isInherited ? [] : ['variants', key]), field].filter(Boolean).join('.');
     };
+    if (budget.bytes < 0) return [];
     const merged = { ...defaults, ...own, env: mergeEnv(defaults.env, own.env) };
+    budget.bytes -= JSON.stringify(merged).length;
     return readVariant(key, merged, (issue) => {
       const located = { path: pathOf(issue.path), message: issue.message };
       if (!issues.some((one) => one.path === located.path && one.message === located.message)) issues.push(located);

@@ -1,32 +1,20 @@
 import { randomBytes } from 'node:crypto';
-import type { FastifyReply, FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import { serialQueue } from '../../driver/serial-queue.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type ApiContext, expectOk, metaOf, proposeCommand, untilRecords } from '../../services/api/context.ts';
+import { largeBodies } from '../../services/api/json-body.ts';
 import { bytesOf, fields, flag, route, type Routes } from '../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../services/api/streaming.ts';
 import { activeRuns, allRuns, cancelRun, getRun, submitRun } from './core/commands.ts';
 import { CODE_LIMITS, FILE_NAMES, type FileName, MIB, oneOf, type Run, TAR_NAMES } from './model.ts';
 import { allowedImageRoutes, expectAllowedImage } from './routes-images.ts';
-import {
-  checkImageName,
-  Executors,
-  invalid,
-  RunPage,
-  RunRequest,
-  RunView,
-  SearchQuery,
-  tooLarge,
-  toSpec,
-} from './schemas.ts';
+import { checkImageName, Executors, invalid, RunPage, RunRequest, RunView, SearchQuery, toSpec } from './schemas.ts';
 import type { CodeParts } from './service/executor.ts';
 import { searchRuns, viewExecutors, viewRun } from './views.ts';
 
 /** Three uploads in base64. Also the limit of all submissions in progress on one peer. */
 const BODY_BYTES = 4 * CODE_LIMITS.uploadBytes + MIB;
-/** Each submission counts as at least this, which bounds their number. */
-const MIN_BODY_BYTES = 128 * 1024;
 const WAIT_MS = 25_000;
 
 const params = Type.Object({ id: Type.String({ minLength: 1, description: 'id, or a unique start of it' }) });
@@ -45,19 +33,6 @@ async function findRun({ driver }: ApiContext, id: string): Promise<Run> {
   return run;
 }
 
-function limitUploads() {
-  let inProgressBytes = 0;
-  return async (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
-    const bytes = Math.max(MIN_BODY_BYTES, Number(request.headers['content-length'] ?? CODE_LIMITS.uploadBytes));
-    if (bytes > BODY_BYTES) throw tooLarge('the request', BODY_BYTES);
-    if (inProgressBytes + bytes > BODY_BYTES) throw busy('too many uploads are in progress');
-    inProgressBytes += bytes;
-    reply.raw.once('close', () => {
-      inProgressBytes -= bytes;
-    });
-  };
-}
-
 function submitRoute(app: Routes, api: ApiContext, { worker, files, offers }: CodeParts): void {
   const { driver } = api;
   // Zips are unpacked one at a time, to bound memory.
@@ -66,8 +41,7 @@ function submitRoute(app: Routes, api: ApiContext, { worker, files, offers }: Co
     '/code',
     {
       ...route('submitter', 'Compile and run a program', RunView, { body: RunRequest, status: 201 }),
-      bodyLimit: BODY_BYTES,
-      onRequest: limitUploads(),
+      ...largeBodies(BODY_BYTES),
     },
     async (request, reply) => {
       const { body } = request;

@@ -16,7 +16,7 @@ import { projectValues } from './translate/values.ts';
 
 export { taskNameOf } from './translate/names.ts';
 
-/** Keeps the work short enough for an agent's event loop. */
+/** About what one request may hold as task documents. */
 const MAX_EXPANDED_SIZE = 1024 * 1024;
 
 export interface TextStack extends StackDraft {

@@ -12,6 +12,13 @@ import { firingName, JOB_LIMITS, type JobSpec, MAIN_TASK, overlongName, type Tim
 import { originalIssue, SwarmDocument, translateSwarm } from './model/restful-swarm.ts';
 import { readSharing } from './model/shared-volumes.ts';
 
+/** No document is this many times as large as its spec. */
+const EXPANSION = 4;
+const TOO_LARGE: FieldIssue = {
+  path: '',
+  message: `is larger than ${JOB_LIMITS.specBytes / 1024} KiB; put data into the image or a volume`,
+};
+
 export type ParsedJob =
   | {
       readonly ok: true;
@@ -66,10 +73,7 @@ function parseOwnForm(document: unknown, defaultName: string): ParsedJob {
   if (overlong !== undefined)
     issues.push({ path: 'name', message: `makes the task name ${overlong} longer than 63 characters; shorten it` });
   if (new TextEncoder().encode(JSON.stringify(spec)).length > JOB_LIMITS.specBytes)
-    issues.push({
-      path: '',
-      message: `is larger than ${JOB_LIMITS.specBytes / 1024} KiB; put data into the image or a volume`,
-    });
+    if (!issues.includes(TOO_LARGE)) issues.push(TOO_LARGE);
   return issues.length > 0
     ? { ok: false, issues: issues.slice(0, MAX_ISSUES) }
     : { ok: true, spec, timetable, warnings };
@@ -78,12 +82,19 @@ function parseOwnForm(document: unknown, defaultName: string): ParsedJob {
 function readTasks(doc: JobFields, jobName: string, issues: FieldIssue[], warnings: FieldIssue[]): JobSpec['tasks'] {
   const defaults = Object.fromEntries(Object.entries(doc).filter(([key]) => Object.hasOwn(TASK_FIELDS, key)));
   const tasks: JobSpec['tasks'] = [];
+  let bytes = 0;
   for (const [i, own] of (doc.tasks ?? [{ name: MAIN_TASK }]).entries()) {
     const locate = ({ path, message }: FieldIssue): FieldIssue => ({
       path: doc.tasks ? `tasks[${i}]${path && `.${path}`}` : path,
       message,
     });
     const { node, sidecar, sharedVolumes, ...fields }: Record<string, unknown> = { ...defaults, ...own };
+    // Each task reads the job's fields again.
+    bytes += JSON.stringify(fields).length;
+    if (bytes > EXPANSION * JOB_LIMITS.specBytes) {
+      issues.push(TOO_LARGE);
+      break;
+    }
     if (node) fields.constraints = [...((fields.constraints as string[] | undefined) ?? []), `node.name==${node}`];
     if (!fields.cpuset) fields.cpus ??= 1;
     const parsed = withScript(doc.script, { ...fields, restart: 'no' }, parseTaskDocument);

@@ -1,8 +1,11 @@
+import { setImmediate as yieldToEvents } from 'node:timers/promises';
 import { type Static, Type } from 'typebox';
+import { documentWorker } from '../../adapters/worker/documents.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { NAME_PATTERN } from '../../model/task-spec.ts';
 import { type ApiContext, commitAndApply, expectVersion, metaOf } from '../../services/api/context.ts';
+import { largeBodies } from '../../services/api/json-body.ts';
 import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { whileWaited } from '../../services/api/streaming.ts';
 import type { MountContext } from './context.ts';
@@ -10,9 +13,11 @@ import { BindChoice, CHOICES_VERSION, recordChoice, Seed } from './core.ts';
 import { isBindVolume, seedPrefix } from './document.ts';
 import { BindPreview, bindHolders, PreviewRequest, previewDelivery } from './preview.ts';
 import { newestOf } from './stored-volumes.ts';
+import type { previewReaders } from './worker.ts';
 
 /** Enough for the manifest of the largest bind. */
 const PREVIEW_BYTES = 64 * 1024 ** 2;
+const PREVIEW_HEAP_MIB = 512;
 const Name = Type.String({ pattern: NAME_PATTERN });
 const params = Type.Object({ project: Name, volume: Name });
 const ChoiceRequest = fields({ ...BindChoice.properties, seed: Type.Optional(Seed) });
@@ -24,6 +29,18 @@ const ChoiceView = Type.Object({
 });
 export type ChoiceView = Static<typeof ChoiceView>;
 
+const read = documentWorker<typeof previewReaders>('previews', PREVIEW_HEAP_MIB);
+
+async function parseLarge(text: string): Promise<PreviewRequest> {
+  const { rest, batches } = await read('request', text);
+  const files: PreviewRequest['files'] = [];
+  for (const batch of batches) {
+    files.push(...JSON.parse(batch));
+    await yieldToEvents();
+  }
+  return { ...rest, files };
+}
+
 export function bindRoutes(app: Routes, ctx: MountContext, api: ApiContext, expectCurrent: () => Promise<void>): void {
   const expectOwn = async ({ project, volume }: Static<typeof params>, seed = seedPrefix(project)): Promise<void> => {
     if (!isBindVolume(project, volume) || !seed.startsWith(seedPrefix(project)))
@@ -31,9 +48,10 @@ export function bindRoutes(app: Routes, ctx: MountContext, api: ApiContext, expe
     await expectCurrent();
   };
   const details = { params, body: PreviewRequest, audit: false };
+  const preview = route('operator', 'What these files would change in a bind', BindPreview, details);
   app.post(
     '/mounts/projects/:project/binds/:volume/preview',
-    { ...route('operator', 'What these files would change in a bind', BindPreview, details), bodyLimit: PREVIEW_BYTES },
+    { ...preview, ...largeBodies(PREVIEW_BYTES), config: { ...preview.config, parseLarge } },
     async ({ params, body }, reply) => {
       await expectOwn(params, body.seed);
       return await previewDelivery(ctx, api, params, body, whileWaited(reply)).catch((cause: Error) => {

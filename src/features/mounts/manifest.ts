@@ -9,7 +9,7 @@ import { bytesOfName, printableOf } from '../../model/file-names.ts';
 const MAX_ENTRIES = 200_000;
 export const DIRECTORY = 'directory';
 
-const Entry = Type.Object({
+export const Entry = Type.Object({
   content: Type.String({ description: 'directory, link:TARGET or file:SHA256' }),
   mode: Type.Integer(),
   sizeBytes: Type.Optional(Type.Number()),
@@ -18,7 +18,8 @@ const Entry = Type.Object({
 });
 export type Entry = Static<typeof Entry>;
 export const RelativePath = Type.Refine(
-  Type.String(),
+  // PATH_MAX, with every byte escaped.
+  Type.String({ maxLength: 4 * 4096 }),
   (path) => !bytesOfName(path).toString().split('/').includes('..'),
 );
 export const Entries = Type.Array(Type.Tuple([RelativePath, Entry]), { maxItems: 2 * MAX_ENTRIES });

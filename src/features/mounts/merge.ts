@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { pacer } from '../../driver/pacer.ts';
 import { type Choice, CONFLICTS_NAMED, type FileList, type Summary } from './core.ts';
 import { DIRECTORY, type Entry, type Manifest, type Tree, walk } from './manifest.ts';
 
@@ -100,6 +101,7 @@ export async function planMerge(merge: Merge): Promise<MergePlan> {
   const [outgoing, incoming] = [new Set<string>(), new Set<string>()];
   const isEmptied = async (path: string): Promise<boolean> =>
     (await mount.names(path)).every((name) => outgoing.has(join(path, name)));
+  const pace = pacer();
   let isOlder = false;
   for (const [path, before] of [...base].filter(([path]) => !next.has(path)).sort(([a], [b]) => b.length - a.length)) {
     const found = await entryAt(mount, path, true);
@@ -112,6 +114,7 @@ export async function planMerge(merge: Merge): Promise<MergePlan> {
     isOlder ||= predates(next.get(parentsOf(path).findLast((parent) => next.has(parent)) ?? ''), before);
   }
   for (const [path, entry] of next) {
+    await pace();
     const before = base.get(path);
     delivered.set(path, { ...entry, ...(before?.content === entry.content && { ...before, mode: entry.mode }) });
     if (before?.content === entry.content && before.mode === entry.mode) continue;

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { basename, dirname } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { type Static, Type } from 'typebox';
+import { pacer } from '../../driver/pacer.ts';
 import { type BackupRecord, dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { parseJson } from '../../model/json.ts';
@@ -112,9 +113,11 @@ async function openSnapshot(ctx: MountContext, backup: BackupRecord, part: strin
       else if (leftBytes === 0) contents.set(path, `file:${sum.digest('base64')}`);
     }
   }
+  const pace = pacer();
   const mount: Tree = {
     names: async (path) => children.get(path || '.')?.map((child) => basename(child)) ?? [],
     entry: async (relative, hashed) => {
+      await pace();
       const file = files.get(relative);
       if (file === undefined || file.kind === 'other') return undefined;
       const { path, kind, mode, sizeBytes, modifiedAt } = file;

@@ -2,13 +2,15 @@ import { mkdir } from 'node:fs/promises';
 import { type Static, Type } from 'typebox';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { formatBytes } from '../../model/human-units.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { NAME_PATTERN } from '../../model/task-spec.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { bytesOf, fields, route, type Routes } from '../../services/api/openapi.ts';
 import { itemsOf } from '../../services/api/schemas.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../services/api/streaming.ts';
-import { unpackFiles, whatIsAt } from '../../services/archive/unpack.ts';
+import { unpackEntries, whatIsAt } from '../../services/archive/unpack.ts';
+import { readTar, type TarEntry } from '../../services/archive/tar-reader.ts';
 import { commit } from '../../services/commit.ts';
 import { bindRoutes } from './bind-routes.ts';
 import type { MountContext } from './context.ts';
@@ -17,6 +19,7 @@ import { seedPrefix } from './document.ts';
 import { DeployedTask, deployedTasks } from './grouping.ts';
 import { volumesWithData } from './project-data.ts';
 import { SEED_PART } from './seeding.ts';
+import { SHIPPED_LIMITS, SHIPPED_PREFIX } from './model.ts';
 import { arrangeVolumes, newestOf, replaceParts } from './stored-volumes.ts';
 import { EXACT } from './volume-routes.ts';
 
@@ -107,6 +110,21 @@ export function projectRoutes(app: Routes, ctx: MountContext, api: ApiContext): 
   );
 }
 
+/** Refuses at the header of the entry that passes a limit of shipped files. The first entry is their directory. */
+async function* withinLimits(entries: AsyncIterable<TarEntry>): AsyncGenerator<TarEntry> {
+  let [count, bytes] = [-1, 0];
+  for await (const entry of entries) {
+    bytes += entry.sizeBytes;
+    if (++count > SHIPPED_LIMITS.entries || bytes > SHIPPED_LIMITS.bytes) {
+      const limit = `${SHIPPED_LIMITS.entries} files or ${formatBytes(SHIPPED_LIMITS.bytes)}`;
+      throw new TaskOrgError('too_large', `${entry.name} takes the files over the limit of ${limit}`, {
+        hint: 'use an image or a data set',
+      });
+    }
+    yield entry;
+  }
+}
+
 export function uploadRoutes(app: Routes, ctx: MountContext): void {
   app.put(
     '/mounts/seeds/:seed',
@@ -119,7 +137,10 @@ export function uploadRoutes(app: Routes, ctx: MountContext): void {
         const signal = whileWaited(reply);
         const create = async (path: string): Promise<void> => {
           await mkdir(path);
-          await unpackFiles(source, path, { ...EXACT, top: SEED_CONTENT }, signal);
+          const entries = request.params.seed.startsWith(SHIPPED_PREFIX)
+            ? withinLimits(readTar(source))
+            : readTar(source);
+          await unpackEntries(entries, path, { ...EXACT, top: SEED_CONTENT }, signal);
           if ((await whatIsAt(path, [SEED_CONTENT])) === 'nothing')
             throw new TaskOrgError('invalid_input', 'the archive is empty');
         };

@@ -1,19 +1,19 @@
 import { setImmediate as yieldToEvents } from 'node:timers/promises';
 import { stringify } from 'yaml';
+import { documentWorker } from '../../adapters/worker/documents.ts';
 import { inheritPins } from '../../core/state/apply-image-pins.ts';
 import { sameValue } from '../../core/state/stable.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { formatBytes, formatDuration, parseBytes, parseDurationMs } from '../../model/human-units.ts';
 import { isRecord } from '../../model/schema-check.ts';
 import { documentOf } from '../../model/task-document-of.ts';
-import { TaskDocument } from '../../model/task-document-schema.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
-import { readSource, type SourceDocument } from '../../model/yaml-source.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { parseTask } from '../../services/api/routes-tasks.ts';
 import { sameReplicas } from './model.ts';
 import type { EditView } from './schemas.ts';
+import type { editReaders } from './worker.ts';
 
 // Deployed tasks as YAML that people edit, and what such an edit changes.
 
@@ -25,6 +25,8 @@ const HIDDEN = '(hidden)';
 const MAIN_FIELDS = ['name', 'service', 'image', 'command', 'args', 'replicas', 'replication'];
 /** Fields with durations or sizes, and no text of the user's that could be taken for one. */
 const FIELDS_WITH_UNITS = ['memory', 'reservations', 'stopGrace', 'restart', 'backup', 'healthCheck', 'update'];
+
+const read = documentWorker<typeof editReaders>('edits');
 
 /** One document of an edited text. */
 export interface EditedTask {
@@ -105,21 +107,12 @@ function changedFields(before: TaskSpec, after: TaskSpec): EditedTask['fields'] 
     });
 }
 
-const invalid = (details: TaskOrgError['details']): TaskOrgError =>
-  new TaskOrgError('invalid_input', 'the definition is invalid; nothing was changed', { details });
+const fault = (path: string, message: string): TaskOrgError =>
+  new TaskOrgError('invalid_input', message, { details: [{ path, message }] });
 
-function readTask(api: ApiContext, source: SourceDocument, deployed: readonly TaskSpec[], stack?: string): EditedTask {
-  const fault = (path: string, message: string) => invalid([source.locate({ path, message })]);
-  if (!isRecord(source.value)) throw fault('', 'expected a task document');
-  const document: Fields = { ...(stack !== undefined && { stack }), ...source.value };
-  if (document.stack !== stack) throw fault('stack', 'an edit cannot move a task into another stack');
+function readTask(api: ApiContext, document: Fields, deployed: readonly TaskSpec[], stack?: string): EditedTask {
   const before = stack === undefined ? deployed[0] : deployed.find(({ name }) => name === document.name);
-  let spec: TaskSpec;
-  try {
-    spec = parse(api, document, before);
-  } catch (error) {
-    throw error instanceof TaskOrgError && error.details.length > 0 ? invalid(error.details.map(source.locate)) : error;
-  }
+  let spec = parse(api, document, before);
   if (stack !== undefined) {
     const env = Object.entries(spec.env).map(([name, value]) => {
       if (value !== HIDDEN) return [name, value];
@@ -144,19 +137,15 @@ export async function readEdit(
   deployed: readonly TaskSpec[],
   stack?: { readonly name: string; readonly maxTasks: number },
 ): Promise<EditedTask[]> {
-  const source = readSource(text, { schema: TaskDocument });
-  if (!source.ok) throw invalid(source.issues);
-  const { length } = source.documents;
-  if (length === 0 || length > (stack?.maxTasks ?? 1)) {
-    const expected = stack ? `1 to ${stack.maxTasks} task documents` : 'one task document';
-    throw invalid([{ path: 'text', message: `expected ${expected}, found ${length}` }]);
-  }
   const tasks: EditedTask[] = [];
-  for (const document of source.documents) {
-    const task = readTask(api, document, deployed, stack?.name);
-    if (tasks.some(({ spec }) => spec.name === task.spec.name))
-      throw invalid([document.locate({ path: 'name', message: 'is given twice' })]);
-    tasks.push(task);
+  for (const [index, document] of (await read('documents', { text, stack })).entries()) {
+    try {
+      if (tasks.some(({ spec }) => spec.name === document.name)) throw fault('name', 'is given twice');
+      tasks.push(readTask(api, document, deployed, stack?.name));
+    } catch (error) {
+      if (!(error instanceof TaskOrgError) || error.details.length === 0) throw error;
+      await read('refuse', { text, index, issues: error.details });
+    }
     await yieldToEvents();
   }
   return tasks;

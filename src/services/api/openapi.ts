@@ -131,6 +131,9 @@ function plain(schema: unknown, isWord = true): unknown {
   );
 }
 
+/** Bodies that a worker has checked against their route's schema. */
+export const checkedBodies = new WeakSet<object>();
+
 const documentBodies = new Set<unknown>();
 export const isDocumentBody = (schema: unknown): boolean => documentBodies.has(schema);
 
@@ -194,7 +197,7 @@ export function compileValidator({ schema, httpPart }: { readonly schema: unknow
     compiled ??= Compile(s);
     const check = compiled;
     const value: unknown = httpPart === 'body' ? data : fromText(s, data);
-    if (check.Check(value)) return { value };
+    if (checkedBodies.has(value as object) || check.Check(value)) return { value };
     const found = [...check.Errors(value)].slice(0, 16);
     return {
       error: found.map((e) => ({

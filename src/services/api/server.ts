@@ -69,8 +69,8 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
   registerJsonParser(app);
   app.setValidatorCompiler(compileValidator);
   app.setSerializerCompiler(compileSerializer);
-  app.setErrorHandler((cause, _request, reply) => {
-    const error = fromCause(cause);
+  app.setErrorHandler((cause, request, reply) => {
+    const error = fromCause(cause, request.routeOptions.bodyLimit);
     // Fastify closes the connection after a body that it refuses. A client that still sends would never read why.
     if (error.code === 'too_large' || error.code === 'invalid_input') reply.removeHeader('connection');
     void reply.status(STATUS[error.code] ?? 500).send({
@@ -136,7 +136,7 @@ export async function startApi(
   };
 }
 
-function fromCause(cause: unknown): TaskOrgError {
+function fromCause(cause: unknown, bodyLimit: number): TaskOrgError {
   if (cause !== null && typeof cause === 'object' && 'validation' in cause) {
     const c = cause as {
       message?: string;
@@ -152,7 +152,7 @@ function fromCause(cause: unknown): TaskOrgError {
   }
   if (cause !== null && typeof cause === 'object' && 'statusCode' in cause) {
     const c = cause as { statusCode: number; message: string };
-    if (c.statusCode === 413) return new TaskOrgError('too_large', `the body exceeds ${LIMITS.rpcFrameBytes} bytes`);
+    if (c.statusCode === 413) return new TaskOrgError('too_large', `the body exceeds ${bodyLimit} bytes`);
     if (c.statusCode >= 400 && c.statusCode < 500) return new TaskOrgError('invalid_input', c.message);
   }
   return toTaskOrgError(cause);

@@ -27,7 +27,7 @@ async function cluster(version = 11) {
       rootOf(1),
       volumes.map((volume) => `volume/${volume}`),
     );
-    const backup = taken(1, 1, 1);
+    const backup = { ...taken(1, 1, 1), holders: [META.by] };
     expect(api.run(storeSnapshot.create(META, { set: dataSetOf(TASK, 0), backup })).ok).toBe(true);
   };
   const blobs = { trees: { parts: async (root: string) => parts.get(root) } };

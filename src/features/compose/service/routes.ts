@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { documentWorker } from '../../../adapters/worker/documents.ts';
 import { adoptions } from '../../../core/state/adoptions.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
@@ -20,6 +21,7 @@ import {
   StackView,
 } from '../schemas.ts';
 import { withShareVerdicts } from '../translate/shares.ts';
+import type { composeReaders } from '../worker.ts';
 import { adoptionRoutes } from './adoption.ts';
 import { stackBackupRoutes } from './backups.ts';
 import { bindImportRoutes } from './bind-imports.ts';
@@ -28,6 +30,8 @@ import { deploy } from './deploy.ts';
 import { timeout } from './lifecycle-schemas.ts';
 import { findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
+
+const read = documentWorker<typeof composeReaders>('compose');
 
 export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
@@ -94,14 +98,12 @@ function deployRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): v
     '/stacks',
     route('operator', 'Deploy the text of a Compose file that needs no other files', DeployView, { body: ComposeText }),
     async ({ body }, reply): Promise<DeployView> => {
-      const { stackFromText } = await import('../document.ts');
       const state = api.driver.peer.state();
-      const { name, tasks, services, values, warnings, mounts, holdings } = stackFromText(
-        body,
-        (stack) => deployedTasks(stackTasks(state, stack)),
-        (stack, network) => stackNetwork(state, stack, network),
-        (stack) => adoptions.get(state, stack)?.choices,
-      );
+      const { name, tasks, services, values, warnings, mounts, holdings } = await read('stack', body, {
+        deployedIn: (stack) => deployedTasks(stackTasks(state, stack)),
+        networkOf: (stack, network) => stackNetwork(state, stack, network),
+        choicesOf: (stack) => adoptions.get(state, stack)?.choices,
+      });
       const request = {
         ...body,
         tasks: tasks.map(({ document }) => document),

@@ -1,3 +1,4 @@
+import { pacer } from '../../../driver/pacer.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { releasePins } from '../../../model/image-pin.ts';
 import { referencesOf, SECRET_KINDS } from '../../../model/task-secrets.ts';
@@ -47,9 +48,11 @@ export async function resolveSpecs(api: ApiContext, stack: string, request: Depl
       versioned.shares = spec.shares.map((one) => (one.password ? { ...one, password: stored(one.password) } : one));
     return sealSpec(api, versioned);
   };
-  const specs = request.tasks.map((document) =>
-    withJoinedTask(state, parseTask({ ...api, admit }, document), request.dryRun === true),
-  );
+  const [specs, pace] = [[] as TaskSpec[], pacer()];
+  for (const document of request.tasks) {
+    specs.push(withJoinedTask(state, parseTask({ ...api, admit }, document), request.dryRun === true));
+    await pace();
+  }
   api.permit?.(specs);
   for (const spec of specs) await api.verify(spec);
   const imageIds = new Map(Object.entries(request.imageIds ?? {}));

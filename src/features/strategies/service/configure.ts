@@ -1,3 +1,4 @@
+import { documentWorker } from '../../../adapters/worker/documents.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
 import { clusterVersion } from '../../../model/cluster-version.ts';
@@ -13,22 +14,25 @@ import { storeValues } from '../../compose/service.ts';
 import { shippedBy } from '../../mounts/model.ts';
 import { configOf } from '../../network/core.ts';
 import { admitSpec, decrypt, encrypt, secretValue } from '../../secrets/service.ts';
-import { configureDraft, readArchitecture, throwIssues } from '../configure/architecture.ts';
+import { throwIssues } from '../configure/architecture.ts';
 import type { Draft } from '../configure/draft.ts';
 import { withQuickStart } from '../configure/link.ts';
-import { readStrategy } from '../configure/strategy.ts';
 import { addArchitecture } from '../core/architecture-commands.ts';
 import { configureInstance } from '../core/instance-commands.ts';
 import { mapVariants } from '../core/mapping.ts';
 import { defineStrategy } from '../core/strategy-commands.ts';
-import type { ArchitectureDocument } from '../model/documents.ts';
+import { ArchitectureDocument, StrategyDocument } from '../model/documents.ts';
 import { entitiesWithFiles } from '../model/files.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import { architectures, type Configuration, dataSets } from '../model/records.ts';
 import { ConfigureRequest } from '../schemas.ts';
+import type { strategyReaders } from '../worker.ts';
 import { commit, current, findArchitecture } from './requests.ts';
 
 // The requests that read documents. Loaded on first use, because it brings in the Compose loader.
+
+/** A body is coerced first, because the spelling of its numbers would not reach the worker. */
+const read = documentWorker<typeof strategyReaders>('strategies');
 
 function documentOf(api: ApiContext, name: string): ArchitectureDocument {
   const { sealed } = findArchitecture(api.driver.peer.state(), name);
@@ -69,7 +73,7 @@ async function admitAll(api: ApiContext, what: string, drafts: readonly Draft[])
 }
 
 export async function add(api: ApiContext, body: unknown): Promise<{ name: string; warnings: string[] }> {
-  const { document, warnings, specs } = readArchitecture(body);
+  const { document, warnings, specs } = await read('architecture', coerceValue(ArchitectureDocument, body));
   const { name, description = '', parameters = {} } = document;
   const { seeds, issues } = shippedBy(entitiesWithFiles(document));
   throwIssues(`architecture ${name}`, issues);
@@ -96,7 +100,7 @@ export async function configure(api: ApiContext, architecture: string, body: unk
   const state = await current(api);
   const { name = architecture, parameters: given = {} } = request;
   const around = { auxiliaries: new Map(), hasServiceNetwork: configOf(state).range !== undefined };
-  const draft = configureDraft(documentOf(api, architecture), { name, given, at: 'parameters' }, around);
+  const draft = await read('instance', [documentOf(api, architecture), { name, given, at: 'parameters' }, around]);
   const [configuration] = await admitAll(api, `instance ${name}`, [draft]);
   await commit(api, `instance ${name}`, configureInstance, configuration as Configuration);
   return name;
@@ -105,9 +109,12 @@ export async function configure(api: ApiContext, architecture: string, body: unk
 /** Returns the strategy's name. */
 export async function define(api: ApiContext, body: unknown): Promise<string> {
   const state = await current(api);
-  const { definition, drafts } = readStrategy(body, {
+  const input = {
+    body: coerceValue(StrategyDocument, body),
     architectures: [...architectures.all(state).keys()],
     hasServiceNetwork: configOf(state).range !== undefined,
+  };
+  const { definition, drafts } = await read('strategy', input, {
     documentOf: (name) => documentOf(api, name),
     hasDataSet: (architecture, name) => dataSets.get(state, `${architecture}.${name}`) !== undefined,
   });
