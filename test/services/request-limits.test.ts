@@ -33,6 +33,7 @@ async function start() {
   const blobs = { inScratch: (_: unknown, work: (parts: [], dir: string) => unknown) => work([], scratch) };
   const [mounts, unused] = [{ peer: ctx.driver.peer, blobs } as never, {} as never];
   const routes = (app: Routes): void => {
+    app.addContentTypeParser('application/x-tar', (_request, payload, done) => done(null, payload));
     chainRoutes(app, ctx, unused);
     traceRoutes(app, ctx, unused, unused);
     codeRoutes(app, ctx, unused);
@@ -77,9 +78,9 @@ const LIMITS: [limit: string, route: string, body: object | undefined, answer: R
   ['size of a secret', 'POST /secrets', { name: 'a', data: 'A'.repeat(84_000) }, /^400.*60 KiB/],
   ['cases of a program', 'POST /code', { source: { text: '' }, cases: times(101, () => ({})) }, /^400.*cases.*100/],
   ['runs in a page', 'GET /code?limit=501', undefined, /^400.*limit.*500/],
-  ['packets in a trace', 'GET /chains/a/traces?limit=1001', undefined, /^400.*limit.*1000/],
+  ['packets in a trace', 'GET /chains/a/trace?limit=1001', undefined, /^400.*limit.*1000/],
   ["length of a bind's path", PREVIEW, preview([['a/'.repeat(9000), FILE]]), /^400.*16384/],
-  ["a large bind's paths", PREVIEW, preview(times(30_000, (i) => [`${i}/../a`, FILE])), /^400.*not as expected/],
+  ['paths of a large bind', PREVIEW, preview(times(30_000, (i) => [`${i}/../a`, FILE])), /^400.*not as expected/],
   // The last task or variant would be refused by name, if it were read.
   [
     'size of a job with inherited fields',

@@ -72,15 +72,16 @@ export function isStackData(state: ClusterState, stack: string, task: string, vo
   if (live !== undefined) return live.spec.stack === stack;
   const recorded = stacksWithData(state, task);
   if (recorded.length > 0 || volumes === undefined) return recorded.length === 0 || recorded.includes(stack);
-  const exists = (name: string): boolean => name === stack || stacks.get(state, name) !== undefined;
-  const prefixes = [...task.matchAll(/-/g)].map(({ index }) => task.slice(0, index));
-  const candidates = [...new Set([stack, ...prefixes])].sort((a, b) => b.length - a.length);
   // Compose calls a named volume `STACK_NAME`, and a relative bind `STACK-PATH-HASH`.
+  const named = volumes.filter((volume) => !/-[0-9a-f]{8}$/.test(volume));
+  const isStack = (name: string): boolean =>
+    name === stack || stacks.get(state, name) !== undefined || named.some((volume) => volume.startsWith(`${name}_`));
+  const prefixes = [...task.matchAll(/-/g)].map(({ index }) => task.slice(0, index));
+  const candidates = [stack, ...prefixes].filter(isStack).sort((a, b) => b.length - a.length);
   const creators = volumes.flatMap(
-    (volume) =>
-      candidates.find((name) => volume.startsWith(`${name}_`) || (exists(name) && volume.startsWith(`${name}-`))) ?? [],
+    (volume) => candidates.find((name) => volume.startsWith(`${name}_`) || volume.startsWith(`${name}-`)) ?? [],
   );
-  return creators.length > 0 ? creators.includes(stack) : candidates.find(exists) === stack;
+  return creators.length > 0 ? creators.includes(stack) : candidates[0] === stack;
 }
 
 /** The stacks that keep data of a removed task with this name. */

@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
 import { DOCUMENT_LIMITS, documentWorker } from '../../../src/adapters/worker/documents.ts';
 import type { editReaders } from '../../../src/features/rollout/worker.ts';
 import { recordsApi } from '../../fixtures/records-api.ts';
@@ -24,6 +24,16 @@ it('reads a megabyte of the densest valid tasks', async () => {
   const text = Array.from({ length: 200 }, (_, i) => `name: t${i}\n${fields}`).join('---\n');
   expect(text.length).toBeGreaterThan(850_000);
   expect(await read('documents', { text, stack: { name: 's', maxTasks: 200 } })).toHaveLength(200);
+});
+
+it('ends the worker when a document takes too long', async () => {
+  const { timeMs } = DOCUMENT_LIMITS;
+  const allow = (ms: number): void => void Object.assign(DOCUMENT_LIMITS, { timeMs: ms });
+  onTestFinished(() => allow(timeMs));
+  allow(1);
+  await expect(read('documents', { text: list(100, list(1000, '1')) })).rejects.toThrow('s to read');
+  allow(timeMs);
+  await expect(read('documents', { text: '{name: a, command: sleep}' })).resolves.toHaveLength(1);
 });
 
 it('refuses documents beyond those that may wait', async () => {
