@@ -14,8 +14,11 @@ import {
   orders,
 } from '../../../src/features/domains/core/certificates.ts';
 import { hookOutcome } from '../../../src/features/domains/core/hook.ts';
+import { rotateKeys } from '../../../src/features/keys/core.ts';
+import { accessDigest } from '../../../src/features/offsite/core.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import { monoMs, nodeId, wallMs } from '../../../src/model/ids.ts';
+import { metaOf } from '../../../src/services/api/context.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { certificateCluster, launchCa, startCa } from './certificate-fixtures.ts';
@@ -162,6 +165,18 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
     const other = await startCa(cluster);
     await until(() => certificate(SHOP)?.acmeUrl === other.settings.acmeUrl);
     expect([ca.issued(), other.issued()]).toEqual([1, 1]);
+  });
+
+  it('orders with the new account after a rotation of the keys', async () => {
+    const { api, certificate, failure, master, state } = await shop(11);
+    const { until } = master();
+    await until(() => certificate(SHOP));
+    const first = certificate(SHOP)?.chain;
+    const rotation = { number: 1, sealedKey: new Uint8Array(1), replacedKeyIds: [] };
+    const body = { rotation, targets: [], basis: accessDigest(state) };
+    expect(await api.driver.propose(rotateKeys.create(metaOf(api), body))).toMatchObject({ result: { ok: true } });
+    await until(() => failure(SHOP) ?? certificate(SHOP)?.chain !== first);
+    expect(failure(SHOP)).toBeUndefined();
   });
 
   it('contacts no CA without a proxy, and waits 30 s for a broken machine', async () => {

@@ -190,7 +190,7 @@ export class CertificateIssuer {
   async #client(settings: DomainSettings): Promise<Client> {
     const account = await this.#key('account');
     const { connect } = await import('./acme.ts');
-    const digest = digestOf(settings);
+    const digest = digestOf([settings, account.public]);
     if (this.#session?.digest !== digest) {
       const { dataKeys } = this.#api;
       const binding = bindingOf(this.#state(), dataKeys, settings);
@@ -198,7 +198,10 @@ export class CertificateIssuer {
     }
     const client = await this.#session.client;
     const contact = contactOf(settings);
-    if (account.contact !== contact) await this.#commit(setIssuerKey, { id: 'account', key: { ...account, contact } });
+    // A rotation of the cluster's keys may have deleted it meanwhile.
+    const isCurrent = accountThumbprint(this.#state()) === account.public;
+    if (isCurrent && account.contact !== contact)
+      await this.#commit(setIssuerKey, { id: 'account', key: { ...account, contact } });
     return client;
   }
 
