@@ -1,5 +1,6 @@
 import type { KnownPeer } from '../core/peer/topology.ts';
 import type { PeerDriver } from '../driver/peer-driver.ts';
+import { configOf } from '../features/network/core.ts';
 import { type NodeId, wallMs } from '../model/ids.ts';
 import { encodeToken } from '../model/token.ts';
 import type { JoinGrant, JoinRequest } from '../ports/transport.ts';
@@ -41,6 +42,7 @@ export function createAdmission(driver: PeerDriver, adapters: AgentAdapters, ann
         key: new Uint8Array(Buffer.from(invitation.key, 'base64url')),
         expiresAt: invitation.expiresAt,
         addresses: tokenAddresses(own(), driver.peer.topology.peers(), connection),
+        range: configOf(driver.peer.state()).range,
       });
     },
     admit: async (request) => {

@@ -1,3 +1,4 @@
+import { networkInterfaces } from 'node:os';
 import type { Ed25519PrivateKey } from '@libp2p/interface';
 import {
   type ClusterCredentials,
@@ -8,7 +9,7 @@ import {
 import { joinCluster } from '../adapters/libp2p/join.ts';
 import { restoreState } from '../core/state/snapshot.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
-import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../model/errors.ts';
+import { type ErrorCode, hasCode, TaskOrgError, toTaskOrgError } from '../model/errors.ts';
 import { clusterId, nodeId } from '../model/ids.ts';
 import { decodeToken, type JoinToken } from '../model/token.ts';
 import type { Log } from '../ports/log.ts';
@@ -16,6 +17,7 @@ import { beginClusterChange, closeJoinRequest, joinRequest } from '../adapters/d
 import { createCatalog } from '../core/state/catalog.ts';
 import { applyEntry } from '../core/state/state.ts';
 import { FEATURE_CORES } from '../features/cores.ts';
+import { joinerOverlap } from '../features/network/core.ts';
 import { removeAbandonedNetwork } from '../features/network/service.ts';
 import { whyNotEmpty } from '../features/pairing/core.ts';
 import type { StoreContents } from '../ports/store.ts';
@@ -115,6 +117,9 @@ async function askForAdmission(options: EntryOptions, token: JoinToken): Promise
     });
   }
   log.info({ clusterId: token.clusterId, addresses: token.addresses.length }, 'joining');
+  // Not a refusal: NAT or another interface may give the members an address outside the range.
+  const overlap = joinerOverlap(token.range, networkInterfaces());
+  if (overlap !== undefined) log.warn(overlap, 'members may be unable to answer this machine');
   const grant = await joinCluster(
     {
       privateKey: options.privateKey,
@@ -132,7 +137,9 @@ async function askForAdmission(options: EntryOptions, token: JoinToken): Promise
     AbortSignal.timeout(JOIN_TIMEOUT_MS),
     { log },
   ).catch((error: unknown) => {
-    throw withHint(error);
+    if (overlap === undefined || !hasCode(error, 'unreachable')) throw withHint(error);
+    const message = `${toTaskOrgError(error).message}; ${overlap.reason}`;
+    throw new TaskOrgError('unreachable', message, { retryable: true, cause: error, hint: overlap.hint });
   });
   const credentials: ClusterCredentials = {
     clusterId: clusterId(grant.clusterId),

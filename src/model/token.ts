@@ -4,7 +4,7 @@ import { base64url } from 'multiformats/bases/base64';
 import { TaskOrgError } from './errors.ts';
 import { type ClusterId, clusterId, type WallMs, wallMs } from './ids.ts';
 
-// A join token: `torg1_` + base64url(dag-cbor {c, i, k, e, a} + CRC-32 of it). The checksum tells a token cut short by a
+// A join token: `torg1_` + base64url(dag-cbor {c, i, k, e, a, r?} + CRC-32 of it). The checksum tells a token cut short by a
 // copy from one that was never ours. It carries the invitation key, never the cluster's secret.
 
 const PREFIX = 'torg1_';
@@ -21,6 +21,8 @@ export interface JoinToken {
   readonly expiresAt: WallMs;
   /** Multiaddrs of peers that may be asked. */
   readonly addresses: readonly string[];
+  /** The range of the service network. Members route it to their containers, so they cannot answer a joiner inside it. */
+  readonly range?: string | undefined;
 }
 
 export function encodeToken(token: JoinToken): string {
@@ -30,6 +32,7 @@ export function encodeToken(token: JoinToken): string {
     k: token.key,
     e: token.expiresAt,
     a: [...token.addresses],
+    ...(token.range !== undefined && { r: token.range }),
   });
   const bytes = new Uint8Array(body.length + 4);
   bytes.set(body);
@@ -63,14 +66,15 @@ export function decodeToken(text: string): JoinToken {
 
 function checkFields(fields: unknown): JoinToken {
   if (typeof fields !== 'object' || fields === null) throw invalid('its content is of another kind');
-  const { c, i, k, e, a } = fields as Record<string, unknown>;
+  const { c, i, k, e, a, r } = fields as Record<string, unknown>;
   if (typeof c !== 'string' || c === '' || typeof i !== 'string' || i === '') throw invalid('a field is missing');
   if (!(k instanceof Uint8Array) || k.length !== KEY_BYTES) throw invalid('its key has a wrong length');
   if (typeof e !== 'number' || !Number.isSafeInteger(e)) throw invalid('its expiry is not a time');
   if (!Array.isArray(a) || a.length > MAX_ADDRESSES || !a.every((x) => typeof x === 'string')) {
     throw invalid('its addresses cannot be read');
   }
-  return { clusterId: clusterId(c), invitationId: i, key: k, expiresAt: wallMs(e), addresses: a };
+  const range = typeof r === 'string' && /^[\d./]{9,18}$/.test(r) && { range: r };
+  return { clusterId: clusterId(c), invitationId: i, key: k, expiresAt: wallMs(e), addresses: a, ...range };
 }
 
 function invalid(why: string, cause?: unknown): TaskOrgError {

@@ -28,6 +28,10 @@ describe('join token', () => {
     expect(decodeToken(`  ${text.slice(0, 40)}\n${text.slice(40)}\t`)).toEqual(token);
   });
 
+  test('carries the service range', () => {
+    expect(decodeToken(encodeToken({ ...token, range: '10.200.0.0/14' })).range).toBe('10.200.0.0/14');
+  });
+
   test('is refused when cut anywhere', () => {
     const text = encodeToken(token);
     for (let length = 0; length < text.length; length++) expect(codeOf(text.slice(0, length))).toBe('token_invalid');

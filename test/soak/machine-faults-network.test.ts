@@ -47,7 +47,7 @@ async function answers(task: string): Promise<string[]> {
 }
 
 async function repairAll(): Promise<void> {
-  for (const host of HOSTS) await net.sh(host, 'iptables -F faults');
+  for (const host of HOSTS) await net.sh(host, 'iptables -F faults; iptables -t raw -F PREROUTING');
   await eventually(problems, 90_000).toEqual([]);
 }
 
@@ -126,9 +126,22 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wiregu
       await net.sh(host, 'nft delete table inet own');
     });
 
+    it('forwards a pair whose direct path is dead, until it works again', async () => {
+      const forwarder = async () => (await net.status()).machines[0]?.tunnels?.find(({ to }) => to === 'node2')?.via;
+      await drop(2, `-s ${LAN}.1 -p udp --dport ${port}`);
+      await eventually(forwarder, 60_000).toBe('node3');
+      await eventually(problems, 60_000).toEqual([]);
+      await eventually(() => answers('web')).toEqual(['node1', 'node2', 'node3']);
+      await repairAll();
+      await eventually(forwarder, 60_000).toBe(null);
+      await eventually(() => answers('web')).toEqual(['node1', 'node2', 'node3']);
+    });
+
     it('reports a broken pair and a path that loses large packets, and moves nothing', async () => {
       const before = await net.ready('single');
-      await drop(2, `-s ${LAN}.1 -p udp --dport ${port}`);
+      // Inside the tunnel, where a forwarder does not help.
+      const subnet = (await net.status()).machines[0]?.subnet;
+      expect(await net.sh(2, `iptables -t raw -A PREROUTING -s ${subnet} -j DROP`)).toBe('');
       await drop(2, `-s ${LAN}.3 -p udp --dport ${port} -m length --length 1200:65535`);
       await eventually(problems, 60_000).toEqual([
         expect.stringContaining('node1: it does not reach node2 '),

@@ -9,5 +9,6 @@ export {
 export { dockerContainers, dockerNetworkId } from './core/docker-networks.ts';
 export { viaServiceNetwork } from './core/faults.ts';
 export { fixedAddressIndex } from './core/fixed-addresses.ts';
+export { joinerOverlap } from './core/links.ts';
 export { configOf, domainOf, machines, subnetOf, vipOf } from './core/records.ts';
 export { changeWithheld, isWithheld, WITHHELD_VERSION, withheld, WithheldChange } from './core/withheld.ts';

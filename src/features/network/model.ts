@@ -22,6 +22,8 @@ export type CompleteConfig = Required<Omit<NetworkConfig, 'domain'>>;
 /** The first records version with `paths`, IPv6 addresses and automatic ranges. */
 export const PATHS_VERSION = 10;
 export const MAX_PATHS = 256;
+/** The first records version in which a pair with a direct connection can be forwarded. */
+export const BLOCKED_PATHS_VERSION = 11;
 
 const Ip = Type.Union([Ipv4, Type.String({ pattern: '^[0-9a-f]{0,4}(:[0-9a-f]{0,4}){2,7}$' })]);
 const Mtu = Whole(576, 65536);
@@ -44,6 +46,10 @@ export const Endpoint = Closed({
   publicKey: Type.String({ pattern: '^[A-Za-z0-9+/]{43}=$' }),
   /** By node id, for the connections that do not run between the two registered addresses. */
   paths: Type.Optional(Type.Record(Type.String(), PathReport, { maxProperties: MAX_PATHS })),
+  /** By node id, where the tunnel's packets do not pass although the connection is direct. `via`: the proposed forwarder. */
+  blocked: Type.Optional(
+    Type.Record(Type.String(), Closed({ via: Type.Optional(NodeIdSchema) }), { maxProperties: MAX_PATHS }),
+  ),
 });
 export type Endpoint = Static<typeof Endpoint>;
 

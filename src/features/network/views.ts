@@ -64,6 +64,9 @@ export const NetworkStatus = Type.Object({
             to: Type.String(),
             endpoint: Null(Type.String({ description: 'the IP address to which its packets are sent' })),
             via: Null(Type.String({ description: 'the machine that forwards them instead' })),
+            blocked: Type.Optional(
+              Type.Boolean({ description: "the two connect directly, but the tunnel's UDP port does not pass" }),
+            ),
             mtu: Type.Number(),
           }),
           { description: `above ${MAX_MACHINES_WITH_TUNNELS} machines, only those of the machine that answers` },
@@ -157,10 +160,11 @@ export function viewStatus(
   const all = machines.all(state);
   const tunnelsOf = (from: NodeId) =>
     (transport === null ? [] : tunnelsFrom(all, transport, from))
-      .map(({ node, address, via, mtu }) => ({
+      .map(({ node, address, via, mtu, isRelayed }) => ({
         to: peerName(state, node),
         endpoint: via === undefined ? address : null,
         via: via === undefined ? null : peerName(state, via),
+        ...(via !== undefined && !isRelayed && { blocked: true }),
         mtu,
       }))
       .sort((a, b) => a.to.localeCompare(b.to));

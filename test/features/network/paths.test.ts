@@ -182,7 +182,7 @@ describe('which targets count', () => {
       transport: { self: 'n1', request: async (to: string) => encodeCbor(to !== n3 || isConnected) },
       clock: { mono: () => now },
     } as unknown as FeatureContext;
-    const [tunnel] = pathChecks(ctx, () => ({
+    const [tunnel] = pathChecks(ctx, new Paths(), () => ({
       ...sampleTopology('wireguard'),
       others: tunnelsFrom(machines.all(state), 'wireguard', nodeId('n1')),
     }));

@@ -1,14 +1,16 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { type HostAddress, tunnelPorts } from '../../../src/features/network/core/links.ts';
+import { type DirectPath, DirectPaths } from '../../../src/features/network/core/direct-paths.ts';
+import { type HostAddress, joinerOverlap, tunnelPorts } from '../../../src/features/network/core/links.ts';
 import {
   type Connection,
   forwardedBy,
+  reportBlocked,
   reportPaths,
   tunnelBetween,
   tunnelsFrom,
 } from '../../../src/features/network/core/tunnels.ts';
-import { provenEndpoints, wireguardConfig } from '../../../src/features/network/core/wireguard.ts';
+import { peerStats, provenEndpoints, wireguardConfig } from '../../../src/features/network/core/wireguard.ts';
 import type { Machine, Transport } from '../../../src/features/network/model.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { sampleTopology } from '../../fixtures/network-rules.ts';
@@ -31,19 +33,21 @@ function cluster(hosts: Record<string, HostAddress[]>) {
   const report = (
     self: string,
     connections: Record<string, Connection>,
-    { down = [] as string[], pinnedDevice = '' } = {},
+    { down = [] as string[], pinnedDevice = '', verdicts = {} as Record<string, DirectPath> } = {},
   ): void => {
-    const { paths: _, ...machine } = machines.get(self) as Machine;
-    const paths = reportPaths({
+    const { paths: _, blocked: _blocked, ...machine } = machines.get(self) as Machine;
+    const input = {
       self: nodeId(self),
       machines,
       address: machine.address,
       addresses: hosts[self] ?? [],
       pinnedDevice,
       connections: new Map(Object.entries(connections)),
-      forwarderRank: (via) => (down.includes(via) ? Number.POSITIVE_INFINITY : 0),
-    });
-    machines.set(self, { ...machine, ...(paths && { paths }) });
+      forwarderRank: (via: string) => (down.includes(via) ? Number.POSITIVE_INFINITY : 0),
+    };
+    const paths = reportPaths(input);
+    const blocked = reportBlocked(input, paths, (node) => verdicts[node] ?? 'unknown');
+    machines.set(self, { ...machine, ...(paths && { paths }), ...(blocked && { blocked }) });
   };
   const tunnel = (from: string, to: string, transport: Transport = 'wireguard') =>
     tunnelBetween(machines, transport, nodeId(from), nodeId(to));
@@ -128,21 +132,80 @@ it('two homes use one forwarder, replace it when it is lost, and go direct when 
   expect(forwardedBy(machines, nodeId('v'))).toEqual([]);
   report('a', { b: direct('192.168.1.10', '198.51.100.2') });
   report('b', { a: direct('192.168.1.10', '198.51.100.1') });
+  // Only the TCP port may be forwarded, so the traffic stays where it is while WireGuard tries the direct path.
+  expect(both()).toEqual(['w 1432', 'w 1432']);
+  expect(config('a')).toContain('PublicKey = b\nEndpoint = 198.51.100.2:7500\nPersistentKeepalive');
+  report('a', {}, { verdicts: { b: 'works' } });
+  report('b', {}, { verdicts: { a: 'works' } });
   expect(tunnel('a', 'b')).toEqual(expect.objectContaining({ address: '198.51.100.2', isRelayed: false }));
   expect(forwardedBy(machines, nodeId('w'))).toEqual([]);
+});
+
+it('a pair whose direct path is dead is forwarded until that path works again, but not through another dead one', () => {
+  const { machines, report, tunnel } = cluster(
+    Object.fromEntries(['a', 'b', 'c'].map((name, i) => [name, [on('eth0', `192.0.2.${i + 1}/24`)]])),
+  );
+  const both = () => [tunnel('a', 'b')?.via, tunnel('b', 'a')?.via];
+  for (const verdict of ['dead', 'unknown'] as const) {
+    report('b', {}, { verdicts: { a: verdict } });
+    expect([both(), forwardedBy(machines, nodeId('c'))]).toEqual([['c', 'c'], [[1, 0]]]);
+  }
+  report('c', {}, { verdicts: { a: 'dead' } });
+  expect([...both(), tunnel('c', 'a')?.via]).toEqual([undefined, undefined, undefined]);
+  for (const name of ['b', 'c']) report(name, {}, { verdicts: { a: 'works' } });
+  expect([...machines.values()].filter(({ blocked }) => blocked)).toEqual([]);
+});
+
+it('a direct path is dead when its probes are lost and nothing arrives, and works after a new handshake', () => {
+  const [paths, node] = [new DirectPaths(100_000), nodeId('b')];
+  const read = (isFailing: boolean, handshake: number, received: number): DirectPath => {
+    const stats = peerStats(`device\nkey\t(none)\t192.0.2.2:7500\t(none)\t${handshake}\t${received}\t9\t25\n`).get(
+      'key',
+    );
+    paths.observe(new Map(stats && [[node, { ...stats, isFailing }]]));
+    return paths.verdict(node);
+  };
+  // A handshake from before the agent started.
+  expect(read(false, 90, 1)).toBe('unknown');
+  // A firewall inside the tunnel loses the probes, and a forwarder would not help.
+  expect([2, 3, 4, 5].map((received) => read(true, 110, received))).not.toContain('dead');
+  expect([read(true, 110, 5), read(true, 110, 5)]).toEqual(['unknown', 'dead']);
+  // Packets in one direction complete no handshake.
+  expect([read(false, 110, 5), read(false, 110, 9), read(false, 140, 9)]).toEqual(['unknown', 'unknown', 'works']);
+});
+
+it('a joiner inside the service range is told the address, the range and what to do', () => {
+  const eth0 = [{ address: 'fd00::1' }, { address: '10.200.77.10' }];
+  expect(joinerOverlap('10.200.0.0/14', { eth0 })).toEqual({
+    reason: expect.stringMatching(/10\.200\.77\.10 on eth0 overlaps .* 10\.200\.0\.0\/14/),
+    hint: expect.stringContaining('network configure --range'),
+  });
+  expect(joinerOverlap('10.204.0.0/14', { eth0 })).toBeUndefined();
+  expect(joinerOverlap('10.200.0.0/14', { 'torg-0a1b2c3d': eth0 })).toBeUndefined();
+  expect(joinerOverlap(undefined, { eth0 })).toBeUndefined();
 });
 
 it('whatever is reported, both ends and the forwarder agree, and its own tunnels are direct', () => {
   const names = ['a', 'b', 'c', 'd', 'e'];
   const name = fc.constantFrom(...names);
-  const step = fc.tuple(name, name, fc.boolean(), fc.subarray(names));
+  const step = fc.tuple(
+    name,
+    name,
+    fc.boolean(),
+    fc.subarray(names),
+    fc.constantFrom<DirectPath>('dead', 'works', 'unknown'),
+  );
   const property = fc.property(fc.array(step, { maxLength: 30, size: 'max' }), (steps) => {
     const address = (one: string): string => `192.0.2.${names.indexOf(one) + 1}`;
     const { machines, report, tunnel } = cluster(
       Object.fromEntries(names.map((one) => [one, [on('eth0', `${address(one)}/24`)]])),
     );
-    for (const [from, to, isRelayed, down] of steps)
-      report(from, { [to]: isRelayed ? RELAYED : direct(address(from), address(to)) }, { down });
+    for (const [from, to, isRelayed, down, verdict] of steps)
+      report(
+        from,
+        { [to]: isRelayed ? RELAYED : direct(address(from), address(to)) },
+        { down, verdicts: from === to ? {} : { [to]: verdict } },
+      );
     for (const [i, a] of names.entries())
       for (const [j, b] of names.entries()) {
         const via = tunnel(a, b)?.via;
@@ -150,7 +213,7 @@ it('whatever is reported, both ends and the forwarder agree, and its own tunnels
           forwardedBy(machines, nodeId(one)).some(([x, y]) => (x === i && y === j) || (x === j && y === i)),
         );
         expect([tunnel(b, a)?.via, forwarders]).toEqual([via, via ? [via] : []]);
-        if (via) expect(tunnel(a, via)?.isRelayed).toBe(false);
+        if (via) expect([tunnel(a, via)?.isRelayed, tunnel(a, via)?.via]).toEqual([false, undefined]);
       }
   });
   fc.assert(property, { seed: 56, numRuns: 50 });

@@ -30,7 +30,7 @@ export function statusCommand(network: Command): void {
 }
 
 /** Only those that do not lead straight to the other machine's address. */
-function printTunnels({ machines }: NetworkStatus): void {
+function printTunnels({ machines, port }: NetworkStatus): void {
   const addresses = new Map(machines.map(({ name, address }) => [name, address]));
   const rows = machines
     .flatMap(({ name, tunnels = [] }) => tunnels.map((tunnel) => ({ from: name, ...tunnel })))
@@ -46,4 +46,6 @@ function printTunnels({ machines }: NetworkStatus): void {
     ],
     rows,
   );
+  for (const { from, to } of rows.filter((one) => one.blocked && one.from < one.to))
+    print(`UDP port ${port} does not pass between ${from} and ${to}; open or forward it for a direct tunnel`);
 }

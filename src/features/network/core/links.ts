@@ -134,6 +134,23 @@ export const overlappingRoutes = (routes: readonly HostRoute[], range: string, n
 export const describeRoute = ({ dst, dev = 'this machine', table }: HostRoute): string =>
   `the route to ${dst} on ${dev}${table === undefined ? '' : ` (table ${table})`}`;
 
+/** Why members cannot answer a machine with these addresses, by device. The bridge of its former cluster does not count. */
+export function joinerOverlap(
+  range: string | undefined,
+  devices: Readonly<Record<string, readonly { readonly address: string }[] | undefined>>,
+): { readonly reason: string; readonly hint: string } | undefined {
+  if (range === undefined) return undefined;
+  for (const [device, addresses] of Object.entries(devices)) {
+    const own = addresses?.find(({ address }) => !isIpv6(address) && contains(range, address));
+    if (own !== undefined && !device.startsWith(BRIDGE_PREFIX))
+      return {
+        reason: `this machine's address ${own.address} on ${device} overlaps the cluster's service range ${range}, which members route to their containers`,
+        hint: 'give this machine an address outside the range, or stop the tasks, run task-org network configure --range RANGE on a member, and make a new token',
+      };
+  }
+  return undefined;
+}
+
 /** Our route to the whole range would hide one that is as wide or wider. */
 export const routesWholeRange = ({ range, overlaps: foreign }: Topology): boolean =>
   !foreign.some(({ dst }) => contains(dst, range));

@@ -148,6 +148,12 @@ export class Paths {
     };
   }
 
+  /** The direct paths whose last probe was lost, unless a fault of either end explains it. */
+  failingDirectly(): NodeId[] {
+    const failing = this.#counted().filter(({ lost, target }) => lost > 0 && !target.isFaulty && !target.forwarder);
+    return this.#isIsolated() ? [] : failing.map(({ target }) => target.node);
+  }
+
   packetSize(): CheckResult {
     const narrow = this.#counted().filter(({ smallOnly }) => smallOnly >= SMALL_ONLY_PROBES);
     if (narrow.length === 0) return 'healthy';

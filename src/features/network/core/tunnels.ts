@@ -1,6 +1,7 @@
 import type { NodeId } from '../../../model/ids.ts';
 import { type Endpoint, type Machine, MAX_PATHS, type PathReport, type Transport } from '../model.ts';
 import { isIpv6 } from './addresses.ts';
+import type { DirectPath } from './direct-paths.ts';
 import { type HostAddress, isOnLink, OVERHEAD, type Tunnel } from './links.ts';
 
 // How two machines reach each other's containers. Each records how its peer connections run, and the tunnel of a pair follows from
@@ -21,15 +22,19 @@ const reportOf = (machines: Machines, from: string, to: string): PathReport | un
   machines.get(from)?.paths?.[to];
 const isRelayed = (machines: Machines, a: string, b: string): boolean =>
   reportOf(machines, a, b)?.kind === 'relayed' || reportOf(machines, b, a)?.kind === 'relayed';
+const isIndirect = (machines: Machines, a: string, b: string): boolean =>
+  isRelayed(machines, a, b) || (machines.get(a)?.blocked?.[b] ?? machines.get(b)?.blocked?.[a]) !== undefined;
 const canForward = (machines: Machines, via: string, a: string, b: string): boolean =>
-  via !== a && via !== b && machines.has(via) && !isRelayed(machines, a, via) && !isRelayed(machines, b, via);
+  via !== a && via !== b && machines.has(via) && !isIndirect(machines, a, via) && !isIndirect(machines, b, via);
 
 /** The same for both ends: of their two choices, that of the smaller node id counts. */
 function forwarderOf(machines: Machines, a: string, b: string): NodeId | undefined {
-  const reports = [reportOf(machines, a, b), reportOf(machines, b, a)];
-  return (a < b ? reports : reports.reverse())
-    .map((report) => (report?.kind === 'relayed' ? report.via : undefined))
-    .find((via) => via !== undefined && canForward(machines, via, a, b));
+  const choiceOf = (from: string, to: string): NodeId | undefined => {
+    const report = reportOf(machines, from, to);
+    return (report?.kind === 'relayed' ? report : machines.get(from)?.blocked?.[to])?.via;
+  };
+  const choices = [choiceOf(a, b), choiceOf(b, a)];
+  return (a < b ? choices : choices.reverse()).find((via) => via !== undefined && canForward(machines, via, a, b));
 }
 
 /** Undefined unless both are on the service network. Only WireGuard follows the connections. */
@@ -69,8 +74,8 @@ export const tunnelsFrom = (machines: Machines, transport: Transport, from: Node
 
 /** The pairs whose traffic `self` forwards, as indexes of their subnets. A pair may be listed twice. */
 export const forwardedBy = (machines: Machines, self: NodeId): [number, number][] =>
-  [...machines].flatMap(([a, { index, paths = {} }]) =>
-    Object.keys(paths).flatMap((b): [number, number][] => {
+  [...machines].flatMap(([a, { index, paths, blocked }]) =>
+    Object.keys({ ...paths, ...blocked }).flatMap((b): [number, number][] => {
       const other = machines.get(b);
       return other !== undefined && forwarderOf(machines, a, b) === self ? [[index, other.index]] : [];
     }),
@@ -98,6 +103,27 @@ export function reportPaths(input: PathsInput): Endpoint['paths'] {
       const report = reportPath(input, node as NodeId, machine);
       return report === undefined ? [] : [[node, report] as const];
     });
+  return entries.length === 0 ? undefined : Object.fromEntries(entries.slice(0, MAX_PATHS));
+}
+
+/**
+ * The pairs that must be forwarded although they are connected directly. A pair that was relayed counts as blocked until its direct
+ * path has worked, so a new connection never interrupts its traffic. `paths`: what `reportPaths` returns.
+ */
+export function reportBlocked(
+  input: PathsInput,
+  paths: Endpoint['paths'],
+  verdictOf: (node: NodeId) => DirectPath,
+): Endpoint['blocked'] {
+  const { self, machines } = input;
+  const entries = ([...machines.keys()].sort() as NodeId[]).flatMap((node) => {
+    const wasForwarded = reportOf(machines, self, node)?.kind === 'relayed' && forwarderOf(machines, self, node);
+    const wasBlocked = wasForwarded || machines.get(self)?.blocked?.[node];
+    const isBlocked = wasBlocked ? verdictOf(node) !== 'works' : verdictOf(node) === 'dead';
+    if (!isBlocked || paths?.[node]?.kind === 'relayed') return [];
+    const via = chooseForwarder(input, node);
+    return [[node, via === undefined ? {} : { via }] as const];
+  });
   return entries.length === 0 ? undefined : Object.fromEntries(entries.slice(0, MAX_PATHS));
 }
 

@@ -17,6 +17,23 @@ export function provenEndpoints(dump: string, port: number): Map<string, string>
   );
 }
 
+export interface PeerStats {
+  /** Wall time of the last completed handshake, or 0. A handshake takes packets in both directions. */
+  readonly handshakeAt: number;
+  readonly receivedBytes: number;
+}
+
+/** From `wg show DEVICE dump`, by public key. */
+export function peerStats(dump: string): Map<string, PeerStats> {
+  const [, ...peers] = dump.split('\n').map((line) => line.split('\t'));
+  return new Map(
+    peers.map(([key = '', , , , seconds, received]) => [
+      key,
+      { handshakeAt: Number(seconds) * 1000, receivedBytes: Number(received) },
+    ]),
+  );
+}
+
 /** For `wg syncconf`, which keeps a peer's endpoint if none is given: a router may have chosen another port than ours. */
 export function wireguardConfig(
   { port, range, others }: Topology,
@@ -25,8 +42,9 @@ export function wireguardConfig(
 ): string {
   const withoutPort = (endpoint = ''): string => endpoint.replace(/:\d+$/, '');
   const byPeer = Map.groupBy(others, ({ node, via }) => via ?? node);
+  // A blocked peer stays without a subnet: its keepalives go on trying the direct path.
   const peers = others
-    .filter(({ via }) => via === undefined)
+    .filter(({ via, isRelayed }) => via === undefined || !isRelayed)
     .flatMap(({ node, publicKey, address, nat }) => {
       const endpoint = formatEndpoint({ host: address, port });
       const isKept = nat.there && withoutPort(proven.get(publicKey)) === withoutPort(endpoint);

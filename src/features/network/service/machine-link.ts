@@ -3,11 +3,13 @@ import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
+import type { NodeId } from '../../../model/ids.ts';
 import { PEER_PORT } from '../../../model/peer-address.ts';
 import { expectOk } from '../../../services/api/context.ts';
 import type { FeatureContext } from '../../context.ts';
 import { chooseRange, contains, gatewayOf, subnetAt } from '../core/addresses.ts';
 import { configure, isRangeInUse, registerMachine } from '../core/commands.ts';
+import { DirectPaths } from '../core/direct-paths.ts';
 import {
   describeRoute,
   isOwnRoute,
@@ -20,13 +22,14 @@ import {
 } from '../core/links.ts';
 import { completeConfig, configOf, isRangeAutomatic, machines } from '../core/records.ts';
 import { forwardedBy, tunnelsFrom } from '../core/tunnels.ts';
+import { peerStats } from '../core/wireguard.ts';
 import { type CompleteConfig, type Endpoint, initialConfig, PATHS_VERSION } from '../model.ts';
 import { Bridge } from './bridge.ts';
 import { hostAddresses, lanAddresses, readDevices, readRoutes } from './host.ts';
 import { isUdpPortFree } from './ingress-ports.ts';
 import { type IptablesState, readIptables, removeIptables, syncIptables } from './iptables.ts';
 import { enableOwnForwarding, hostSignature, requireBridgeFilter } from './kernel.ts';
-import { batch, messageOf, requirePrograms, run } from './programs.ts';
+import { attempt, batch, messageOf, requirePrograms, run } from './programs.ts';
 import { ownNetworks, usedNetworks } from './ranges.ts';
 import { type Host, registrationOf } from './registration.ts';
 import { hasWireguard, type KeyPair, loadKeys, syncTunnel, tunnelsAmong } from './tunnel.ts';
@@ -46,6 +49,7 @@ export class MachineLink {
   readonly #ctx: FeatureContext;
   readonly #dir: string;
   readonly #seed: number;
+  readonly #directPaths: DirectPaths;
   #keys: KeyPair | undefined;
   #host: Host | undefined;
   #applied = '';
@@ -59,6 +63,7 @@ export class MachineLink {
     this.#ctx = ctx;
     this.#dir = dir;
     this.#seed = hash.readUInt32BE();
+    this.#directPaths = new DirectPaths(ctx.clock.wall());
     this.names = namesFor(hash.toString('hex', 0, 4));
     this.bridge = new Bridge(this.names.bridge);
   }
@@ -87,10 +92,28 @@ export class MachineLink {
   /** Whether its connections call for another registration, such as a new forwarder. */
   hasNewPaths(): boolean {
     try {
-      return this.#host !== undefined && !this.#isRegistered(registrationOf(this.#ctx, this.#host).endpoint);
+      return (
+        this.#host !== undefined &&
+        !this.#isRegistered(registrationOf(this.#ctx, this.#host, this.#directPaths).endpoint)
+      );
     } catch {
       return false;
     }
+  }
+
+  /** Reads WireGuard's counters, but only while a direct path fails or is recorded as blocked. */
+  async readDirectPaths(failing: readonly NodeId[]): Promise<void> {
+    const { blocked = {} } = machines.get(this.#state, this.#ctx.transport.self) ?? {};
+    const tunnels = this.topology?.transport === 'wireguard' ? this.topology.others : [];
+    const watched = tunnels.filter(({ node, isRelayed }) => !isRelayed && (failing.includes(node) || node in blocked));
+    const stats = peerStats(
+      watched.length > 0 ? (await attempt('wg', ['show', this.names.wireguard, 'dump'])).stdout : '',
+    );
+    const readings = watched.flatMap(({ node, publicKey }) => {
+      const found = stats.get(publicKey);
+      return found === undefined ? [] : [[node, { ...found, isFailing: failing.includes(node) }] as const];
+    });
+    this.#directPaths.observe(new Map(readings));
   }
 
   /** The next sync applies everything, whether or not it seems to be in place. */
@@ -214,7 +237,7 @@ export class MachineLink {
 
   async #register(config: CompleteConfig, host: Host, report: (error: unknown) => void): Promise<Topology | undefined> {
     const { self } = this.#ctx.transport;
-    const { uplink, endpoint } = registrationOf(this.#ctx, host);
+    const { uplink, endpoint } = registrationOf(this.#ctx, host, this.#directPaths);
     if (!this.#isRegistered(endpoint)) await this.#propose(registerMachine, endpoint).catch(report);
     const all = machines.all(this.#state);
     const index = all.get(self)?.index;

@@ -10,7 +10,7 @@ import { tryAsk } from '../../../services/remote/ask-peer.ts';
 import type { FeatureContext } from '../../context.ts';
 import { gatewayOf, subnetAt } from '../core/addresses.ts';
 import type { Topology } from '../core/links.ts';
-import { Paths, type ProbeResult, type Target } from '../core/paths.ts';
+import type { Paths, ProbeResult, Target } from '../core/paths.ts';
 import { METHOD_IS_CONNECTED, PROBE_PORT } from '../model.ts';
 import { probePath, sendForwardProbe } from './path-probe.ts';
 import { forwardProbeAddress, judgeForwarding, type ProbeCounts } from '../core/forwarding.ts';
@@ -27,8 +27,7 @@ const FORWARDING_EVERY_MS = 8000;
 const checkAnswer = checker(Type.Boolean());
 
 /** `topologyOf`: undefined while this machine is not on the service network. */
-export function pathChecks(ctx: FeatureContext, topologyOf: () => Topology | undefined): MachineCheck[] {
-  const paths = new Paths();
+export function pathChecks(ctx: FeatureContext, paths: Paths, topologyOf: () => Topology | undefined): MachineCheck[] {
   const brokenPaths = (): CheckResult => {
     const topology = topologyOf();
     return topology === undefined ? 'healthy' : paths.brokenPaths(topology);

@@ -15,6 +15,7 @@ import { type Service, type ServiceReplica, serviceDirectory } from '../core/dir
 import { dockerContainers } from '../core/docker-networks.ts';
 import { hostnamesOf } from '../core/hostnames.ts';
 import type { Topology } from '../core/links.ts';
+import { Paths } from '../core/paths.ts';
 import { configOf, vipOf } from '../core/records.ts';
 import { addressesOf, buildRules } from '../core/rules.ts';
 import { isWithheld } from '../core/withheld.ts';
@@ -64,6 +65,7 @@ export class Reconciler {
   readonly #link: MachineLink;
   readonly #table: NftTable;
   readonly #floating: FloatingAddresses;
+  readonly #paths = new Paths();
   readonly #ingress = new IngressPorts();
   readonly #dnsRedirect = new DnsRedirect(() => this.#changed());
   readonly #engineResolver: EngineResolver;
@@ -103,7 +105,7 @@ export class Reconciler {
     });
     this.checks = [
       ...this.#localChecks(),
-      ...pathChecks(ctx, topology),
+      ...pathChecks(ctx, this.#paths, topology),
       forwardingCheck(topology, () => this.#table.probeCounts()),
     ];
     this.#replicas = saved.replicas;
@@ -113,7 +115,9 @@ export class Reconciler {
   start(): void {
     this.#retry = setInterval(() => {
       this.#changed();
-      if (this.#link.isStale() || this.#link.hasNewPaths()) void this.#syncLink();
+      void this.#link.readDirectPaths(this.#paths.failingDirectly()).then(() => {
+        if (this.#link.isStale() || this.#link.hasNewPaths()) void this.#syncLink();
+      });
     }, RETRY_MS);
     this.#changed();
     void this.#syncLink().then(this.#dockerNetworks.sync);

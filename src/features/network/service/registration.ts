@@ -3,12 +3,13 @@ import type { NodeId } from '../../../model/ids.ts';
 import { isAffected } from '../../../model/machine-faults.ts';
 import type { FeatureContext } from '../../context.ts';
 import { isIpv6 } from '../core/addresses.ts';
+import type { DirectPaths } from '../core/direct-paths.ts';
 import { isReachable } from '../core/directory.ts';
 import { isPathBroken } from '../core/faults.ts';
 import { chooseUplink, type HostAddress, type HostRoute } from '../core/links.ts';
 import { configOf, machines } from '../core/records.ts';
-import { type Connection, reportPaths } from '../core/tunnels.ts';
-import { type Endpoint, PATHS_VERSION } from '../model.ts';
+import { type Connection, type PathsInput, reportBlocked, reportPaths } from '../core/tunnels.ts';
+import { BLOCKED_PATHS_VERSION, type Endpoint, PATHS_VERSION } from '../model.ts';
 
 /** What a registration is derived from, besides the peer's connections. */
 export interface Host {
@@ -40,7 +41,11 @@ function forwarderRank({ driver: { peer } }: FeatureContext, via: NodeId, to: No
 }
 
 /** What this machine should have in the records now. Starts no program. Throws if it has no usable address. */
-export function registrationOf(ctx: FeatureContext, host: Host): { uplink: HostAddress; endpoint: Endpoint } {
+export function registrationOf(
+  ctx: FeatureContext,
+  host: Host,
+  direct: DirectPaths,
+): { uplink: HostAddress; endpoint: Endpoint } {
   const { settings, driver, transport } = ctx;
   const { self } = transport;
   const state = driver.peer.state();
@@ -74,16 +79,21 @@ export function registrationOf(ctx: FeatureContext, host: Host): { uplink: HostA
     );
   const announced = pinnedDevice === '' ? hostsOf(settings.announce).find((one) => !isIpv6(one)) : undefined;
   const address = announced ?? uplink.address;
-  const paths = !hasPaths
-    ? undefined
-    : reportPaths({
-        self,
-        machines: machines.all(state),
-        address,
-        addresses: host.addresses,
-        pinnedDevice,
-        connections,
-        forwarderRank: (via, to) => forwarderRank(ctx, via, to),
-      });
-  return { uplink, endpoint: { address, mtu: uplink.mtu, publicKey: host.publicKey, ...(paths && { paths }) } };
+  const input: PathsInput = {
+    self,
+    machines: machines.all(state),
+    address,
+    addresses: host.addresses,
+    pinnedDevice,
+    connections,
+    forwarderRank: (via, to) => forwarderRank(ctx, via, to),
+  };
+  const paths = hasPaths ? reportPaths(input) : undefined;
+  const mayForward = clusterSupports(state, BLOCKED_PATHS_VERSION) && configOf(state).transport === 'wireguard';
+  const blocked = mayForward && reportBlocked(input, paths, (node) => direct.verdict(node));
+  const { publicKey } = host;
+  return {
+    uplink,
+    endpoint: { address, mtu: uplink.mtu, publicKey, ...(paths && { paths }), ...(blocked && { blocked }) },
+  };
 }
