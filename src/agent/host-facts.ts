@@ -13,6 +13,8 @@ import type { AgentPeer } from './peer.ts';
 import { peerConfigOf } from './restore.ts';
 import { engineProblemsOf } from './engine-problem.ts';
 import type { HostAccess } from '../model/host-access.ts';
+import { cpuVariant } from '../adapters/host/cpu-variant.ts';
+import { VARIANTS_SINCE } from '../model/platform.ts';
 import { emulatedPlatforms } from '../adapters/host/emulation.ts';
 import { clusterSupports, clusterVersion } from '../model/cluster-version.ts';
 import { REPLICATION_VERSION } from '../model/task-replication.ts';
@@ -105,6 +107,7 @@ export async function publishHostFacts(deps: {
       ),
     });
   }
+  const variant = cpuVariant();
   const watch = await watchHost({
     settings,
     name,
@@ -126,6 +129,7 @@ export async function publishHostFacts(deps: {
       ...deps.features.flatMap((feature) => feature.problems?.() ?? []),
     ],
     emulates: () => (clusterSupports(driver.peer.state(), 8) ? emulatedPlatforms() : []),
+    cpuVariant: () => (clusterSupports(driver.peer.state(), VARIANTS_SINCE) ? variant : undefined),
     canFence: () => boot?.facts.selfTest.ok === true,
     log,
     post,

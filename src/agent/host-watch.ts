@@ -42,6 +42,7 @@ export async function watchHost(options: {
   readonly bootProbe: () => readonly string[];
   readonly problems: () => readonly string[];
   readonly emulates?: () => readonly string[];
+  readonly cpuVariant?: () => string | undefined;
   readonly canFence: () => boolean;
   readonly log: Log;
   readonly post: (head: HostFacts) => void;
@@ -68,6 +69,7 @@ export async function watchHost(options: {
       }
       if (stopped) return;
       const emulates = options.emulates?.() ?? [];
+      const cpuVariant = options.cpuVariant?.();
       options.post({
         name: options.name,
         addresses: options.addresses(),
@@ -77,6 +79,7 @@ export async function watchHost(options: {
         os: described.os,
         arch: described.arch,
         ...(emulates.length > 0 && { emulates }),
+        ...(cpuVariant !== undefined && { cpuVariant }),
         runtimes: options.available(),
         problems: options.problems(),
         canFence: options.canFence(),

@@ -191,6 +191,8 @@ const FACTS_HEAD = {
   wireVersion: Whole(),
   os: Str(64),
   arch: Str(64),
+  /** The highest image variant that its processor runs, such as `v3`. Since version 11. */
+  cpuVariant: Type.Optional(Str(8)),
   /** Platforms that it runs through binfmt_misc. Since version 8. */
   emulates: Type.Optional(Type.Array(Str(64), { maxItems: MAX_EMULATED })),
   runtimes: Type.Array(Type.Union([Type.Literal('docker'), Type.Literal('process')]), { maxItems: 8 }),

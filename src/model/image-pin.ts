@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from './closed.ts';
 import { shortImageId } from './image-reference.ts';
-import { bestFor, canRun } from './platform.ts';
+import { bestFor, canRun, describePlatform, VARIANT_PATTERN } from './platform.ts';
 
 // A tag can name different images on different machines. A task therefore records which image its tag resolved to, per platform.
 
@@ -15,6 +15,8 @@ const Platform = Type.String({ maxLength: 64 });
 /** One image, as an engine describes it. */
 export const ImageVersion = Type.Object({
   platform: Platform,
+  /** Since version 11. The least processor that runs it. Not part of `platform`: a task has one pin for each architecture. */
+  variant: Type.Optional(Type.String({ pattern: VARIANT_PATTERN })),
   /** What `docker images` shows. Engines with different image stores give the same image different ids. */
   id: Type.String({ maxLength: 128 }),
   /** Digest of its layers and run-time configuration: the same in every engine. */
@@ -90,4 +92,4 @@ export function withoutPins<T extends HasImage>({ imagePins: _, ...document }: T
 
 /** `3f1c0a9be2d4 (linux/amd64)` */
 export const describeVersions = (versions: readonly ImageVersion[]): string =>
-  versions.map(({ id, platform }) => `${shortImageId(id)} (${platform})`).join(', ');
+  versions.map((version) => `${shortImageId(version.id)} (${describePlatform(version)})`).join(', ');

@@ -34,6 +34,26 @@ export function canRun(arch: string, platform: string): boolean {
   return [arch, ALSO_RUNS.get(ociName(arch)) ?? arch, ''].some((one) => platformOf(one) === platform);
 }
 
+/** The records version from which pins and facts name a variant, such as the `v3` of `linux/amd64/v3`. */
+export const VARIANTS_SINCE = 11;
+export const VARIANT_PATTERN = '^v\\d{1,2}(\\.\\d{1,2})?$';
+
+export interface Built {
+  readonly platform: string;
+  readonly variant?: string | undefined;
+}
+
+export const describePlatform = ({ platform, variant }: Built): string =>
+  variant ? `${platform}/${variant}` : platform;
+
+/** Whether a machine's processor is known to be too old for an image of its own architecture. */
+export function lacksVariant(
+  { arch, cpuVariant }: { readonly arch: string; readonly cpuVariant?: string | undefined },
+  { platform, variant }: Built,
+): boolean {
+  return platformOf(arch) === platform && Number(cpuVariant?.slice(1)) < Number(variant?.slice(1));
+}
+
 /** The first of `images` that is native to `arch`, else the first that it can run. */
 export function bestFor<T extends { readonly platform: string }>(images: readonly T[], arch: string): T | undefined {
   const native = platformOf(arch);

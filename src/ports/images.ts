@@ -78,7 +78,7 @@ export interface ImageStore extends DirectChunks {
     signal: AbortSignal,
   ): Promise<void>;
   /** Pulls from the registry that the reference names, with the cluster's login or that of `docker login`. Throws image_missing. */
-  pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void>;
+  pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void, platform?: string): Promise<void>;
   has(blocks: readonly ChunkId[], signal: AbortSignal): Promise<readonly boolean[]>;
   /** Throws invalid_input if bytes do not match their id, or disk_full. */
   accept(blocks: readonly StoredBytes[], signal: AbortSignal): Promise<void>;

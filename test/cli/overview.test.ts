@@ -21,16 +21,21 @@ it.each([
   [{ slots: [{ replication: { ...replication, differingPieces: 1 } }] }, 'REPLICATION ERROR'],
 ])('summarizes the data of %j', (change, summary) => expect(summarizeData(task(change))).toBe(summary));
 
-function status(hasQuorum: boolean, machine: string, items: TaskView[]) {
+function status(hasQuorum: boolean, machine: string, items: TaskView[], more: Partial<TaskList> = {}) {
   const quorum = { ok: hasQuorum, alive: 1, needed: 2 };
   const cluster = { quorum, voters: ['a', 'b', 'c'], conflicts: [], unaccounted: [] } as unknown as ClusterView;
-  return statusOf(cluster, [{ name: 'b', status: machine } as NodeView], { items } as TaskList);
+  return statusOf(cluster, [{ name: 'b', status: machine } as NodeView], { items, ...more } as TaskList);
 }
 
 it('status lists machines, then tasks, then data', () => {
   expect(status(true, 'alive', [task({})])).toMatchObject({ data: { tasks: 1, atRisk: 0 }, problems: [] });
   const { problems } = status(true, 'dead', [task({ state: 'lost', data: { ...data, copies: 0 } })]);
   expect(problems.map(({ kind }) => kind)).toEqual(['machine', 'task', 'data']);
+});
+
+it('status names an image that one machine has, and how to copy it', () => {
+  const { problems } = status(true, 'alive', [], { soleImages: [{ image: 'shop:3', node: 'b', tasks: ['web'] }] });
+  expect(problems).toMatchObject([{ kind: 'image', name: 'shop:3', next: 'task-org image push shop:3 NODE' }]);
 });
 
 it('status does not call data safe without a quorum', () => {

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { framed } from '../../src/storage/chunks/unencrypted-format.ts';
 import { EngineApi as AdapterApi } from '../../src/adapters/docker/engine-api.ts';
 import { imageInContainerd } from '../../src/adapters/docker/images/content-store.ts';
+import { imageDirectories } from '../../src/adapters/docker/images/engine-directories.ts';
 import { type InspectedImage, inspectImage, TEMPORARY_LABEL } from '../../src/adapters/docker/images/engine-images.ts';
 import { openImageStore } from '../../src/storage/images/image-store.ts';
 import { imageInOverlay, type StoredImage, packStored } from '../../src/adapters/docker/images/stored-image.ts';
@@ -66,9 +67,10 @@ else
       (await api.call('GET', '/info')) as { Driver: string; DockerRootDir: string };
     /** As the engine keeps it, in one of the two ways. */
     async function packHere(image: InspectedImage, blocks: Blocks): Promise<PackedImage> {
-      const { Driver, DockerRootDir } = await info();
+      const storage = await info();
+      const [contentDir = ''] = await imageDirectories(storage);
       const kept: StoredImage =
-        Driver === 'overlay2' ? await imageInOverlay(image) : await imageInContainerd(image, DockerRootDir);
+        storage.Driver === 'overlay2' ? await imageInOverlay(image) : await imageInContainerd(image, contentDir);
       return await packStored(kept, blocks, SIGNAL);
     }
 

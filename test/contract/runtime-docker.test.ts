@@ -114,7 +114,7 @@ else {
         { source: workDirectory, target: '/work' },
         { source: host, target: '/host' },
       ];
-      const replica = { ...replicaFrom(spec(LOOP, { volumes, binds })), dataRoot, workDirectory };
+      const replica = { ...replicaFrom(spec(LOOP, { volumes, binds })), dataRoot, ownBinds: [workDirectory] };
       onTestFinished(async () => {
         await runtime.kill(formatReplicaId(replica), SIGNAL());
         await runtime.close();

@@ -23,10 +23,11 @@ import { keepsLayer } from '../../model/task-spec.ts';
 import { volumeDirectory } from './container-data.ts';
 import { isRunning, LABEL, LAYER_VOLUME, type Owner, volumeName } from './container-spec.ts';
 import { type Beginning, giveMemory, noteWhyNot, type Program, saveMemory, wordsIn } from './container-memory.ts';
-import { mountOptions } from './containerd-mounts.ts';
+import { mountOptions } from './containerd-api.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import { inspectImage } from './images/engine-images.ts';
+import { completeInspection } from './images/incomplete-image.ts';
 
 // A container's writable layer as data of its slot: the upper directory of its overlay, deletions included.
 //
@@ -183,7 +184,7 @@ export async function takeLayerBack(api: EngineApi, id: string): Promise<boolean
  * begins with a new layer, as containers do. Another one of the same name is an accident.
  */
 async function expectItsImage(api: EngineApi, id: string, { spec }: DesiredReplica, dir: string): Promise<void> {
-  const layers = (await inspectImage(api, id, NEVER))?.RootFS?.Layers ?? [];
+  const layers = (await completeInspection(api, await inspectImage(api, id, NEVER)))?.RootFS?.Layers ?? [];
   const now = { image: spec.image, layers: hash('sha256', layers.join('\n')) };
   const file = join(dir, 'image', 'image.json');
   const was = readImage(await wordsIn(file));

@@ -4,6 +4,7 @@ import { commandOfTest } from '../../model/task-document-health.ts';
 import { HealthCheck, type TaskSpec } from '../../model/task-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
+import { completeInspection } from './images/incomplete-image.ts';
 
 // The agent runs an image's HEALTHCHECK itself, because the engine's checker knows nothing of backup pauses.
 // The resolved check is kept in a container label, where a restarted agent finds it.
@@ -54,7 +55,8 @@ export async function withImageHealth(api: EngineApi, body: ContainerBody, spec:
 async function healthLabel(api: EngineApi, image: string, spec: TaskSpec): Promise<string> {
   if (spec.healthCheck !== undefined || spec.imageHealthCheck === 'off') return '';
   const name = image.split('/').map(encodeURIComponent).join('/');
-  const { Config } = (await dockerClient(api).getImage(name).inspect()) as { Config?: ImageHealthConfig | null };
+  const inspection = await completeInspection(api, await dockerClient(api).getImage(name).inspect());
+  const { Config } = inspection as { Config?: ImageHealthConfig | null };
   const check = healthCheckOfImage(Config ?? {});
   return check === undefined ? '' : JSON.stringify({ ...check, ...spec.imageHealthCheck });
 }

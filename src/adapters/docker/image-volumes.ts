@@ -18,6 +18,7 @@ import {
 } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, ignoreMissing, imageMissing } from './engine-api.ts';
+import { completeInspection } from './images/incomplete-image.ts';
 import { cleanPath, hostMountTargets, tmpfsPath } from '../../model/task-container.ts';
 
 // The engine gives each VOLUME of an image an anonymous volume, which the next container does not get. We mount a named
@@ -70,7 +71,7 @@ export class ImageVolumes {
     const docker = dockerClient(this.#api, { signal });
     const inspection: Promise<{ Config?: { Volumes?: object | null } | null }> =
       containerId === undefined ? docker.getImage(reference).inspect() : docker.getContainer(containerId).inspect();
-    const image = await inspection.catch(ignoreMissing);
+    const image = await completeInspection(this.#api, await inspection.catch(ignoreMissing), signal);
     const mounted = [...hostMountTargets(spec), ...(spec.tmpfs ?? []).map(tmpfsPath)];
     const paths = Object.keys(image?.Config?.Volumes ?? {}).filter((path) => !mounted.includes(cleanPath(path)));
     return image && volumesToAdopt(paths, spec.volumes);

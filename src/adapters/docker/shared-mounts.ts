@@ -61,15 +61,15 @@ export async function resolveMounts(
 
 /**
  * For an engine with SELinux, which labels volumes for containers but not binds. Has it label the directories that we bind: parts of
- * volumes, and a job's work directory. Only `Binds` can ask for that, and its syntax allows no colon in a path.
+ * volumes, and `ownBinds`. Only `Binds` can ask for that, and its syntax allows no colon in a path.
  */
-export function withSelinuxLabels(body: ContainerBody, { spec, workDirectory }: DesiredReplica): ContainerBody {
+export function withSelinuxLabels(body: ContainerBody, { spec, ownBinds }: DesiredReplica): ContainerBody {
   const host = body.HostConfig as { Mounts: { Type: string; Source: string; Target: string; ReadOnly?: boolean }[] };
   const own = host.Mounts.filter(
     ({ Type, Source, Target }) =>
       Type === 'bind' &&
       !(Source + Target).includes(':') &&
-      (Source === workDirectory || !spec.binds?.some(({ source }) => source === Source)),
+      (ownBinds?.includes(Source) || !spec.binds?.some(({ source }) => source === Source)),
   );
   const Binds = own.map(({ Source, Target, ReadOnly }) => `${Source}:${Target}:${ReadOnly ? 'ro' : 'rw'},z`);
   return { ...body, HostConfig: { ...host, Binds, Mounts: host.Mounts.filter((mount) => !own.includes(mount)) } };

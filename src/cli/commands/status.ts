@@ -10,7 +10,7 @@ import { quorumText } from './cluster/quorum-text.ts';
 import { briefState, dataRiskOf, hasData } from './task/summaries.ts';
 
 interface Problem {
-  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'offsite' | 'domain';
+  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'image' | 'offsite' | 'domain';
   readonly name: string;
   readonly problem: string;
   readonly next: string;
@@ -83,7 +83,7 @@ function taskProblems({ name, state, error, update, managed, stack, slots }: Tas
 export function statusOf(
   cluster: ClusterView,
   nodes: readonly NodeView[],
-  { items, offsiteProblems, certificateProblems = [], rebootProblem, rebootProgress }: TaskList,
+  { items, offsiteProblems, certificateProblems = [], rebootProblem, rebootProgress, soleImages = [] }: TaskList,
 ): Status {
   const risks = items.flatMap((task): Problem[] => {
     const risk = dataRiskOf(task);
@@ -104,6 +104,14 @@ export function statusOf(
       ...nodes.flatMap((node) => machineProblems(node, cluster.quorum.ok)),
       ...items.flatMap(taskProblems),
       ...risks,
+      ...soleImages.map(
+        ({ image, node, tasks }): Problem => ({
+          kind: 'image',
+          name: image,
+          problem: `only ${node} has it, and no registry, so ${tasks.join(', ')} cannot fail over`,
+          next: `task-org image push ${image} NODE`,
+        }),
+      ),
       ...(offsiteProblems ?? []).map(
         ({ cause, remedy }): Problem => ({ kind: 'offsite', name: '', problem: cause, next: remedy }),
       ),

@@ -172,6 +172,7 @@ export function createFleet(): Fleet {
       const signature = JSON.stringify([
         facts.epoch?.id,
         facts.emulates,
+        facts.cpuVariant,
         facts.faults,
         facts.links,
         name,
@@ -206,6 +207,7 @@ export function createFleet(): Fleet {
         os: facts.os,
         arch: facts.arch,
         ...(facts.emulates && { emulates: facts.emulates }),
+        ...(facts.cpuVariant && { cpuVariant: facts.cpuVariant }),
         cpus: facts.resources.cpus,
         memoryBytes: facts.resources.memoryBytes,
         gpus: facts.resources.gpus.length,

@@ -52,6 +52,7 @@ function sameMachine(before: NodeFacts | undefined, head: HostFacts): boolean {
     'labels',
     'images',
     'emulates',
+    'cpuVariant',
     'epoch',
     'links',
     'standbys',

@@ -39,8 +39,8 @@ export interface DesiredReplica extends LeaseKey {
   readonly hostname?: string;
   /** The file of this machine that is its standard input. Set just before the start. */
   readonly stdinFile?: string;
-  /** The source of the bind in `spec.binds` that is a job's work directory. Set just before the start. */
-  readonly workDirectory?: string;
+  /** The sources in `spec.binds` that the peer has created. Set just before the start. */
+  readonly ownBinds?: readonly string[];
   /** Variables that were decrypted for this start. A runtime must not store their values. */
   readonly secretEnv?: readonly string[];
   /** Chosen for this start: the engine's network, the container's address on it, and its DNS server. */

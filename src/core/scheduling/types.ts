@@ -16,6 +16,7 @@ export interface Candidate {
   readonly labels: Readonly<Record<string, string>>;
   readonly os: string;
   readonly arch: string;
+  readonly cpuVariant?: string;
   readonly emulates?: readonly string[];
   readonly cpus: number;
   readonly memoryBytes: number;

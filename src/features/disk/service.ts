@@ -16,7 +16,7 @@ export function createDiskService({ dataDir, driver, runtime, clock, log }: Feat
 
   async function askEngine(): Promise<void> {
     askAt = clock.mono() + ASK_ENGINE_MS.unknown;
-    const { engineDirectories } = await import('../../adapters/docker/images/flush-images.ts');
+    const { engineDirectories } = await import('../../adapters/docker/images/engine-directories.ts');
     const { EngineApi } = await import('../../adapters/docker/engine-api.ts');
     const found = await engineDirectories(new EngineApi(), AbortSignal.timeout(ENGINE_TIMEOUT_MS));
     engineDirs = [...found, ...found.slice(0, 1).map((root) => join(root, 'volumes'))];

@@ -10,6 +10,9 @@ import { ImagePulls, METHOD_PULL } from './service/image-pulls.ts';
 import { FetchedImages } from './service/fetched-images.ts';
 import { CLEANUP_EVERY_MS, cleanUpImages, type Dependencies as CleanupDependencies } from './service/image-cleanup.ts';
 import { createRegistryDigests } from './service/registry-digests.ts';
+import { peerName } from '../../core/state/peer-name.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { VARIANTS_SINCE } from '../../model/platform.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { imageFor, isPinnedReference } from '../../model/image-pin.ts';
 import { formerImageName, isTag } from '../../model/image-reference.ts';
@@ -21,12 +24,13 @@ import { TaskImages } from './service/task-images.ts';
 import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import { createImageFetcher, type ImageFetcher } from './service/image-fetcher.ts';
 import { createImageOperations } from './service/image-operations.ts';
-import { startImageReplication } from './service/image-replication.ts';
+import { imagesAtRisk, startImageReplication } from './service/image-replication.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { type ImageApiContext, imageRoutes } from './routes.ts';
 import { prepareImage } from './service/prepare-image.ts';
 import type { ClusterLogin } from '../../adapters/docker/images/registry-credentials.ts';
+import { cpuVariant } from '../../adapters/host/cpu-variant.ts';
 import { emulatedPlatforms } from '../../adapters/host/emulation.ts';
 
 export interface ImageService extends FeatureService {
@@ -65,13 +69,13 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const imageStore = blobs.openImageCache(login);
   const { registry, keepUnusedMs } = settings.images;
   const mayPull = registry === 'fallback';
-  const catalog = createImageCatalog(undefined, login);
+  const catalog = createImageCatalog(undefined, login, () => clusterSupports(peer.state(), VARIANTS_SINCE));
   const digests = createRegistryDigests({ catalog, mayPull, clock });
   const fetched = new FetchedImages(deps.dataDir, imageStore, log);
   const common = { driver, peer, transport, imageStore, catalog, mayPull, clock, log, onChanged };
   const fetcher = createImageFetcher({ ...common, fast, registry, onArrived: onChanged, onPulled: digests.pulled });
-  const bring: ImageFetcher['bring'] = (image, signal, onProgress) =>
-    fetched.track(image, 'peer', signal, () => fetcher.bring(image, signal, onProgress));
+  const bring: ImageFetcher['bring'] = (image, signal, onProgress, platform) =>
+    fetched.track(image, 'peer', signal, () => fetcher.bring(image, signal, onProgress, platform));
   const pull: ImageStore['pull'] = (image, signal, onPercent) =>
     fetched.track(image, 'peer', signal, async () => {
       await imageStore.pull(image, signal, onPercent);
@@ -103,6 +107,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     tags,
     fetcher: { bring },
     arch: process.arch,
+    cpuVariant: cpuVariant(),
     emulates: emulatedPlatforms,
   });
   const pulls = new ImagePulls({ ...common, imageStore: { pull }, tags });
@@ -119,6 +124,13 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     tasks,
     operations,
     fetch: bring,
+    problems: maintenance.problems,
+    views: {
+      problemFields: () => {
+        const soleImages = imagesAtRisk(peer).map((one) => ({ ...one, node: peerName(peer.state(), one.node) }));
+        return soleImages.length > 0 ? { soleImages } : {};
+      },
+    },
     giveToUser: async (wanted, signal) => {
       const [name, reference] =
         typeof wanted === 'string' ? [wanted, wanted] : [wanted.image, imageFor(wanted, process.arch)];

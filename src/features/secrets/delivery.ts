@@ -1,8 +1,10 @@
 import { basename, join } from 'node:path';
+import { withOwnBinds } from '../../core/reconcile/own-binds.ts';
 import { resolveUser } from '../../adapters/process/users.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import type { ClusterState } from '../../core/state/types.ts';
+import type { Bind } from '../../model/task-container.ts';
 import { deliveredReferences, type SecretKind, targetPath } from '../../model/task-secrets.ts';
 import { isSealed, openEnv } from './cipher.ts';
 import type { SecretFile, SecretFiles } from './files.ts';
@@ -35,12 +37,12 @@ export async function deliverSecrets(
       secretEnv.push(reference.env);
     }
   }
-  const binds = [...(spec.binds ?? [])];
+  const binds: Bind[] = [];
   if (files.length > 0) {
     const directory = await store.write(formatReplicaId(replica), files, owner);
     for (const { kind, name, target } of files)
       if (isProcess) env[`TASKORG_${kind.toUpperCase()}S`] = join(directory, `${kind}s`);
       else binds.push({ source: join(directory, name), target, readOnly: true });
   }
-  return { ...replica, secretEnv, spec: { ...spec, env, ...(binds.length > 0 && { binds }) } };
+  return withOwnBinds({ ...replica, secretEnv, spec: { ...spec, env } }, binds);
 }

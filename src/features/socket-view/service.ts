@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { withOwnBinds } from '../../core/reconcile/own-binds.ts';
 import { viewPaths } from '../../model/task-socket-view.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
@@ -23,7 +24,7 @@ export function createSocketViewService(ctx: FeatureContext): FeatureService {
       if (viewPaths(spec).length === 0) return replica;
       const source = await (await open()).socketFor(replica);
       const binds = viewPaths(spec).map((target) => ({ source, target, readOnly: true }));
-      return { ...replica, spec: { ...spec, binds: [...(spec.binds ?? []), ...binds] } };
+      return withOwnBinds(replica, binds);
     },
     onRequest: (method, payload, signal) =>
       method === METHOD_METADATA

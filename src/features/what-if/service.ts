@@ -1,4 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { soleImages } from '../../core/state/sole-images.ts';
 import { SiteWhatIfView } from '../../model/offsite-views.ts';
 import { NodeParam, route } from '../../services/api/openapi.ts';
 import { WhatIfView } from '../../services/api/schemas-data.ts';
@@ -36,9 +37,13 @@ export const createWhatIfService = (): FeatureService => ({
         let step = work.next();
         for (; !step.done; step = work.next()) await nextTurn();
         const separates = viewSeparated(peer, node);
+        const { isAlive } = whatIfView(driver);
+        const machines = [...peer.facts().values()].filter(({ nodeId }) => nodeId === node || isAlive(nodeId));
+        const images = soleImages(peer.state().tasks.values(), machines).filter((one) => one.node === node);
         return {
           ...viewWhatIf(peer, looks, nodeName(peer, node), step.value),
           ...(separates.length > 0 && { separates }),
+          ...(images.length > 0 && { soleImages: images.map(({ image, tasks }) => ({ image, tasks })) }),
         };
       },
     );

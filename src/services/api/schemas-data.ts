@@ -247,6 +247,11 @@ export const WhatIfView = Type.Object({
   onlyThere: Type.Array(
     Type.String({ description: 'data of tasks that do not run, which no other machine in reach holds' }),
   ),
+  soleImages: Type.Optional(
+    Type.Array(Type.Object({ image: Type.String(), tasks: Type.Array(Type.String()) }), {
+      description: 'images that neither another machine in reach nor a registry has; absent if there are none',
+    }),
+  ),
 });
 export type WhatIfView = Static<typeof WhatIfView>;
 

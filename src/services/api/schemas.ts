@@ -164,6 +164,11 @@ export const listOf = <T extends TSchema>(item: T) =>
 const PROBLEM_FIELDS = {
   rebootProgress: Type.Optional(Type.String({ description: 'set while the machines reboot one at a time' })),
   rebootProblem: Type.Optional(Type.String({ description: 'why the latest reboot of the machines stopped' })),
+  soleImages: Type.Optional(
+    Type.Array(Type.Object({ image: Type.String(), node: Type.String(), tasks: Type.Array(Type.String()) }), {
+      description: 'images of running tasks that one machine has, and no registry; absent if there are none',
+    }),
+  ),
   offsiteProblems: OffsiteProblems,
   certificateProblems: Type.Optional(Type.Array(CertificateProblem, { description: 'absent if there are none' })),
 };

@@ -15,7 +15,8 @@ import { toTransferable } from '../chunks/transfer-buffers.ts';
 import { WorkerLink } from '../../adapters/worker/worker-link.ts';
 import { EngineApi, imageMissing } from '../../adapters/docker/engine-api.ts';
 import { type InspectedImage, inspectImage, listImages } from '../../adapters/docker/images/engine-images.ts';
-import { flushImages } from '../../adapters/docker/images/flush-images.ts';
+import { flushImages } from '../../adapters/docker/images/engine-directories.ts';
+import { completeInspection } from '../../adapters/docker/images/incomplete-image.ts';
 import type { ImageStoreOptions, ImageWorkerMethods } from './image-worker.ts';
 import type { ClusterLogin } from '../../adapters/docker/images/registry-credentials.ts';
 
@@ -31,7 +32,7 @@ export function openImageStore(options: ImageStoreOptions, log: Log = SILENT_LOG
     signal: AbortSignal,
     watcher: PackingWatcher = { onOutline: () => {}, onBlocks: () => {} },
   ): Promise<PackedImage> {
-    const image = await inspectImage(api, reference, signal);
+    const image = await completeInspection(api, await inspectImage(api, reference, signal), signal);
     if (image === undefined) throw imageMissing(reference);
     const reported: ChunkId[] = [];
     let hasManifest = false;
@@ -48,7 +49,8 @@ export function openImageStore(options: ImageStoreOptions, log: Log = SILENT_LOG
     } catch (error) {
       const { code, message } = toTaskOrgError(error);
       // Once a manifest was announced, peers expect containerd's layers, and the plain tars from `save` would not match it.
-      if (code === 'aborted' || code === 'disk_full' || hasManifest) throw error;
+      // Nor can `save` export a layer whose blob is missing.
+      if (code === 'aborted' || code === 'disk_full' || code === 'image_missing' || hasManifest) throw error;
       log.info({ image: reference, error: message }, 'cannot read the image from disk; using docker save');
     }
     const saved = await worker.call('save', reference, signal);
@@ -122,8 +124,8 @@ export function openImageStore(options: ImageStoreOptions, log: Log = SILENT_LOG
       }
       await flush(reference, signal);
     },
-    pull: async (reference, signal, onPercent) => {
-      await pullImage(api, reference, signal, onPercent, login);
+    pull: async (reference, signal, onPercent, platform) => {
+      await pullImage(api, reference, signal, onPercent, login, platform);
       await flush(reference, signal);
     },
     has: (blocks, signal) => worker.call('has', blocks, signal),

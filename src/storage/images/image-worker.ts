@@ -24,6 +24,11 @@ import {
   listImages,
 } from '../../adapters/docker/images/engine-images.ts';
 import { imageInContainerd } from '../../adapters/docker/images/content-store.ts';
+import {
+  imageDirectories,
+  type StorageInfo,
+  usesContainerdStore,
+} from '../../adapters/docker/images/engine-directories.ts';
 import { imageArchive, layerBytes, oneByOne } from '../../adapters/docker/images/image-archive.ts';
 import { digestOf, manifestOf } from '../../adapters/docker/images/image-manifest.ts';
 import { imageInOverlay, type StoredImage, packStored } from '../../adapters/docker/images/stored-image.ts';
@@ -46,7 +51,6 @@ const DISK_FACTOR = { plain: 2, packed: 4 };
 const SHORT_MS = 10_000;
 /** Engine 28 reports this failure as progress, not as an error. */
 const NOT_UNPACKED = 'Error unpacking image';
-const ENGINE_DIR = '/var/lib/docker';
 
 export interface ImageStoreOptions {
   /** Undefined: DOCKER_HOST, or the default socket. */
@@ -67,12 +71,9 @@ interface Loading {
   readonly present: number;
 }
 
-interface Info {
-  readonly Driver?: string;
+interface Info extends StorageInfo {
   /** RFC 3339. */
   readonly SystemTime?: string;
-  readonly DockerRootDir?: string;
-  readonly DriverStatus?: readonly (readonly string[])[] | null;
 }
 
 interface Nearest {
@@ -116,7 +117,7 @@ export class ImageWorkerMethods {
     image: InspectedImage,
     signal: AbortSignal,
   ): AsyncGenerator<ImageOutline | readonly ChunkId[], void, undefined> {
-    const stored = await this.#stored(image, signal);
+    const stored = await this.#stored(image, signal, this.#images(signal));
     yield stored.outline;
     const blocks = new GrowingList<ChunkId>();
     let some: ChunkId[] = [];
@@ -136,9 +137,22 @@ export class ImageWorkerMethods {
     yield* blocks.from(0, signal);
   }
 
-  async #stored(image: InspectedImage, signal: AbortSignal): Promise<StoredImage> {
+  async #stored(
+    image: InspectedImage,
+    signal: AbortSignal,
+    others?: AsyncIterable<InspectedImage>,
+  ): Promise<StoredImage> {
     if (image.GraphDriver?.Data?.UpperDir !== undefined) return await imageInOverlay(image);
-    return await imageInContainerd(image, (await this.#info(signal)).DockerRootDir ?? ENGINE_DIR);
+    const [contentDir = ''] = await imageDirectories(await this.#info(signal));
+    return await imageInContainerd(image, contentDir, others);
+  }
+
+  /** Newest first. */
+  async *#images(signal: AbortSignal): AsyncGenerator<InspectedImage, void, undefined> {
+    for (const { id } of (await listImages(this.#api, signal)).slice(0, MAX_INSPECTED_IMAGES)) {
+      const image = await inspectImage(this.#api, id, signal);
+      if (image !== undefined) yield image;
+    }
   }
 
   #info(signal: AbortSignal): Promise<Info> {
@@ -192,38 +206,39 @@ export class ImageWorkerMethods {
       layers.map(({ diffId }) => diffId),
       signal,
     );
-    const inContainerd =
-      info.DriverStatus?.some(([, value]) => value?.startsWith('io.containerd.snapshotter')) ?? false;
+    const inContainerd = usesContainerdStore(info);
     this.#driver = inContainerd ? undefined : info.Driver;
     const present = inContainerd ? await this.#sameBlobs(image, nearest, signal) : nearest.shared;
     const needed = manifestOf(image).layers.map(
       ({ digest, size }, i) => size * DISK_FACTOR[digest === layers[i]?.diffId ? 'plain' : 'packed'],
     );
-    checkFreeSpace(
-      info.DockerRootDir,
-      needed.slice(present).reduce((sum, bytes) => sum + bytes, 0),
-    );
+    const neededBytes = needed.slice(present).reduce((sum, bytes) => sum + bytes, 0);
+    for (const dir of await imageDirectories(info)) checkFreeSpace(dir, neededBytes);
     return present;
   }
 
   /** containerd needs a layer's exact blob, and may have the same layer only compressed, or compressed differently. */
   async #sameBlobs(wanted: ImageOutline, { image, shared }: Nearest, signal: AbortSignal): Promise<number> {
     if (image === undefined) return 0;
+    let isExportable = true;
     const here = await this.#stored(image, signal).then(
       ({ outline }) => manifestOf(outline).layers,
-      () => [],
+      (error: unknown) => {
+        isExportable = !hasCode(error, 'image_missing');
+        return [];
+      },
     );
     const differs = manifestOf(wanted).layers.findIndex(({ digest }, i) => i >= shared || digest !== here[i]?.digest);
-    if (differs === 0 && wanted.manifest === undefined) await this.save(image.Id, signal);
+    // An image whose blobs are not all here cannot be saved.
+    if (differs === 0 && wanted.manifest === undefined && isExportable) await this.save(image.Id, signal);
     return differs < 0 ? wanted.layers.length : differs;
   }
 
   /** The local image with the longest common prefix of layers. An engine identifies a layer together with all layers below it. */
   async #nearest(diffIds: readonly string[], signal: AbortSignal): Promise<Nearest> {
     let best: Nearest = { image: undefined, shared: 0 };
-    for (const { id } of (await listImages(this.#api, signal)).slice(0, MAX_INSPECTED_IMAGES)) {
-      const image = await inspectImage(this.#api, id, signal);
-      const layers = image?.RootFS?.Layers ?? [];
+    for await (const image of this.#images(signal)) {
+      const layers = image.RootFS?.Layers ?? [];
       const differs = diffIds.findIndex((diffId, i) => layers[i] !== diffId);
       const shared = differs < 0 ? diffIds.length : differs;
       if (shared > best.shared) best = { image, shared };
@@ -362,10 +377,10 @@ export class ImageWorkerMethods {
   }
 }
 
-function checkFreeSpace(dir: string | undefined, neededBytes: number): void {
+function checkFreeSpace(dir: string, neededBytes: number): void {
   let freeBytes: number;
   try {
-    const disk = statfsSync(dir ?? ENGINE_DIR);
+    const disk = statfsSync(dir);
     freeBytes = disk.bavail * disk.bsize;
   } catch {
     return; // a remote engine, as in a virtual machine, reports a full disk itself

@@ -61,12 +61,17 @@ export function WhatIf({ node }: { node: string }) {
   const query = useQuery<WhatIfView>(v1`/nodes/${node}/what-if`, { everyMs: 3000 });
   return (
     <Loaded query={query}>
-      {({ majority, items, yields = [], plans = [], onlyThere }) => (
+      {({ majority, items, yields = [], plans = [], onlyThere, soleImages = [] }) => (
         <>
           {!majority && <Notice>Without {node}, the cluster would lose its quorum.</Notice>}
           {onlyThere.length > 0 && (
             <Notice>
               Only {node} has the data of {onlyThere.join(', ')}.
+            </Notice>
+          )}
+          {soleImages.length > 0 && (
+            <Notice>
+              Only {node} has these images, and no registry: {soleImages.map(({ image }) => image).join(', ')}.
             </Notice>
           )}
           {plans.map((plan) => (

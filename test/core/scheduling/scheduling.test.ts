@@ -122,6 +122,12 @@ describe('filters', () => {
       'is linux/arm64, and nginx:1.27 is built for linux/amd64',
     ],
     [
+      'platform',
+      { ...docker, imagePins: [pinned(1, { variant: 'v3' })] },
+      { arch: 'x64', cpuVariant: 'v2', images: ['*', 'nginx:1.27'] },
+      'is linux/amd64/v2, and nginx:1.27 is built for linux/amd64/v3',
+    ],
+    [
       'image',
       { ...docker, imagePins: [pinned(1)] },
       { images: ['*'] },

@@ -1,6 +1,15 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { Peer } from '../../../src/core/peer/peer.ts';
-import { imagesOnlyHere, secondHolder } from '../../../src/features/images/service/image-replication.ts';
+import {
+  imagesAtRisk,
+  imagesOnlyHere,
+  secondHolder,
+  startImageReplication,
+} from '../../../src/features/images/service/image-replication.ts';
+import { TaskOrgError } from '../../../src/model/errors.ts';
+import { type ImagePin, pinnedReference } from '../../../src/model/image-pin.ts';
+import { SILENT_LOG } from '../../../src/ports/log.ts';
+import { pinned } from '../../fixtures/image-versions.ts';
 
 const GIB = 1024 ** 3;
 
@@ -12,10 +21,13 @@ interface Machine {
 }
 
 /** As `self` sees a cluster in which `web` runs. */
-function seenBy(self: string, machines: Readonly<Record<string, Machine>>): Peer {
+function seenBy(self: string, machines: Readonly<Record<string, Machine>>, imagePins?: ImagePin[]): Peer {
   const each = <T>(value: (machine: Machine, id: string) => T): Map<string, T> =>
     new Map(Object.entries(machines).map(([id, machine]) => [id, value(machine, id)]));
-  const task = { spec: { runtime: 'docker', image: 'shop' }, slots: [{ state: { kind: 'assigned' } }] };
+  const task = {
+    spec: { name: 'web', runtime: 'docker', image: 'shop', imagePins },
+    slots: [{ state: { kind: 'assigned' } }],
+  };
   return {
     self,
     state: () => ({
@@ -29,6 +41,7 @@ function seenBy(self: string, machines: Readonly<Record<string, Machine>>): Peer
         images: images ?? [],
         runtimes: ['docker'],
         arch: 'x64',
+        cpuVariant: 'v2',
         witness: false,
         resources: { diskBytes: 100 * GIB },
         load: { diskUsedBytes: usedBytes ?? 0 },
@@ -48,8 +61,47 @@ describe('an image of a running task', () => {
     const all = { a: has, b: { usedBytes: 79 * GIB }, c: { availability: 'drain' }, d: { status: 'suspect' }, e: {} };
     expect(secondHolder(seenBy('a', all), 'shop:latest', GIB, 'linux/amd64')).toBe('e');
     expect(secondHolder(seenBy('a', all), 'shop:latest', GIB, 'linux/arm64')).toBeUndefined();
+    expect(secondHolder(seenBy('a', all), 'shop:latest', GIB, 'linux/amd64', 'v3')).toBeUndefined();
     expect(
       secondHolder(seenBy('a', { a: has, b: { usedBytes: 79 * GIB } }), 'shop:latest', GIB, 'linux/amd64'),
     ).toBeUndefined();
+  });
+
+  const [first = '', second = ''] = [1, 2].map((build) => pinnedReference('shop', pinned(build)));
+  const a = { images: ['*', first] };
+
+  it('is at risk while no other living machine has it or can pull it', () => {
+    const atRisk = (others: Record<string, Machine>, pin = pinned(1)) =>
+      imagesAtRisk(seenBy('a', { a, ...others }, [pin]));
+    const risk = [{ image: 'shop', node: 'a', tasks: ['web'] }];
+    const pulled = pinned(1, { repoDigest: 'shop@sha256:1' });
+    expect(atRisk({ b: { images: ['*', 'shop:latest', second] } })).toEqual(risk);
+    expect(atRisk({ b: { ...a, status: 'dead' } })).toEqual(risk);
+    expect(atRisk({ b: {} }, pulled)).toEqual(risk);
+    expect([atRisk({ b: a }), atRisk({ b: { images: ['*'] } }, pulled), atRisk({})]).toEqual([[], [], []]);
+  });
+
+  it('that cannot be copied is a problem of its machine, and holds up no other', async () => {
+    const copied: string[] = [];
+    const replication = startImageReplication({
+      peer: seenBy('a', { a: { images: [first, second] }, b: {} }, [pinned(1), pinned(2)]),
+      imageStore: { list: async () => [{ sizeBytes: 1, references: [first, second] }] } as never,
+      catalog: { identify: async () => pinned(1) },
+      jobs: [],
+      operations: {
+        bring: async (image) => {
+          if (image === first) throw new TaskOrgError('image_missing', 'a layer is missing');
+          copied.push(image);
+        },
+      },
+      clock: {
+        mono: () => 0,
+        at: (_: number, run: () => void) => clearTimeout.bind(null, setTimeout(run, 1)),
+      } as never,
+      log: SILENT_LOG,
+    });
+    onTestFinished(replication.stop);
+    await vi.waitFor(() => expect(copied).toContain(second));
+    expect(replication.problems()).toEqual([expect.stringMatching(`${first} cannot be copied.*a layer is missing`)]);
   });
 });

@@ -16,8 +16,9 @@ import { buildLayeredImage, buildTar, type TarEntry } from '../../../src/chaos/s
 const FILES: TarEntry[] = [{ kind: 'file', path: 'a', mode: 0o644, data: Buffer.from('some text') }];
 const LAYER = buildTar(FILES);
 const DIFF_ID = `sha256:${hash('sha256', LAYER)}`;
-const CONFIG = JSON.stringify({ rootfs: { diff_ids: [DIFF_ID] } });
+const CONFIG = JSON.stringify({ os: 'linux', rootfs: { diff_ids: [DIFF_ID] } });
 const ID = hash('sha256', CONFIG);
+const DriverStatus = [['driver-type', 'io.containerd.snapshotter.v1']];
 
 describe('an image is taken out of its engine', () => {
   let dir: string;
@@ -25,18 +26,21 @@ describe('an image is taken out of its engine', () => {
   let saved: number;
   let logged: unknown[];
   let image: object;
+  let other: object | undefined;
   let imageStore: ImageStore | undefined;
 
   beforeEach(async () => {
     dir = mkdtempSync(join(tmpdir(), 'kept-'));
-    [saved, logged] = [0, []];
+    [saved, logged, other] = [0, [], undefined];
     const GraphDriver = { Name: 'overlay2', Data: { UpperDir: join(dir, 'overlay2', 'l1', 'diff') } };
     image = { Id: `sha256:${ID}`, GraphDriver };
     engine = createServer(({ url }, answer) => {
       if (url?.includes('/get')) {
         saved++;
         answer.end(buildLayeredImage('app:1', [FILES], ['sh']));
-      } else answer.end(JSON.stringify(url?.includes('/info') ? { DockerRootDir: dir } : image));
+      } else if (url?.includes('/images/json')) answer.end(JSON.stringify(other ? [{ Id: 'other' }] : []));
+      else if (url?.includes('/other/')) answer.end(JSON.stringify(other));
+      else answer.end(JSON.stringify(url?.includes('/info') ? { DockerRootDir: dir, DriverStatus } : image));
     });
     await once(engine.listen(join(dir, 'engine.sock')), 'listening');
   });
@@ -66,7 +70,7 @@ describe('an image is taken out of its engine', () => {
       writeFileSync(join(blobs, hex), bytes);
       return { digest: `sha256:${hex}`, size: bytes.length };
     };
-    const layer = gzipSync(LAYER);
+    const layer = kind === 'tar' ? LAYER : gzipSync(LAYER);
     const mediaType = `application/vnd.docker.image.rootfs.diff.${kind}`;
     const blob = put(layer);
     const manifest = put({ config: put(Buffer.from(CONFIG)), layers: [{ mediaType, ...blob }] });
@@ -101,6 +105,28 @@ describe('an image is taken out of its engine', () => {
   it('not at all when a layer is damaged that others were told of as containerd keeps it', async () => {
     keepInContainerd('tar.gzip', (layer) => layer.fill(0, layer.length - 4));
     await expect(pack()).rejects.toThrow(/its layer sha256:.* has the digest/);
+    expect(saved).toBe(0);
+  });
+
+  function pullWithoutBlob(): void {
+    const blobs = join(dir, 'containerd', 'daemon', 'io.containerd.content.v1.content', 'blobs', 'sha256');
+    rmSync(join(blobs, hash('sha256', keepInContainerd())));
+  }
+
+  it("with another image's blob where a pull skipped a layer", async () => {
+    keepInContainerd('tar');
+    other = image;
+    pullWithoutBlob();
+    // As engine 28 describes such an image.
+    image = { ...image, Architecture: '', RootFS: {} };
+    const { manifest, layers } = await pack();
+    expect(JSON.parse(Buffer.from(manifest ?? []).toString()).layers).toMatchObject([{ digest: DIFF_ID }]);
+    expect([layers, saved]).toMatchObject([[{ diffId: DIFF_ID, sizeBytes: LAYER.length }], 0]);
+  });
+
+  it('not at all where no image has that blob, and the error says so', async () => {
+    pullWithoutBlob();
+    await expect(pack()).rejects.toMatchObject({ code: 'image_missing', message: expect.stringContaining('1 of the') });
     expect(saved).toBe(0);
   });
 

@@ -1,10 +1,10 @@
-import { closeSync, existsSync, openSync, readSync } from 'node:fs';
+import { closeSync, openSync, readSync, statSync } from 'node:fs';
 import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { TaskOrgError } from '../../../model/errors.ts';
 import type { InspectedImage } from './engine-images.ts';
-import { digestOf, type ImageManifest, readManifest } from './image-manifest.ts';
+import { type Blob, digestOf, jsonBytes, readManifest } from './image-manifest.ts';
 import type { StoredImage } from './stored-image.ts';
-import { layersOf } from './saved-image.ts';
 
 // Reads an image from containerd's content store, where the manifest, the configuration and each layer as pulled are files named
 // by digest (github.com/containerd/containerd, docs/content-flow.md). Exporting them through the engine would take seconds.
@@ -14,49 +14,86 @@ const MAX_JSON_BYTES = 4 * 1024 * 1024;
 /** More than the number of platforms in any real index. */
 const MAX_MANIFESTS = 128;
 
-/** `engineDir` is the engine's data root. Throws if the image cannot be read here. */
-export async function imageInContainerd({ Id, RootFS }: InspectedImage, engineDir: string): Promise<StoredImage> {
-  // The engine's own containerd, then the system's.
-  const stores = [join(engineDir, 'containerd', 'daemon'), '/var/lib/containerd'].map((root) =>
-    join(root, 'io.containerd.content.v1.content', 'blobs'),
-  );
-  const store = stores.find((one) => existsSync(pathOf(one, Id)));
-  if (store === undefined) throw new Error(`${Id} is neither in ${stores.join(' nor in ')}`);
+/**
+ * `contentDir` is the directory of containerd's content store. Throws if the image cannot be read here.
+ *
+ * A pull skips the blob of a layer that is already unpacked (moby issue 49784), as it is after a peer has loaded the same layer
+ * uncompressed. Such a layer is taken from one of `others`, under a manifest that names that image's blob.
+ */
+export async function imageInContainerd(
+  { Id, RootFS }: InspectedImage,
+  contentDir: string,
+  others: AsyncIterable<InspectedImage> | readonly InspectedImage[] = [],
+): Promise<StoredImage> {
+  const store = join(contentDir, 'blobs');
   const diffIds = RootFS?.Layers ?? [];
-  const { manifest, config } = await findManifest(store, Id, diffIds);
-  const paths = manifest.layers.map(({ digest }) => pathOf(store, digest));
-  for (const [i, path] of paths.entries())
-    if ((await stat(path)).size !== manifest.layers[i]?.size) throw new Error(`${path} is not whole`);
-  const layers = diffIds.map((diffId, i) => ({ diffId, sizeBytes: manifest.layers[i]?.size ?? 0 }));
+  const { manifest, config } = await findManifest(contentDir, Id, diffIds);
+  const isWhole = ({ digest, size }: Blob): boolean =>
+    statSync(pathOf(store, digest), { throwIfNoEntry: false })?.size === size;
+  const blobs = [...manifest.layers];
+  const missing = new Set(blobs.flatMap((blob, i) => (isWhole(blob) ? [] : i)));
+  const isChanged = missing.size > 0;
+  for await (const other of isChanged ? others : []) {
+    const theirs = other.RootFS?.Layers ?? [];
+    const found = await findManifest(contentDir, other.Id, theirs).catch(() => undefined);
+    for (const i of missing) {
+      const blob = found?.manifest.layers[theirs.indexOf(diffIds[i] ?? '')];
+      if (blob === undefined || !isWhole(blob)) continue;
+      blobs[i] = blob;
+      missing.delete(i);
+    }
+    if (missing.size === 0) break;
+  }
+  if (missing.size > 0)
+    throw new TaskOrgError(
+      'image_missing',
+      `the engine has only unpacked ${missing.size} of the image's ${blobs.length} layers, so it can run the image but not export it`,
+      { hint: 'pull or load the image on another machine' },
+    );
+  const layers = diffIds.map((diffId, i) => ({ diffId, sizeBytes: blobs[i]?.size ?? 0 }));
   return {
-    outline: { config, layers, manifest: manifest.bytes },
-    read: (i, signal) => piecesOf(paths[i] as string, signal),
+    outline: {
+      config,
+      layers,
+      manifest: isChanged ? jsonBytes({ ...parse(manifest.bytes), layers: blobs }) : manifest.bytes,
+    },
+    read: (i, signal) => piecesOf(pathOf(store, blobs[i]?.digest ?? ''), signal),
   };
 }
 
-/** `id` names a manifest, or an index with one per platform. From an index, picks the manifest whose layers are `diffIds`. */
-async function findManifest(
-  store: string,
-  id: string,
-  diffIds: readonly string[],
-): Promise<{ readonly manifest: ImageManifest; readonly config: Uint8Array }> {
-  const top = await readSmall(store, id);
-  const { manifests } = JSON.parse(Buffer.from(top).toString('utf8')) as {
-    manifests?: readonly { digest?: unknown }[];
-  };
-  const others = manifests?.slice(0, MAX_MANIFESTS).map(({ digest }) => readSmall(store, String(digest)));
-  let failure: unknown;
-  for (const one of await Promise.allSettled(others ?? [top]))
-    try {
-      if (one.status === 'rejected') continue;
-      const manifest = readManifest(one.value);
-      const config = await readSmall(store, manifest.config.digest);
-      const named = layersOf(JSON.parse(Buffer.from(config).toString('utf8')));
-      if (named.length === manifest.layers.length && named.join() === diffIds.join()) return { manifest, config };
-    } catch (error) {
-      failure = error;
-    }
-  throw failure ?? new Error(`${id} names no image for this machine`);
+/** The parts of an image configuration (OCI image specification) that an inspection shows. */
+interface ImageConfig {
+  readonly architecture?: string;
+  readonly os?: string;
+  readonly variant?: string;
+  readonly created?: string;
+  readonly config?: object;
+  readonly rootfs?: { readonly diff_ids?: readonly string[] };
+}
+
+const parse = <T extends object>(bytes: Uint8Array): T => JSON.parse(Buffer.from(bytes).toString('utf8'));
+
+/** `id` names a manifest, or an index with one per platform. Returns those that are here, with their configurations. */
+export async function platformsOf(contentDir: string, id: string) {
+  const store = join(contentDir, 'blobs');
+  const { manifests = [{ digest: id }] } = parse<{ manifests?: { digest?: unknown }[] }>(await readSmall(store, id));
+  const reads = manifests.slice(0, MAX_MANIFESTS).map(async ({ digest }) => {
+    const manifest = await readSmall(store, String(digest));
+    const config = await readSmall(store, parse<{ config: Blob }>(manifest).config.digest);
+    return { manifest, config, parsed: parse<ImageConfig>(config) };
+  });
+  return (await Promise.allSettled(reads)).flatMap((one) => (one.status === 'fulfilled' ? one.value : []));
+}
+
+/** The manifest whose layers are `diffIds`. */
+async function findManifest(contentDir: string, id: string, diffIds: readonly string[]) {
+  const found = (await platformsOf(contentDir, id)).find(
+    ({ parsed }) => parsed.rootfs?.diff_ids?.join() === diffIds.join(),
+  );
+  const manifest = found && readManifest(found.manifest);
+  if (found === undefined || manifest?.layers.length !== diffIds.length)
+    throw new Error(`${id} names no image for this machine`);
+  return { manifest, config: found.config };
 }
 
 async function readSmall(store: string, digest: string): Promise<Uint8Array> {

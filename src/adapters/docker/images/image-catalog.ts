@@ -1,12 +1,13 @@
 import { hash } from 'node:crypto';
 import type { ImageVersion } from '../../../model/image-pin.ts';
 import { normalizeImage, repositoryOf } from '../../../model/image-reference.ts';
-import { platformOf } from '../../../model/platform.ts';
+import { platformOf, VARIANT_PATTERN } from '../../../model/platform.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import { LABEL } from '../container-spec.ts';
 import { dockerClient } from '../docker-client.ts';
 import { attempt, EngineApi } from '../engine-api.ts';
 import { escapedReference, inspectImage } from './engine-images.ts';
+import { completeInspection } from './incomplete-image.ts';
 import { registryPlatforms } from './registry.ts';
 import type { ClusterLogin } from './registry-credentials.ts';
 
@@ -14,6 +15,7 @@ export interface ImageDetails {
   readonly Id: string;
   readonly Os?: string;
   readonly Architecture?: string;
+  readonly Variant?: string;
   readonly Created?: string;
   readonly RepoDigests?: readonly string[] | null;
   readonly RootFS?: { readonly Layers?: readonly string[] };
@@ -62,12 +64,26 @@ export function versionOf(reference: string, image: ImageDetails): ImageVersion 
   };
 }
 
-/** `socketPath` undefined: DOCKER_HOST, or the default socket. */
-export function createImageCatalog(socketPath?: string, login?: ClusterLogin): ImageCatalog {
+/** `socketPath` undefined: DOCKER_HOST, or the default socket. `namesVariants`: whether the records can hold them yet. */
+export function createImageCatalog(
+  socketPath?: string,
+  login?: ClusterLogin,
+  namesVariants = () => true,
+): ImageCatalog {
   const api = new EngineApi(socketPath);
   const identify: ImageCatalog['identify'] = async (reference, signal, name = reference) => {
-    const image = await inspectImage(api, reference, signal);
-    return image && versionOf(name, image);
+    const image: ImageDetails | undefined = await completeInspection(
+      api,
+      await inspectImage(api, reference, signal),
+      signal,
+    );
+    if (image === undefined) return undefined;
+    // Every arm64 processor runs v8.
+    const variant = image.Variant === 'v8' ? '' : (image.Variant ?? '');
+    return {
+      ...versionOf(name, image),
+      ...(namesVariants() && new RegExp(VARIANT_PATTERN).test(variant) && { variant }),
+    };
   };
   return {
     identify,

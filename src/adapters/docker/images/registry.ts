@@ -38,10 +38,11 @@ export async function pullImage(
   signal: AbortSignal,
   onPercent: (percent: number) => void = () => {},
   clusterLogin?: ClusterLogin,
+  platform?: string,
 ): Promise<void> {
   const { auth, problem } = await login(reference, signal, clusterLogin);
   // Without a tag, the engine would pull every tag of the repository.
-  const query = { fromImage: normalizeImage(reference) };
+  const query = { fromImage: normalizeImage(reference), ...(platform !== undefined && { platform }) };
   try {
     const body = (await dockerClient(api, { signal }).createImage({ ...query, authconfig: auth })) as Readable;
     const stall = setTimeout(() => body.destroy(new Error(`no progress for ${STALL_MS / 1000} s`)), STALL_MS);

@@ -89,7 +89,11 @@ export function whatIfCommand(program: Command): void {
           architecture === options.stack ||
           items.some((one) => one.replacement !== undefined && one.replacement === architecture),
       );
-      printLosses({ ...found, ...(plans && { plans }), items, yields, onlyThere }, options);
+      const soleImages = found.soleImages?.filter((one) => one.tasks.some(isChosen));
+      printLosses(
+        { ...found, ...(plans && { plans }), ...(soleImages && { soleImages }), items, yields, onlyThere },
+        options,
+      );
     }
   });
 }
@@ -125,4 +129,6 @@ function printLosses(found: WhatIfView, { format, stack }: Options): void {
   if (!found.majority) print('No majority of the voters would be left: exclusive tasks would wait, everywhere.');
   if (found.onlyThere.length > 0)
     print(`No other machine in reach has the data of: ${found.onlyThere.join(', ')} (not running).`);
+  for (const { image, tasks } of found.soleImages ?? [])
+    print(`No other machine in reach and no registry has the image ${image}, of ${tasks.join(', ')}.`);
 }

@@ -41,6 +41,7 @@ export function createDirectiveCheck(ctx: FeatureContext, images: Pick<ImageServ
       specVersion: 1,
       spec,
       exclusive: false,
+      ownBinds: [source],
     };
     const { runtime, clear, close } = openDockerSandbox({ clusterId, log, nodeId: nodeId(`${transport.self}.caddy`) });
     try {

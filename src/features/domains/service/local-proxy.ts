@@ -2,6 +2,7 @@ import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
 import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { withOwnBinds } from '../../../core/reconcile/own-binds.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { digestOf } from '../../../core/state/stable.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
@@ -65,7 +66,7 @@ export class LocalProxy {
     await writeFile(join(this.#directory, 'start.json'), JSON.stringify(start));
     void this.#sync();
     const binds = [{ source: this.#directory, target: CONTROL_DIRECTORY, readOnly: false }];
-    return { ...replica, spec: { ...replica.spec, binds } };
+    return withOwnBinds(replica, binds);
   }
 
   /** The records may change many times a second. */

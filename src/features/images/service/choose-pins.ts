@@ -1,7 +1,7 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { type ImagePin, type ImageVersion, MAX_PLATFORMS } from '../../../model/image-pin.ts';
-import { platformOf } from '../../../model/platform.ts';
+import { type Built, describePlatform, platformOf } from '../../../model/platform.ts';
 
 // Decides which image a tag refers to when machines disagree. Pure.
 
@@ -13,8 +13,20 @@ export interface TaggedImage extends ImageVersion {
 export const newestFirst = <T extends ImageVersion>(images: readonly T[]): T[] =>
   images.toSorted((a, b) => b.builtAt - a.builtAt);
 
-export function pinOf({ platform, id, fingerprint, builtAt, repoDigest }: ImageVersion, source: string): ImagePin {
-  return { platform, id, fingerprint, builtAt, source, newestSeenAt: builtAt, ...(repoDigest ? { repoDigest } : {}) };
+export function pinOf(
+  { platform, variant, id, fingerprint, builtAt, repoDigest }: ImageVersion,
+  source: string,
+): ImagePin {
+  return {
+    platform,
+    id,
+    fingerprint,
+    builtAt,
+    source,
+    newestSeenAt: builtAt,
+    ...(repoDigest ? { repoDigest } : {}),
+    ...(variant ? { variant } : {}),
+  };
 }
 
 /**
@@ -36,22 +48,25 @@ export function choosePins(before: readonly ImagePin[], found: readonly TaggedIm
 }
 
 function choosePin(old: ImagePin | undefined, found: readonly TaggedImage[]): ImagePin | undefined {
-  const chosen = found.find(
+  const newest = found.find(
     ({ builtAt, node }) => old === undefined || builtAt > old.newestSeenAt || node === old.source,
   );
-  if (chosen === undefined || chosen.fingerprint === old?.fingerprint) return old;
+  if (newest === undefined) return old;
+  // Each engine pulls the best variant of a release for its processor. The lowest runs on them all.
+  const release = found.filter(({ repoDigest }) => repoDigest !== undefined && repoDigest === newest.repoDigest);
+  const level = ({ variant = 'v0' }: ImageVersion): number => Number(variant.slice(1));
+  const chosen = release.reduce((lowest, one) => (level(one) < level(lowest) ? one : lowest), newest);
+  if (chosen.fingerprint === old?.fingerprint) return old;
+  if (old?.repoDigest !== undefined && old.repoDigest === chosen.repoDigest && level(old) < level(chosen)) return old;
   // Only the machine that pulled an image knows its registry digest.
   const pulled = found.find(({ fingerprint, repoDigest }) => fingerprint === chosen.fingerprint && repoDigest);
-  return { ...pinOf(pulled ?? chosen, chosen.node), newestSeenAt: Math.max(chosen.builtAt, old?.newestSeenAt ?? 0) };
+  return { ...pinOf(pulled ?? chosen, chosen.node), newestSeenAt: Math.max(newest.builtAt, old?.newestSeenAt ?? 0) };
 }
 
-export function wrongPlatform(image: string, versions: readonly { platform: string }[], arch: string): TaskOrgError {
-  const platforms = [...new Set(versions.map(({ platform }) => platform))].join(', ');
-  return new TaskOrgError(
-    'image_missing',
-    `${image} is built for ${platforms}, which a ${platformOf(arch)} machine cannot run`,
-    {
-      hint: `docker build --platform ${platformOf(arch)}`,
-    },
-  );
+export function wrongPlatform(image: string, versions: readonly Built[], arch: string, variant?: string): TaskOrgError {
+  const platforms = [...new Set(versions.map(describePlatform))].join(', ');
+  const own = describePlatform({ platform: platformOf(arch), variant });
+  return new TaskOrgError('image_missing', `${image} is built for ${platforms}, which a ${own} machine cannot run`, {
+    hint: `docker build --platform ${own}`,
+  });
 }

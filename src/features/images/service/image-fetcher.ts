@@ -41,8 +41,8 @@ export type OnProgress = (words: string, percent: number) => void;
 
 export interface ImageFetcher {
   readonly exchange: ImageExchange;
-  /** Callers share one transfer, which is cancelled when the last of them aborts. Throws image_missing. */
-  bring(reference: string, signal: AbortSignal, onProgress?: OnProgress): Promise<void>;
+  /** Callers share one transfer, which is cancelled when the last of them aborts. `platform` is for a pull. Throws image_missing. */
+  bring(reference: string, signal: AbortSignal, onProgress?: OnProgress, platform?: string): Promise<void>;
   /** Loads the first image of a `docker save` archive under this tag, and under no other. */
   receive(reference: string, archive: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void>;
   stop(): Promise<void>;
@@ -234,7 +234,7 @@ export function createImageFetcher(deps: {
     log.info({ image, from: holder, blocks: total, layersHere: present, ...took }, 'image fetched');
   }
 
-  async function transfer(image: string, report: OnProgress, signal: AbortSignal): Promise<void> {
+  async function transfer(image: string, report: OnProgress, signal: AbortSignal, platform?: string): Promise<void> {
     if ((await imageStore.find(image, signal)) !== undefined) return;
     // An engine resolves a digest reference only for images that it pulled from a registry.
     const isTransferable = !image.includes('@');
@@ -263,7 +263,7 @@ export function createImageFetcher(deps: {
     }
     if (deps.registry === 'fallback' && !isPinnedReference(image) && toTaskOrgError(failure).code !== 'disk_full') {
       report('pulling image from its registry', 0);
-      await imageStore.pull(image, signal, (percent) => report(`pulling image ${percent} %`, percent));
+      await imageStore.pull(image, signal, (percent) => report(`pulling image ${percent} %`, percent), platform);
       return await deps.onPulled?.(image, signal);
     }
     if (failure !== undefined) throw failure;
@@ -272,7 +272,7 @@ export function createImageFetcher(deps: {
     });
   }
 
-  function begin(image: string): Transfer {
+  function begin(image: string, platform: string | undefined): Transfer {
     const cancel = new AbortController();
     const signal = AbortSignal.any([cancel.signal, closing.signal, AbortSignal.timeout(TRANSFER_MS)]);
     const watchers = new Set<OnProgress>();
@@ -281,7 +281,7 @@ export function createImageFetcher(deps: {
       for (const watcher of watchers) watcher(words, percent);
     };
     const done = Promise.resolve()
-      .then(() => using(() => transfer(image, report, signal)))
+      .then(() => using(() => transfer(image, report, signal, platform)))
       .then(deps.onArrived)
       .finally(() => transfers.get(image) === started && transfers.delete(image));
     done.catch(() => {});
@@ -290,10 +290,15 @@ export function createImageFetcher(deps: {
     return started;
   }
 
-  async function bring(reference: string, signal: AbortSignal, onProgress: OnProgress = () => {}): Promise<void> {
+  async function bring(
+    reference: string,
+    signal: AbortSignal,
+    onProgress: OnProgress = () => {},
+    platform?: string,
+  ): Promise<void> {
     const image = normalizeImage(reference);
     signal.throwIfAborted();
-    const shared = transfers.get(image) ?? begin(image);
+    const shared = transfers.get(image) ?? begin(image, platform);
     // A distinct function per caller, because two callers may pass the same one.
     const watcher: OnProgress = (words, percent) => onProgress(words, percent);
     shared.watchers.add(watcher);

@@ -1,7 +1,9 @@
+import { toTaskOrgError } from '../../../model/errors.ts';
 import { currentPins, pinnedReference } from '../../../model/image-pin.ts';
-import { canRun } from '../../../model/platform.ts';
+import { canRun, lacksVariant } from '../../../model/platform.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
+import { type SoleImage, soleImages } from '../../../core/state/sole-images.ts';
 import type { NodeFacts } from '../../../model/facts.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
@@ -23,6 +25,8 @@ const FREE_SHARE = 0.2;
 /** Loading needs a multiple of the image's size, because the engine unpacks it while it still has the archive. */
 const DISK_FACTOR = 3;
 const BRING_MS = 1_800_000;
+const MAX_PROBLEMS = 4;
+const MAX_PROBLEM_CHARS = 1000;
 
 type View = Pick<Peer, 'self' | 'state' | 'facts' | 'members'>;
 
@@ -49,13 +53,20 @@ export function imagesOnlyHere(view: View): readonly string[] {
 }
 
 /** Chooses the second holder deterministically. Undefined if no machine that can run the image has disk space. */
-export function secondHolder(view: View, image: string, sizeBytes: number, platform: string): NodeId | undefined {
+export function secondHolder(
+  view: View,
+  image: string,
+  sizeBytes: number,
+  platform: string,
+  variant?: string,
+): NodeId | undefined {
   const key = hashText(image);
   const [best] = healthy(view)
     .filter(
       (facts) =>
         facts.nodeId !== view.self &&
         (canRun(facts.arch, platform) || facts.emulates?.includes(platform)) &&
+        !lacksVariant(facts, { platform, variant }) &&
         mayTake(view, facts, sizeBytes),
     )
     .sort((a, b) => rendezvousScore(hashText(b.nodeId), key) - rendezvousScore(hashText(a.nodeId), key));
@@ -73,6 +84,14 @@ function mayTake(view: Pick<Peer, 'state'>, facts: NodeFacts, sizeBytes: number)
   );
 }
 
+/** The images of running tasks that would be lost with one machine. None while there is no other machine to copy them to. */
+export function imagesAtRisk(view: View): SoleImage[] {
+  const { peers, tasks } = view.state();
+  if ([...peers.values()].filter(({ witness }) => !witness).length < 2) return [];
+  const running = [...tasks.values()].filter(({ slots }) => slots.some(({ state }) => state.kind === 'assigned'));
+  return soleImages(running, healthy(view));
+}
+
 export function startImageReplication(deps: {
   readonly peer: Peer;
   readonly imageStore: ImageStore;
@@ -82,17 +101,21 @@ export function startImageReplication(deps: {
   readonly operations: Pick<ImageOperations, 'bring'>;
   readonly clock: Clock;
   readonly log: Log;
-}): { stop(): Promise<void> } {
+}): { problems(): string[]; stop(): Promise<void> } {
   const { peer, imageStore, operations, clock, log } = deps;
+  /** The last failed copy of each image that is still only here. */
+  const failures = new Map<string, { readonly problem: string; readonly retryAt: number }>();
   const { signal, stop } = startRounds({ clock, pauseMs: ROUND_MS, retryMs: RETRY_MS }, round, (error) =>
-    log.warn({ error: String(error) }, 'copying an image to a second machine failed'),
+    log.warn({ error: String(error) }, 'looking for images without a second copy failed'),
   );
 
   async function round(): Promise<void> {
     if (!peer.facts().get(peer.self)?.runtimes.includes('docker')) return;
     for (const job of deps.jobs)
       await job(signal).catch((error: unknown) => log.warn({ error: String(error) }, 'image maintenance failed'));
-    const unreplicated = imagesOnlyHere(peer);
+    const onlyHere = imagesOnlyHere(peer);
+    for (const image of failures.keys()) if (!onlyHere.includes(image)) failures.delete(image);
+    const unreplicated = onlyHere.filter((image) => (failures.get(image)?.retryAt ?? 0) <= clock.mono());
     if (
       unreplicated.length === 0 ||
       !healthy(peer).some((facts) => facts.nodeId !== peer.self && mayTake(peer, facts, 0))
@@ -102,12 +125,21 @@ export function startImageReplication(deps: {
     for (const image of unreplicated) {
       const found = here.find(({ references }) => references.some((one) => normalizeImage(one) === image));
       const version = await deps.catalog.identify(image, signal);
-      const to = found && version && secondHolder(peer, image, found.sizeBytes, version.platform);
+      const to = found && version && secondHolder(peer, image, found.sizeBytes, version.platform, version.variant);
       if (to === undefined) continue;
-      await operations.bring(image, to, () => {}, AbortSignal.any([signal, AbortSignal.timeout(BRING_MS)]));
-      log.info({ image, to }, 'image copied to a second machine');
+      try {
+        await operations.bring(image, to, () => {}, AbortSignal.any([signal, AbortSignal.timeout(BRING_MS)]));
+        failures.delete(image);
+        log.info({ image, to }, 'image copied to a second machine');
+      } catch (error) {
+        signal.throwIfAborted();
+        const { message, hint } = toTaskOrgError(error);
+        const problem = `the image ${image} cannot be copied to a second machine: ${message}${hint ? `; ${hint}` : ''}`;
+        failures.set(image, { problem: problem.slice(0, MAX_PROBLEM_CHARS), retryAt: clock.mono() + RETRY_MS });
+        log.warn({ image, to, error: message }, 'copying an image to a second machine failed');
+      }
     }
   }
 
-  return { stop };
+  return { problems: () => [...failures.values()].slice(0, MAX_PROBLEMS).map(({ problem }) => problem), stop };
 }

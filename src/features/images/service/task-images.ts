@@ -12,7 +12,7 @@ import {
   releasePins,
 } from '../../../model/image-pin.ts';
 import { isTag, shortImageId } from '../../../model/image-reference.ts';
-import { canRun } from '../../../model/platform.ts';
+import { canRun, describePlatform, lacksVariant } from '../../../model/platform.ts';
 import { isExclusive, keepsLayer, type TaskSpec } from '../../../model/task-spec.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { Clock } from '../../../ports/clock.ts';
@@ -36,6 +36,7 @@ interface Dependencies {
   readonly tags: Pick<ImageTags, 'resolveHere' | 'survey'>;
   readonly fetcher: Pick<ImageFetcher, 'bring'>;
   readonly arch: string;
+  readonly cpuVariant?: string | undefined;
   readonly emulates: () => readonly string[];
   readonly mayPull: boolean;
   readonly clock: Clock;
@@ -137,7 +138,9 @@ export class TaskImages {
     if (!isCommitted && isExclusive(spec))
       throw new TaskOrgError('no_master', `the version of ${spec.image} could not be recorded`, { retryable: true });
     const pinned = { ...spec, imagePins: isCommitted && committed ? committed : pins };
-    if (this.#pinHere(pinned) === undefined) throw wrongPlatform(spec.image, currentPins(pinned), arch);
+    const pin = this.#pinHere(pinned);
+    if (pin === undefined) throw wrongPlatform(spec.image, currentPins(pinned), arch);
+    if (lacksVariant(this.#deps, pin)) throw wrongPlatform(spec.image, [pin], arch, this.#deps.cpuVariant);
     return { ...replica, spec: pinned };
   }
 
@@ -225,7 +228,8 @@ export class TaskImages {
       });
     } catch (error) {
       if (!mayPull || pin.repoDigest === undefined || toTaskOrgError(error).code === 'disk_full') throw error;
-      await fetcher.bring(pin.repoDigest, signal, onProgress);
+      // Left to itself, the engine would pull the variant that suits this processor.
+      await fetcher.bring(pin.repoDigest, signal, onProgress, pin.variant && describePlatform(pin));
       if (!(await adopt(pin.repoDigest))) throw error;
     }
     if (isTag(image) && (await catalog.identify(image, signal)) === undefined)

@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { chmod, copyFile, lstat, mkdir, readdir, readlink, rename, rm, symlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { withOwnBinds } from '../../../core/reconcile/own-binds.ts';
 import { resolveUser } from '../../../adapters/process/users.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
@@ -156,17 +157,16 @@ function withFiles(
   const locate = (word: string): string =>
     spec.workdir !== '' && files?.script !== undefined && word === `./${files.script}` ? join(seenAt, word) : word;
   const container = {
-    binds: [...(spec.binds ?? []), { source: work, target: seenAt }],
     workdir: spec.workdir || seenAt,
     env: { ...spec.env, TASKORG_WORKDIR: seenAt },
     ...(files?.stdin && { stdinOpen: true }),
   };
-  return {
+  const filled = {
     ...replica,
-    workDirectory: work,
     ...(files?.stdin && { stdinFile }),
     spec: { ...spec, command: spec.command.map(locate), ...(isContainer && container) },
   };
+  return withOwnBinds(filled, isContainer ? [{ source: work, target: seenAt }] : []);
 }
 
 async function moveStdin(from: string, to: string): Promise<void> {

@@ -2,12 +2,13 @@ import { connect as connectHttp2, constants } from 'node:http2';
 import { connect } from 'node:net';
 import { TaskOrgError } from '../../model/errors.ts';
 
-// Where containerd keeps a container's files, when it does so for the engine: `docker inspect` does not tell then. One call of
-// containerd's own API (containerd.services.snapshots.v1, gRPC): with two texts to send and some to read, a client library for it
-// would be much more than the call.
+// Where containerd keeps images and containers for the engine, which the engine's API does not tell. Two calls of containerd's
+// own gRPC API, whose messages hold only text and so need no client library.
 
 const TIMEOUT_MS = 10_000;
 const ANSWER_BYTES = 1024 * 1024;
+/** Field numbers of the message `Plugin`. */
+const PLUGIN = { type: 1, id: 2, exports: 5 };
 const { HTTP2_HEADER_METHOD, HTTP2_HEADER_PATH, HTTP2_HEADER_CONTENT_TYPE, HTTP2_HEADER_TE } = constants;
 
 export interface SnapshotName {
@@ -19,13 +20,34 @@ export interface SnapshotName {
 
 /** Options with which a snapshot would be mounted, such as `upperdir=/...`. Throws runtime_failed. */
 export async function mountOptions({ socketPath, namespace, snapshotter, key }: SnapshotName): Promise<string[]> {
+  const request = Buffer.concat([text(1, snapshotter), text(2, key)]);
+  const mounts = await list(socketPath, namespace, 'snapshots.v1.Snapshots/Mounts', request);
+  return mounts.flatMap((mount) => mount.map(({ bytes }) => bytes.toString('utf8')));
+}
+
+/** The directories of containerd's plugins, by `TYPE.ID`, as in `io.containerd.content.v1.content`. Throws runtime_failed. */
+export async function pluginRoots(socketPath: string): Promise<Map<string, string>> {
+  const plugins = await list(socketPath, 'default', 'introspection.v1.Introspection/Plugins', Buffer.alloc(0));
+  const textOf = (message: readonly Field[], number: number): string =>
+    message.find((field) => field.number === number)?.bytes.toString('utf8') ?? '';
+  return new Map(
+    plugins.flatMap((plugin) => {
+      const exported = plugin.filter(({ number }) => number === PLUGIN.exports).map(({ bytes }) => fields(bytes));
+      const root = exported.find((entry) => textOf(entry, 1) === 'root');
+      return root ? [[`${textOf(plugin, PLUGIN.type)}.${textOf(plugin, PLUGIN.id)}`, textOf(root, 2)]] : [];
+    }),
+  );
+}
+
+/** Calls a method whose answer is a list of messages. */
+async function list(socketPath: string, namespace: string, method: string, message: Buffer): Promise<Field[][]> {
   const session = connectHttp2('http://containerd', { createConnection: () => connect(socketPath) });
   try {
     // An error of the connection ends the request as well, and is told by it.
     session.on('error', () => {});
     const request = session.request({
       [HTTP2_HEADER_METHOD]: 'POST',
-      [HTTP2_HEADER_PATH]: '/containerd.services.snapshots.v1.Snapshots/Mounts',
+      [HTTP2_HEADER_PATH]: `/containerd.services.${method}`,
       [HTTP2_HEADER_CONTENT_TYPE]: 'application/grpc',
       [HTTP2_HEADER_TE]: 'trailers',
       'containerd-namespace': namespace,
@@ -37,7 +59,6 @@ export async function mountOptions({ socketPath, namespace, snapshotter, key }: 
         refusal = decodeURIComponent(String(headers['grpc-message'] ?? `status ${String(headers['grpc-status'])}`));
     };
     request.on('response', note).on('trailers', note);
-    const message = Buffer.concat([text(1, snapshotter), text(2, key)]);
     const head = Buffer.alloc(5);
     head.writeUInt32BE(message.length, 1);
     request.end(Buffer.concat([head, message]));
@@ -49,10 +70,11 @@ export async function mountOptions({ socketPath, namespace, snapshotter, key }: 
       if (length > ANSWER_BYTES) throw new Error('its answer is too long');
     }
     if (refusal !== '') throw new Error(refusal);
-    const mounts = fields(Buffer.concat(pieces).subarray(5)).filter((f) => f.number === 1);
-    return mounts.flatMap((mount) => fields(mount.bytes).map((f) => f.bytes.toString('utf8')));
+    return fields(Buffer.concat(pieces).subarray(5)).flatMap(({ number, bytes }) =>
+      number === 1 ? [fields(bytes)] : [],
+    );
   } catch (cause) {
-    throw new TaskOrgError('runtime_failed', `containerd does not tell where it keeps a container: ${String(cause)}`, {
+    throw new TaskOrgError('runtime_failed', `containerd does not tell where it keeps its files: ${String(cause)}`, {
       cause,
       retryable: true,
       hint: `the peer must be able to use ${socketPath}: run it as root, on the engine's own machine`,
@@ -72,8 +94,13 @@ function text(number: number, value: string): Buffer {
 const varint = (value: number): Buffer =>
   value < 128 ? Buffer.of(value) : Buffer.concat([Buffer.of((value % 128) + 128), varint(Math.floor(value / 128))]);
 
-function fields(message: Buffer): { readonly number: number; readonly bytes: Buffer }[] {
-  const found: { number: number; bytes: Buffer }[] = [];
+interface Field {
+  readonly number: number;
+  readonly bytes: Buffer;
+}
+
+function fields(message: Buffer): Field[] {
+  const found: Field[] = [];
   let at = 0;
   const next = (): number => {
     let value = 0;
