@@ -47,7 +47,7 @@ async function answers(task: string): Promise<string[]> {
 }
 
 async function repairAll(): Promise<void> {
-  for (const host of HOSTS) await net.sh(host, 'iptables -F faults; iptables -t raw -F PREROUTING');
+  for (const host of HOSTS) await net.sh(host, 'iptables -F faults; iptables -t mangle -F PREROUTING');
   await eventually(problems, 90_000).toEqual([]);
 }
 
@@ -141,7 +141,7 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wiregu
       const before = await net.ready('single');
       // Inside the tunnel, where a forwarder does not help.
       const subnet = (await net.status()).machines[0]?.subnet;
-      expect(await net.sh(2, `iptables -t raw -A PREROUTING -s ${subnet} -j DROP`)).toBe('');
+      expect(await net.sh(2, `iptables -t mangle -A PREROUTING -s ${subnet} -j DROP`)).toBe('');
       await drop(2, `-s ${LAN}.3 -p udp --dport ${port} -m length --length 1200:65535`);
       await eventually(problems, 60_000).toEqual([
         expect.stringContaining('node1: it does not reach node2 '),
