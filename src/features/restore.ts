@@ -12,6 +12,7 @@ export interface ExportedState {
   /** Each value is base64url of dag-cbor. */
   readonly records?: readonly { readonly key: string; readonly value: string }[];
   readonly tasks?: readonly TaskToRestore[];
+  readonly images?: readonly { readonly name: string }[];
   readonly domain?: string;
   readonly replicatesByDefault?: true;
 }

@@ -2,6 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
+import { DEFAULT_IMAGE } from '../../src/features/domains/model.ts';
 import { CADDY_IMAGE } from '../fixtures/caddy-image.ts';
 import { type ImageRecipes, install, loadImages } from '../fixtures/example-images.ts';
 import { NetworkLab, onHost } from '../fixtures/network-lab.ts';
@@ -50,7 +51,7 @@ async function startProxies(net: NetworkLab): Promise<void> {
   await net.run(task);
   const file = join(lab.paths(PROXY).log, 'Caddyfile');
   writeFileSync(file, byHand((await net.ready('backend')).address));
-  await lab.run(PROXY, ['docker', 'run', '-d', '--network=host', '-v', `${file}:/etc/caddy/Caddyfile`, 'caddy:2.11']);
+  await lab.run(PROXY, ['docker', 'run', '-d', '--network=host', '-v', `${file}:/etc/caddy/Caddyfile`, DEFAULT_IMAGE]);
   await net.sh(CLIENT, `echo ${lab.address(PROXY)} ${NAME} >>/etc/hosts`);
   for (const port of [443, BY_HAND_PORT]) {
     const fetch = `curl -ks --noproxy '*' -m 5 https://${NAME}:${port}`;

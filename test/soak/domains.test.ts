@@ -6,6 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
 import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
+import { DEFAULT_IMAGE } from '../../src/features/domains/model.ts';
 import { OurCluster } from '../bench/ours.ts';
 import { CADDY_IMAGE } from '../fixtures/caddy-image.ts';
 import { HOSTS, report } from '../fixtures/example-cluster.ts';
@@ -189,6 +190,21 @@ describe.skipIf(lacks('soak', 'lab', 'program:nft', ...DOMAIN_NEEDS))('domains',
     await expect
       .poll(() => list('domain ls'), WAIT)
       .toMatchObject([{ domain: SHOP, task: 'shop', port: 3000, state: 'serving', machines: HOSTS.map(nodeName) }]);
+  });
+
+  it('leaves its ports to another Caddy, whichever starts first, and returns when that is gone', async () => {
+    const respond = ['caddy', 'respond', '--listen', ':80', '--body', 'old'];
+    await lab.run(1, ['docker', 'run', '-d', '--name=old', '--network=host', DEFAULT_IMAGE, ...respond]);
+    const problem = 'another program listens on port 80';
+    await expect
+      .poll(() => list('domain ls'), WAIT)
+      .toMatchObject([{ machines: [nodeName(2), nodeName(3)], problems: [expect.stringContaining(problem)] }]);
+    await expect.poll(() => taskOrg('status'), WAIT).toContain(problem);
+    // The proxy tries to start again meanwhile.
+    for (let i = 0; i < 40; i++) expect(await curl(1, `http://${SHOP}/`)).toBe('old');
+    await lab.run(1, ['docker', 'rm', '-f', 'old']);
+    await untilServed(`https://${SHOP}/`, 'shop');
+    await expect.poll(() => list('domain ls'), WAIT).toMatchObject([{ state: 'serving', problems: [] }]);
   });
 
   it("passes on the client's address, and not the one that it claims", async () => {

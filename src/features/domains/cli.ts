@@ -4,7 +4,7 @@ import { applyFilters, type Listing, type ListOptions, note, printList, utcTime 
 import { certificateCommands } from './cli/certificates.ts';
 import { configureCommand } from './cli/configure.ts';
 import type { DomainView } from './schemas.ts';
-import { certificateText, targetText } from './text.ts';
+import { certificateText, notesOf, targetText } from './text.ts';
 
 export { addressCommands } from './cli/address.ts';
 
@@ -35,8 +35,8 @@ function lsCommand(domain: Command): void {
       options,
     );
     if (options.quiet || options.format === 'json') return;
-    const problems = applyFilters(listing.items, options.filter).flatMap(({ domain, problems }) =>
-      problems.map((problem) => ({ domain, problem })),
+    const problems = applyFilters(listing.items, options.filter).flatMap((one) =>
+      notesOf(one).map((problem) => ({ domain: one.domain, problem })),
     );
     for (const [problem, affected] of Map.groupBy(problems, (one) => one.problem)) {
       const isOfAll = affected.length > 1 && affected.length === listing.items.length;

@@ -1,22 +1,30 @@
 import { type Static, Type } from 'typebox';
 import { defineRecord } from '../../core/state/descriptors.ts';
+import { taskNamed } from '../../core/state/task-named.ts';
 import type { ClusterState } from '../../core/state/types.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { taskId } from '../../model/ids.ts';
 import { Closed, Str } from '../../model/record-schemas.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { domainKey, type TaskDomain } from '../../model/task-domains.ts';
 import { SecretName } from '../../model/task-secrets.ts';
+import { ADDRESS_TASK } from './core/names.ts';
 
-export { ADDRESS_TASK } from './core/names.ts';
+export { ADDRESS_TASK };
 
 export const DOMAINS_VERSION = 10;
 /** The records version of `holdAddress`. */
 export const CLUSTER_ADDRESS_VERSION = 11;
 /** The records version of the settings for DNS validation and account binding, and of the kinds of failure that came with them. */
 export const DNS_VALIDATION_VERSION = 11;
+/** The records version of `trustedProxies`, and of the release that pinned the image. */
+export const PROXY_SETTINGS_VERSION = 11;
 export const MAX_DOMAINS = 500;
 export const PROXY_TASK = 'task-org-proxy';
-export const DEFAULT_IMAGE = 'caddy:2.11';
+/** The version that the tests run. Patch releases of Caddy change behaviour: 2.11.4 drops request headers with `_` in their name. */
+export const DEFAULT_IMAGE = 'caddy:2.11.2';
+/** The default of release 0.4.0. */
+export const UNPINNED_IMAGE = 'caddy:2.11';
 export const DEFAULT_LEGO_IMAGE = 'goacme/lego:v4.35.2';
 export const DEFAULT_ACME_URL = 'https://acme-v02.api.letsencrypt.org/directory';
 export const PROXY_PORTS: readonly number[] = [80, 443];
@@ -41,6 +49,13 @@ export const DomainSettings = Closed({
   ),
   address: Type.Optional(Type.String({ maxLength: 64, description: 'a floating IPv4 address of the LAN' })),
   holdAddress: Type.Optional(Type.Literal(true, { description: 'hold the address also while there is no domain' })),
+  trustedProxies: Type.Optional(
+    Type.Array(Str(64), {
+      minItems: 1,
+      maxItems: 256,
+      description: "addresses or CIDR ranges of the proxies in front, whose X-Forwarded-For gives the client's address",
+    }),
+  ),
   hook: Type.Optional(Type.String({ maxLength: 64, description: 'the task that updates DNS' })),
   challenge: Type.Optional(
     Type.Enum(['http', 'dns'], { description: 'how the CA validates names other than wildcards' }),
@@ -64,6 +79,15 @@ export const domainSettings = defineRecord({
   exported: true,
 });
 export const settingsOf = (state: ClusterState): DomainSettings => domainSettings.get(state, SETTINGS_ID) ?? {};
+
+/** The image without a setting. An upgrade keeps the one that runs: a change interrupts clients, and may need a registry. */
+export function defaultImageOf(state: ClusterState): string {
+  const isUnpinned = (name: string): boolean => taskNamed(state, name)?.spec.image === UNPINNED_IMAGE;
+  const keeps = !clusterSupports(state, PROXY_SETTINGS_VERSION) || [PROXY_TASK, ADDRESS_TASK].some(isUnpinned);
+  return keeps ? UNPINNED_IMAGE : DEFAULT_IMAGE;
+}
+
+export const imageOf = (state: ClusterState): string => settingsOf(state).image ?? defaultImageOf(state);
 
 /** By task name: the digest of the spec that the cluster last gave a managed task. A rollback leaves it, so nothing is tried twice. */
 export const managedSpecs = defineRecord({ prefix: 'domain-task', schema: Str(128), since: DOMAINS_VERSION });

@@ -16,7 +16,14 @@ import { secretRestore } from '../secrets/restore.ts';
 import { privateKeyOf, sealKey } from './certificates/keys.ts';
 import { acmeUrlOf } from './core/certificate-plan.ts';
 import { type Certificate, certificates, type IssuerKey, issuerKeys, ownCertificates } from './core/certificates.ts';
-import { DEFAULT_IMAGE, type DomainSettings, domainSettings, HEALTH_PATH, SETTINGS_ID } from './model.ts';
+import {
+  DEFAULT_IMAGE,
+  type DomainSettings,
+  domainSettings,
+  HEALTH_PATH,
+  SETTINGS_ID,
+  UNPINNED_IMAGE,
+} from './model.ts';
 
 const PROBE_TIMEOUT_MS = 2500;
 const MAX_PROBED_NAMES = 4;
@@ -30,6 +37,14 @@ const namesOf = (tasks: readonly TaskToRestore[]): string[] =>
   tasks.flatMap(({ document }) => document.domains?.map(({ name }) => name) ?? []);
 const settingsIn = (state: Pick<ExportedState, 'records'>): DomainSettings =>
   recordsOf(state, domainSettings).get(SETTINGS_ID) ?? {};
+/** An export with the former default image keeps it, since the new cluster may have no registry from which to pull another. */
+function exportedSettings(state: ExportedState): DomainSettings {
+  const hasUnpinned = state.images?.some(({ name }) => name === normalizeImage(UNPINNED_IMAGE));
+  return {
+    ...(hasUnpinned && namesOf(state.tasks ?? []).length > 0 && { image: UNPINNED_IMAGE }),
+    ...settingsIn(state),
+  };
+}
 const isSameCa = (a: IssuerKey, b: IssuerKey): boolean =>
   new X509Certificate(a.public).publicKey.equals(new X509Certificate(b.public).publicKey);
 
@@ -48,7 +63,7 @@ export function domainRestore(
   const [obtained, own] = [chosen(certificates), chosen(ownCertificates)];
   const keys = recordsOf(exported, issuerKeys);
   if (wanted && !obtained.some(([, { source }]) => source === 'cluster')) keys.delete('ca');
-  const settings = settingsIn(exported);
+  const settings = exportedSettings(exported);
 
   async function importRecords(): Promise<string[]> {
     if (wanted?.length === 0 || obtained.length + own.length + keys.size + Object.keys(settings).length === 0)
@@ -125,8 +140,11 @@ async function restoreSettings(
   target: Target,
   isPartial: boolean,
 ): Promise<string[]> {
-  const [exported, present] = [settingsIn(state), settingsIn(target)];
-  const fields = SETTING_GROUPS.flatMap((group) => (present[group[0]] === undefined ? group : []));
+  const [exported, present] = [exportedSettings(state), settingsIn(target)];
+  const fields: (keyof DomainSettings)[] = SETTING_GROUPS.flatMap((group) =>
+    present[group[0]] === undefined ? group : [],
+  );
+  if (!isPartial) fields.push('trustedProxies');
   const missing = namesOf(target.tasks).length > 0 ? [] : fields.filter((key) => exported[key] && !present[key]);
   const set: DomainSettings = Object.fromEntries(missing.map((key) => [key, exported[key]]));
   const secrets = [set.dnsSecret, set.eabSecret].flatMap((source) => (source ? { source } : []));

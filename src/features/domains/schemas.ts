@@ -31,6 +31,9 @@ export const DomainView = Type.Object({
   ),
   failure: Type.Optional(Failure),
   problems: Type.Array(Type.String(), { description: 'what keeps it from being served, or soon will' }),
+  remarks: Type.Optional(
+    Type.Array(Type.String(), { description: 'why clients may not reach it although it is serving' }),
+  ),
 });
 export type DomainView = Static<typeof DomainView>;
 

@@ -9,11 +9,13 @@ import type { DnsProvider } from './certificates/provider.ts';
 import { certificateRoutes } from './certificates/routes.ts';
 import { startIssuer } from './certificates/service.ts';
 import { hookEnvironment } from './core/hook.ts';
-import { DEFAULT_IMAGE, hasDomains, METHOD_CHECK, METHOD_PUBLISH, PROXY_TASK, routesOf, settingsOf } from './model.ts';
+import { hasDomains, imageOf, METHOD_CHECK, METHOD_PUBLISH, PROXY_TASK, routesOf } from './model.ts';
+import type { DomainView } from './schemas.ts';
 import { addressRoutes } from './service/address.ts';
 import { certificateViews } from './service/certificate-views.ts';
 import { closedPorts } from './service/closed-ports.ts';
 import type { CheckDirectives } from './service/directive-check.ts';
+import type { AddRemarks } from './service/dns-remarks.ts';
 import type { DnsServer, LocalProxy } from './service/local-proxy.ts';
 import { type AskProxies, askProxies, METHOD_REPORT, type ProxyReport } from './service/reports.ts';
 import { domainRoutes } from './service/routes.ts';
@@ -31,6 +33,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
   const stopped = new AbortController();
   let checker: Promise<CheckDirectives> | undefined;
   let opening: Promise<LocalProxy> | undefined;
+  let remarks: Promise<AddRemarks> | undefined;
   let proxy: LocalProxy | undefined;
   let provider: Promise<DnsProvider> | undefined;
 
@@ -49,6 +52,13 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
     return { ...report, closed };
   }
   const reports: AskProxies = () => askProxies(ctx, ownReport);
+
+  async function list(): Promise<DomainView[]> {
+    const views = viewDomains({ reports: await reports(), peer, services: directory(), now: ctx.clock.wall() });
+    if (views.length === 0) return views;
+    remarks ??= import('./service/dns-remarks.ts').then((module) => module.createDnsRemarks(peer, ctx.clock));
+    return await (await remarks)(views);
+  }
 
   async function verify(image: string, domains: readonly TaskDomain[]): Promise<void> {
     if (domains.length > 0) await (await import('./service/verify.ts')).verifyDomains(ctx, check, image, domains);
@@ -71,12 +81,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
     routes: (app, api) => {
       certificateRoutes(app, api);
       addressRoutes(app, api, ctx);
-      domainRoutes(
-        app,
-        api,
-        async () => viewDomains({ reports: await reports(), peer, services: directory(), now: ctx.clock.wall() }),
-        verifyImage,
-      );
+      domainRoutes(app, api, list, verifyImage);
     },
     views: certificateViews(
       () => peer.state(),
@@ -84,7 +89,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
     ),
     verifySpec: ({ domains = [] }, before) =>
       verify(
-        settingsOf(peer.state()).image ?? DEFAULT_IMAGE,
+        imageOf(peer.state()),
         domains.filter((domain) => domain.directives && !before?.domains?.some((old) => sameValue(old, domain))),
       ),
     preStart: async (replica) => {

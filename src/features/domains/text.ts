@@ -2,6 +2,8 @@ import type { DomainView } from './schemas.ts';
 
 export const targetText = ({ task, port }: DomainView): string => `${task}:${port}`;
 
+export const notesOf = ({ problems, remarks = [] }: DomainView): string[] => [...problems, ...remarks];
+
 export function certificateText({ certificate }: DomainView): string {
   if (certificate === undefined) return 'none';
   const { source, issuer } = certificate;

@@ -1,5 +1,5 @@
 import type { DomainView } from '../../features/domains/schemas.ts';
-import { certificateText, targetText } from '../../features/domains/text.ts';
+import { certificateText, notesOf, targetText } from '../../features/domains/text.ts';
 import { Badge, Card, Empty, Heading } from '../components/layout.tsx';
 import { LoadedTable } from '../components/table.tsx';
 import { dateTime, NONE } from '../format.ts';
@@ -33,12 +33,12 @@ export function DomainList({ task }: { task?: string }) {
           Target: (one) => <a href={href('tasks', one.task)}>{targetText(one)}</a>,
           Certificate: certificateText,
           Expires: ({ certificate }) => (certificate ? dateTime(certificate.notAfter) : NONE),
-          Problems: ({ problems }) =>
-            problems.length === 0 ? (
+          Problems: (one) =>
+            notesOf(one).length === 0 ? (
               NONE
             ) : (
               <ul class="problems">
-                {problems.map((problem) => (
+                {notesOf(one).map((problem) => (
                   <li key={problem} class="tinted warn">
                     {problem}
                   </li>

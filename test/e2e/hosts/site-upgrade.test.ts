@@ -11,7 +11,7 @@ import { apiSocket, peerCommand, peerProgram } from '../../../src/chaos/scenario
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import type { TaskView } from '../../../src/services/api/schemas.ts';
 import { composeFile, IDLE, service } from '../../differential/story.ts';
-import { CADDY_IMAGE } from '../../fixtures/caddy-image.ts';
+import { caddyImage } from '../../fixtures/caddy-image.ts';
 import { loadImages } from '../../fixtures/example-images.ts';
 import { Fleet } from '../../fixtures/fleet.ts';
 import { createHostLab } from '../../fixtures/host-lab.ts';
@@ -155,7 +155,8 @@ describe.skipIf(lacks('release', 'lab', 'volumes', 'program:nft', 'program:connt
         HOSTS.map((host) => lab.address(host)),
       );
       await Promise.all([
-        loadImages(lab, HOSTS, CADDY_IMAGE),
+        // Only the default of 0.4.0: the hosts have no registry, and the upgrade must need none.
+        loadImages(lab, HOSTS, caddyImage('caddy:2.11')),
         ...HOSTS.map((host) => lab.loadImage(host, busyboxImage())),
       ]);
       await fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });

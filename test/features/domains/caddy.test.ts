@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -9,11 +9,13 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import dnsPacket from 'dns-packet';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { caCertificate, serverCertificate } from '../../../src/features/access/certificates.ts';
-import { ADMIN_ADDRESS, caddyfile, type Site } from '../../../src/features/domains/core/caddyfile.ts';
-import { loadConfiguration } from '../../../src/features/domains/service/caddy-admin.ts';
+import { ADMIN_ADDRESS, caddyfile, firstRoutes, type Site } from '../../../src/features/domains/core/caddyfile.ts';
+import { caddyError, loadConfiguration } from '../../../src/features/domains/service/caddy-admin.ts';
+import { fallbackPair } from '../../../src/features/domains/service/fallback-certificate.ts';
+import { portConflict } from '../../../src/features/domains/service/taken-ports.ts';
 import { clusterId } from '../../../src/model/ids.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -42,7 +44,8 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
   let caddy: ChildProcess;
   let ca: string;
   let ports: { http: number; https: number; app: number };
-  let load: (sites: readonly Site[]) => Promise<void>;
+  let load: (sites: readonly Site[], trustedProxies?: string[]) => Promise<void>;
+  let sites: Site[];
 
   async function listen(n: number): Promise<void> {
     const app = http.createServer(async (request, response) => {
@@ -54,7 +57,7 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
     await once(app.listen(ports.app, `127.0.0.${n}`), 'listening');
   }
 
-  async function ask(url: string, body?: string, headers = {}) {
+  async function ask(url: string, body?: string, headers = {}, options: https.RequestOptions = {}) {
     const { protocol, hostname, pathname, search } = new URL(url);
     const isSecure = protocol === 'https:';
     const request = (isSecure ? https : http).request({
@@ -64,6 +67,7 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
         path: pathname + search,
         headers: { host: hostname, ...headers },
       },
+      ...options,
     });
     const [response] = (await once(request.end(body), 'response')) as [http.IncomingMessage];
     const seen = JSON.parse(String(response.headers['x-seen'] ?? '{}'));
@@ -83,9 +87,10 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
     const { cert, key } = await serverCertificate(cluster, ['a.example', '*.a.example', 'b.example']);
     const own = `unix/${socket}\nhttp_port ${ports.http}\nhttps_port ${ports.https}\ndefault_bind 127.0.0.1`;
     const resolver = { host: '127.0.0.1', port: dns.address().port };
-    load = (sites) => {
-      const file = caddyfile({ clusterId: 'c1', sites, resolver, thumbprint: 'THUMB' }).replace(ADMIN_ADDRESS, own);
-      return loadConfiguration(dir, file, [{ certificate: cert, key }]);
+    const pairs = [{ certificate: cert, key }, await fallbackPair(dir, cluster.clusterId)];
+    load = (sites, trustedProxies) => {
+      const input = { clusterId: 'c1', sites, resolver, thumbprint: 'THUMB', trustedProxies };
+      return loadConfiguration(dir, caddyfile(input).replace(ADMIN_ADDRESS, own), firstRoutes(input), pairs);
     };
     const site = (name: string, n: number, fields = {}) => ({
       name,
@@ -94,7 +99,7 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
       ...fields,
     });
     await until('Caddy listens', 30_000, () => existsSync(socket));
-    await load([
+    sites = [
       site('a.example', 1, { directives: 'header X-Site a\nhandle_errors {\nrespond closed 503\n}' }),
       site('a.example', 2, { path: '/api' }),
       site('a.example', 3, { path: '/api/v2', directives: 'uri strip_prefix /api/v2' }),
@@ -102,7 +107,12 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
       site('*.a.example', 2),
       site('www.a.example', 3),
       site('b.example', 4, { path: '/late' }),
-    ]);
+      site('moved.a.example', 1, { directives: 'redir https://elsewhere.example' }),
+      site('locked.a.example', 1, { directives: 'basic_auth {\n}\nrewrite * /index.php' }),
+      { name: 'closed.a.example', port: 80 },
+      site('new.example', 1),
+    ];
+    await load(sites);
   });
 
   afterAll(async () => {
@@ -138,6 +148,90 @@ describe.skipIf(lacks('caddy'))('the proxy', () => {
   it("passes on the client's address, and not its claim", async () => {
     const { seen } = await ask('https://a.example/', undefined, { 'x-forwarded-for': '192.0.2.1' });
     expect(seen).toMatchObject({ host: 'a.example', 'x-forwarded-for': '127.0.0.1', 'x-forwarded-proto': 'https' });
+  });
+
+  const CHALLENGE = '/.well-known/acme-challenge/t0K_e-n';
+
+  it.each([
+    ['a.example', 200],
+    ['moved.a.example', 302],
+    ['locked.a.example', 401],
+    ['closed.a.example', 503],
+  ])('answers a challenge over HTTPS for %s, which otherwise answers %d', async (name, status) => {
+    expect(await ask(`https://${name}${CHALLENGE}`)).toMatchObject({ status: 200, body: 't0K_e-n.THUMB' });
+    expect(await ask(`https://${name}/.well-known/other`)).toMatchObject({ status });
+  });
+
+  it.each([
+    ['a name without a certificate', 'new.example', 'new.example'],
+    ['a name that it has not loaded yet', 'newer.example', 'newer.example'],
+    ['a client that sends no server name', 'new.example', ''],
+  ])('answers a challenge over HTTPS for %s, with a certificate that nobody trusts', async (_, name, servername) => {
+    const url = `https://${name}${CHALLENGE}`;
+    // A CA validates from several places at once.
+    const answers = Array.from({ length: 10 }, () =>
+      ask(url, undefined, {}, { servername, rejectUnauthorized: false }),
+    );
+    for (const { body } of await Promise.all(answers)) expect(body).toBe('t0K_e-n.THUMB');
+    await expect(ask(url, undefined, {}, { servername: 'task-org.invalid' })).rejects.toMatchObject({
+      code: expect.stringMatching(/UNABLE_TO|SIGNATURE/),
+    });
+  });
+
+  it('passes on headers with an underscore, except those that pose as X-Forwarded-*', async () => {
+    const kept = { api_key: 'k', __requestverificationtoken: 't', 'x.trace': '1' };
+    const forged = { X_Forwarded_For: '192.0.2.1', 'x-forwarded_for': '192.0.2.1', 'x_forwarded-host': '192.0.2.1' };
+    const { seen } = await ask('https://a.example/', undefined, { ...kept, ...forged });
+    expect(seen).toMatchObject(kept);
+    expect(JSON.stringify(seen)).not.toContain('192.0.2.1');
+  });
+
+  it("takes the client's address from trusted proxies only, and not what the client told them", async () => {
+    await load(sites, ['127.0.0.8/30', '2001:db8::1']);
+    onTestFinished(() => load(sites));
+    for (const [localAddress, claim, client] of [
+      ['127.0.0.9', '198.51.100.7', '198.51.100.7'],
+      ['127.0.0.9', '192.0.2.1, 2001:db8::7, 127.0.0.10', '2001:db8::7'],
+      ['127.0.0.9', 'nonsense', '127.0.0.9'],
+      ['127.0.0.12', '192.0.2.1', '127.0.0.12'],
+    ])
+      for (const body of [undefined, 'x']) {
+        const claims = { 'x-forwarded-for': claim, 'x-forwarded-host': 'forged.example', 'x-forwarded-proto': 'http' };
+        expect((await ask('https://a.example/', body, claims, { localAddress })).seen).toMatchObject({
+          'x-forwarded-for': client,
+          'x-forwarded-host': 'a.example',
+          'x-forwarded-proto': 'https',
+        });
+      }
+  });
+
+  it('is no conflict of ports while it reloads, and leaves UDP to other programs', async () => {
+    const udp = createSocket('udp4');
+    onTestFinished(() => void udp.close());
+    await once(udp.bind(ports.https, '127.0.0.1'), 'listening');
+    for (const trusted of [['192.0.2.1'], undefined]) {
+      const [conflict] = await Promise.all([portConflict(1, [ports.http, ports.https]), load(sites, trusted)]);
+      expect([conflict, await portConflict(1, [ports.http, ports.https])]).toEqual([undefined, undefined]);
+    }
+  });
+
+  it('notices another Caddy that the kernel lets share its port', async () => {
+    expect(await portConflict(0, [ports.http, await freePort()])).toContain(`listens on port ${ports.http},`);
+    const env = { PATH: process.env.PATH, XDG_CONFIG_HOME: dir, XDG_DATA_HOME: dir };
+    const other = spawn('caddy', ['respond', '--listen', `127.0.0.1:${ports.https}`], { env, stdio: 'ignore' });
+    onTestFinished(async () => void (other.kill('SIGKILL') && (await once(other, 'exit'))));
+    await expect
+      .poll(() => portConflict(1, [ports.http, ports.https]), { timeout: 30_000 })
+      .toContain(`listens on port ${ports.https},`);
+  });
+
+  it("reads the error of caddy validate as text, and as later versions' JSON", () => {
+    const input = 'a.example {\nnonsense\n}';
+    const args = ['validate', '--adapter', 'caddyfile', '--config', '-'];
+    const { stderr } = spawnSync('caddy', args, { input, encoding: 'utf8' });
+    const msg = caddyError(stderr.trim().split('\n').at(-1) ?? '');
+    expect(msg).toMatch(/^adapting config using caddyfile: \S+:2: unrecognized directive: nonsense$/);
+    expect(caddyError(`${JSON.stringify({ level: 'error', ts: 1.5, msg })}\n`)).toBe(msg);
   });
 
   it('reuses a connection for POST only while it is busy, and for GET after a pause too', async () => {

@@ -7,6 +7,7 @@ import { taskNamed } from '../../../src/core/state/task-named.ts';
 import { managedTaskController } from '../../../src/features/domains/core/managed-tasks.ts';
 import { domainsCore } from '../../../src/features/domains/core.ts';
 import { PROXY_TASK, routesOf } from '../../../src/features/domains/model.ts';
+import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import { requiredGrants } from '../../../src/model/host-access.ts';
 import { logIndex, monoMs } from '../../../src/model/ids.ts';
@@ -17,14 +18,14 @@ import { records } from '../rollout/records.ts';
 const at = (name: string, fields: object = {}): Partial<TaskSpec> => ({ domains: [{ name, port: 80, ...fields }] });
 const port = (host: number): Partial<TaskSpec> => ({ ports: [{ host, container: 80, protocol: 'tcp' }] });
 
-function cluster() {
+function cluster(version = 10) {
   const state = createState(createCatalog([domainsCore]));
   const run = (draft: Draft): string => {
     const { result } = apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command);
     return result.ok ? 'ok' : result.reason;
   };
   const founding = init as Extract<Draft, { type: 'cluster.init' }>;
-  run({ ...founding, cluster: { ...founding.cluster, version: 10 } });
+  run({ ...founding, cluster: { ...founding.cluster, version } });
   /** A new master's first step. */
   const decide = (): string[] =>
     managedTaskController.isActive(state)
@@ -51,6 +52,27 @@ describe('the proxy task', () => {
     decide();
     expect(proxy()).toBeUndefined();
     expect(managedTaskController.isActive(state)).toBe(false);
+  });
+
+  it('has a pinned image in a new cluster, and keeps its image through an upgrade until it is told otherwise', () => {
+    const fresh = cluster(11);
+    fresh.run(submit('a', at('a.org')));
+    fresh.decide();
+    expect(fresh.proxy()?.spec.image).toBe('caddy:2.11.2');
+
+    const { run, decide, proxy } = cluster();
+    run(submit('a', at('a.org')));
+    decide();
+    expect(run({ type: 'setting.set', key: VERSION_SETTING, value: '11' })).toBe('ok');
+    expect([decide(), proxy()?.spec.image]).toEqual([[], 'caddy:2.11']);
+    for (const body of [
+      { set: { image: 'caddy:2.11.2' }, reset: [] },
+      { set: {}, reset: ['image'] },
+    ]) {
+      run({ type: 'feature', name: 'domain.configure', body });
+      decide();
+      expect(proxy()?.spec.image).toBe('caddy:2.11.2');
+    }
   });
 
   it('follows the image setting once, so a rollback stays, and takes no other change', () => {

@@ -96,7 +96,7 @@ export function txtFailure(problem: Problem, { name, outcome }: TxtStatus): Orde
 
 type Cluster = Parameters<typeof publicMachines>[0];
 
-const clusterAddresses = ({ state, facts }: Cluster): (string | undefined)[] => [
+export const clusterAddresses = ({ state, facts }: Cluster): (string | undefined)[] => [
   settingsOf(state).address?.split('/')[0],
   ...publicMachines({ state, facts }).flatMap(({ addresses }) => addresses),
   ...[...state.peers].flatMap(([id, peer]) => (facts.get(id) ?? peer).addresses.map((one) => one.split('/')[2])),

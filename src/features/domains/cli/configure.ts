@@ -7,6 +7,8 @@ import type { DomainSettings } from '../model.ts';
 
 const PATH = '/v1/domains/settings';
 
+type Options = Omit<DomainSettings, 'trustedProxies'> & { format: string; trustedProxies?: string };
+
 const readRoot = (file: string): Promise<string> =>
   readFile(file, 'utf8').catch(({ code }: NodeJS.ErrnoException) => {
     throw new TaskOrgError('invalid_input', `--acme-root: cannot read ${file} (${code})`);
@@ -29,11 +31,13 @@ export function configureCommand(domain: Command): void {
     .option('--lego-image <image>', 'image of lego 4')
     .option('--eab-key-id <id>', "key id of the CA's external account binding")
     .option('--eab-secret <secret>', "secret with that binding's HMAC key")
+    .option('--trusted-proxies <ranges>', 'addresses or CIDR ranges of a CDN or tunnel in front, separated by commas')
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org domain configure --email admin@example.org'));
-  clientAction(command, async (client, { format, ...given }: DomainSettings & { format: string }) => {
+  clientAction(command, async (client, { format, trustedProxies: ranges, ...given }: Options) => {
     if (given.acmeRoot) given.acmeRoot = await readRoot(given.acmeRoot);
-    const entries = Object.entries(given);
+    const trustedProxies = ranges && (ranges.match(/[^\s,]+/g) ?? []);
+    const entries = Object.entries({ ...given, ...(ranges !== undefined && { trustedProxies }) });
     const change = {
       set: Object.fromEntries(entries.filter(([, value]) => value !== '')),
       reset: entries.flatMap(([key, value]) => (value === '' ? key : [])),

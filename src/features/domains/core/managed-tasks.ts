@@ -17,13 +17,12 @@ import { TaskSpec } from '../../../model/task-spec.ts';
 import {
   ADDRESS_TASK,
   CONTROL_DIRECTORY,
-  DEFAULT_IMAGE,
   DOMAINS_VERSION,
   HEALTH_PATH,
   hasDomains,
+  imageOf,
   managedSpecs,
   PROXY_TASK,
-  settingsOf,
   wantedAddress,
 } from '../model.ts';
 
@@ -92,7 +91,7 @@ export function managedSpec(document: TaskDocument): TaskSpec {
 }
 
 function wantedDocuments(view: View): TaskDocument[] {
-  const { image = DEFAULT_IMAGE } = settingsOf(view.state);
+  const image = imageOf(view.state);
   const address = wantedAddress(view.state);
   const proxy = hasDomains(view.state) ? [proxyDocument(image)] : [];
   if (address === undefined) return proxy;

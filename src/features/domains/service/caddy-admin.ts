@@ -11,6 +11,20 @@ export interface KeyPair {
   readonly key: string;
 }
 
+interface Adapted {
+  readonly apps: { tls?: object; readonly http: { readonly servers: Record<string, { routes: object[] }> } };
+}
+
+/** The message in an error that Caddy printed or answered: JSON from its API and its logger, or plain text. */
+export function caddyError(output: string): string {
+  try {
+    const { error, msg } = JSON.parse(output) as { error?: unknown; msg?: unknown };
+    return [msg, error].filter((part) => typeof part === 'string').join(': ') || output.trim();
+  } catch {
+    return output.trim().replace(/^Error: /, '');
+  }
+}
+
 async function post(socketPath: string, path: string, type: string, body: string): Promise<string> {
   const headers = { host: '127.0.0.1', 'content-type': type };
   const call = request({
@@ -24,13 +38,14 @@ async function post(socketPath: string, path: string, type: string, body: string
   const [response] = (await once(call.end(body), 'response')) as [IncomingMessage];
   const answer = await text(response);
   if (response.statusCode === 200) return answer;
-  throw new TaskOrgError('refused', (JSON.parse(answer) as { error: string }).error);
+  throw new TaskOrgError('refused', caddyError(answer));
 }
 
 /** Throws refused if Caddy keeps its old configuration. The keys are added to the adapted form, so they reach no file. */
 export async function loadConfiguration(
   directory: string,
   caddyfile: string,
+  firstRoutes: readonly object[],
   pairs: readonly KeyPair[],
 ): Promise<void> {
   const handle = await open(directory);
@@ -38,7 +53,8 @@ export async function loadConfiguration(
     // The full path may be too long for a socket.
     const socketPath = `/proc/self/fd/${handle.fd}/admin.sock`;
     const adapted = await post(socketPath, '/adapt', 'text/caddyfile', caddyfile);
-    const { result } = JSON.parse(adapted) as { result: { apps: { tls?: object } } };
+    const { result } = JSON.parse(adapted) as { result: Adapted };
+    for (const server of Object.values(result.apps.http.servers)) server.routes.unshift(...firstRoutes);
     result.apps.tls = { ...result.apps.tls, certificates: { load_pem: pairs }, disable_storage_clean: true };
     await post(socketPath, '/load', 'application/json', JSON.stringify(result));
   } finally {

@@ -11,6 +11,7 @@ import type { ImageService } from '../../images/service.ts';
 import { caddyfile } from '../core/caddyfile.ts';
 import { managedSpec, proxyDocument } from '../core/managed-tasks.ts';
 import { CONTROL_DIRECTORY, DATA_DIRECTORY } from '../model.ts';
+import { caddyError } from './caddy-admin.ts';
 
 /** Includes fetching the image. */
 export const CHECK_TIMEOUT_MS = 120_000;
@@ -54,7 +55,7 @@ export function createDirectiveCheck(ctx: FeatureContext, images: Pick<ImageServ
       const output: Uint8Array[] = [];
       for await (const { data } of runtime.logs(replicaId, { follow: false, tail: 1, timestamps: false }, signal))
         output.push(data);
-      if (ended?.exitCode === 1) return Buffer.concat(output).toString().trim();
+      if (ended?.exitCode === 1) return caddyError(Buffer.concat(output).toString());
       throw new TaskOrgError('runtime_failed', `caddy validate ended with code ${ended?.exitCode}`);
     } finally {
       await clear(AbortSignal.timeout(CHECK_TIMEOUT_MS)).finally(close);
@@ -64,13 +65,13 @@ export function createDirectiveCheck(ctx: FeatureContext, images: Pick<ImageServ
 
   return async (image, domain) => {
     const sites = [{ ...domain, upstream: 'check' }];
-    const text = caddyfile({ clusterId, sites, resolver: { host: '127.0.0.1', port: 53 }, thumbprint: undefined });
+    const text = caddyfile({ clusterId, sites, resolver: { host: '127.0.0.1', port: 53 } });
     const signal = AbortSignal.timeout(CHECK_TIMEOUT_MS);
     const run = inTurn(() => validate(image, text, signal));
     const linesBefore = text.slice(0, text.indexOf(`\n${domain.directives}\n`)).split('\n').length;
     return (
       (await run)
-        ?.replace(/^Error: (adapting config using caddyfile: )?/, '')
+        ?.replace(/^adapting config using caddyfile: /, '')
         .replace(/\S*Caddyfile:(\d+)/g, (_, line: string) => `line ${Number(line) - linesBefore}`)
         .slice(0, MAX_OBJECTION) ?? null
     );

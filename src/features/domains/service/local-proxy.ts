@@ -3,6 +3,7 @@ import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { withOwnBinds } from '../../../core/reconcile/own-binds.ts';
+import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { digestOf } from '../../../core/state/stable.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
@@ -12,14 +13,16 @@ import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { Service } from '../../network/core.ts';
 import { privateKeyOf } from '../certificates/keys.ts';
+import { ADMIN_ADDRESS, caddyfile, firstRoutes, type Site } from '../core/caddyfile.ts';
 import { accountThumbprint, certificateFor } from '../core/certificates.ts';
-import { ADMIN_ADDRESS, caddyfile, type Site } from '../core/caddyfile.ts';
 import { ReloadGate } from '../core/reload-gate.ts';
 import { upstreamName } from '../core/upstreams.ts';
 import { CONTROL_DIRECTORY, DATA_DIRECTORY, isActive, PROXY_TASK, type Route, routesOf, settingsOf } from '../model.ts';
 import { loadConfiguration } from './caddy-admin.ts';
 import type { CheckDirectives } from './directive-check.ts';
+import { FALLBACK_FILE, fallbackPair } from './fallback-certificate.ts';
 import type { ProxyReport } from './reports.ts';
+import { portConflict } from './taken-ports.ts';
 
 /** For a new Caddy's socket, and after that for what changes without a notice. */
 const POLL_MS = { starting: 100, running: 2000 } as const;
@@ -44,6 +47,10 @@ export class LocalProxy {
   #loaded: { readonly digest: string; readonly routes: readonly Route[]; readonly report: ProxyReport } | undefined;
   #process: string | undefined;
   #problem: string | undefined;
+  /** Why the last start was refused. */
+  #conflict: string | undefined;
+  /** The running Caddy is known to have no listener yet. */
+  #isNew = false;
   #timer: NodeJS.Timeout | undefined;
   #soon: NodeJS.Timeout | undefined;
   #isStopped = false;
@@ -60,8 +67,11 @@ export class LocalProxy {
   async prepare(replica: DesiredReplica): Promise<DesiredReplica> {
     if (process.getuid?.() !== 0)
       throw new TaskOrgError('runtime_failed', 'the proxy needs the service network, and so a peer that runs as root');
+    this.#conflict = await portConflict(0);
+    if (this.#conflict) throw new TaskOrgError('runtime_failed', this.#conflict);
     await mkdir(this.#directory, { recursive: true, mode: 0o700 });
-    await rm(join(this.#directory, 'admin.sock'), { force: true });
+    for (const file of ['admin.sock', FALLBACK_FILE]) await rm(join(this.#directory, file), { force: true });
+    this.#isNew = true;
     const start = { admin: { listen: ADMIN_ADDRESS, config: { persist: false } } };
     await writeFile(join(this.#directory, 'start.json'), JSON.stringify(start));
     void this.#sync();
@@ -87,6 +97,7 @@ export class LocalProxy {
     const loaded = (isRunning && this.#loaded?.report) || { served: [], refused: {} };
     const error = this.#replica()?.error;
     const problem =
+      this.#conflict ??
       this.#problem ??
       (error && `the proxy does not run (task-org domain configure --image chooses its image): ${error}`);
     const { address } = settingsOf(this.#ctx.driver.peer.state());
@@ -110,18 +121,31 @@ export class LocalProxy {
       ?.copies.findLast(({ taskId }) => taskId === id);
   }
 
+  /** Restarts a Caddy that shares a port, or is about to. `prepare` then refuses until the port is free. */
+  async #yieldsPorts(): Promise<boolean> {
+    const replica = this.#replica();
+    const reason = await portConflict(this.#isNew ? 0 : 1);
+    if (reason && replica?.state === 'running')
+      this.#ctx.driver.post({
+        type: 'runtime',
+        event: { type: 'restart', replicaId: formatReplicaId({ specVersion: 1, ...replica }), reason },
+      });
+    return reason !== undefined;
+  }
+
   async #step(): Promise<void> {
     const proxy = taskNamed(this.#ctx.driver.peer.state(), PROXY_TASK);
     const before = this.#problem;
     try {
       const socket =
         proxy && (await stat(join(this.#directory, 'admin.sock'), { bigint: true }).catch(() => undefined));
-      if (socket?.ctimeNs.toString() !== this.#process) {
-        this.#process = socket?.ctimeNs.toString();
+      // Every reload changes the socket's ctime.
+      if (socket?.mtimeNs.toString() !== this.#process) {
+        this.#process = socket?.mtimeNs.toString();
         this.#loaded = undefined;
         this.#objections.clear();
       }
-      if (proxy && socket) await this.#load(proxy.spec.image);
+      if (proxy && socket && !(await this.#yieldsPorts())) await this.#load(proxy.spec.image);
       this.#problem = undefined;
     } catch (error) {
       // A Caddy that has ended leaves its socket, and its task says why.
@@ -131,7 +155,7 @@ export class LocalProxy {
     }
     if (this.#problem !== before) this.#ctx.onHostChanged();
     clearTimeout(this.#timer);
-    const isStarting = this.#process === undefined && this.#replica() !== undefined;
+    const isStarting = this.#process === undefined && !this.#conflict && this.#replica() !== undefined;
     if (proxy && !this.#isStopped)
       this.#timer = setTimeout(this.#sync, POLL_MS[isStarting ? 'starting' : 'running']).unref();
   }
@@ -152,16 +176,19 @@ export class LocalProxy {
       return { ...route, ...(isActive(route) && { upstream: `${upstreamName(route.task.id)}.${domain}` }) };
     });
     const thumbprint = accountThumbprint(state);
-    const text = caddyfile({ clusterId, sites, resolver, thumbprint });
+    const input = { clusterId, sites, resolver, thumbprint, trustedProxies: settingsOf(state).trustedProxies };
+    const text = caddyfile(input);
     const certificates = new Map(routes.map((route) => [route, certificateFor(state, route.name, clock.wall())]));
     const inUse = [...new Set(certificates.values())].filter((one) => one !== undefined);
-    const digest = digestOf([text, inUse.map(({ chain }) => chain)]);
+    const digest = digestOf([text, thumbprint, inUse.map(({ chain }) => chain)]);
     this.#gate.observe(this.#services(), clock.mono());
     if (digest === this.#loaded?.digest) return this.#gate.reset();
     if (this.#loaded && this.#gate.shouldWait(this.#loaded.routes, routes, clock.mono())) return;
     const pairs = inUse.map((one) => ({ certificate: one.chain, key: privateKeyOf(dataKeys, one) }));
+    if (thumbprint) pairs.push(await fallbackPair(this.#directory, clusterId));
+    this.#isNew = false;
     try {
-      await loadConfiguration(this.#directory, text, pairs);
+      await loadConfiguration(this.#directory, text, firstRoutes(input), pairs);
     } catch (error) {
       // Directives are checked when they are submitted, but perhaps with another image.
       const unchecked = routes.filter((route) => route.directives && objection(route) === undefined);

@@ -1,21 +1,43 @@
 import { X509Certificate } from 'node:crypto';
+import { isIP } from 'node:net';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import { type ApiContext, commitAndApply, expectVersion, metaOf } from '../../../services/api/context.ts';
-import { route, type Routes } from '../../../services/api/openapi.ts';
+import { type Routes, route } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { listing } from '../../../services/api/views.ts';
 import { checkIssuerSettings } from '../certificates/settings.ts';
 import { configureDomains, SettingsChange } from '../core/commands.ts';
 import { proxyDocument } from '../core/managed-tasks.ts';
-import { DEFAULT_ACME_URL, DEFAULT_IMAGE, DOMAINS_VERSION, DomainSettings, settingsOf } from '../model.ts';
+import {
+  DEFAULT_ACME_URL,
+  DEFAULT_IMAGE,
+  DOMAINS_VERSION,
+  DomainSettings,
+  defaultImageOf,
+  imageOf,
+  PROXY_SETTINGS_VERSION,
+  settingsOf,
+} from '../model.ts';
 import { DomainView } from '../schemas.ts';
 import { checkReach } from './reach.ts';
 
-function checkSettings({ image, acmeUrl, acmeRoot }: DomainSettings): void {
+/** As strict as Caddy, which would refuse its whole configuration. With `/0` no address would be a client's. */
+function isRange(text: string): boolean {
+  const [, address = '', prefix = '1'] = /^([\da-f:.]+)(?:\/([1-9]\d*))?$/i.exec(text) ?? [];
+  const version = isIP(address);
+  return version !== 0 && Number(prefix) <= (version === 4 ? 32 : 128);
+}
+
+function checkSettings({ image, acmeUrl, acmeRoot, trustedProxies }: DomainSettings): void {
   const invalid = (message: string) => new TaskOrgError('invalid_input', message, { hint: 'nothing was changed' });
   if (image !== undefined && !parseTaskDocument(proxyDocument(image)).ok)
     throw invalid(`image: expected an image such as ${DEFAULT_IMAGE}, found '${image}'`);
+  const range = trustedProxies?.find((one) => !isRange(one));
+  if (range !== undefined)
+    throw invalid(
+      `trustedProxies: expected an IP address, or a range such as 192.0.2.0/24 other than /0, found '${range}'`,
+    );
   if (acmeUrl !== undefined && !URL.canParse(acmeUrl)) throw invalid(`acmeUrl: expected a URL, found '${acmeUrl}'`);
   if (acmeRoot?.includes('PRIVATE KEY')) throw invalid('acmeRoot: expected only certificates, and found a private key');
   try {
@@ -32,7 +54,7 @@ export function domainRoutes(
   verifyImage: (image: string) => Promise<void>,
 ): void {
   const settings = (): DomainSettings => ({
-    image: DEFAULT_IMAGE,
+    image: imageOf(api.driver.peer.state()),
     acmeUrl: DEFAULT_ACME_URL,
     ...settingsOf(api.driver.peer.state()),
   });
@@ -47,10 +69,11 @@ export function domainRoutes(
     route('admin', 'Change settings of the domains', DomainSettings, { body: SettingsChange }),
     async ({ body }) => {
       expectVersion(api, DOMAINS_VERSION, 'a domain');
+      if (body.set.trustedProxies) expectVersion(api, PROXY_SETTINGS_VERSION, 'trusting a proxy');
       checkSettings(body.set);
       checkIssuerSettings(api.driver.peer.state(), api.dataKeys, body);
       checkReach(api.driver.peer.state(), body.set);
-      const image = body.reset.includes('image') ? DEFAULT_IMAGE : body.set.image;
+      const image = body.reset.includes('image') ? defaultImageOf(api.driver.peer.state()) : body.set.image;
       if (image !== undefined) await verifyImage(image);
       await commitAndApply(api, 'domain settings', configureDomains.create(metaOf(api), body));
       return settings();
