@@ -1,5 +1,15 @@
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -46,6 +56,7 @@ export function subPathContract({ socketPath, owner, spec }: Bed): void {
       rmSync(dir, { recursive: true });
     });
     const swap = (): void => {
+      if (existsSync(join(dir, 'volume/former'))) return;
       renameSync(join(dir, 'volume/site'), join(dir, 'volume/former'));
       symlinkSync(join(dir, 'outside'), join(dir, 'volume/site'));
     };
@@ -84,14 +95,13 @@ export function subPathContract({ socketPath, owner, spec }: Bed): void {
       const archive = await buffer(access.read('/file', SIGNAL()));
       expect(archive.toString()).toContain('text of volume/site');
       const write = (path: string) => access.write(path, ReadableStream.from([archive]), false, SIGNAL());
-      rmSync(join(dir, 'outside/conf/file'));
       mkdirSync(join(dir, 'volume/site/conf/new'));
       await write('/conf/new');
       expect(readdirSync(join(dir, 'volume/site/conf/new'))).toEqual(['file']);
       swap();
       await expect(write('/conf')).rejects.toThrow(REPLACED);
       await expect(buffer(access.read('/conf', SIGNAL()))).rejects.toThrow(REPLACED);
-      expect(readdirSync(join(dir, 'outside/conf'))).toEqual([]);
+      expect(readFileSync(join(dir, 'outside/conf/file'), 'utf8')).toBe('text of outside');
     });
 
     test('stays mounted in the container, and the mounts of a killed agent are removed', async () => {
