@@ -60,6 +60,9 @@ export function resolveTarget(flags: {
   return context ? targetOf(context) : { host: `unix:${join(dataDir ?? defaultDataDir(), 'api.sock')}` };
 }
 
+const isUntrusted = (cause: unknown): boolean =>
+  /CERT|SIGNATURE/.test((cause as NodeJS.ErrnoException | undefined)?.code ?? '');
+
 async function writeBody(req: ClientRequest, body: Body): Promise<void> {
   if (body === undefined || typeof body === 'string') return void req.end(body);
   req.flushHeaders();
@@ -159,7 +162,7 @@ export class ApiClient {
     }
     this.failure = new TaskOrgError('unreachable', 'none of the peers answers', {
       details: failures.map(({ message }, i) => ({ path: `peer ${i + 1}`, message })),
-      hint: 'task-org context ls shows their addresses',
+      hint: failures.find(({ cause }) => isUntrusted(cause))?.hint ?? 'task-org context ls shows their addresses',
     });
     throw this.failure;
   }
@@ -193,10 +196,10 @@ export class ApiClient {
   #unreachable(cause: NodeJS.ErrnoException, options: RequestOptions): TaskOrgError {
     const where = options.socketPath ?? `${options.host}:${options.port}`;
     if (cause instanceof TaskOrgError) return cause;
-    if (/CERT|SIGNATURE/.test(cause.code ?? ''))
+    if (isUntrusted(cause))
       return new TaskOrgError('unreachable', `the certificate of ${where} is not trusted: ${cause.message}`, {
         cause,
-        hint: "give the output of task-org ca as a context's --ca-file, or as TASKORG_CA_FILE; list the peer's names in api.hosts",
+        hint: "give the output of task-org ca to task-org context update NAME --ca-file, or as TASKORG_CA_FILE; list the peer's names in api.hosts",
       });
     if (cause.code === 'EACCES')
       return new TaskOrgError('unreachable', `no permission to use ${where}`, {

@@ -1,5 +1,5 @@
-import { type Static, Type } from 'typebox';
-import { Bytes, Closed, Str, Whole } from '../../model/record-schemas.ts';
+import { type Static } from 'typebox';
+import { Bytes, Closed, Whole } from '../../model/record-schemas.ts';
 import { defineRecord } from './descriptors.ts';
 import type { ClusterState } from './types.ts';
 
@@ -15,9 +15,6 @@ export const KeyRotation = Closed({
   at: Whole(),
   /** The new data key, encrypted with the one before. */
   sealedKey: Bytes,
-  /** The ids of the off-site targets' recovery keys before it, and of the one that replaced them. */
-  replacedKeyIds: Type.Array(Str(64), { maxItems: 16 }),
-  recoveryKeyId: Type.Optional(Str(64)),
 });
 export type KeyRotation = Static<typeof KeyRotation>;
 
@@ -30,8 +27,6 @@ export const rotationsOf = (state: ClusterState): KeyRotation[] =>
 /** What a rotation's key is encrypted under. */
 export const keyContext = (number: number): string => `data key ${number}`;
 
-/** The ids of the recovery keys that members had before the last rotation. */
-export const retiredKeyIds = (state: ClusterState): string[] =>
-  rotationsOf(state).flatMap(({ replacedKeyIds, recoveryKeyId }, i, all) =>
-    replacedKeyIds.concat(i < all.length - 1 ? (recoveryKeyId ?? []) : []),
-  );
+/** Recovery keys carry this from the first rotation on, which tells them from the keys that a removed machine may have. */
+export const rotationMark = (clusterId: string, rotations: number): string | undefined =>
+  rotations === 0 ? undefined : `${clusterId}/${rotations}`;

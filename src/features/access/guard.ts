@@ -32,6 +32,8 @@ const SECURITY_HEADERS = new Map([
   ['cross-origin-resource-policy', 'same-origin'],
   ['cache-control', 'no-store'],
 ]);
+/** These change nothing, and one export makes hundreds. */
+const TRANSFERS = new Set(['/v1/nodes/:node/stream', '/v1/nodes/:node/direct']);
 const ANONYMOUS_BODY_MS = 10_000;
 const RECHECK_MS = 1000;
 const SOCKET_OWNER: Principal = { name: LOCAL_USER, role: 'admin', expiresAt: null };
@@ -86,7 +88,8 @@ export function installGuard(
     const { config } = request.routeOptions;
     const isAudited = !request.is404 && (config.audit ?? !['GET', 'HEAD'].includes(request.method));
     if (isLocalRequest(request)) {
-      if (isAudited && request.headers[SCHEDULED_HEADER] === undefined) audit.track(request, reply, SOCKET_OWNER, true);
+      const isNoise = SCHEDULED_HEADER in request.headers || TRANSFERS.has(request.routeOptions.url ?? '');
+      if (isAudited && !isNoise) audit.track(request, reply, SOCKET_OWNER, true);
       return;
     }
     checkHostAndOrigin(request, isOwnHost);

@@ -4,9 +4,8 @@ export {
   formatRecoveryKey,
   includesKey,
   parseRecoveryKey,
-  recoveryKeyId,
+  hasMark,
   replaces,
-  retiredKey,
 } from './recovery-key.ts';
 export { directoryStore } from './repository/directory-store.ts';
 export { ignoreDamaged } from './repository/header.ts';

@@ -4,7 +4,7 @@ import { lockExport } from './export-lock.ts';
 import { directoryError, directoryStore } from './repository/directory-store.ts';
 import { openRepository } from './repository/repository.ts';
 import type { ExportView } from './view.ts';
-import { type Exported, type ExportOptions, exportPath, refuseRetired, writeExport } from './write-export.ts';
+import { type Exported, type ExportOptions, exportPath, writeExport } from './write-export.ts';
 
 export interface DirectoryOptions extends ExportOptions {
   readonly dir: string;
@@ -39,10 +39,9 @@ export async function exportToDirectory(client: ApiClient, options: DirectoryOpt
         mayReplace: options.savesKey === true,
       };
       const { key, initialise } = await repository.keyFor(request);
-      refuseRetired(view, key, dir);
       await options.onKey(key, initialise !== undefined);
       await initialise?.();
-      const exported = await writeExport(client, repository, { ...options, key, dataKey: view.dataKeys[0] });
+      const exported = await writeExport(client, repository, { ...options, key });
       await repository.prune({ clusterId: view.clusterId, key, keep: (snapshots) => snapshots.slice(0, keep) });
       return exported;
     } finally {

@@ -160,7 +160,7 @@ export function decodeManifest(bytes: Uint8Array, name: string): SealedManifest 
   function unpack<T>(key: Uint8Array, sealed: Uint8Array, check: (value: unknown) => Checked<T>): T {
     const packed = unseal(key, sealed, encodeCbor(about));
     if (packed === undefined)
-      throw new TaskOrgError('refused', `${name} was changed, or sealed with another recovery key`, {
+      throw new TaskOrgError('refused', `${name} is sealed with another recovery key, or was changed`, {
         hint: 'if the keys were rotated, give the newest key file; or take an earlier export with --at',
       });
     return decode(zstdDecompressSync(packed, { maxOutputLength: MAX_BYTES }), check, name);

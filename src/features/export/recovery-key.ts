@@ -5,12 +5,13 @@ import { TaskOrgError } from '../../model/errors.ts';
 // The recovery key opens an export on any machine. Its text form is `torgkey1_` + base64url(32 random bytes + their
 // CRC-32); the checksum tells a truncated key from a wrong one. Sealed data: 12-byte nonce | AES-256-GCM | 16-byte tag.
 // A key that replaces others is `torgkey2_` + base64url(32 random bytes + theirs + the CRC-32 of all). Its first part seals, and
-// every part opens.
+// every part opens. After a rotation, the last 4 of a new key's 32 bytes are an HMAC of the rotation's mark under the other 28.
 
 const PREFIX = /^torgkey[12]_/;
 const KEY_BYTES = 32;
 /** Enough for 16 targets with keys of their own and all rotations. */
 const MAX_KEY_PARTS = 96;
+const RANDOM_BYTES = 28;
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 
@@ -18,13 +19,22 @@ const TAG_BYTES = 16;
 export const keyParts = (key: Uint8Array): Uint8Array[] =>
   Array.from({ length: key.length / KEY_BYTES }, (_, i) => key.subarray(i * KEY_BYTES, (i + 1) * KEY_BYTES));
 
-export function newRecoveryKey(replaced: readonly Uint8Array[] = []): Uint8Array {
+const tagOf = (key: Uint8Array, mark: string): Buffer =>
+  createHmac('sha256', key.subarray(0, RANDOM_BYTES)).update(mark).digest().subarray(RANDOM_BYTES);
+
+/** Whether it was created with this `rotationMark`. Every key passes before the first rotation. */
+export const hasMark = (key: Uint8Array, mark: string | undefined): boolean =>
+  mark === undefined || tagOf(key, mark).equals(key.subarray(RANDOM_BYTES, KEY_BYTES));
+
+export function newRecoveryKey(mark?: string, replaced: readonly Uint8Array[] = []): Uint8Array {
   const earlier = new Map(replaced.flatMap(keyParts).map((part) => [recoveryKeyId(part), part]));
   if (earlier.size >= MAX_KEY_PARTS)
     throw new TaskOrgError('too_large', `a recovery key replaces at most ${MAX_KEY_PARTS - 1} others`, {
       hint: 'continue the backups in an empty location, with a new key',
     });
-  return Buffer.concat([randomBytes(KEY_BYTES), ...earlier.values()]);
+  const key = randomBytes(KEY_BYTES);
+  if (mark !== undefined) key.set(tagOf(key, mark), RANDOM_BYTES);
+  return Buffer.concat([key, ...earlier.values()]);
 }
 
 /** Whether it is the key with this id, or has replaced that one. */
@@ -88,12 +98,9 @@ export function unseal(key: Uint8Array, sealed: Uint8Array, about: Uint8Array): 
   return undefined;
 }
 
-/** `what` is a location or a target. */
-export const retiredKey = (what: string, hint: string): TaskOrgError =>
+export const retiredKey = (location: string, hint: string): TaskOrgError =>
   new TaskOrgError(
     'refused',
-    `the recovery key of ${what} is from before the rotation, so a removed machine may have it`,
-    {
-      hint,
-    },
+    `the recovery key for ${location} is from before the rotation of this cluster's keys, so a removed machine may have it`,
+    { hint },
   );

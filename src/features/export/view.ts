@@ -1,7 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { dataLocation } from '../../core/state/data-location.ts';
 import { imagesIn } from '../../core/state/image-references.ts';
-import { retiredKeyIds } from '../../core/state/key-rotations.ts';
 import { hasUnsavedWrites } from '../../core/state/replicated-volumes.ts';
 import { taskNamed } from '../../core/state/task-named.ts';
 import { withoutHold } from '../../core/state/volume-holds.ts';
@@ -57,7 +56,6 @@ export const ExportView = Type.Object({
   clusterId: Type.String(),
   at: Type.Number({ description: 'epoch ms' }),
   dataKeys: Type.Array(Type.String(), { description: 'base64url, newest first: they open every chunk' }),
-  retiredKeyIds: Type.Optional(Type.Array(Type.String(), { description: 'recovery keys from before a rotation' })),
   members: Type.Optional(Members),
   records: Type.Optional(Type.Array(ExportedRecord)),
   settings: Type.Array(Type.Object({ key: Type.String(), value: Type.String() })),
@@ -128,12 +126,10 @@ export function viewExport(ctx: ApiContext, { task, stack }: Scope, needs: Needs
   const keptData = viewKeptData(ctx, [...chosen.map(({ spec }) => spec.name), ...owners.flatMap(([, names]) => names)]);
   const kept = new Set(keptData.map(({ name }) => name));
   const { domain } = configOf(state);
-  const retired = retiredKeyIds(state);
   return {
     clusterId: ctx.clusterId,
     at: ctx.clock.wall(),
     dataKeys: ctx.dataKeys.map((key) => Buffer.from(key).toString('base64url')),
-    ...(retired.length > 0 && { retiredKeyIds: retired }),
     members: [...state.peers.values()].slice(0, MAX_PROBED).map(({ nodeId, name, addresses }) => ({
       nodeId,
       name,

@@ -1,7 +1,8 @@
 import type { ApiClient } from '../../client/api-client.ts';
+import { rotationMark } from '../../core/state/key-rotations.ts';
 import { inParallel } from '../../driver/in-parallel.ts';
 import { type ChunkId, chunkId } from '../../model/backups.ts';
-import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { ignoreNotFound, toTaskOrgError } from '../../model/errors.ts';
 import { writtenHostPaths } from '../../model/host-access.ts';
 import { wallMs } from '../../model/ids.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
@@ -12,7 +13,7 @@ import { type ChunkCopier, openCopier } from './copy-chunks.ts';
 import { exportJobInputs, exportSeeds, exportSlots, type Gap, olderData, type Work } from './export-data.ts';
 import { exportImages, withImagesOf } from './export-images.ts';
 import { type ExportedTask, type Manifest, MAX_LACKS } from './manifest.ts';
-import { recoveryKeyId, retiredKey } from './recovery-key.ts';
+import { hasMark, retiredKey } from './recovery-key.ts';
 import type { Repository } from './repository/types.ts';
 import type { ExportView, Scope } from './view.ts';
 import { stacksIn } from './restore-selection.ts';
@@ -64,19 +65,11 @@ type TaskView = ExportView['tasks'][number];
 export const exportPath = ({ task, stack }: Scope): string =>
   `/v1/export?${new URLSearchParams({ ...(task !== undefined && { task }), ...(stack !== undefined && { stack }) })}`;
 
-export function refuseRetired({ retiredKeyIds = [] }: ExportView, key: Uint8Array, label: string): void {
-  if (retiredKeyIds.includes(recoveryKeyId(key)))
-    throw retiredKey(
-      label,
-      'give --key-file with the key that the last rotation wrote, or with the name of a new file',
-    );
-}
-
-/** `dataKey` is the newest one that `key` was checked against. Throws the errors of the repository, the peer and the hooks. Data that the cluster cannot supply is reported in the result. */
+/** Throws the errors of the repository, the peer and the hooks. Data that the cluster cannot supply is reported in the result. */
 export async function writeExport(
   client: ApiClient,
   repository: Repository,
-  options: ExportOptions & { readonly key: Uint8Array; readonly dataKey?: string | undefined },
+  options: ExportOptions & { readonly key: Uint8Array },
 ): Promise<Exported> {
   const { key, dataDir, signal, progress } = options;
   const path = exportPath(options);
@@ -97,9 +90,8 @@ export async function writeExport(
     const failedBackups = await backingUp;
     const now = await client.get<ExportView>(path, signal);
     // The manifest holds the data keys, so a recovery key from before a rotation must not seal it.
-    refuseRetired(now, key, repository.label);
-    if (now.dataKeys[0] !== (options.dataKey ?? before.dataKeys[0]))
-      throw new TaskOrgError('busy', "the cluster's keys were replaced during the export", { hint: 'run it again' });
+    if (!hasMark(key, rotationMark(now.clusterId, now.dataKeys.length - 1)))
+      throw retiredKey(repository.label, 'run the export again; for an off-site target, task-org cluster rotate-keys');
     // Data cannot be carried over without its keys: those of another cluster, or of a rotation that a forced recovery has lost.
     const hasKeys = newest?.dataKeys.every((one) => now.dataKeys.includes(Buffer.from(one).toString('base64url')));
     const last = hasKeys && newest?.clusterId === now.clusterId ? newest : undefined;

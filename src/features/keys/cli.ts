@@ -26,7 +26,12 @@ const ADVICE: Record<CredentialKind, string> = {
 };
 
 /** Makes sure that the file holds the targets' next recovery key, and returns it. */
-async function saveRecoveryKey(client: ApiClient, targets: readonly string[], keyFile: string): Promise<string> {
+async function saveRecoveryKey(
+  client: ApiClient,
+  targets: readonly string[],
+  keyFile: string,
+  mark: string,
+): Promise<string> {
   const keys = await import('../export/cli.ts');
   const present: Uint8Array[] = [];
   for (const name of targets) {
@@ -35,11 +40,11 @@ async function saveRecoveryKey(client: ApiClient, targets: readonly string[], ke
   }
   // An interrupted rotation may have written it.
   const saved = await keys.readKeyFile(keyFile);
-  if (saved !== undefined && !keys.replaces(saved, present))
+  if (saved !== undefined && !(keys.hasMark(saved, mark) && keys.replaces(saved, present)))
     throw new TaskOrgError('refused', `--key-file ${keyFile} exists, and holds a key that is or was in use`, {
       hint: 'name a new file. To see whether an interrupted rotation has finished, add --dry-run',
     });
-  const key = saved ?? keys.newRecoveryKey(present);
+  const key = saved ?? keys.newRecoveryKey(mark, present);
   if (saved === undefined) await keys.writeKeyFile(keyFile, key);
   return keys.formatRecoveryKey(key);
 }
@@ -59,7 +64,7 @@ function report({ credentials }: RotationView, isDryRun: boolean, keyFile: strin
     ...(keyFile === undefined
       ? []
       : [`- Keep ${keyFile} outside this building. It opens all off-site snapshots; the old key opens no new ones.`]),
-    '- Give the new CA (task-org ca) to remote clients, and to browsers that use private domain names.',
+    '- Give the new CA (task-org ca) to remote clients (task-org context update NAME --ca-file FILE) and to browsers of private names.',
     '- Give the next export into each existing directory a new --key-file.',
     '- Replace the cluster key file, if you join machines with one.',
     ...credentials.map(({ kind, names }) => `- Change ${ADVICE[kind]}: ${names.join(', ')}`),
@@ -88,7 +93,9 @@ async function rotate(client: ApiClient, options: Options, command: Command): Pr
       });
     await confirm('Replace the keys? Remote clients and browsers of private names will need the new CA.', options.yes);
     const recoveryKey =
-      needsFile && keyFile !== undefined ? await saveRecoveryKey(client, targets, keyFile) : undefined;
+      needsFile && keyFile !== undefined
+        ? await saveRecoveryKey(client, targets, keyFile, view.nextKeyMark)
+        : undefined;
     view = await client
       .json<RotationView>('POST', '/v1/cluster/keys/rotate', { recoveryKey })
       .catch((error: unknown) => {

@@ -15,6 +15,7 @@ export type CredentialKind = Static<typeof CredentialKind>;
 export const RotationView = Type.Object({
   rotations: Type.Integer({ description: 'how often the keys have been replaced' }),
   rotatedAt: Type.Union([Type.Number(), Type.Null()], { description: 'the last time, epoch ms' }),
+  nextKeyMark: Type.String({ description: "what the next rotation's recovery key must be made with" }),
   ca: Type.String({ description: "the cluster's CA certificate, in PEM" }),
   absent: Type.Array(Type.String(), { description: 'members that are not alive; they get new keys when they return' }),
   credentials: Type.Array(Type.Object({ kind: CredentialKind, names: Type.Array(Type.String()) }), {

@@ -1,5 +1,11 @@
 import { Type } from 'typebox';
-import { KEY_ROTATION_VERSION, keyContext, keyRotations, rotationsOf } from '../../core/state/key-rotations.ts';
+import {
+  KEY_ROTATION_VERSION,
+  keyContext,
+  keyRotations,
+  rotationMark,
+  rotationsOf,
+} from '../../core/state/key-rotations.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -25,7 +31,7 @@ function outsideCredentials(state: ClusterState): RotationView['credentials'] {
   const secrets = [...SECRET_TABLES.secret.all(state).values()];
   const withEnv = [...state.tasks.values()]
     .map(({ spec }) => spec)
-    .filter(({ env, managed }) => !managed && Object.keys(env).length > 0);
+    .filter(({ env, managed }) => !managed && Object.keys(env).some((name) => !name.startsWith('TASKORG_')));
   const found: Record<CredentialKind, Iterable<string>> = {
     'offsite-target': targets.all(state).keys(),
     registry: secrets.flatMap(({ registry }) => registry ?? []),
@@ -48,6 +54,7 @@ async function view(api: ApiContext): Promise<RotationView> {
   return {
     rotations: rotations.length,
     rotatedAt: rotations.at(-1)?.at ?? null,
+    nextKeyMark: rotationMark(api.clusterId, rotations.length + 1) as string,
     ca: await (await loadClusterCa()).caCertificate(api),
     absent: members.flatMap(({ name, status }) => (status === 'alive' ? [] : name)).sort(),
     credentials: outsideCredentials(peer.state()),
@@ -65,9 +72,10 @@ async function rotate(api: ApiContext, recoveryKey: unknown): Promise<RotationVi
   const number = keyRotations.all(state).size + 1;
   const sealedKey = encrypt(api.dataKeys, keyContext(number), key);
   const basis = accessDigest(state);
-  const { targets: replaced, ...ids } = await withRecoveryKey(state, [key, ...api.dataKeys], recoveryKey);
+  const mark = rotationMark(api.clusterId, number);
+  const replaced = await withRecoveryKey(state, [key, ...api.dataKeys], recoveryKey, mark);
   await api.rotateSecret();
-  const body = { rotation: { number, sealedKey, ...ids }, targets: replaced, basis };
+  const body = { rotation: { number, sealedKey }, targets: replaced, basis };
   await commitAndApply(api, WHAT, rotateKeys.create(metaOf(api), body));
   return await view(api);
 }

@@ -54,6 +54,7 @@ export const Added = Type.Object({
   testedOn: Type.String({ description: "the machine's name" }),
   isNew: Type.Boolean({ description: 'the location had no recovery key yet' }),
   snapshots: Type.Number({ description: 'those that were there' }),
+  keyMark: Type.Optional(Type.String({ description: 'after a rotation: what a new recovery key must be made with' })),
 });
 export type Added = Static<typeof Added>;
 

@@ -29,9 +29,9 @@ describe('cluster rotate-keys', { timeout: 180_000 }, () => {
 
   beforeAll(async () => {
     vi.stubEnv('XDG_CONFIG_HOME', cluster.dir);
-    for (const name of ['target', 'shop']) mkdirSync(path(name));
+    for (const name of ['target', 'second', 'shop']) mkdirSync(path(name));
     for (const node of [1, 2, 3, 4]) {
-      const args = ['--set', `allow=${path('target')}`];
+      const args = ['--set', `allow=${path('target')},${path('second')}`];
       cluster.extras.set(node, { args, env: { TASKORG_API_LISTEN: '127.0.0.1:0' } });
     }
     await cluster.fleet.form({ peers: 4, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
@@ -116,9 +116,11 @@ secrets: {password: {file: ./password}}`,
     expect(decrypt([newKey], 'secret/fresh', sealed)).toEqual(readFileSync(path('new.key')));
     expect(() => decrypt(stolenKeys, 'secret/fresh', sealed)).toThrow('another cluster');
 
-    mkdirSync(path('target/second'));
-    const again = ['offsite', 'add', 'second', path('target/second'), '--key-file', path('old.key')];
+    const again = ['offsite', 'add', 'second', path('second'), '--key-file', path('old.key')];
     expect((await cluster.cli(1, again)).stderr).toContain('before the rotation');
+    await run('offsite', 'add', 'second', path('second'), '--node', 'node1', '--key-file', path('second.key'));
+    await run('offsite', 'now', 'second');
+    await run('offsite', 'rm', 'second');
   });
 
   it('restores the site with the new recovery key, and not with the old', async () => {
@@ -134,6 +136,7 @@ secrets: {password: {file: ./password}}`,
     await fresh.untilRunning(1, 'db');
     for (const [name, bytes] of Object.entries(pages)) expect(readFileSync(page(fresh, 1, name))).toEqual(bytes);
     await run('offsite', 'verify', '--all');
+    await run('backup', 'export', '--all', '--to', path('usb'), '--key-file', path('new.key'));
   });
 
   it('reaches the member that was off, which restores a backup of both keys', async () => {
@@ -149,6 +152,7 @@ secrets: {password: {file: ./password}}`,
     const lines = entries.map(({ user, address, method, path }) => `${user} ${address} ${method} ${path}`);
     expect(lines).toContain('laptop 127.0.0.1 POST /v1/cluster/keys/rotate');
     expect(lines).toContain('(local) unix DELETE /v1/nodes/node4');
-    expect(lines.filter((line) => /\/v1\/tasks\/\w+\/backup/.test(line))).toEqual([]);
+    // That of `backup export`.
+    expect(lines.filter((line) => /\/v1\/tasks\/\w+\/backup|\/(stream|direct)$/.test(line)).length).toBe(1);
   });
 });

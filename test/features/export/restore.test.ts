@@ -81,7 +81,7 @@ describe('an export that is restored', () => {
     const at = bytes.indexOf('tasks') + 'tasks'.length;
     bytes[at] = (bytes[at] as number) + 1;
     writeFileSync(newest(), bytes);
-    await expect(restore()).rejects.toThrow(/was changed, or sealed with another recovery key/);
+    await expect(restore()).rejects.toThrow(/is sealed with another recovery key, or was changed/);
   });
 
   it('names the tasks whose data it lacks, and an earlier export that is whole', async () => {

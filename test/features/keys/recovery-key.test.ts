@@ -10,7 +10,7 @@ import { openRepository } from '../../../src/features/export/repository/reposito
 import { openSnapshot } from '../../../src/features/export/source.ts';
 import { fakeCluster } from '../export/fake-cluster.ts';
 
-const { formatRecoveryKey, newRecoveryKey, parseRecoveryKey, recoveryKeyId, replaces } = keys;
+const { formatRecoveryKey, newRecoveryKey, parseRecoveryKey, replaces } = keys;
 const RETIRED = { code: 'refused', message: expect.stringContaining('before the rotation') };
 
 /** One export of a task with an image, and then a rotation. */
@@ -46,12 +46,12 @@ async function begin() {
   }
   const { at: firstAt } = await run();
   rotate();
-  return { ...cluster, saved, run, rotate, repository, layerAt, firstAt };
+  return { ...cluster, dir, saved, run, rotate, repository, layerAt, firstAt };
 }
 
 it('a key that replaces others survives its text form, and no part of that text is taken for a key', () => {
   const old = [newRecoveryKey(), newRecoveryKey()];
-  const key = newRecoveryKey([newRecoveryKey(old), ...old]);
+  const key = newRecoveryKey('c1/2', [newRecoveryKey('c1/1', old), ...old]);
   const text = formatRecoveryKey(key);
   expect([text.slice(0, 9), key.length]).toEqual(['torgkey2_', 4 * 32]);
   expect(Buffer.from(parseRecoveryKey(text))).toEqual(key);
@@ -92,11 +92,28 @@ it('a key that was saved just before a power cut opens the exports, and continue
   expect(await run()).toMatchObject({ problems: [] });
 });
 
-it('writes nothing with a key that members had, or if the keys change during the export', async () => {
-  const { saved, view, run, rotate, repository } = await begin();
-  const next = newRecoveryKey(saved);
-  view.retiredKeyIds = [recoveryKeyId(next)];
-  await expect(run({ key: next })).rejects.toMatchObject(RETIRED);
-  await expect(run({ savesKey: true, onKey: async () => void rotate() })).rejects.toMatchObject({ code: 'busy' });
+it('writes nothing with a key of an earlier rotation, or if the keys change during the export', async () => {
+  const { saved, run, rotate, repository } = await begin();
+  rotate();
+  await expect(run({ key: newRecoveryKey('c1/1', saved) })).rejects.toMatchObject(RETIRED);
+  await expect(run({ savesKey: true, onKey: async () => void rotate() })).rejects.toMatchObject(RETIRED);
   expect((await repository().snapshots()).sound.length).toBe(1);
+});
+
+it('takes no old key for a new disk, and says what to do with a new key that does not open the old disk', async () => {
+  const { saved, run, dir } = await begin();
+  const other = `${dir}-other`;
+  onTestFinished(() => rmSync(other, { recursive: true, force: true }));
+  await expect(run({ dir: other, key: saved[0] })).rejects.toMatchObject(RETIRED);
+  await run({ dir: other });
+  await expect(run({ key: saved[1] })).rejects.toMatchObject({ hint: expect.stringContaining('a new file') });
+});
+
+it('lets another cluster adopt a location only with the key of its newest snapshot', async () => {
+  const { saved, run, repository } = await begin();
+  await run({ savesKey: true });
+  const adopt = (given?: Uint8Array) =>
+    repository().keyFor({ clusterId: 'c2', dataKeys: [randomBytes(32)], given, anyCluster: true });
+  await expect(adopt(saved[0])).rejects.toMatchObject({ hint: expect.stringContaining('newest key file') });
+  expect(await adopt(saved[1])).toEqual({ key: saved[1], initialise: undefined });
 });

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { keyRotations, retiredKeyIds } from '../../../src/core/state/key-rotations.ts';
+import { keyRotations } from '../../../src/core/state/key-rotations.ts';
 import { createState } from '../../../src/core/state/snapshot.ts';
 import { applyEntry } from '../../../src/core/state/state.ts';
 import type { CommandDescriptor } from '../../../src/core/state/types.ts';
@@ -33,8 +33,8 @@ function begin() {
   const command = <T>({ name }: CommandDescriptor<T>, body: T) => apply({ type: 'feature', name, body });
   apply(init);
   apply({ type: 'setting.set', key: VERSION_SETTING, value: '11' });
-  const rotation = (more: object = {}) => ({
-    rotation: { number: keyRotations.all(state).size + 1, sealedKey: randomBytes(60), replacedKeyIds: [], ...more },
+  const rotation = () => ({
+    rotation: { number: keyRotations.all(state).size + 1, sealedKey: randomBytes(60) },
     targets: [...targets.all(state).keys()].map((name) => ({ name, sealed: randomBytes(8) })),
     basis: accessDigest(state),
   });
@@ -71,14 +71,6 @@ describe('the command', () => {
     expect([attemptOf(targets.get(state, 'vault'))?.node, state.invitations.size]).toEqual([n1, 1]);
     expect(command(rotateKeys, rotation())).toEqual({ ok: true });
     expect([attemptOf(targets.get(state, 'vault')), state.invitations.size]).toEqual([undefined, 0]);
-  });
-
-  it("retires each earlier rotation's recovery key, even if no target has it any more", () => {
-    const { state, command, rotation } = begin();
-    command(rotateKeys, rotation({ replacedKeyIds: ['first'], recoveryKeyId: 'second' }));
-    expect(retiredKeyIds(state)).toEqual(['first']);
-    command(rotateKeys, rotation());
-    expect(retiredKeyIds(state)).toEqual(['first', 'second']);
   });
 
   it('stops at as many keys as a ring and a manifest hold', () => {

@@ -82,7 +82,7 @@ async function restore(
   if (done.guard.isOn) return;
   if (source.kind === 'url')
     note(
-      `To resume off-site backups: task-org offsite add NAME ${options.from} --adopt, with the same key and connection flags`,
+      `To resume off-site backups: task-org offsite add NAME ${options.from} --adopt, with the same key and connection flags. If a machine was stolen, then run: task-org cluster rotate-keys`,
     );
   else if (source.kind === 'directory')
     note('Off-site targets are not restored. To back this cluster up: task-org offsite add');

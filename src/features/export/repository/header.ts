@@ -1,9 +1,11 @@
 import { Type } from 'typebox';
+import { rotationMark } from '../../../core/state/key-rotations.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { parseJson } from '../../../model/json.ts';
 import { checker, Str, Whole } from '../../../model/record-schemas.ts';
 import { damaged, FORMAT_VERSION, laterVersion } from '../manifest.ts';
 import {
+  hasMark,
   includesKey,
   keyParts,
   newRecoveryKey,
@@ -19,7 +21,9 @@ import type { FoundKey, Header, KeyRequest } from './types.ts';
 
 // The header holds the recovery key sealed with the cluster's data key, so that later exports have it.
 
+const LATER_KEY_HINT = 'if the keys were rotated, give the newest key file; if that is lost, use an empty location';
 const HINT = 'restore with: task-org cluster restore --from LOCATION --key-file FILE';
+const NEW_KEY_HINT = 'give --key-file with the name of a new file, which gets a new key';
 /** Names that do not make a location non-empty. `exporting` is the lock of `backup export`. */
 const IGNORED_NAME = /^(exporting|\.DS_Store|export\.json\..*|lost\+found\/.*)$/;
 
@@ -66,17 +70,20 @@ export const otherKey = (
   hint = 'give the key that was saved when it was first used',
 ): TaskOrgError => new TaskOrgError('refused', `${label} has another recovery key than the one given`, { hint });
 
+const markOf = ({ clusterId, dataKeys }: KeyRequest) => rotationMark(clusterId, dataKeys.length - 1);
+
 export async function keyFor(objects: Objects, request: KeyRequest): Promise<FoundKey> {
   const { given } = request;
   // With the key given, a damaged header can be written again. It holds nothing else that could be lost.
   const header = await (given === undefined ? readHeader(objects) : readHeader(objects).catch(ignoreDamaged));
-  if (header !== undefined) return existingKey(objects, header, request);
+  if (header !== undefined) return await existingKey(objects, header, request);
   if (given !== undefined) await checkOpens(objects, given);
   else if ((await objects.list('')).some(({ name }) => !IGNORED_NAME.test(name)))
     throw new TaskOrgError('refused', `${objects.label} is not empty, and holds no export that can be continued`, {
       hint: `name an empty or new directory; where ${HEADER} was lost, give the recovery key once more (--key-file)`,
     });
-  const key = given ?? newRecoveryKey();
+  const key = given ?? newRecoveryKey(markOf(request));
+  if (!hasMark(key, markOf(request))) throw retiredKey(objects.label, NEW_KEY_HINT);
   // Its oldest part, so that the keys that it has replaced still open the earlier snapshots.
   return withHeader(objects, request, key, recoveryKeyId(keyParts(key).at(-1) as Uint8Array));
 }
@@ -86,7 +93,7 @@ function withHeader(objects: Objects, { clusterId, dataKeys }: KeyRequest, key: 
   return { key, initialise: () => writeHeader(objects, { clusterId, keyId, sealedKey }) };
 }
 
-function existingKey(objects: Objects, header: Header, request: KeyRequest): FoundKey {
+async function existingKey(objects: Objects, header: Header, request: KeyRequest): Promise<FoundKey> {
   const { clusterId, dataKeys, given, anyCluster = false } = request;
   const isOwn = header.clusterId === clusterId;
   if (!isOwn && !(anyCluster && given !== undefined))
@@ -96,33 +103,38 @@ function existingKey(objects: Objects, header: Header, request: KeyRequest): Fou
         : 'name a directory of its own for each cluster',
     });
   const sealed = Buffer.from(header.sealedKey, 'base64url');
-  const opened = dataKeys.map((dataKey) => unseal(dataKey, sealed, Buffer.from(clusterId)));
-  const stored = opened.find((key) => key !== undefined && includesKey(key, header.keyId));
+  const stored = dataKeys
+    .map((dataKey) => unseal(dataKey, sealed, Buffer.from(clusterId)))
+    .find((key) => key !== undefined && includesKey(key, header.keyId));
+  const mark = markOf(request);
+  if (anyCluster && given !== undefined) {
+    if (!includesKey(given, header.keyId)) throw otherKey(objects);
+    if (!hasMark(given, mark))
+      throw retiredKey(objects.label, 'give the key that rotate-keys wrote last, or use an empty location');
+    await checkOpens(objects, given);
+    // An off-site target's header is never replaced, because that write could be cut short.
+    return { key: given, initialise: undefined };
+  }
   const key = given ?? stored;
   if (key === undefined) throw damaged(`${objects.label}/${HEADER}`, 'its recovery key cannot be unsealed');
-  if (!includesKey(key, stored === undefined ? header.keyId : recoveryKeyId(stored)))
-    throw otherKey(objects, anyCluster ? undefined : 'later exports need none: leave --key-file out');
-  if (stored === undefined) return { key, initialise: undefined };
-  // An off-site target's header is never replaced, because that write could be cut short.
-  if (replaces(key, [stored]))
-    return anyCluster ? { key, initialise: undefined } : withHeader(objects, request, key, header.keyId);
-  if (stored === opened[0]) return { key, initialise: undefined };
+  const fits = includesKey(key, stored === undefined ? header.keyId : recoveryKeyId(stored));
+  if (fits && hasMark(key, mark))
+    return stored && replaces(key, [stored])
+      ? withHeader(objects, request, key, header.keyId)
+      : { key, initialise: undefined };
+  if (!fits && (stored === undefined || hasMark(stored, mark)))
+    throw otherKey(objects, 'later exports need none: leave --key-file out');
   if (given === undefined && request.mayReplace)
-    return withHeader(objects, request, newRecoveryKey([key]), header.keyId);
-  throw retiredKey(
-    objects.label,
-    anyCluster
-      ? 'give the key that rotate-keys wrote, or use an empty location and a new key'
-      : 'give --key-file with the name of a new file. It gets a new key, which opens the earlier exports too',
-  );
+    return withHeader(objects, request, newRecoveryKey(mark, [key]), header.keyId);
+  throw retiredKey(objects.label, `${NEW_KEY_HINT} that opens the earlier exports too`);
 }
 
-/** Without a header, only the manifests can tell that a key is wrong. */
+/** Only the manifests can tell that a key has been replaced, or is wrong where there is no header. */
 async function checkOpens(objects: Objects, key: Uint8Array): Promise<void> {
   const [newest] = (await readSnapshots(objects, 1)).sound;
   try {
     newest?.open(key);
   } catch (error) {
-    throw hasCode(error, 'refused') ? otherKey(objects) : error;
+    throw hasCode(error, 'refused') ? otherKey(objects, LATER_KEY_HINT) : error;
   }
 }

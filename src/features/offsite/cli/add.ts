@@ -63,12 +63,12 @@ async function add(client: ApiClient, body: AddBody, keyFile: string | undefined
   note('Testing the target');
   if (given !== undefined) return post({ recoveryKey: formatRecoveryKey(given) });
 
-  const { isNew, url } = await post({ dryRun: true });
+  const { isNew, url, keyMark } = await post({ dryRun: true });
   if (!isNew && keyFile !== undefined)
     throw new TaskOrgError('invalid_input', `--key-file ${keyFile} is missing, and ${url} has a recovery key already`, {
       hint: 'name the file with that key, or use an empty location',
     });
-  const key = isNew ? newRecoveryKey() : parseRecoveryKey(await askForKey());
+  const key = isNew ? newRecoveryKey(keyMark) : parseRecoveryKey(await askForKey());
   const recoveryKey = formatRecoveryKey(key);
   if (keyFile !== undefined) {
     await writeKeyFile(keyFile, key);

@@ -61,7 +61,7 @@ export function keyCommand(offsite: Command): void {
     .requiredOption('--key-file <file>', 'a new file, or - for standard output')
     .addHelpText('after', examples('task-org offsite key cloud --key-file home.key'));
   clientAction(command, async (client, name: string | undefined, { keyFile }: { readonly keyFile: string }) => {
-    const { location, recoveryKey } = await fetchAccess(client, await chooseTarget(client, name));
+    const { location, credentials = {}, recoveryKey } = await fetchAccess(client, await chooseTarget(client, name));
     if (keyFile === '-') return print(recoveryKey);
     const present = await readKeyFile(keyFile);
     if (present === undefined) await writeKeyFile(keyFile, parseRecoveryKey(recoveryKey));
@@ -69,6 +69,7 @@ export function keyCommand(offsite: Command): void {
       throw new TaskOrgError('refused', `--key-file ${keyFile} holds another recovery key`, {
         hint: 'name a new file; that key may open other backups',
       });
-    print(`${keyFile} holds the recovery key.\n\n${restoreInstructions(location, { keyFile })}`);
+    const files = { keyFile, ...('password' in credentials && { passwordFile: 'PASSWORD_FILE' }) };
+    print(`${keyFile} holds the recovery key.\n\n${restoreInstructions(location, files)}`);
   });
 }

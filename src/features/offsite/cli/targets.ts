@@ -27,7 +27,7 @@ export async function chooseTarget(client: ApiClient, name: string | undefined):
 export const fetchAccess = (
   client: ApiClient,
   name: string,
-): Promise<{ readonly location: StoreLocation; readonly recoveryKey: string }> =>
+): Promise<{ readonly location: StoreLocation; readonly credentials?: object; readonly recoveryKey: string }> =>
   client.json('POST', `${targetPath(name)}/access`);
 
 export const count = (n: number, noun: string): string => `${n} ${noun}${n === 1 ? '' : 's'}`;

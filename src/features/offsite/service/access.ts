@@ -1,4 +1,3 @@
-import { retiredKeyIds } from '../../../core/state/key-rotations.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isRecord } from '../../../model/schema-check.ts';
@@ -22,33 +21,19 @@ export function sealAccess(keys: Keys, name: string, access: TargetAccess): Uint
 export const openAccess = (keys: Keys, name: string, sealed: Uint8Array): TargetAccess =>
   JSON.parse(decrypt(keys, `offsite/${name}`, sealed).toString()) as TargetAccess;
 
-/** Throws refused for a recovery key that a rotation has replaced. */
-export async function refuseRetired(state: ClusterState, name: string, recoveryKey: string): Promise<void> {
-  const retired = retiredKeyIds(state);
-  if (retired.length === 0 || recoveryKey === '') return;
-  const { parseRecoveryKey, recoveryKeyId, retiredKey } = await import('../../export/client.ts');
-  if (retired.includes(recoveryKeyId(parseRecoveryKey(recoveryKey))))
-    throw retiredKey(name, 'give the key that the last rotation wrote, or use an empty location and a new key');
-}
-
 /** Every target's access with the recovery key `text` in place of its own. Throws invalid_input unless that one replaces them all. */
-export async function withRecoveryKey(state: ClusterState, keys: Keys, text: unknown) {
+export async function withRecoveryKey(state: ClusterState, keys: Keys, text: unknown, mark: string | undefined) {
   const all = [...targets.all(state).values()].map(({ name, sealed }) => ({ name, ...openAccess(keys, name, sealed) }));
-  if (all.length === 0) return { targets: [], replacedKeyIds: [] };
-  const { formatRecoveryKey, parseRecoveryKey, recoveryKeyId, replaces } = await import('../../export/client.ts');
+  if (all.length === 0) return [];
+  const { formatRecoveryKey, hasMark, parseRecoveryKey, replaces } = await import('../../export/client.ts');
   const present = all.map(({ recoveryKey }) => parseRecoveryKey(recoveryKey));
   const key = typeof text === 'string' ? parseRecoveryKey(text) : undefined;
-  if (key === undefined || !replaces(key, present))
+  if (key === undefined || !hasMark(key, mark) || !replaces(key, present))
     throw new TaskOrgError('invalid_input', "recoveryKey: expected a new key that includes every off-site target's", {
       hint: 'task-org cluster rotate-keys --key-file FILE makes one',
     });
   const recoveryKey = formatRecoveryKey(key);
-  await refuseRetired(state, 'this rotation', recoveryKey);
-  return {
-    targets: all.map(({ name, ...access }) => ({ name, sealed: sealAccess(keys, name, { ...access, recoveryKey }) })),
-    replacedKeyIds: [...new Set(present.map(recoveryKeyId))],
-    recoveryKeyId: recoveryKeyId(key),
-  };
+  return all.map(({ name, ...access }) => ({ name, sealed: sealAccess(keys, name, { ...access, recoveryKey }) }));
 }
 
 /** Throws invalid_input, without quoting a credential. */

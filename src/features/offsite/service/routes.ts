@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { rotationMark } from '../../../core/state/key-rotations.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { parseBytes } from '../../../model/human-units.ts';
@@ -30,7 +31,7 @@ import {
   UpdateBody,
   VerifyBody,
 } from '../schemas.ts';
-import { openAccess, readConnection, refuseRetired, sealAccess } from './access.ts';
+import { openAccess, readConnection, sealAccess } from './access.ts';
 import type { OffsiteRpc } from './rpc.ts';
 import { DEFAULT_SETTINGS, readBody, readSettings } from './settings.ts';
 
@@ -91,7 +92,6 @@ async function add(ctx: Context, body: AddBody): Promise<Added> {
     throw new TaskOrgError('refused', 'off-site backups need this release on every machine', {
       hint: 'finish the upgrade; task-org node ls shows the releases',
     });
-  await refuseRetired(driver.peer.state(), about(name), recoveryKey);
   const refusal = additionRefusal(driver.peer.state(), added);
   if (refusal !== undefined)
     throw new TaskOrgError(
@@ -103,7 +103,8 @@ async function add(ctx: Context, body: AddBody): Promise<Added> {
     firstToTest(ctx, location),
   );
   if (!dryRun) await proposeCommand(ctx, about(name), addTarget, added);
-  return { name, url, testedOn, isNew, snapshots };
+  const keyMark = rotationMark(ctx.clusterId, ctx.dataKeys.length - 1);
+  return { name, url, testedOn, isNew, snapshots, ...(keyMark !== undefined && { keyMark }) };
 }
 
 /** The target's access with other credentials. */
