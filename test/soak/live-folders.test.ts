@@ -156,6 +156,12 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     expect(await sh('echo d >consume/d; docker compose exec -T app ls /consume')).toBe('a\nb\nc\nd\n');
   });
 
+  it('is live again after the next adopt, unless it gets another kind', async () => {
+    expect(await sh('task-org adopt --dry-run --storage app:/consume=replicated')).not.toContain('live, as you chose');
+    await sh('task-org adopt --yes; echo e >consume/e');
+    expect(await sh('task-org exec adopted-app ls /consume')).toBe('a\nb\nc\nd\ne\n');
+  });
+
   it('can be mounted for another task while its own is gone, and is released by uninstall', async () => {
     project = 'renamed';
     await define({ volumes: ['./in:/in'], 'x-task-org': { mounts: { '/in': 'live' } } });

@@ -57,7 +57,8 @@ export async function planAdoption(
   all: readonly Docker.ContainerInfo[],
   flags: AdoptFlags,
 ): Promise<Plan> {
-  const { fetchAdoption, joinDockerNetworks, loadProject, prepare, stackRoute } = await loadProjectTools();
+  const { fetchAdoption, joinDockerNetworks, keepLiveBinds, loadProject, prepare, stackRoute } =
+    await loadProjectTools();
   const adoption = await fetchAdoption(client, found.name);
   const earlier = await earlierData(client, peer, found.name, adoption);
   const enabled = loadProject(found.options);
@@ -66,6 +67,7 @@ export async function planAdoption(
   const services = [...new Set([...enabled.services.keys(), ...containers.map(({ service }) => service)])];
   const project = loadProject({ ...found.options, services, storage: flags.storage });
   await expectStorable(project, enabled);
+  keepLiveBinds(project, adoption?.choices);
   const volumes = await compareMounts(project, containers);
   const strangers = all.filter(({ Id }) => !containers.some(({ container }) => container.Id === Id));
   const machines = await listMachines(client, peer);

@@ -18,14 +18,19 @@ export function withChoices(project: Project, choices: AdoptionChoices | undefin
     if (service !== undefined && !taken.some((one) => one.split(':')[0] === target))
       service.volumes = [...(service.volumes ?? []), { type: 'volume', target }];
   }
-  const live = (choices.live ?? []).map((path) => resolve(project.directory, path));
-  for (const service of services.values())
+  keepLiveBinds(project, choices);
+  return { ...project, choices };
+}
+
+/** Gives the kind `live` to the binds that `adopt` made live, unless they have a kind. */
+export function keepLiveBinds(project: Project, choices: AdoptionChoices | undefined): void {
+  const live = (choices?.live ?? []).map((path) => resolve(project.directory, path));
+  for (const service of project.services.values())
     for (const mount of service.volumes ?? [])
       if (mount.type === 'bind' && live.includes(resolve(mount.source ?? '')) && !declaredKind(project, mount)) {
         service['x-task-org'] ??= {};
         service['x-task-org'].mounts = { ...service['x-task-org'].mounts, [mount.target]: 'live' };
       }
-  return { ...project, choices };
 }
 
 /** The choice for the nearest path at or above `source`. `root` is that path on this machine. */
