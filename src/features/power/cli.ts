@@ -57,8 +57,10 @@ async function reboot(client: ApiClient, options: Options): Promise<void> {
       note(
         'Reboot again, or end it with --cancel. That lets tasks start without the data of a machine that is not back.',
       );
-    if (latest?.state === 'stopped' || (latest?.state === 'cancelled' && !options.status && !options.cancel))
-      process.exitCode = 1;
+    const leftTasksDown = latest?.state === 'done' && latest.reason !== '';
+    if (leftTasksDown) note('task-org why TASK says what a task waits for.');
+    const isIncomplete = latest?.state === 'cancelled' || leftTasksDown;
+    if (latest?.state === 'stopped' || (isIncomplete && !options.status && !options.cancel)) process.exitCode = 1;
   } else if (schedule === undefined) note('no reboots are scheduled');
   if (schedule === undefined) return;
   const next = schedule.nextAt === null ? 'never again' : `next at ${new Date(schedule.nextAt).toISOString()}`;

@@ -40,6 +40,18 @@ describe('a reboot', { timeout: 60_000 }, () => {
     expect(site.orders.map(({ othersUp }) => othersUp)).toEqual(site.hosts.map(() => count - 1));
     expect([site.reboot?.state, site.orders.at(-1)?.host === master]).toEqual(['done', true]);
     expect(site.hosts.filter(({ machine }) => machine.replicas.size > 0)).toHaveLength(1);
+    expect(site.reboot?.reason).toBe('');
+  });
+
+  test('names a task that cannot start again afterwards', async () => {
+    const site = new Site(3);
+    await withTask(site, makeSpec('db', true));
+    await withTask(site, makeSpec('web', false));
+    await site.start();
+    await site.wait(10 * TIMEOUT_MS, () => site.orders.length === 3);
+    site.world.submit(site.master.machine, { ...makeSpec('media', false), constraints: ['node.labels.nas==yes'] });
+    await site.finish();
+    expect(site.reboot).toMatchObject({ state: 'done', reason: 'these tasks were not running at its end: media' });
   });
 
   test('skips machines that have opted out or do not ask for it', async () => {

@@ -6,7 +6,7 @@ import { monoMs, type NodeId } from '../../../model/ids.ts';
 import { nextFiring } from '../../jobs/core.ts';
 import { nextMachine, waitForUnsure } from '../../upgrade/core.ts';
 import type { MachineState, Reboot } from '../model.ts';
-import { rebootCost, whyNotBack } from './readiness.ts';
+import { notRunning, rebootCost, whyNotBack } from './readiness.ts';
 import {
   absences,
   endAbsence,
@@ -25,6 +25,8 @@ import {
 const POLL_MS = 500;
 /** Before each turn, so that the tasks that waited for the previous machine have been assigned. */
 const SETTLE_MS = 2000;
+/** After the last machine, for the tasks that waited for it. */
+const LAST_STARTS_MS = 60_000;
 /** The wall clock may jump. */
 const MAX_SLEEP_MS = 60_000;
 
@@ -42,7 +44,12 @@ function decide(ctx: ControllerContext, { id, timeoutMs }: Reboot, elapsedMs: nu
   }
   const [checking, waiting] = [machinesIn(state, 'checking'), machinesIn(state, 'waiting')];
   const [first] = [...checking, ...waiting];
-  if (first === undefined) return endReboot.create(stamp, { id, state: 'done', reason: '' });
+  if (first === undefined) {
+    const names = machinesIn(state, 'rebooted').length > 0 ? notRunning(ctx).sort().join(', ') : '';
+    if (names !== '' && elapsedMs < Math.min(timeoutMs, LAST_STARTS_MS)) return undefined;
+    const reason = names && fitted(`these tasks were not running at its end: ${names}`);
+    return endReboot.create(stamp, { id, state: 'done', reason });
+  }
   if (elapsedMs < SETTLE_MS) return undefined;
   const next = checking.length > 0 ? undefined : nextMachine(ctx, waiting);
   if (next === undefined && ctx.condition(first).kind === 'lost') return set(first, 'skipped', 'it is off');

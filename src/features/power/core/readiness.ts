@@ -12,7 +12,7 @@ import type { NodeFacts } from '../../../model/facts.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { imageFor } from '../../../model/image-pin.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
-import type { TaskRecord } from '../../../model/records.ts';
+import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import { isUpgrading } from '../../upgrade/core.ts';
 import { absences } from './records.ts';
 
@@ -80,6 +80,18 @@ function awaitedCopy(ctx: ControllerContext, node: NodeId, { task, slot }: TaskS
   const holders = data.newest?.holders.filter(isAlive) ?? [];
   const hasCopy = holders.some((id) => id !== node) || stores.every((id) => id === node);
   return runsOn === node && !hasCopy ? `a backup of ${name} on another machine` : undefined;
+}
+
+/** The names of the services of which some replica should run and does not. */
+export function notRunning({ state, facts, isAlive }: ClusterView): string[] {
+  return [...state.tasks.values()].flatMap((task) => {
+    const isMissing = (slot: SlotRecord): boolean =>
+      slot.state.kind === 'assigned'
+        ? !isAlive(slot.state.node) || replicaOf(facts.get(slot.state.node), task, slot)?.state !== 'running'
+        : slot.state.kind !== 'finished';
+    const { name, job, oneOff } = task.spec;
+    return task.desired === 'running' && !job && !oneOff && task.slots.some(isMissing) ? name : [];
+  });
 }
 
 export interface MissingImage {
