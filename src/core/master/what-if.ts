@@ -12,6 +12,8 @@ import type { ClusterState, TaskSlot } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
 import { type FailoverPlan, planFailover, requestOf } from './failover-plan.ts';
 import { createFleet } from './fleet.ts';
+import { withGroups } from './groups.ts';
+import { withHostPaths } from './host-paths.ts';
 import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
 import { separatedWithout } from './reach.ts';
 import { isRetriedByJob } from './preemption.ts';
@@ -184,7 +186,7 @@ export function placeElsewhere(
   return placement as Placement;
 }
 
-/** Whether a slot that runs elsewhere would fit on `node` now, assuming that its image can be fetched. */
+/** Whether a slot that runs elsewhere would fit on `node` now, with its group, assuming that images can be fetched. */
 export function couldGoOn(
   { state, facts }: Pick<ClusterView, 'state' | 'facts'>,
   task: TaskRecord,
@@ -196,8 +198,9 @@ export function couldGoOn(
     fleet.hold(`${taskId}.${slot}`, node, state.tasks.get(taskId), false);
   const candidate = fleet.candidate({ state, facts }, node);
   if (candidate === undefined) return false;
-  const [placement] = place([requestOf(state, { task, slot })], [candidate], { imagesElsewhere: [task.spec.image] });
-  return placement?.ok === true;
+  const group = withGroups(state, [requestOf(state, { task, slot })]);
+  const requests = withHostPaths({ state, facts }, group, [candidate], (id) => id === node);
+  return place(requests, [candidate], { imagesElsewhere: group.map(({ spec }) => spec.image) }).every(({ ok }) => ok);
 }
 
 function runningOn(state: ClusterState, node: NodeId): TaskSlot[] {

@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest';
 import { couldGoOn, placeElsewhere, whatIf } from '../../../src/core/master/what-if.ts';
 import { prefetchController } from '../../../src/features/backup/core.ts';
+import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
 import type { SlotRecord } from '../../../src/model/records.ts';
 import { N1, N2, N3, replicatedCluster } from '../../fixtures/replicated-cluster.ts';
-import { remove } from '../state/fixtures.ts';
+import { assign, remove, submit } from '../state/fixtures.ts';
 
 test('a replicated task goes to its in-sync copy, not to its backup, and restores nothing', () => {
   expect(whatIf(replicatedCluster().view, N1).losses).toMatchObject([{ to: N2, data: 'in-sync', expectedMs: 3000 }]);
@@ -37,6 +38,23 @@ test('drills and standbys need no in-sync copy', () => {
   expect(placeElsewhere(view, task('db'), slot, undefined)).toMatchObject({ ok: true, node: N3 });
   expect(placeElsewhere(view, task('db'), slot, N2)).toMatchObject({ ok: true, node: N2 });
   expect(couldGoOn(view, task('db'), slot, N3)).toBe(true);
+});
+
+test.each(['itself', 'a member of its group'])('it could go on only where the share of %s is mounted', (user) => {
+  const binds = [{ source: '/nas', target: '/media', readOnly: true, mountedFrom: 'nas:/media' }];
+  const { view, facts, task, run } = replicatedCluster(user === 'itself' ? { spec: { binds } } : {});
+  run({ type: 'setting.set', key: VERSION_SETTING, value: '11' });
+  if (user !== 'itself') {
+    run(submit('app', { group: 'db', runtime: 'process', onPartition: 'stop', binds }));
+    run(assign('app', 0, 1, 'n1'));
+  }
+  for (const [node, one] of facts) {
+    const share = { path: '/nas', ...(node !== N2 && { from: 'nas:/media', isShare: true }) };
+    const hostAccess = { allow: ['/nas'], paths: ['/nas'], shares: [share] };
+    facts.set(node, { ...one, resources: { ...one.resources, hostAccess } });
+  }
+  const slot = task('db').slots[0] as SlotRecord;
+  expect([N2, N3].map((node) => couldGoOn(view, task('db'), slot, node))).toEqual([false, true]);
 });
 
 test('no backup is prefetched for an active volume', () => {
