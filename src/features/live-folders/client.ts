@@ -50,6 +50,12 @@ export async function listVersions(directory: string, until = Infinity): Promise
   return versions;
 }
 
+interface MountOptions {
+  readonly skipped?: ReadonlyMap<string, string>;
+  readonly withheld?: readonly string[];
+  readonly newMode?: number;
+}
+
 /**
  * Mounts, and delivers the directory's files except for the `skipped` versions. Nothing is overwritten, and the originals stay in
  * a directory beside it. `withheld` names the skipped files that the task has not got. A missing directory is created with `newMode`.
@@ -57,7 +63,7 @@ export async function listVersions(directory: string, until = Infinity): Promise
 export async function mountFolder(
   client: ApiClient,
   request: MountRequest,
-  { skipped = new Map<string, string>(), withheld = [] as readonly string[], newMode = 0o755 } = {},
+  { skipped, withheld = [], newMode = 0o755 }: MountOptions = {},
 ): Promise<void> {
   const { directory, task, path } = request;
   let aside: string | undefined;
@@ -75,21 +81,35 @@ export async function mountFolder(
       if (attempt === 1) note(`${directory}: the files that it had are kept in ${aside}`);
       await moveEntries(directory, aside);
     }
-  if (aside !== undefined && withheld.length > 0)
+  if (aside !== undefined) warnWithheld(directory, aside, withheld);
+  const { isBind } = await untilConnected(client, request, aside);
+  // `up` has delivered a bind's files. What the task lacks was deleted since, or is from another copy of the project.
+  if (aside !== undefined && isBind && skipped === undefined)
+    warnWithheld(directory, aside, await missingFiles(aside, directory));
+  else if (aside !== undefined) await deliver(aside, directory, skipped ?? new Map());
+  note(`${directory} is live: it shows ${task}:${path}`);
+}
+
+function warnWithheld(directory: string, aside: string, names: readonly string[]): void {
+  if (names.length > 0)
     printWarnings([
-      `${directory}: these files may be outdated, and were not added to the cluster's: ${withheld.slice(0, 5).join(', ')}${withheld.length > 5 ? ', ...' : ''}; ` +
+      `${directory}: these files may be outdated, and were not added to the cluster's: ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', ...' : ''}; ` +
         `copy those that you want from ${aside} into the folder`,
     ]);
-  await untilConnected(client, request, aside);
-  if (aside !== undefined) await deliver(aside, directory, skipped);
-  note(`${directory} is live: it shows ${task}:${path}`);
+}
+
+async function missingFiles(from: string, to: string): Promise<string[]> {
+  const missing: string[] = [];
+  for (const [name, version] of await listVersions(from))
+    if (version && !(await fs.lstat(join(to, name)).catch(() => undefined))) missing.push(name);
+  return missing;
 }
 
 export async function untilConnected(
   client: ApiClient,
   { directory, task }: MountRequest,
   aside?: string,
-): Promise<void> {
+): Promise<FolderView> {
   let folder: FolderView | undefined;
   await pollUntil(async () => {
     folder = (await listFolders(client)).find((one) => one.directory === directory);
@@ -101,6 +121,7 @@ export async function untilConnected(
         ? `once task-org volume mounts shows it as connected, copy the files from ${aside}`
         : `task-org why ${task}`,
     });
+  return folder;
 }
 
 async function moveEntries(from: string, to: string): Promise<void> {

@@ -20,12 +20,16 @@ export const DirectoryQuery = Closed({ directory: Path("on the peer's machine") 
 export const MountRequest = Closed({ ...DirectoryQuery.properties, ...TARGET });
 export type MountRequest = Static<typeof MountRequest>;
 
-export const Folder = Type.Object({ ...MountRequest.properties, stack: Type.Optional(Type.String()), access: Access });
+const KNOWN = {
+  ...MountRequest.properties,
+  stack: Type.Optional(Type.String()),
+  isBind: Type.Optional(Type.Boolean({ description: 'the directory is the source of a bind that up delivers' })),
+};
+export const Folder = Type.Object({ ...KNOWN, access: Access });
 export type Folder = Static<typeof Folder>;
 
 export const FolderView = Type.Object({
-  ...MountRequest.properties,
-  stack: Type.Optional(Type.String()),
+  ...KNOWN,
   isConnected: Type.Boolean(),
   problem: Type.Optional(Type.String({ description: 'why it is not connected' })),
 });

@@ -81,8 +81,9 @@ export const removeSeeds = defineCommand({
   since: 8,
   apply: (change, { prefix }) => {
     pruneSeeds(change, prefix, 0);
-    for (const [volume, { seed }] of choiceRecords.all(change.state))
-      if (seed.startsWith(prefix)) choiceRecords.delete(change, volume);
+    for (const records of [choiceRecords, liveRecords])
+      for (const [volume, { seed }] of records.all(change.state))
+        if (seed.startsWith(prefix)) records.delete(change, volume);
     return OK;
   },
 });
@@ -139,6 +140,25 @@ export const recordChoice = defineCommand({
   since: CHOICES_VERSION,
   apply: (change, { volume, choice }) => {
     choiceRecords.put(change, volume, choice);
+    if (choice.choice === 'use-cluster' || choice.choice === 'use-project') liveRecords.delete(change, volume);
+    return OK;
+  },
+});
+
+/** By volume: a bind whose directory became a live folder. Unlike a live seed, this needs no restart of its task. */
+export const liveRecords = defineRecord({
+  prefix: 'mount-live',
+  schema: Type.Object({ seed: Seed }, CLOSED),
+  since: CHOICES_VERSION,
+  exported: true,
+});
+
+export const recordLive = defineCommand({
+  name: 'mounts.live',
+  schema: Type.Object({ volume: Str(63), seed: Seed }, CLOSED),
+  since: CHOICES_VERSION,
+  apply: (change, { volume, seed }) => {
+    liveRecords.put(change, volume, { seed });
     return OK;
   },
 });
@@ -198,7 +218,7 @@ export const reportConflicts = defineCommand({
 });
 
 export const mountsCore: FeatureCore = {
-  records: [conflictRecords, choiceRecords],
-  commands: [storeSnapshot, removeSeeds, reportConflicts, recordChoice, releaseShipped],
+  records: [conflictRecords, choiceRecords, liveRecords],
+  commands: [storeSnapshot, removeSeeds, reportConflicts, recordChoice, recordLive, releaseShipped],
   controllers: [shippedController],
 };

@@ -115,6 +115,12 @@ export const importSeed = (project: string, path: string): string =>
 /** `path`: relative to the project's directory if the files write it so. */
 export const bindVolume = (project: string, path: string): string => validName(`${project}/${path}`);
 
+/** Whether `directory` has the path of this bind in some copy of the project. */
+export function mayBeBindOf(project: string, volume: string, directory: string): boolean {
+  const tails = directory.split('/').map((_, i, names) => names.slice(i).join('/'));
+  return tails.some((tail) => ['', '../', '../../'].some((up) => bindVolume(project, up + tail) === volume));
+}
+
 export const anonymousVolume = (project: string, service: string, target: string): string =>
   validName(`${project}_${service}:${target}`);
 

@@ -11,7 +11,7 @@ import { isReproducible, SEED_CONTENT } from '../../model/task-mounts.ts';
 import type { TreeFile } from '../../ports/data-trees.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import type { MountContext } from './context.ts';
-import { Choice, choiceRecords, conflictRecords, newestSeed, Seed, Summary } from './core.ts';
+import { Choice, choiceRecords, conflictRecords, liveRecords, newestSeed, Seed, Summary } from './core.ts';
 import { STATE_FILE, volumeStateOf } from './delivery.ts';
 import { DIRECTORY, Entries, readManifest, type Tree } from './manifest.ts';
 import { planMerge } from './merge.ts';
@@ -29,6 +29,7 @@ export const PreviewRequest = Type.Object(
 export type PreviewRequest = Static<typeof PreviewRequest>;
 export const BindPreview = Type.Object({
   change: Type.Optional(Type.Object({ ...Summary.properties, presentSeed: Seed }, { description: 'absent if none' })),
+  wasLive: Type.Optional(Type.Boolean({ description: 'its directory was made a live folder' })),
 });
 export type BindPreview = Static<typeof BindPreview>;
 
@@ -84,7 +85,7 @@ export async function previewDelivery(
   const base = state ? delivered : await readManifest(mount, volume);
   const keepsFiles = isUndone || state?.last?.withheld === 'deletions';
   const { summary } = await planMerge({ base, next, mount, choice, writable, keepsFiles });
-  return { change: { ...summary, presentSeed } };
+  return { change: { ...summary, presentSeed }, ...(liveRecords.get(ctx.peer.state(), volume) && { wasLive: true }) };
 }
 
 /** The files of a part, and its state file, if it has one. */

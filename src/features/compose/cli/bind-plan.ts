@@ -135,7 +135,7 @@ export async function planBinds(
     const progress = setTimeout(show, QUIET_MS, [`${path}: comparing its files with the cluster's`]);
     let answer = await preview(choice).finally(() => clearTimeout(progress));
     const { change } = answer ?? {};
-    const wasLive = writable && isLiveSeed(change?.presentSeed);
+    const wasLive = writable && (answer?.wasLive || isLiveSeed(change?.presentSeed));
     if (
       (isLive || wasLive) &&
       !choices.has(source) &&

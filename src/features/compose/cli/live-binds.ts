@@ -41,7 +41,7 @@ export async function planLiveBinds(
         hint: `first run ${folders.unmountCommand(folder.directory)}`,
       });
   }
-  const steps: ((undelivered: readonly string[]) => Promise<void>)[] = [];
+  const steps: ((undelivered: readonly string[]) => Promise<unknown>)[] = [];
   for (const { source, service, target } of client.isLocal ? binds : []) {
     const request = {
       directory: await folders.realDirectory(source),

@@ -7,17 +7,22 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { liveMounts } from '../../../adapters/host/mounts.ts';
 import { writeWhole } from '../../../adapters/data-dir/data-dir.ts';
 import { RELEASE } from '../../../adapters/host/own-release.ts';
+import { groupOwner } from '../../../core/state/groups.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { ignoreEnoent, TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { frame } from '../../../model/framing.ts';
 import { allowAdvice, bindGrants, missingGrants } from '../../../model/host-access.ts';
 import { overlaps } from '../../../model/host-paths.ts';
-import type { ApiContext } from '../../../services/api/context.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
 import { findTaskOrContainer } from '../../../services/api/find-task.ts';
 import { HelperLink } from '../../../services/helper-link.ts';
 import type { FeatureContext } from '../../context.ts';
 import { allowsTarget } from '../../host-access/service.ts';
+import { CHOICES_VERSION, recordLive } from '../../mounts/core.ts';
+import { mayBeBindOf } from '../../mounts/document.ts';
 import { release } from '../fuse/mount-point.ts';
 import {
   FILES,
@@ -85,12 +90,13 @@ export class Folders {
   mount({ directory, path, task }: MountRequest): Promise<void> {
     return this.#inTurn(async () => {
       const { spec } = findTaskOrContainer(this.#ctx.driver.peer, task);
-      findVolume(spec, path);
+      const { volume } = findVolume(spec, path);
       await this.check(directory);
       const known = this.#entries.get(directory)?.folder;
       if (known?.task === spec.name && known.path === path) return;
       const access = known?.access ?? (await inspectEmpty(directory));
-      const folder = { directory, task: spec.name, path, access, ...(spec.stack && { stack: spec.stack }) };
+      const isBind = await this.#recordIfBind(spec, volume, directory);
+      const folder = { directory, task: spec.name, path, access, isBind, ...(spec.stack && { stack: spec.stack }) };
       // First, so that no directory is ever locked without an entry.
       await this.#save([...this.#folders().filter((one) => one !== known), folder]);
       this.#start(folder);
@@ -119,6 +125,16 @@ export class Folders {
   }
 
   readonly #folders = (): Folder[] => [...this.#entries.values()].map(({ folder }) => folder);
+
+  /** A copy of the project will now have files that were never delivered, and `up` must not take them for new ones. */
+  async #recordIfBind(spec: TaskSpec, volume: string, directory: string): Promise<boolean> {
+    const state = this.#ctx.driver.peer.state();
+    const seed = (groupOwner(state, spec)?.spec ?? spec).volumes.find(({ name }) => name === volume)?.seed;
+    if (seed === undefined || !mayBeBindOf(spec.stack ?? '', volume, directory)) return false;
+    if (clusterSupports(state, CHOICES_VERSION))
+      await commitAndApply(this.#api, 'the live folder', recordLive.create(metaOf(this.#api), { volume, seed }));
+    return true;
+  }
 
   #inTurn(work: () => Promise<void>): Promise<void> {
     const done = this.#queue.then(work, work);
