@@ -12,16 +12,21 @@ const PROGRESS_INTERVAL_MS = 200;
 /** The costs of a last pass with its verification. README.md has the measurements. */
 const COST = { fixedMs: 200, entryMs: 0.024, changedEntryMs: 0.06, changedBytesPerMs: 700_000 } as const;
 
-const startWorker = (): WorkerLink<MirrorWorker> => new WorkerLink({ role: 'mirror', options: undefined });
+const MEASURER_IDLE_MS = 2000;
+
+const startWorker = (idleMs?: number): WorkerLink<MirrorWorker> =>
+  new WorkerLink({ role: 'mirror', options: undefined }, undefined, idleMs);
+/** A project may have many small binds, and starting a thread takes longer than measuring one. */
+let measurer: WorkerLink<MirrorWorker> | undefined;
 
 /** Measures a file or a directory. Throws not_found if it is missing. */
 export async function measureTree(path: string, signal: AbortSignal): Promise<TreeSize> {
-  const [worker, flag] = [startWorker(), newFlag()];
+  measurer ??= startWorker(MEASURER_IDLE_MS);
+  const flag = newFlag();
   try {
-    return await worker.call('measure', { path, flag }, signal);
+    return await measurer.call('measure', { path, flag }, signal);
   } finally {
     raise(flag, 'aborted');
-    await worker.close();
   }
 }
 

@@ -5,7 +5,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import fc from 'fast-check';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { estimateLastPassMs, measureTree, Mirror } from '../../../../src/features/adopt/copy/mirror.ts';
 import { MirrorWorker } from '../../../../src/features/adopt/copy/mirror-worker.ts';
 import { Pass, type PassOptions } from '../../../../src/features/adopt/copy/pass.ts';
@@ -138,6 +138,14 @@ os.chown('.', 999, 998)`;
     const one = new MirrorWorker().measure({ path: at('link'), flag: newFlag() });
     expect(one).toMatchObject({ files: 1, bytes: fs.statSync(at('same')).blocks * 512 });
     expect(estimateLastPassMs([size, size])).toBeGreaterThan(estimateLastPassMs([size]));
+  });
+
+  it('measures many paths on one thread', async () => {
+    const started = vi.fn();
+    process.on('worker', started);
+    onTestFinished(() => void process.off('worker', started));
+    for (let i = 0; i < 3; i++) await measureTree(source, never);
+    expect(started.mock.calls.length).toBeLessThanOrEqual(1);
   });
 
   it('leaves out sockets and devices', async () => {
