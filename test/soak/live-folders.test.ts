@@ -160,6 +160,7 @@ describe.skipIf(lacks(...NEEDS))('live folders of a project', { timeout: 300_000
     expect(await sh('task-org adopt --dry-run --storage app:/consume=replicated')).not.toContain('live, as you chose');
     await sh('task-org adopt --yes; echo e >consume/e');
     expect(await sh('task-org exec adopted-app ls /consume')).toBe('a\nb\nc\nd\ne\n');
+    await sh('task-org down -v --yes');
   });
 
   it('can be mounted for another task while its own is gone, and is released by uninstall', async () => {
