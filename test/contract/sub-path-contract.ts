@@ -17,7 +17,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Owner } from '../../src/adapters/docker/container-spec.ts';
 import { createDockerRuntime } from '../../src/adapters/docker/docker-runtime.ts';
 import { type Call, EngineApi } from '../../src/adapters/docker/engine-api.ts';
-import { withSubPathsMounted } from '../../src/adapters/docker/sub-path-mounts.ts';
+import { subPathLeftovers, withSubPathsMounted } from '../../src/adapters/docker/sub-path-mounts.ts';
 import { readMounts } from '../../src/adapters/host/mounts.ts';
 import { formatReplicaId } from '../../src/core/reconcile/replica-id.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
@@ -111,6 +111,14 @@ export function subPathContract({ socketPath, owner, spec }: Bed): void {
       await runtime.info(SIGNAL());
       expect(leftMounts()).toEqual([]);
       expect(readdirSync(`/proc/${await (await files()).pid(SIGNAL())}/root/conf`)).toEqual(['file']);
+    });
+
+    test('loses no file when an uninstall finds it mounted', async () => {
+      const { dir, runtime, replica, sourceIn } = setUp();
+      const links = dirname(await sourceIn((await run(runtime, replica)).observed.handle));
+      execFileSync('mount', ['--bind', join(dir, 'volume/site/conf'), links]);
+      for (const { remove } of await subPathLeftovers(new EngineApi(socketPath), [owner.nodeId])) await remove();
+      expect([existsSync(dirname(links)), readdirSync(join(dir, 'volume/site/conf'))]).toEqual([false, ['file']]);
     });
   });
 }

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
 import { hash } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { mkdir, readdir, readlink, stat, symlink, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readlink, rmdir, stat, symlink, unlink, writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
@@ -10,6 +10,8 @@ import { hasErrno } from '../../model/errors.ts';
 import { withOpened } from '../data-dir/sub-path.ts';
 import { readMounts } from '../host/mounts.ts';
 import type { Owner } from './container-spec.ts';
+import type { EngineApi } from './engine-api.ts';
+import { engineDirectories } from './images/engine-directories.ts';
 
 // The engine looks up the source of a bind when a container starts, and again for each copy of files. A task that shares the volume
 // could by then have put a symbolic link to the host's files there. So a source is a link in a directory that only root can change.
@@ -20,7 +22,7 @@ const run = promisify(execFile);
 /** By directory of links, while it is in use. */
 const queues = new Map<string, { readonly inTurn: ReturnType<typeof serialQueue>; users: number }>();
 
-const rootOf = (engineDir: string, { nodeId }: Owner): string => join(engineDir, PREFIX + nodeId);
+const rootOf = (engineDir: string, { nodeId }: { readonly nodeId: string }): string => join(engineDir, PREFIX + nodeId);
 
 /** Makes the links `0`, `1` and so on to these real paths, and returns their directory. Undefined where the peer cannot mount. */
 export async function linkSubPaths(
@@ -72,7 +74,7 @@ export async function withSubPathsMounted<T>(dir: string | undefined, work: () =
 }
 
 /** Removes the mounts that a killed agent left, which would keep a replicated volume busy. */
-export async function releaseSubPaths(engineDir: string, owner: Owner): Promise<void> {
+export async function releaseSubPaths(engineDir: string, owner: { readonly nodeId: string }): Promise<void> {
   const root = rootOf(engineDir, owner);
   if (!existsSync(root)) return;
   for (const { point } of readMounts()) if (dirname(point) === root && !queues.has(point)) await uncover(point);
@@ -89,4 +91,24 @@ async function inTurn<T>(dir: string, work: () => Promise<T>): Promise<T> {
   } finally {
     if (--queue.users === 0) queues.delete(dir);
   }
+}
+
+/** For an uninstall: the links of these peers. Removing them never descends, since a mount there would be a volume's data. */
+export async function subPathLeftovers(api: EngineApi, nodes: readonly string[]) {
+  const [engineDir] = await engineDirectories(api, AbortSignal.timeout(10_000)).catch(() => []);
+  if (engineDir === undefined) return [];
+  return nodes
+    .map((nodeId) => ({ nodeId, root: rootOf(engineDir, { nodeId }) }))
+    .filter(({ root }) => existsSync(root))
+    .map(({ nodeId, root }) => ({
+      name: root,
+      remove: async (): Promise<void> => {
+        await releaseSubPaths(engineDir, { nodeId });
+        for (const dir of await readdir(root)) {
+          for (const link of await readdir(join(root, dir))) await unlink(join(root, dir, link));
+          await rmdir(join(root, dir));
+        }
+        await rmdir(root);
+      },
+    }));
 }

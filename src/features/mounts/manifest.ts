@@ -6,7 +6,7 @@ import { type Static, Type } from 'typebox';
 import { ignoreEnoent, TaskOrgError } from '../../model/errors.ts';
 import { bytesOfName, printableOf } from '../../model/file-names.ts';
 
-const MAX_ENTRIES = 200_000;
+export const MAX_ENTRIES = 200_000;
 export const DIRECTORY = 'directory';
 
 export const Entry = Type.Object({

@@ -17,6 +17,7 @@ import type { MountContext } from './context.ts';
 import { CHOICES_VERSION, Conflicts, conflictRecords, newestSeed, removeSeeds, Seed } from './core.ts';
 import { seedPrefix } from './document.ts';
 import { DeployedTask, deployedTasks } from './grouping.ts';
+import { MAX_ENTRIES } from './manifest.ts';
 import { volumesWithData } from './project-data.ts';
 import { SEED_PART } from './seeding.ts';
 import { SHIPPED_LIMITS, SHIPPED_PREFIX } from './model.ts';
@@ -110,15 +111,17 @@ export function projectRoutes(app: Routes, ctx: MountContext, api: ApiContext): 
   );
 }
 
-/** Refuses at the header of the entry that passes a limit of shipped files. The first entry is their directory. */
-async function* withinLimits(entries: AsyncIterable<TarEntry>): AsyncGenerator<TarEntry> {
+/** Refuses at the header of the entry that passes a limit. The first entry is the files' directory. */
+export async function* withinLimits(entries: AsyncIterable<TarEntry>, seed: string): AsyncGenerator<TarEntry> {
+  const isShipped = seed.startsWith(SHIPPED_PREFIX);
+  const limits = isShipped ? SHIPPED_LIMITS : { entries: MAX_ENTRIES - 1, bytes: Number.POSITIVE_INFINITY };
   let [count, bytes] = [-1, 0];
   for await (const entry of entries) {
     bytes += entry.sizeBytes;
-    if (++count > SHIPPED_LIMITS.entries || bytes > SHIPPED_LIMITS.bytes) {
-      const limit = `${SHIPPED_LIMITS.entries} files or ${formatBytes(SHIPPED_LIMITS.bytes)}`;
+    if (++count > limits.entries || bytes > limits.bytes) {
+      const limit = isShipped ? `${limits.entries} files or ${formatBytes(limits.bytes)}` : `${MAX_ENTRIES} files`;
       throw new TaskOrgError('too_large', `${entry.name} takes the files over the limit of ${limit}`, {
-        hint: 'use an image or a data set',
+        hint: `use an image or a ${isShipped ? 'data set' : 'named volume'}`,
       });
     }
     yield entry;
@@ -137,9 +140,7 @@ export function uploadRoutes(app: Routes, ctx: MountContext): void {
         const signal = whileWaited(reply);
         const create = async (path: string): Promise<void> => {
           await mkdir(path);
-          const entries = request.params.seed.startsWith(SHIPPED_PREFIX)
-            ? withinLimits(readTar(source))
-            : readTar(source);
+          const entries = withinLimits(readTar(source), request.params.seed);
           await unpackEntries(entries, path, { ...EXACT, top: SEED_CONTENT }, signal);
           if ((await whatIsAt(path, [SEED_CONTENT])) === 'nothing')
             throw new TaskOrgError('invalid_input', 'the archive is empty');

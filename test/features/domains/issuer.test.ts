@@ -172,7 +172,7 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
     const { until } = master();
     await until(() => certificate(SHOP));
     const first = certificate(SHOP)?.chain;
-    const rotation = { number: 1, sealedKey: new Uint8Array(1), replacedKeyIds: [] };
+    const rotation = { number: 1, sealedKey: new Uint8Array(1) };
     const body = { rotation, targets: [], basis: accessDigest(state) };
     expect(await api.driver.propose(rotateKeys.create(metaOf(api), body))).toMatchObject({ result: { ok: true } });
     await until(() => failure(SHOP) ?? certificate(SHOP)?.chain !== first);

@@ -8,6 +8,9 @@ import type { CommandDescriptor } from '../../../src/core/state/types.ts';
 import { appendAudit, auditEntries } from '../../../src/features/access/core.ts';
 import { ACCESS_LIMITS, SOCKET_ADDRESS } from '../../../src/features/access/model.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
+import { recordAttempt, setIssuerKey } from '../../../src/features/domains/core/certificate-commands.ts';
+import { basisDigest, basisOf } from '../../../src/features/domains/core/certificate-plan.ts';
+import { issuerKeys } from '../../../src/features/domains/core/certificates.ts';
 import { rotateKeys } from '../../../src/features/keys/core.ts';
 import { accessDigest } from '../../../src/features/offsite/core.ts';
 import * as offsite from '../../../src/features/offsite/core/commands.ts';
@@ -71,6 +74,18 @@ describe('the command', () => {
     expect([attemptOf(targets.get(state, 'vault'))?.node, state.invitations.size]).toEqual([n1, 1]);
     expect(command(rotateKeys, rotation())).toEqual({ ok: true });
     expect([attemptOf(targets.get(state, 'vault')), state.invitations.size]).toEqual([undefined, 0]);
+  });
+
+  it('discards a CA or a certificate that the master was making meanwhile', () => {
+    const { state, command, rotation } = begin();
+    const ca = { id: 'ca' as const, key: { sealedKey: randomBytes(8), public: 'pem' } };
+    const attempt = { name: 'nas.lan', basis: basisDigest(basisOf(state, 'nas.lan')) };
+    command(rotateKeys, rotation());
+    command(setIssuerKey, ca);
+    expect(issuerKeys.all(state).size).toBe(0);
+    expect(command(recordAttempt, attempt)).toMatchObject({ ok: false, code: 'stale' });
+    command(setIssuerKey, { ...ca, rotations: 1 });
+    expect(issuerKeys.all(state).size).toBe(1);
   });
 
   it('stops at as many keys as a ring and a manifest hold', () => {

@@ -6,6 +6,7 @@ import { CLUSTER_FILES } from '../../../adapters/data-dir/cluster-change.ts';
 import { takeLayerBack } from '../../../adapters/docker/container-layer.ts';
 import { type ContainerSummary, LABEL } from '../../../adapters/docker/container-spec.ts';
 import { EngineApi } from '../../../adapters/docker/engine-api.ts';
+import { subPathLeftovers } from '../../../adapters/docker/sub-path-mounts.ts';
 import { releasesBase } from '../../../adapters/host/own-release.ts';
 import { readText } from '../../../adapters/host/sysfs.ts';
 import { cgroupMounts, cgroupTree } from '../../../adapters/process/cgroup-fs.ts';
@@ -200,6 +201,7 @@ export async function cleanMachine(peer: Peer, withVolumes: boolean): Promise<st
     () => peerProcesses(peer),
     () => containers(peer, withVolumes),
     () => processTasks(peer),
+    () => subPathLeftovers(new EngineApi(), peer.nodes),
     () => ownMounts(dir).map((path) => ({ name: `mount ${path}`, remove: () => unmount(path, true) })),
     () =>
       [dir, givenDir]

@@ -1,5 +1,6 @@
 import { createPublicKey, generateKeyPairSync, hash } from 'node:crypto';
 import type { Client } from 'acme-client';
+import { keyRotations } from '../../../core/state/key-rotations.ts';
 import { digestOf } from '../../../core/state/stable.ts';
 import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { pollUntil } from '../../../driver/retry.ts';
@@ -127,15 +128,22 @@ export class CertificateIssuer {
     return commitAndApply(this.#api, 'certificates', command.create(metaOf(this.#api), body));
   }
 
+  #rotations(): { rotations?: number } {
+    const { size } = keyRotations.all(this.#state());
+    return size > 0 ? { rotations: size } : {};
+  }
+
   async #key(id: 'account' | 'ca'): Promise<IssuerKey> {
     const stored = issuerKeys.get(this.#state(), id);
     if (stored) return stored;
+    const asOf = this.#rotations();
     const { cert, key } =
       id === 'ca' ? await (await loadClusterCa()).caKeyPair(this.#api) : { key: newKey(), cert: undefined };
     // RFC 7638.
     const { crv, kty, x, y } = createPublicKey(key).export({ format: 'jwk' });
     const thumbprint = hash('sha256', JSON.stringify({ crv, kty, x, y }), 'base64url');
     await this.#commit(setIssuerKey, {
+      ...asOf,
       id,
       key: { sealedKey: sealKey(this.#api.dataKeys, key), public: cert ?? thumbprint },
     });
@@ -188,6 +196,7 @@ export class CertificateIssuer {
 
   /** Orders share it, so the account is registered once. */
   async #client(settings: DomainSettings): Promise<Client> {
+    const asOf = this.#rotations();
     const account = await this.#key('account');
     const { connect } = await import('./acme.ts');
     const digest = digestOf([settings, account.public]);
@@ -198,10 +207,8 @@ export class CertificateIssuer {
     }
     const client = await this.#session.client;
     const contact = contactOf(settings);
-    // A rotation of the cluster's keys may have deleted it meanwhile.
-    const isCurrent = accountThumbprint(this.#state()) === account.public;
-    if (isCurrent && account.contact !== contact)
-      await this.#commit(setIssuerKey, { id: 'account', key: { ...account, contact } });
+    if (account.contact !== contact)
+      await this.#commit(setIssuerKey, { ...asOf, id: 'account', key: { ...account, contact } });
     return client;
   }
 

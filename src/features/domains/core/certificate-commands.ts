@@ -1,10 +1,11 @@
 import { Type } from 'typebox';
 import { addEvent } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
+import { keyRotations } from '../../../core/state/key-rotations.ts';
 import { splitKey } from '../../../core/state/keys.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import type { Change } from '../../../core/state/types.ts';
-import { Closed, Str } from '../../../model/record-schemas.ts';
+import { Closed, Str, Whole } from '../../../model/record-schemas.ts';
 import { DOMAINS_VERSION } from '../model.ts';
 import { ACCOUNT, basisDigest, basisOf, planCertificates } from './certificate-plan.ts';
 import { Certificate, certificates, IssuerKey, issuerKeys, Order, orders, ownCertificates } from './certificates.ts';
@@ -41,13 +42,18 @@ export const recordAttempt = defineCommand({
   },
 });
 
-/** The first key stays. */
+/** The first key stays. One from before a rotation is ignored. */
 export const setIssuerKey = defineCommand({
   name: 'certificate.set-key',
   since,
   leaderOnly: true,
-  schema: Closed({ id: Type.Union([Type.Literal('account'), Type.Literal('ca')]), key: IssuerKey }),
-  apply: (change, { id, key }) => {
+  schema: Closed({
+    id: Type.Union([Type.Literal('account'), Type.Literal('ca')]),
+    key: IssuerKey,
+    rotations: Type.Optional(Whole(1)),
+  }),
+  apply: (change, { id, key, rotations = 0 }) => {
+    if (rotations !== keyRotations.all(change.state).size) return OK;
     if ((issuerKeys.get(change.state, id) ?? key).public === key.public) issuerKeys.put(change, id, key);
     return OK;
   },

@@ -1,3 +1,4 @@
+import { keyRotations } from '../../../core/state/key-rotations.ts';
 import { digestOf } from '../../../core/state/stable.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { isWithheld } from '../../network/core.ts';
@@ -109,13 +110,16 @@ export interface Basis {
   readonly settings: DomainSettings;
   readonly chain: string | null;
   readonly order: Order | null;
+  readonly rotations: number;
 }
 
 export const basisOf = (state: ClusterState, name: string): Basis => ({
   settings: settingsOf(state),
   chain: certificates.get(state, name)?.chain ?? null,
   order: orders.get(state, name) ?? null,
+  rotations: keyRotations.all(state).size,
 });
 
-export const basisDigest = ({ settings, chain, order }: Basis): string =>
-  digestOf([settings, chain, order?.at, order?.placed?.url, order?.failure]);
+/** Without a rotation, it is the digest that release 0.4.0 computes. */
+export const basisDigest = ({ settings, chain, order, rotations }: Basis): string =>
+  digestOf([settings, chain, order?.at, order?.placed?.url, order?.failure, ...(rotations > 0 ? [rotations] : [])]);
