@@ -95,7 +95,7 @@ describe.skipIf(lacks(...NEEDS, ...DOMAIN_NEEDS))('a DNS provider', { timeout: 3
     const command = 'busybox httpd -f -h /data';
     const shop = { name: 'shop', image: DEFAULT_LEGO_IMAGE, command, mode: 'global', domains: [SHOP] };
     await taskOrg('apply -f -', JSON.stringify(shop));
-    await expect.poll(() => taskOrg('domain ls'), WAIT).toMatch(/lego said: .*rfc2136/);
+    await expect.poll(() => taskOrg('domain ls'), WAIT).toMatch(/lego said: .*DNS update failed/);
     report(await taskOrg('domain ls'));
   });
 
