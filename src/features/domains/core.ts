@@ -9,7 +9,7 @@ import { managedTaskController, setManagedTask } from './core/managed-tasks.ts';
 import { DOMAINS_VERSION, domainSettings, domainTasks, hasDomains, managedSpecs, PROXY_PORTS } from './model.ts';
 
 export { replaceCertificates } from './core/certificate-rotation.ts';
-export { ownCertificates } from './core/certificates.ts';
+export { certificates, ownCertificates } from './core/certificates.ts';
 export { upstreamName, upstreamsOf } from './core/upstreams.ts';
 
 export const domainsCore: FeatureCore = {

@@ -15,14 +15,17 @@ interface Options {
 }
 
 const ADVICE: Record<CredentialKind, string> = {
-  'offsite-target': 'the storage credentials of off-site targets (task-org offsite update)',
-  registry: 'registry logins (task-org secret ls)',
-  secret: 'secrets (task-org secret create --replace, or in their project)',
-  stack: 'passwords in the environment of stacks',
-  task: 'passwords in the environment of tasks',
-  webhook: 'the URLs and secrets of webhooks',
-  certificate: 'your own certificates',
-  'api-token': 'API tokens, if they were saved or used on that machine',
+  'offsite-target': 'Change the storage credentials of off-site targets (task-org offsite update)',
+  registry: 'Change registry logins (task-org secret ls)',
+  secret: 'Change secrets (task-org secret create --replace)',
+  'stack-secret': "Change projects' secrets in their files, and run task-org compose up",
+  stack: 'Change passwords in the environment of stacks',
+  task: 'Change passwords in the environment of tasks',
+  webhook: 'Change the URLs and secrets of webhooks',
+  certificate: 'Replace your own certificates',
+  'acme-certificate':
+    'Check that task-org domain ls shows new certificates; the old ones stay valid unless the CA revokes them',
+  'api-token': 'Replace API tokens, if they were saved or used on that machine',
 };
 
 /** Makes sure that the file holds the targets' next recovery key, and returns it. */
@@ -67,7 +70,7 @@ function report({ credentials }: RotationView, isDryRun: boolean, keyFile: strin
     '- Give the new CA (task-org ca) to remote clients (task-org context update NAME --ca-file FILE) and to browsers of private names.',
     '- Give the next export into each existing directory a new --key-file.',
     '- Replace the cluster key file, if you join machines with one.',
-    ...credentials.map(({ kind, names }) => `- Change ${ADVICE[kind]}: ${names.join(', ')}`),
+    ...credentials.map(({ kind, names }) => `- ${ADVICE[kind]}: ${names.join(', ')}`),
   ];
   for (const line of lines) print(line);
 }
@@ -100,6 +103,7 @@ async function rotate(client: ApiClient, options: Options, command: Command): Pr
       .json<RotationView>('POST', '/v1/cluster/keys/rotate', { recoveryKey })
       .catch((error: unknown) => {
         if (needsFile) note(`Keep ${keyFile}: it opens every snapshot, whether or not the keys were replaced.`);
+        note('To see whether the keys were replaced, run: task-org cluster rotate-keys --dry-run');
         throw error;
       });
     note('The keys are replaced, and unused join tokens are revoked. Tasks keep running.');

@@ -4,10 +4,12 @@ export const CredentialKind = Type.Enum([
   'offsite-target',
   'registry',
   'secret',
+  'stack-secret',
   'stack',
   'task',
   'webhook',
   'certificate',
+  'acme-certificate',
   'api-token',
 ]);
 export type CredentialKind = Static<typeof CredentialKind>;

@@ -15,7 +15,7 @@ import { viewNode } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import { apiTokens } from '../access/core.ts';
 import { loadClusterCa } from '../access/service.ts';
-import { ownCertificates } from '../domains/core.ts';
+import { certificates, ownCertificates } from '../domains/core.ts';
 import { accessDigest } from '../offsite/core.ts';
 import { targets } from '../offsite/model.ts';
 import { withRecoveryKey } from '../offsite/service.ts';
@@ -35,11 +35,13 @@ function outsideCredentials(state: ClusterState): RotationView['credentials'] {
   const found: Record<CredentialKind, Iterable<string>> = {
     'offsite-target': targets.all(state).keys(),
     registry: secrets.flatMap(({ registry }) => registry ?? []),
-    secret: secrets.flatMap(({ name, versionOf = name, registry }) => (registry === undefined ? versionOf : [])),
+    secret: secrets.flatMap(({ name, versionOf, registry }) => ((versionOf ?? registry) === undefined ? name : [])),
+    'stack-secret': secrets.flatMap(({ versionOf }) => versionOf ?? []),
     stack: withEnv.flatMap(({ stack }) => stack ?? []),
     task: withEnv.flatMap(({ name, stack }) => (stack === undefined ? name : [])),
     webhook: webhooks.all(state).keys(),
     certificate: [...ownCertificates.all(state).values()].flatMap(({ names }) => names.slice(0, 1)),
+    'acme-certificate': [...certificates.all(state)].flatMap(([name, { source }]) => (source === 'acme' ? name : [])),
     'api-token': [...apiTokens.all(state).values()].flatMap(({ kind, name }) => (kind === 'token' ? name : [])),
   };
   return Object.entries(found)

@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { SecretKind } from '../../model/task-secrets.ts';
 import { clientAction, collect, examples, forEachName, listOptions, pairs } from '../../terminal/command.ts';
-import { age, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
+import { age, type Listing, type ListOptions, note, print, printList, printWarnings } from '../../terminal/output.ts';
 import type { SecretView } from './model.ts';
 
 interface CreateOptions {
@@ -58,7 +58,9 @@ export function addValueCommands(parent: Command, kind: SecretKind): void {
   clientAction(create, async (client, name: string, file: string, { label, replace, registry }: CreateOptions) => {
     const labels = label.length > 0 ? pairs('--label', label) : undefined;
     const data = (await readValue(file)).toString('base64');
-    await client.json('POST', path, { name, data, labels, replace, registry: registry && registryHost(registry) });
+    const body = { name, data, labels, replace, registry: registry && registryHost(registry) };
+    const { warning } = await client.json<{ warning?: string }>('POST', path, body);
+    if (warning !== undefined) printWarnings([warning]);
     print(name);
   });
 

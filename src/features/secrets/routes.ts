@@ -18,7 +18,7 @@ const CreateBody = fields({
   versioned: flag('append a keyed digest of the value to the name'),
   dryRun: flag('only return the name'),
 });
-const Changed = Type.Object({ name: Type.String(), changed: Type.Boolean() });
+const Changed = Type.Object({ name: Type.String(), changed: Type.Boolean(), warning: Type.Optional(Type.String()) });
 
 function decodeValue(data: unknown): Buffer {
   const value = Buffer.from(typeof data === 'string' ? data : '', 'base64');
@@ -64,7 +64,11 @@ export async function storeSecret(
   const changed = before === undefined || replace || !isSameSecret(before, record);
   if (changed && !dryRun)
     expectOk(await ctx.driver.propose(createSecret.create(meta, { kind, record, replace })), `${kind} ${name}`);
-  return { name, changed };
+  const { stack } =
+    [...SECRET_TABLES[kind].all(ctx.driver.peer.state()).values()].find((one) => one.versionOf === name) ?? {};
+  if (versioned || stack === undefined) return { name, changed };
+  const warning = `the stack ${stack} does not use this ${kind}: it has its own of that name. Change that one in the project's files, and run task-org compose up`;
+  return { name, changed, warning };
 }
 
 export function secretRoutes(app: Routes, ctx: ApiContext): void {

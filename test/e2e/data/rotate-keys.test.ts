@@ -83,7 +83,7 @@ secrets: {password: {file: ./password}}`,
 
     const { code, stdout, stderr } = await cli(['cluster', 'rotate-keys', '--yes', '--key-file', path('new.key')]);
     expect([code, stderr]).toEqual([0, expect.stringContaining('node3 is not alive')]);
-    for (const names of [': nas', ': kept, shop_password', ': shop', ': laptop'])
+    for (const names of [': nas', '--replace): kept', 'compose up: shop_password', ': shop', ': laptop'])
       expect(stdout).toContain(`${names}\n`);
     expect(await cli(['node', 'ls'])).toMatchObject({ code: 0 });
     await expect(new TaskOrgClient({ hosts: [url], token, ca: oldCa }).cluster()).rejects.toThrow();
@@ -95,6 +95,8 @@ secrets: {password: {file: ./password}}`,
     await up();
     await run('secret', 'create', 'kept', path('shop/password'));
     expect(await shop()).toEqual(shopBefore);
+    const misplaced = await cluster.cli(1, ['secret', 'create', '--replace', 'shop_password', path('new.key')]);
+    expect(misplaced.stderr).toContain('the stack shop does not use this secret');
   });
 
   it('leaves the stolen directory no key for what is written afterwards', async () => {

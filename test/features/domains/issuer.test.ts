@@ -14,6 +14,7 @@ import {
   orders,
 } from '../../../src/features/domains/core/certificates.ts';
 import { hookOutcome } from '../../../src/features/domains/core/hook.ts';
+import { rotationWarning } from '../../../src/features/domains/core/certificate-rotation.ts';
 import { rotateKeys } from '../../../src/features/keys/core.ts';
 import { accessDigest } from '../../../src/features/offsite/core.ts';
 import type { Command } from '../../../src/model/commands.ts';
@@ -172,11 +173,15 @@ describe.skipIf(lacks('program:pebble', 'program:pebble-challtestsrv', 'program:
     const { until } = master();
     await until(() => certificate(SHOP));
     const first = certificate(SHOP)?.chain;
+    state.tables.get('certificate')?.set('gone.example.org', { ...certificate(SHOP) });
+    expect(certificate('gone.example.org')).toBeDefined();
     const rotation = { number: 1, sealedKey: new Uint8Array(1) };
     const body = { rotation, targets: [], basis: accessDigest(state) };
     expect(await api.driver.propose(rotateKeys.create(metaOf(api), body))).toMatchObject({ result: { ok: true } });
+    expect(rotationWarning(certificate(SHOP))).toContain('before the rotation');
+    expect(certificate('gone.example.org')).toBeUndefined();
     await until(() => failure(SHOP) ?? certificate(SHOP)?.chain !== first);
-    expect(failure(SHOP)).toBeUndefined();
+    expect([failure(SHOP), rotationWarning(certificate(SHOP))]).toEqual([undefined, undefined]);
   });
 
   it('contacts no CA without a proxy, and waits 30 s for a broken machine', async () => {

@@ -35,6 +35,8 @@ export function configureCommand(domain: Command): void {
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org domain configure --email admin@example.org'));
   clientAction(command, async (client, { format, trustedProxies: ranges, ...given }: Options) => {
+    if (given.challenge && !['http', 'dns'].includes(given.challenge))
+      throw new TaskOrgError('invalid_input', `--challenge: expected http or dns, found '${given.challenge}'`);
     if (given.acmeRoot) given.acmeRoot = await readRoot(given.acmeRoot);
     const trustedProxies = ranges && (ranges.match(/[^\s,]+/g) ?? []);
     const entries = Object.entries({ ...given, ...(ranges !== undefined && { trustedProxies }) });

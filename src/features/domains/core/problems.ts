@@ -1,6 +1,7 @@
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { CertificateProblem } from '../../../model/task-domains.ts';
 import { isActive, routesOf } from '../model.ts';
+import { rotationWarning } from './certificate-rotation.ts';
 import { type Certificate, certificateFor, type Failure, failureOf } from './certificates.ts';
 
 /** Time for a person to obtain a replacement. */
@@ -34,7 +35,9 @@ export const namesInUse = (state: ClusterState): string[] => [
 export const certificateProblems = (state: ClusterState, now: number): CertificateProblem[] =>
   namesInUse(state).flatMap((name): CertificateProblem[] => {
     const failure = failureOf(state, name);
-    const warning = expiryWarning(certificateFor(state, name, now), failure, now);
+    const certificate = certificateFor(state, name, now);
+    const warning = expiryWarning(certificate, failure, now);
     if (warning) return [{ name, kind: 'expiring', message: failure ? `${warning}: ${failure.message}` : warning }];
-    return failure ? [{ name, kind: 'failed', message: `no certificate was issued: ${failure.message}` }] : [];
+    const effect = rotationWarning(certificate) ?? 'no certificate was issued';
+    return failure ? [{ name, kind: 'failed', message: `${effect}: ${failure.message}` }] : [];
   });

@@ -3,6 +3,7 @@ import { taskNamed } from '../../../core/state/task-named.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import { isWithheld, type Service } from '../../network/core.ts';
+import { rotationWarning } from '../core/certificate-rotation.ts';
 import { certificateFor, failureOf } from '../core/certificates.ts';
 import { expiryWarning } from '../core/problems.ts';
 import { upstreamsOf } from '../core/upstreams.ts';
@@ -61,7 +62,7 @@ export function viewDomains(observed: Observed): DomainView[] {
     const certificate = certificateFor(state, name, now);
     const failure = failureOf(state, name);
     const hasExpired = certificate !== undefined && certificate.notAfter <= now;
-    const warning = expiryWarning(certificate, failure, now);
+    const warning = expiryWarning(certificate, failure, now) ?? rotationWarning(certificate);
     const problems = [
       ...(warning ? [warning] : []),
       ...(failure ? [failure.message] : []),
