@@ -19,7 +19,18 @@ export const ALERT_TYPES = [
   'certificate.expiring',
   'certificate.failed',
   'reboot.stopped',
+  'update.available',
+  'update.completed',
+  'update.failed',
+  'update.paused',
 ] as const;
+/** These report an event, so no message follows when they are resolved. */
+export const EVENT_ALERT_TYPES: readonly string[] = [
+  'branch.created',
+  'update.available',
+  'update.completed',
+  'update.failed',
+] satisfies (typeof ALERT_TYPES)[number][];
 /** Services with a body of their own. A webhook without a format gets the alert's fields as JSON. */
 export const CHAT_FORMATS = ['slack', 'discord', 'mattermost', 'ntfy'] as const;
 export type ChatFormat = (typeof CHAT_FORMATS)[number];

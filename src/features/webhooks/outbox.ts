@@ -4,7 +4,7 @@ import type { ApiContext } from '../../services/api/context.ts';
 import { quorumOf } from '../../services/api/quorum.ts';
 import { openAlerts, recordDelivery } from './core.ts';
 import { AlertTracker, type Delivery } from './core-tracker.ts';
-import type { Alert, Webhook } from './model.ts';
+import { type Alert, EVENT_ALERT_TYPES, type Webhook } from './model.ts';
 import { DeliveryError, sendAlert } from './send.ts';
 
 const DELIVERIES_PER_ROUND = 10;
@@ -66,7 +66,8 @@ export class Outbox {
   }
 
   async #send({ alert, status }: Delivery): Promise<void> {
-    if (status === 'firing' || alert.type !== 'branch.created') await sendAlert(this.#api, this.hook, alert, status);
+    if (status === 'firing' || !EVENT_ALERT_TYPES.includes(alert.type))
+      await sendAlert(this.#api, this.hook, alert, status);
     this.#unrecorded.set(alert.key, { alert, status });
     this.#failures = 0;
     this.error = '';
