@@ -5,7 +5,7 @@ import { filesBelow } from '../../src/features/provision/release.ts';
 import { type NodePackage, ROOT, readJson } from './release-inputs.ts';
 
 /** These allow redistribution with a notice. Read any other before you add it. */
-const KNOWN = ['0BSD', 'Apache-2.0', 'BSD-2-Clause', 'BSD-3-Clause', 'BlueOak-1.0.0', 'ISC', 'MIT', 'Unlicense'];
+const KNOWN = ['0BSD', 'Apache-2.0', 'BSD-2-Clause', 'BSD-3-Clause', 'BlueOak-1.0.0', 'ISC', 'MIT', 'MIT-0', 'Unlicense'];
 const NOTICE_FILE = /(^|\.)(licen[sc]e|copying|notice)(?!.*\.[cm]?[jt]s$)/i;
 
 const section = (title: string, text: string): string => `${'='.repeat(79)}\n${title}\n\n${text.trim()}\n`;
