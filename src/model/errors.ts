@@ -79,6 +79,10 @@ export interface FieldIssue {
   /** Dotted path into the document, e.g. `ports[0].container`. Empty for the document itself. */
   readonly path: string;
   readonly message: string;
+  /** For a mistake in a Compose project. Lines and columns count from 1. */
+  readonly file?: string;
+  readonly line?: number;
+  readonly column?: number;
 }
 
 export class TaskOrgError extends Error {

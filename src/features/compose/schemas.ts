@@ -6,6 +6,8 @@ import { TaskView } from '../../services/api/schemas.ts';
 import { StartAdopted } from './core/adoption.ts';
 import { STACK_LIMITS, StackName } from './model.ts';
 
+export type { DeployFiles, StackFile, StackFiles, StackRevision } from './files-schemas.ts';
+
 // Bodies of the stack routes.
 
 export const StackParams = Type.Object({ name: StackName });
@@ -116,6 +118,13 @@ export const DeployView = Type.Object({
   ),
 });
 export type DeployView = Static<typeof DeployView>;
+
+export const FilesDeployed = Type.Object({
+  ...DeployView.properties,
+  revision: Type.Number({ description: "the stack's revision after this request; 0 if it has none" }),
+  unsetVariables: Type.Array(Type.String(), { description: 'used without a value or a default' }),
+});
+export type FilesDeployed = Static<typeof FilesDeployed>;
 
 export const ServiceView = Type.Object({
   ...TaskView.properties,

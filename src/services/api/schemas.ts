@@ -370,7 +370,15 @@ export const ErrorView = Type.Object({
     kind: Type.Optional(Type.String({ description: 'tells apart some failures that have the same code' })),
     message: Type.String(),
     hint: Type.Optional(Type.String()),
-    details: Type.Array(Type.Object({ path: Type.String(), message: Type.String() })),
+    details: Type.Array(
+      Type.Object({
+        path: Type.String(),
+        message: Type.String(),
+        file: Type.Optional(Type.String()),
+        line: Type.Optional(Type.Number()),
+        column: Type.Optional(Type.Number()),
+      }),
+    ),
   }),
 });
 export type ErrorView = Static<typeof ErrorView>;
