@@ -73,7 +73,9 @@ export function buildLayeredImage(
 }
 
 /** A small Linux userland (about 2 MB) from this machine's static busybox, named BUSYBOX_IMAGE. */
-export function busyboxImage(): Buffer {
+export const busyboxImage = (): Buffer => buildImage(BUSYBOX_IMAGE, busyboxFiles(), ['sh']);
+
+export function busyboxFiles(): TarEntry[] {
   const path = requireTool('busybox', 'busybox-static');
   const binary = readFileSync(path);
   if (!isStatic(binary))
@@ -90,16 +92,12 @@ export function busyboxImage(): Buffer {
     path: name,
     mode: name === 'tmp' ? 0o1777 : 0o755,
   });
-  return buildImage(
-    BUSYBOX_IMAGE,
-    [
-      ...['bin', 'tmp', 'etc', 'proc', 'sys', 'dev', 'root', 'data'].map(directory),
-      { kind: 'file', path: 'bin/busybox', mode: 0o755, data: binary },
-      ...applets.map((name): TarEntry => ({ kind: 'symlink', path: `bin/${name}`, target: 'busybox' })),
-      { kind: 'file', path: 'etc/passwd', mode: 0o644, data: Buffer.from('root:x:0:0:root:/root:/bin/sh\n') },
-    ],
-    ['sh'],
-  );
+  return [
+    ...['bin', 'tmp', 'etc', 'proc', 'sys', 'dev', 'root', 'data'].map(directory),
+    { kind: 'file', path: 'bin/busybox', mode: 0o755, data: binary },
+    ...applets.map((name): TarEntry => ({ kind: 'symlink', path: `bin/${name}`, target: 'busybox' })),
+    { kind: 'file', path: 'etc/passwd', mode: 0o644, data: Buffer.from('root:x:0:0:root:/root:/bin/sh\n') },
+  ];
 }
 
 /** No PT_INTERP among the program headers of a 64-bit little-endian ELF file = nothing is loaded at run time. */
