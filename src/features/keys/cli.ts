@@ -21,7 +21,7 @@ const ADVICE: Record<CredentialKind, string> = {
   'stack-secret': "Change projects' secrets in their files, and run task-org compose up",
   stack: 'Change passwords in the environment of stacks',
   task: 'Change passwords in the environment of tasks',
-  webhook: 'Change the URLs and secrets of webhooks',
+  webhook: 'Change the URLs, secrets, mail passwords and bot tokens of webhooks',
   certificate: 'Replace your own certificates',
   'acme-certificate':
     'Check that task-org domain ls shows new certificates; the old ones stay valid unless the CA revokes them',

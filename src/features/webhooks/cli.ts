@@ -1,15 +1,19 @@
 import { type Command, Option } from 'commander';
-import { readTextFile } from '../../adapters/host/text-file.ts';
+import { readInput, readTextFile } from '../../adapters/host/text-file.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { clientAction, collect, examples, listOptions } from '../../terminal/command.ts';
 import { type Column, type ListOptions, print, printList, printWarnings } from '../../terminal/output.ts';
 import { guessFormat } from './formats.ts';
-import { ALERT_TYPES, CHAT_FORMATS, type ChatFormat, type WebhookView } from './model.ts';
+import { ALERT_TYPES, FORMATS, type WebhookView } from './model.ts';
 
 interface AddOptions {
   readonly event: string[];
-  readonly format?: ChatFormat | 'json';
+  readonly format?: WebhookView['format'] | 'json';
   readonly secretFile?: string;
+  readonly to: string[];
+  readonly from?: string;
+  readonly passwordFile?: string;
+  readonly caFile?: string;
 }
 
 const COLUMNS: Column<WebhookView>[] = [
@@ -17,29 +21,38 @@ const COLUMNS: Column<WebhookView>[] = [
   { title: 'RECEIVER', value: ({ origin }) => origin },
   { title: 'EVENTS', width: Infinity, value: ({ events }) => events.join(',') },
   { title: 'FORMAT', value: ({ format }) => format ?? 'json' },
+  { title: 'TO', width: Infinity, value: ({ to = [] }) => to.join(',') },
 ];
 
 export function webhookCommands(program: Command): void {
   const group = program.command('webhook').description('send alerts to other services');
   const add = group
     .command('add <name> <url>')
-    .description('post alerts to a URL')
+    .description('send alerts to a URL, by e-mail or to Telegram, or ping a URL every minute')
     .addOption(
       new Option('--format <format>', 'the body that the receiver expects (default: json)').choices([
         'json',
-        ...CHAT_FORMATS,
+        ...FORMATS,
       ]),
     )
     .option('--event <type>', `only these (repeatable): ${ALERT_TYPES.join(', ')}`, collect, [])
     .option('--secret-file <file>', 'sign each alert with the key in this file')
+    .option('--to <recipient>', 'an e-mail address (repeatable), or a Telegram chat id', collect, [])
+    .option('--from <address>', "the e-mails' sender")
+    .option('--password-file <file>', "the SMTP password or the Telegram bot's token, or - for stdin")
+    .option('--ca-file <file>', 'trust only the CA certificates in this file for the receiver')
     .addHelpText(
       'after',
       examples(
         'task-org webhook add pager https://example.org/alerts',
         'task-org webhook add --format mattermost chat https://chat.example.org/hooks/KEY',
+        'task-org webhook add mail smtp://USER@mail.example.org:587 --to me@example.org --from nas@example.org --password-file -',
+        'task-org webhook add --format telegram phone https://api.telegram.org --to CHAT_ID --password-file -',
+        'task-org webhook add --format ping alive https://hc-ping.com/UUID',
       ),
     );
-  clientAction(add, async (client, name: string, url: string, { event, format, secretFile }: AddOptions) => {
+  clientAction(add, async (client, name: string, url: string, options: AddOptions) => {
+    const { event, format, secretFile, to, from, passwordFile, caFile } = options;
     const wrong = event.find((one) => !ALERT_TYPES.some((type) => type === one));
     if (wrong !== undefined)
       throw new TaskOrgError('invalid_input', `--event ${wrong}: expected one of ${ALERT_TYPES.join(', ')}`);
@@ -48,6 +61,10 @@ export function webhookCommands(program: Command): void {
       name,
       url,
       secret,
+      from,
+      password: passwordFile && (await readInput(passwordFile)).replace(/\n+$/, ''),
+      ca: caFile && readTextFile(caFile),
+      ...(to.length > 0 && { to }),
       ...(format !== 'json' && { format }),
       ...(event.length > 0 && { events: [...new Set(event)] }),
     });

@@ -10,6 +10,7 @@ export interface Notification {
   readonly clusterId: string;
   readonly sender: string;
   readonly at: number;
+  readonly chatId?: string | undefined;
 }
 
 export interface Payload {
@@ -27,8 +28,9 @@ const json = (body: object): Payload => ({
 /** Slack reads angle brackets as links and mentions. */
 const escapeSlack = (text: string): string =>
   text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;');
+export const withoutControls = (text: string): string => text.replace(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]+/gu, ' ');
 const oneLine = ({ alert, sender }: Notification): string =>
-  `${alert.message} (reported by ${sender})`.replace(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]+/gu, ' ');
+  withoutControls(`${alert.message} (reported by ${sender})`);
 /** Mattermost finds mentions after it has removed backslash escapes, but never in a code span. */
 const markdown = (one: Notification): string => `**[${one.status}]** \`${oneLine(one).replaceAll('`', "'")}\``;
 
@@ -54,6 +56,12 @@ const CHAT_PAYLOADS: Record<ChatFormat, (one: Notification) => Payload> = {
       'x-tags': one.status === 'firing' ? 'warning' : 'white_check_mark',
     },
   }),
+  telegram: (one) => {
+    const [label, line] = [`[${one.status}] `, oneLine(one)];
+    // Telegram finds mentions, commands and links in plain text too, but not in code. It counts UTF-16 units, as `length` does.
+    const entities = [{ type: 'code', offset: label.length, length: line.length }];
+    return json({ chat_id: one.chatId, text: label + line, entities, link_preview_options: { is_disabled: true } });
+  },
 };
 
 export function payloadOf(format: ChatFormat | undefined, one: Notification): Payload {
@@ -72,5 +80,6 @@ export function guessFormat(url: string): ChatFormat | undefined {
   if (/(^|\.)discord(app)?\.com$/.test(hostname) && /^\/api\/(v\d+\/)?webhooks\/\d+\/[^/]+\/?$/.test(pathname))
     return 'discord';
   if (/\/hooks\/[a-z0-9]{26}$/.test(pathname)) return 'mattermost';
+  if (hostname === 'api.telegram.org') return 'telegram';
   return hostname.startsWith('ntfy.') ? 'ntfy' : undefined;
 }

@@ -32,8 +32,10 @@ export const EVENT_ALERT_TYPES: readonly string[] = [
   'update.failed',
 ] satisfies (typeof ALERT_TYPES)[number][];
 /** Services with a body of their own. A webhook without a format gets the alert's fields as JSON. */
-export const CHAT_FORMATS = ['slack', 'discord', 'mattermost', 'ntfy'] as const;
+export const CHAT_FORMATS = ['slack', 'discord', 'mattermost', 'ntfy', 'telegram'] as const;
 export type ChatFormat = (typeof CHAT_FORMATS)[number];
+/** A `ping` takes no alerts. */
+export const FORMATS = [...CHAT_FORMATS, 'email', 'ping'] as const;
 export const WEBHOOK_LIMITS = { webhooks: 16, openAlerts: 256, subjectLength: 160, messageLength: 512 } as const;
 
 /** `key` identifies the condition. */
@@ -46,17 +48,20 @@ export const Alert = Closed({
 export type Alert = Static<typeof Alert>;
 export type AlertStatus = 'firing' | 'resolved';
 
-const Events = Type.Array(Type.Enum(ALERT_TYPES), { minItems: 1, maxItems: ALERT_TYPES.length });
-const Format = Type.Optional(Type.Enum(CHAT_FORMATS));
+const Events = (minItems: number) => Type.Array(Type.Enum(ALERT_TYPES), { minItems, maxItems: ALERT_TYPES.length });
+const Format = Type.Optional(Type.Enum(FORMATS));
+const Address = Type.String({ maxLength: 254 });
+const To = Type.Optional(Type.Array(Address, { maxItems: 16, description: 'e-mail addresses, or one Telegram chat' }));
 export const WebhookView = Type.Object({
   name: Name,
   origin: Type.String({ maxLength: 2048 }),
-  events: Events,
+  events: Events(0),
   format: Format,
+  to: To,
 });
 export type WebhookView = Static<typeof WebhookView>;
 
-/** `sealed`: the encrypted URL and signing secret. Branches up to `sinceIndex` are not new. */
+/** `sealed`: the encrypted `Target`. Branches up to `sinceIndex` are not new. */
 export const Webhook = Closed({
   ...WebhookView.properties,
   sealed: Type.String({ maxLength: 32_768 }),
@@ -71,8 +76,13 @@ export const eventsOf = ({ events }: WebhookView): WebhookView['events'] =>
 export const NewWebhook = Closed({
   name: Name,
   url: Type.String({ maxLength: 2048 }),
-  events: Type.Optional(Events),
+  events: Type.Optional(Events(1)),
   format: Format,
   secret: Type.Optional(Type.String({ minLength: 1, maxLength: 256, description: 'key of the HMAC signature' })),
+  to: To,
+  from: Type.Optional(Address),
+  password: Type.Optional(Type.String({ minLength: 1, maxLength: 1024, description: 'SMTP password, or bot token' })),
+  ca: Type.Optional(Type.String({ maxLength: 16_384, description: "the receiver's CA certificates, in PEM" })),
 });
 export type NewWebhook = Static<typeof NewWebhook>;
+export type Target = Pick<NewWebhook, 'url' | 'secret' | 'from' | 'password' | 'ca'>;

@@ -4,15 +4,22 @@ import type { ApiContext } from '../../services/api/context.ts';
 import { quorumOf } from '../../services/api/quorum.ts';
 import { openAlerts, recordDelivery } from './core.ts';
 import { AlertTracker, type Delivery } from './core-tracker.ts';
+import { DeliveryError } from './delivery-error.ts';
 import { type Alert, EVENT_ALERT_TYPES, type Webhook } from './model.ts';
-import { DeliveryError, sendAlert } from './send.ts';
+import { deliver } from './send.ts';
 
 const DELIVERIES_PER_ROUND = 10;
 /** Rounds are 2 s apart, and Slack allows one message a second. */
 const CHAT_DELIVERIES_PER_ROUND = 2;
+/** A token bucket: `burst` e-mails at once, then one per `everyMs`. Each takes the alerts that are due. */
+const MAIL = { burst: 10, everyMs: 60_000, alerts: 100 };
 const MAX_BACKOFF_MS = 300_000;
 
-const isAboutMachine = ({ alert }: Delivery): boolean => alert.type.startsWith('machine.');
+/** A lost machine does not wait behind hundreds of failing tasks, and a new problem not behind a resolved one. */
+const urgency = ({ alert, status }: Delivery): number =>
+  2 * Number(alert.type.startsWith('machine.')) + Number(status === 'firing');
+const isSilent = ({ alert, status }: Delivery): boolean =>
+  status === 'resolved' && EVENT_ALERT_TYPES.includes(alert.type);
 
 /** Delivers one webhook's alerts at least once: it sends first, and records that afterwards. */
 export class Outbox {
@@ -24,12 +31,19 @@ export class Outbox {
   #isBusy = false;
   #failures = 0;
   #retryAt = 0;
+  #mailBucketFullAt = 0;
+  /** Of the last message, if it reached only some of its recipients. */
+  #partialFailure: string | undefined;
   /** Of the last attempt; empty if it succeeded. */
   error = '';
 
   constructor(api: ApiContext, hook: Webhook) {
     this.#api = api;
     this.hook = hook;
+  }
+
+  get problem(): string | undefined {
+    return this.error ? `${this.error}; alerts are retried` : this.#partialFailure;
   }
 
   /** `conditions` is undefined while another peer sends the alerts. Never rejects. */
@@ -42,16 +56,17 @@ export class Outbox {
       else if (status === 'firing') open.set(key, alert);
       else open.delete(key);
     }
-    if (!conditions) this.#tracker = new AlertTracker();
+    if (!conditions) {
+      this.#tracker = new AlertTracker();
+      this.#partialFailure = undefined;
+    }
     const due = conditions ? this.#tracker.step(conditions, open, clock.mono()) : [];
     if (due.length === 0) this.error = '';
     if (this.#isBusy) return;
     this.#isBusy = true;
-    const limit = this.hook.format ? CHAT_DELIVERIES_PER_ROUND : DELIVERIES_PER_ROUND;
-    // A lost machine does not wait behind hundreds of failing tasks.
-    due.sort((a, b) => Number(isAboutMachine(b)) - Number(isAboutMachine(a)));
+    due.sort((a, b) => urgency(b) - urgency(a));
     try {
-      if (clock.mono() >= this.#retryAt) for (const delivery of due.slice(0, limit)) await this.#send(delivery);
+      if (clock.mono() >= this.#retryAt) for (const message of this.#messagesOf(due)) await this.#send(message);
       for (const delivery of this.#unrecorded.values())
         if (quorumOf(driver.peer).ok)
           await driver.propose(recordDelivery.create({ by: self, at: clock.wall() }, { name, ...delivery }));
@@ -65,10 +80,22 @@ export class Outbox {
     }
   }
 
-  async #send({ alert, status }: Delivery): Promise<void> {
-    if (status === 'firing' || !EVENT_ALERT_TYPES.includes(alert.type))
-      await sendAlert(this.#api, this.hook, alert, status);
-    this.#unrecorded.set(alert.key, { alert, status });
+  /** What may be sent in this round. */
+  #messagesOf(due: readonly Delivery[]): Delivery[][] {
+    const { format } = this.hook;
+    if (format !== 'email')
+      return due.slice(0, format ? CHAT_DELIVERIES_PER_ROUND : DELIVERIES_PER_ROUND).map((one) => [one]);
+    const hasToken = this.#mailBucketFullAt - this.#api.clock.mono() <= (MAIL.burst - 1) * MAIL.everyMs;
+    return hasToken && due.length > 0 ? [due.slice(0, MAIL.alerts)] : [];
+  }
+
+  async #send(message: readonly Delivery[]): Promise<void> {
+    const alerts = message.filter((one) => !isSilent(one));
+    if (alerts.length > 0) {
+      this.#partialFailure = await deliver(this.#api, this.hook, alerts);
+      this.#mailBucketFullAt = Math.max(this.#mailBucketFullAt, this.#api.clock.mono()) + MAIL.everyMs;
+    }
+    for (const one of message) this.#unrecorded.set(one.alert.key, one);
     this.#failures = 0;
     this.error = '';
   }

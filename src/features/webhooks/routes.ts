@@ -5,8 +5,9 @@ import { route, type Routes } from '../../services/api/openapi.ts';
 import { itemsOf } from '../../services/api/schemas.ts';
 import { Name } from '../access/model.ts';
 import { addWebhook, removeWebhook, webhooks } from './core.ts';
-import { eventsOf, FIRST_ALERT_TYPES, NewWebhook, type Webhook, WebhookView } from './model.ts';
-import { sealTarget, sendAlert } from './send.ts';
+import { eventsOf, NewWebhook, type Webhook, WebhookView } from './model.ts';
+import { checkReceiver } from './receiver.ts';
+import { deliver, sealTarget } from './send.ts';
 
 const params = Type.Object({ name: Name });
 
@@ -25,17 +26,10 @@ export function webhookRoutes(app: Routes, api: ApiContext): void {
       .sort((a, b) => a.name.localeCompare(b.name)),
   }));
   app.post('/webhooks', route('admin', 'Send alerts to a URL', WebhookView, { body: NewWebhook }), async ({ body }) => {
-    const { name, format, events = [...FIRST_ALERT_TYPES] } = body;
-    const url = URL.parse(body.url);
-    if (url?.protocol !== 'http:' && url?.protocol !== 'https:')
-      throw new TaskOrgError('invalid_input', 'url: expected an http:// or https:// URL');
-    if (format === 'ntfy' && !/\/[\w-]{1,64}$/.test(url.pathname))
-      throw new TaskOrgError('invalid_input', 'url: expected the URL of a topic, such as https://ntfy.sh/TOPIC');
+    const { name } = body;
     const hook = {
       name,
-      events,
-      ...(format && { format }),
-      origin: url.origin,
+      ...checkReceiver(body, driver.peer.state()),
       sealed: sealTarget(api, body),
       sinceIndex: driver.peer.state().applied,
     };
@@ -56,12 +50,9 @@ export function webhookRoutes(app: Routes, api: ApiContext): void {
     route('admin', 'Send a test alert from this peer', WebhookView, { params }),
     async ({ params: { name } }) => {
       const hook = await find(name);
-      await sendAlert(
-        api,
-        hook,
-        { key: 'test', type: 'test', subject: name, message: 'test alert from task-org' },
-        'firing',
-      );
+      const alert = { key: 'test', type: 'test', subject: name, message: 'test alert from task-org' };
+      const problem = await deliver(api, hook, [{ alert, status: 'firing' }]);
+      if (problem) throw new TaskOrgError('refused', problem);
       return hook;
     },
   );

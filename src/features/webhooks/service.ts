@@ -1,6 +1,7 @@
 import { BACKUP_CHECKS_VERSION } from '../../model/backup-checks.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApiContext } from '../../services/api/context.ts';
+import { quorumOf } from '../../services/api/quorum.ts';
 import type { LastLooks } from '../../services/api/task-data.ts';
 import { look, viewNode, viewTask } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
@@ -20,6 +21,7 @@ import {
 import { webhooks } from './core.ts';
 import { type Alert, eventsOf } from './model.ts';
 import { Outbox } from './outbox.ts';
+import { Pinger } from './pinger.ts';
 import { webhookRoutes } from './routes.ts';
 import { FAULTS_VERSION } from '../../model/machine-faults.ts';
 
@@ -30,6 +32,7 @@ const BACKUPS_EVERY_CHECKS = 5;
 /** The master sends the alerts. Without a majority, the caretaker of each side does. */
 export function createWebhookService({ driver: { peer }, notices, clock, log }: FeatureContext): FeatureService {
   const outboxes = new Map<string, Outbox>();
+  const pingers = new Map<string, Pinger>();
   let timer: NodeJS.Timeout | undefined;
   let lastBackups: LastLooks = new Map();
   let checks = 0;
@@ -60,9 +63,15 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
   }
 
   async function check(api: ApiContext): Promise<void> {
-    const hooks = webhooks.all(peer.state());
-    for (const [name, { hook }] of outboxes) if (hooks.get(name)?.sinceIndex !== hook.sinceIndex) outboxes.delete(name);
-    if (hooks.size === 0) return;
+    const stored = webhooks.all(peer.state());
+    for (const senders of [outboxes, pingers])
+      for (const [name, { hook }] of senders)
+        if (stored.get(name)?.sinceIndex !== hook.sinceIndex) senders.delete(name);
+    for (const [name, hook] of stored)
+      if (hook.format === 'ping' && !pingers.has(name)) pingers.set(name, new Pinger(api, hook));
+    for (const pinger of pingers.values()) void pinger.update(peer.leader() === peer.self && quorumOf(peer).ok);
+    const hooks = [...stored].filter(([name]) => !pingers.has(name));
+    if (hooks.length === 0) return;
     const common = isCaretaker || peer.leader() === peer.self ? await conditions(api) : undefined;
     for (const [name, hook] of hooks) {
       const outbox = outboxes.get(name) ?? new Outbox(api, hook);
@@ -78,7 +87,9 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
   return {
     routes: webhookRoutes,
     problems: () =>
-      [...outboxes.values()].flatMap(({ error }) => (error ? [`${error}; alerts are retried`] : [])).slice(0, 1),
+      [outboxes, pingers].flatMap((senders) =>
+        [...senders.values()].flatMap(({ problem }) => problem ?? []).slice(0, 1),
+      ),
     start: (api) => {
       const onError = (error: unknown) => log.warn({ error: String(error) }, 'alerts not checked');
       timer = setInterval(() => void check(api).catch(onError), CHECK_MS);

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import type { ChatFormat } from '../../../src/features/webhooks/model.ts';
 
-// Stands in for the chat services. Slack's and Discord's rules are from their API documentation, Mattermost's and ntfy's from
+// Stands in for the chat services. Slack's, Discord's and Telegram's rules are from their API documentation, Mattermost's and ntfy's from
 // their servers' source.
 
 export interface Post {
@@ -14,7 +14,8 @@ export interface Post {
   readonly active: readonly string[];
 }
 type Fields = Readonly<Record<string, unknown>>;
-type Receiver = (request: IncomingMessage, body: string) => [status: number, post?: Post];
+type Receiver = (request: IncomingMessage, body: string) => [status: number, post?: Post | undefined, error?: object];
+export const BOT_TOKEN = '123456:bot-token';
 
 const fieldsOf = (request: IncomingMessage, body: string): Fields =>
   request.headers['content-type'] === 'application/json' ? JSON.parse(body) : {};
@@ -26,7 +27,26 @@ const markdown = (source: string, mentions: readonly string[]): Post => ({
   active: [...mentions, ...find(source.replace(CODE_SPAN, ''), /\*\*.+?\*\*|\[[^\]]*\]\(.*?\)|https?:\S+|^#.*/gm)],
 });
 
-const RECEIVERS: Record<ChatFormat, Receiver> = {
+const RECEIVERS: Record<ChatFormat | 'ping', Receiver> = {
+  ping: ({ method }) => [method === 'GET' ? 200 : 404],
+  telegram: (request, body) => {
+    const { chat_id: chat, text: message, parse_mode: mode, entities = [] } = fieldsOf(request, body);
+    const refuse = (status: number, description: string, parameters?: object): ReturnType<Receiver> => [
+      status,
+      undefined,
+      { ok: false, description, parameters },
+    ];
+    // A proxy might repeat the path.
+    if (!request.url?.endsWith(`/bot${BOT_TOKEN}/sendMessage`)) return refuse(401, `Unauthorized: ${request.url}`);
+    if (chat === '-7') return refuse(400, 'Bad Request: the group is now a supergroup', { migrate_to_chat_id: -100 });
+    if (chat !== '-100') return refuse(400, 'Bad Request: chat not found');
+    if (typeof message !== 'string' || message === '' || message.length > 4096 || mode) return [400];
+    const { offset = 0, length = 0 } = (entities as Record<string, number>[])[0] ?? {};
+    return [
+      200,
+      { shown: message, active: find(message.slice(0, offset) + message.slice(offset + length), /@\w+|https?:\S+/g) },
+    ];
+  },
   slack: (request, body) => {
     const { text: message, mrkdwn } = fieldsOf(request, body);
     if (typeof message !== 'string' || message === '') return [400];
@@ -69,11 +89,13 @@ export async function startChatMock() {
     const { url = '', headers } = request;
     const body = await text(request);
     const receive = RECEIVERS[url.split('/')[1] as ChatFormat];
-    const [status, post] = rateLimits.length > 0 ? [429] : receive(request, body);
+    const [status, post, error] = rateLimits.length > 0 ? [429] : receive(request, body);
     const retryAfter = rateLimits.shift();
     requests.push({ url, headers, body, status });
     if (post) posts.push(post);
-    response.writeHead(status, retryAfter === undefined ? {} : { 'retry-after': retryAfter }).end();
+    const limited = { ok: false, description: 'Too Many Requests', parameters: { retry_after: Number(retryAfter) } };
+    if (url.startsWith('/telegram')) response.writeHead(status).end(JSON.stringify(retryAfter ? limited : error));
+    else response.writeHead(status, retryAfter === undefined ? {} : { 'retry-after': retryAfter }).end();
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

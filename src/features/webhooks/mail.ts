@@ -1,0 +1,105 @@
+import { unescape as decodePercent } from 'node:querystring';
+import { createTransport, type NodemailerError } from 'nodemailer';
+import { DeliveryError, quoteReceiver } from './delivery-error.ts';
+import { type Notification, withoutControls } from './formats.ts';
+import type { Target, Webhook } from './model.ts';
+
+/** For the whole exchange. Some servers delay their greeting by several seconds. */
+const TIMEOUT_MS = 20_000;
+const SUBJECT_LENGTH = 120;
+
+type Entry = Pick<Notification, 'alert' | 'status'>;
+type Mail = Record<'subject' | 'text', string>;
+
+function nextStep({ type, subject }: Entry['alert']): string {
+  // The subject of an alert about data is TASK or TASK.SLOT.
+  const task = subject.replace(/\.\d+$/, '');
+  const steps: Record<string, string> = {
+    machine: `node inspect ${subject}`,
+    task: `why ${subject}`,
+    backup: `backup ls ${task}`,
+    branch: `backup ls ${task}`,
+    replication: `why ${task}`,
+    offsite: 'offsite ls',
+    certificate: 'domain ls',
+    reboot: 'cluster reboot --status',
+    'update.available': 'outdated',
+  };
+  return `task-org ${steps[type] ?? steps[type.split('.')[0] ?? ''] ?? 'status'}`;
+}
+
+/** The first alert gives the subject. */
+export function composeMail(
+  entries: readonly Entry[],
+  { clusterId, sender, at }: Omit<Notification, keyof Entry>,
+  machines: readonly string[],
+): Mail {
+  const headline = ({ alert, status }: Entry) =>
+    withoutControls(`${status === 'resolved' ? 'Resolved: ' : ''}${alert.message}`);
+  const [first = '', ...others] = entries.map(headline);
+  const short = first.length > SUBJECT_LENGTH ? `${first.slice(0, SUBJECT_LENGTH).toWellFormed()}...` : first;
+  const paragraphs = entries.map((one) => [
+    headline(one),
+    `Alert: ${one.alert.type}`,
+    ...(one.status === 'firing' ? [`Next: ${nextStep(one.alert)}`] : []),
+  ]);
+  const time = new Date(at).toISOString().slice(0, 19).replace('T', ' ');
+  // People know a cluster by its machines.
+  const names = `${machines.slice(0, 5).join(', ')}${machines.length > 5 ? ', ...' : ''}`;
+  paragraphs.push([`Cluster: ${names} (id ${clusterId})`, `Sent: ${time} UTC by ${sender}`]);
+  return {
+    subject: others.length > 0 ? `${short} (and ${others.length} more)` : short,
+    text: paragraphs.map((lines) => `${lines.map(withoutControls).join('\n')}\n`).join('\n'),
+  };
+}
+
+function describeFailure(error: NodemailerError, password: string | undefined): string {
+  const { code, originalCode = '', command, responseCode, response = '', name } = error;
+  const answer = quoteReceiver(response, password);
+  if (name === 'AbortError' || code === 'ETIMEDOUT') return 'timed out; check the port, and whether it needs smtps://';
+  // The answer to a login could repeat the encoded password.
+  if (code === 'EAUTH') return `login refused (${responseCode}); check the user and the password`;
+  if (command === 'RCPT TO')
+    return `recipient refused (${quoteReceiver((error.rejectedErrors?.[0] ?? error).response ?? '', password)})`;
+  if (command === 'MAIL FROM') return `sender refused (${answer})`;
+  if (command === 'DATA') return `message refused (${answer})`;
+  if (command === 'STARTTLS' && response) return 'the server offers no TLS, which a login or --ca-file requires';
+  if (/CERT|SIGNATURE/.test(originalCode))
+    return `the server's certificate is not trusted (${originalCode}); use a host name that it has, and --ca-file for a private CA`;
+  if (originalCode.startsWith('ERR_SSL')) return `TLS failed (${originalCode}); check whether the port needs smtp://`;
+  return `the connection failed (${answer || originalCode || code})`;
+}
+
+/** Throws DeliveryError unless a recipient was accepted. Returns the problem if others were refused. */
+export async function sendMail(
+  hook: Webhook,
+  { url, from = '', password, ca }: Target,
+  mail: Mail,
+): Promise<string | undefined> {
+  const { protocol, hostname, port, username, searchParams } = new URL(url);
+  const secure = protocol === 'smtps:' || port === '465';
+  const transport = createTransport({
+    host: hostname.replace(/^\[|\]$/g, ''),
+    port: port || (secure ? 465 : password ? 587 : 25),
+    secure,
+    requireTLS: Boolean(password ?? ca),
+    ignoreTLS: searchParams.has('tls'),
+    tls: { ca, rejectUnauthorized: true },
+    allowInternalNetworkInterfaces: true,
+    ...(password && { auth: { user: decodePercent(username), pass: password } }),
+  });
+  const { rejected } = await transport
+    .sendMail({
+      ...mail,
+      from: { name: 'task-org', address: from },
+      to: hook.to,
+      // RFC 3834: no out-of-office replies.
+      headers: { 'Auto-Submitted': 'auto-generated' },
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    })
+    .catch((error: NodemailerError) => {
+      throw new DeliveryError(hook, describeFailure(error, password));
+    });
+  if (rejected.length === 0) return undefined;
+  return `webhook ${hook.name}: recipient refused (${quoteReceiver(rejected.join(', '), password)}); the others got the message`;
+}
