@@ -5,31 +5,28 @@ import { clientAction, examples, formatOption } from '../../terminal/command.ts'
 import { confirm } from '../../terminal/confirm.ts';
 import { followMachines, printMachines } from '../../terminal/machine-turns.ts';
 import { note, printWarnings } from '../../terminal/output.ts';
+import { describeSchedule, type ScheduleOptions, scheduleOf } from '../../terminal/schedule-options.ts';
 import { wholeSeconds } from '../../terminal/time-options.ts';
 import { MAX_TIMEOUT_MS, type RebootView, type ShutdownView } from './model.ts';
 
 const PATH = '/v1/cluster/reboot';
 
-interface Options {
+interface Options extends ScheduleOptions {
   readonly timeout: number;
   readonly format: string;
   readonly ifRequired?: boolean;
-  readonly schedule?: string;
-  readonly timezone?: string;
   readonly status?: boolean;
   readonly cancel?: boolean;
   readonly yes?: boolean;
 }
 
 async function request(client: ApiClient, options: Options): Promise<RebootView> {
-  const { schedule: cron, timezone, ifRequired = false } = options;
+  const { ifRequired = false } = options;
   const plan = { ifRequired, timeoutMs: options.timeout * 1000 };
-  if (timezone !== undefined && cron === undefined)
-    throw new TaskOrgError('invalid_input', '--timezone needs --schedule');
+  const schedule = scheduleOf(options);
   if (options.status || options.cancel) return await client.json(options.cancel ? 'DELETE' : 'GET', PATH);
-  if (cron === 'off') return await client.json('DELETE', `${PATH}/schedule`);
-  if (cron !== undefined)
-    return await client.json('PUT', `${PATH}/schedule`, { ...plan, cron, timezone: timezone ?? 'UTC' });
+  if (schedule === 'off') return await client.json('DELETE', `${PATH}/schedule`);
+  if (schedule !== undefined) return await client.json('PUT', `${PATH}/schedule`, { ...plan, ...schedule });
   const first = await client.json<RebootView>('POST', PATH, plan);
   note('rebooting one machine at a time; this goes on without the command, which ends if its own machine reboots');
   const idOf = ({ latest }: RebootView): number => latest?.id ?? 0;
@@ -63,8 +60,7 @@ async function reboot(client: ApiClient, options: Options): Promise<void> {
     if (latest?.state === 'stopped' || (isIncomplete && !options.status && !options.cancel)) process.exitCode = 1;
   } else if (schedule === undefined) note('no reboots are scheduled');
   if (schedule === undefined) return;
-  const next = schedule.nextAt === null ? 'never again' : `next at ${new Date(schedule.nextAt).toISOString()}`;
-  note(`scheduled${schedule.ifRequired ? ' if required' : ''}: ${schedule.cron} (${schedule.timezone}), ${next}`);
+  note(`scheduled${schedule.ifRequired ? ' if required' : ''}: ${describeSchedule(schedule)}`);
 }
 
 export async function shutdown(client: ApiClient, { cancel, yes, timeout, format }: Options): Promise<void> {

@@ -1,10 +1,9 @@
 import { Type } from 'typebox';
-import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { type ApiContext, expectVersion } from '../../services/api/context.ts';
 import { route, type Routes } from '../../services/api/openapi.ts';
 import { commit } from '../../services/commit.ts';
-import { nextFiring } from '../jobs/core.ts';
+import { firstFiring } from '../jobs/core.ts';
 import {
   absences,
   endAbsence,
@@ -16,28 +15,6 @@ import {
   startReboot,
 } from './core/records.ts';
 import { POWER_VERSION, RebootPlan, RebootSchedule, RebootView, ShutdownPlan, ShutdownView } from './model.ts';
-
-const MIN_INTERVAL_MS = 3_600_000;
-
-function firstFiring(schedule: { cron: string; timezone: string }, wall: number): number {
-  const invalid = (message: string) => new TaskOrgError('invalid_input', message);
-  const next = (cron: string, after: number, problem: string): number | null => {
-    try {
-      return nextFiring({ ...schedule, cron }, after);
-    } catch {
-      throw invalid(problem);
-    }
-  };
-  next('* * * * *', wall, `timezone: expected a time zone such as Europe/Paris, found '${schedule.timezone}'`);
-  const first = next(
-    schedule.cron,
-    wall,
-    `schedule: expected a cron pattern such as '0 4 * * 0', found '${schedule.cron}'`,
-  );
-  if (first === null) throw invalid(`schedule: '${schedule.cron}' matches no future time`);
-  if ((nextFiring(schedule, first) ?? Infinity) - first >= MIN_INTERVAL_MS) return first;
-  throw invalid(`schedule: '${schedule.cron}' matches more often than once an hour`);
-}
 
 export function powerRoutes(
   app: Routes,

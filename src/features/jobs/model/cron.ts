@@ -1,4 +1,5 @@
 import { Cron } from 'croner';
+import { TaskOrgError } from '../../../model/errors.ts';
 import type { Timetable } from '../model.ts';
 
 /** The first firing after `afterMs`; null if there is none. Throws for an invalid pattern or time zone. */
@@ -11,4 +12,27 @@ export function nextFiring({ cron, timezone }: Pick<Timetable, 'cron' | 'timezon
     if (next === null || next > afterMs) return next;
   }
   return null;
+}
+
+const MIN_INTERVAL_MS = 3_600_000;
+
+/** Of a user's schedule that may fire at most hourly. Throws invalid_input. */
+export function firstFiring(schedule: { cron: string; timezone: string }, wall: number): number {
+  const invalid = (message: string) => new TaskOrgError('invalid_input', message);
+  const next = (cron: string, after: number, problem: string): number | null => {
+    try {
+      return nextFiring({ ...schedule, cron }, after);
+    } catch {
+      throw invalid(problem);
+    }
+  };
+  next('* * * * *', wall, `timezone: expected a time zone such as Europe/Paris, found '${schedule.timezone}'`);
+  const first = next(
+    schedule.cron,
+    wall,
+    `schedule: expected a cron pattern such as '0 4 * * 0', found '${schedule.cron}'`,
+  );
+  if (first === null) throw invalid(`schedule: '${schedule.cron}' matches no future time`);
+  if ((nextFiring(schedule, first) ?? Infinity) - first >= MIN_INTERVAL_MS) return first;
+  throw invalid(`schedule: '${schedule.cron}' matches more often than once an hour`);
 }
