@@ -117,7 +117,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const operations: ImageApiContext['images'] = {
     ...remote,
     push: tags.push,
-    pull: (request, report, signal) => pulls.pull(request, report, signal),
+    pull: (...args) => pulls.pull(...args),
     resolve: (spec, before, id) => (id === undefined ? tasks.resolve(spec, before) : tasks.resolveId(spec, id)),
   };
   return {

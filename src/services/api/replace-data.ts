@@ -34,8 +34,9 @@ export interface DataReplacement {
   /**
    * Stores the new data, and records nothing. Called once nothing writes and the records are current. Returns the commands to
    * propose in order, of which only the last may change data. `id` is undefined until every machine is upgraded.
+   * `warnings` name the data whose last writes may be in no backup.
    */
-  stage(id: string | undefined): Promise<readonly Command[]> | readonly Command[];
+  stage(id: string | undefined, warnings: readonly string[]): Promise<readonly Command[]> | readonly Command[];
 }
 
 const RESUME_RETRY_MS = 1000;
@@ -97,7 +98,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
     );
     const warnings = (await settleAll(sets.map((set) => saveLastWrites(ctx, set, readsData ? OR_ELSE : {})))).flat();
     await retrying(ctx, async () => expectOk(await ctx.driver.readCurrent(), what));
-    const commands = await replacement.stage(id);
+    const commands = await replacement.stage(id, warnings);
     const before = sets.map(newestOf);
     for (const command of commands) {
       const isCommit = id !== undefined && command === commands.at(-1);

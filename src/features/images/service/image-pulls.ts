@@ -49,8 +49,16 @@ export class ImagePulls {
     this.#deps = deps;
   }
 
-  /** Changes no task: each keeps its pinned version until it is updated. Throws image_missing. */
-  async pull({ image, maxAgeMs }: PullRequest, report: Report, signal: AbortSignal): Promise<PullResult> {
+  /**
+   * Changes no task: each keeps its pinned version until it is updated. Throws image_missing. `keepsHeldPins`: the pull is not
+   * recorded, because a recorded one lets held pins follow the tag again.
+   */
+  async pull(
+    { image, maxAgeMs }: PullRequest,
+    report: Report,
+    signal: AbortSignal,
+    { keepsHeldPins = false } = {},
+  ): Promise<PullResult> {
     const { driver, tags, clock } = this.#deps;
     const { peer } = driver;
     const key = pullKey(image);
@@ -86,7 +94,7 @@ export class ImagePulls {
           });
     }
     if (pulled.length === 0) throw new TaskOrgError('no_runtime', 'no machine in reach has a Docker Engine');
-    if (clusterSupports(peer.state(), PULL_TIMES_SINCE))
+    if (!keepsHeldPins && clusterSupports(peer.state(), PULL_TIMES_SINCE))
       await driver.propose(recordPull.create({ by: peer.self, at: clock.wall() }, { key }));
     const isNew = pulled.some(({ fingerprint }) => !before.some((one) => one.fingerprint === fingerprint));
     const words = `${image} ${isNew ? 'was pulled' : 'is up to date'} (${pulled.map(({ id }) => shortImageId(id)).join(', ')})`;

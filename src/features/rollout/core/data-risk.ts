@@ -39,7 +39,7 @@ const programOf = (spec: TaskSpec): object =>
   );
 
 /** The paths at which the task writes data that a replica of `reader` would find. */
-function writtenPaths(task: TaskRecord, reader: TaskSpec): string[] {
+export function writtenPaths(task: TaskRecord, reader: TaskSpec): string[] {
   const { spec } = task;
   if (isAddedOwner(spec)) return [];
   const read = volumesOf({ ...task, spec: reader }).map(({ name }) => name);

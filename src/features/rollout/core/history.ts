@@ -1,7 +1,14 @@
 import { backupPin } from '../../../core/state/apply-retention.ts';
 import { putDataSet } from '../../../core/state/change.ts';
 import type { Change, ClusterState } from '../../../core/state/types.ts';
-import { type BackupRecord, backupOf, type ChunkId, type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import {
+  type BackupRecord,
+  backupOf,
+  type ChunkId,
+  type DataSetId,
+  dataSetOf,
+  newestBackup,
+} from '../../../model/backups.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
@@ -80,6 +87,16 @@ export function keepBackup(change: Change, id: TaskId, revision: number, set: Da
     history.map((one) => (one.revision === revision ? withBackup(one) : one)),
   );
   return true;
+}
+
+/** Keeps the newest backups of the task's own data sets with its present revision, in place of earlier ones. */
+export function keepOwnBackups(change: Change, task: TaskRecord): void {
+  if (task.spec.backup === undefined) return;
+  histories.put(change, task.id, historyOf(change.state, task));
+  for (const set of task.slots.map(({ slot }) => dataSetOf(task.spec.name, slot))) {
+    const newest = newestBackup(change.state.dataSets.get(set));
+    if (newest !== undefined) keepBackup(change, task.id, revisionOf(task), set, newest.root);
+  }
 }
 
 /** An operator has pinned this backup too, so it outlives its revision. */
