@@ -7,5 +7,7 @@ import type { Service, ServiceReplica } from '../../network/core.ts';
 export const upstreamName = (id: TaskId): string => `_${digestOf(id)}`;
 
 /** The replicas that get requests. Unlike a task's stable address, the proxy can wait, so it never uses one that is about to stop. */
-export const upstreamsOf = ({ spec, targets }: Service): ServiceReplica[] =>
-  targets.filter((one) => !one.draining && !one.stopping && (one.address || networkMode(spec) === 'host'));
+export const upstreamsOf = ({ spec, targets, isClosed }: Service): ServiceReplica[] =>
+  (isClosed ? [] : targets).filter(
+    (one) => !one.draining && !one.stopping && (one.address || networkMode(spec) === 'host'),
+  );

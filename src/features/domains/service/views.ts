@@ -42,6 +42,7 @@ function proxyProblems({ peer, reports }: Observed, { key }: Route): string[] {
 function targetProblems(route: Route, service: Service | undefined): string[] {
   const task = route.task.spec.name;
   if (service === undefined || !isActive(route) || upstreamsOf(service).length > 0) return [];
+  if (service.isClosed) return [`the stack of task ${task} is being updated, and admits no client yet`];
   return service.targets.some(({ draining, stopping }) => !draining && !stopping)
     ? [`task ${task} is not on the service network; task-org network status says why`]
     : [`task ${task} has no healthy replica; task-org why ${task} says why`];

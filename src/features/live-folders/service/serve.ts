@@ -5,6 +5,7 @@ import { pipeline } from 'node:stream/promises';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { isClosedToClients } from '../../../core/state/closed-stacks.ts';
 import { groupOwner } from '../../../core/state/groups.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import { pausesOf } from '../../../driver/pause-watch.ts';
@@ -58,6 +59,7 @@ export async function serveFolder(
   const [replica, runtime] = [running(), task && ctx.runtime(task.spec.runtime)];
   const notRunning = new TaskOrgError('not_found', `${name} is not running`);
   if (task === undefined || replica === undefined || runtime === undefined) throw notRunning;
+  if (isClosedToClients(peer.state(), task.spec)) throw new TaskOrgError('not_found', `${name} is being updated`);
   const { volume, names } = findVolume(taskAt(task, 0).spec, path);
   const { id, spec, specVersion } = groupOwner(peer.state(), task.spec) ?? taskAt(task, 0);
   const holder = withDataRoot({

@@ -1,5 +1,6 @@
 import type { MemberView } from '../../../core/membership/types.ts';
 import { withoutUnadoptedPorts } from '../../../core/state/adoptions.ts';
+import { isClosedToClients } from '../../../core/state/closed-stacks.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeFacts, ReplicaFact } from '../../../model/facts.ts';
 import { compareGeneration, type Generation, sameGeneration } from '../../../model/generation.ts';
@@ -35,6 +36,8 @@ export interface ServiceReplica {
 export interface Service {
   readonly id: TaskId;
   readonly spec: TaskSpec;
+  /** Only its own networks reach it: `spec` has no ports, and its domains get no replica. */
+  readonly isClosed?: true;
   readonly vip: string | undefined;
   readonly networks: readonly NetworkAttachment[];
   /** Those that may have open connections: starting, unhealthy and stopping ones too. */
@@ -73,10 +76,12 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
     const attached = usable.filter(({ address }) => address);
     const preferred = new Set(viaServiceNetwork(attached, input));
     const targets = inRotation(usable.filter((one) => !one.address || preferred.has(one)));
+    const isClosed = isClosedToClients(state, spec);
     // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
     return {
       id,
-      spec: withoutUnadoptedPorts(state, withoutWithheldAddress(state, spec)),
+      spec: withoutUnadoptedPorts(state, withoutWithheldAddress(state, isClosed ? { ...spec, ports: [] } : spec)),
+      ...(isClosed && { isClosed }),
       vip: vipOf(state, id),
       networks: networksOf(spec),
       replicas: targets.length > 0 ? reachable : known,
