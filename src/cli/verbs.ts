@@ -7,6 +7,11 @@ export type Verb = readonly [name: string, summary: string, load: () => Promise<
 const loadRestores = async () => (await import('../features/restores.ts')).featureRestores;
 const loadMoves = async () => (await import('../features/adopt/cli.ts')).moveCommands;
 const loadUpAndDown = async () => (await import('./commands/up-down.ts')).upAndDownCommands;
+async function loadCompose() {
+  const { composeCommands } = await import('../features/compose/cli.ts');
+  const { updateCommand } = await import('../features/stack-updates/cli.ts');
+  return (program: Command) => composeCommands(program, updateCommand);
+}
 
 /** By help heading. Only the verb that was typed is loaded, so import nothing here statically. */
 export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
@@ -15,11 +20,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ['down', 'remove a Compose project; its data stays (compose down)', loadUpAndDown],
     ['adopt', 'move a Compose project from Docker into the cluster, with its data', loadMoves],
     ['eject', 'move a Compose project from the cluster to Docker, with its data', loadMoves],
-    [
-      'compose',
-      'run a Compose project on the cluster',
-      async () => (await import('../features/compose/cli.ts')).composeCommands,
-    ],
+    ['compose', 'run a Compose project on the cluster', loadCompose],
     ['run', 'run a container or a process as a task', async () => (await import('./commands/task/run.ts')).runCommand],
     [
       'apply',

@@ -19,6 +19,7 @@ import { secretsCore } from './secrets/core.ts';
 import { jobFilesCore } from './job-files/core.ts';
 import { jobsCore } from './jobs/core.ts';
 import { chainsCore } from './chains/core.ts';
+import { stackUpdatesCore } from './stack-updates/core.ts';
 import { strategiesCore } from './strategies/core.ts';
 import { upgradeCore } from './upgrade/core.ts';
 import { webhooksCore } from './webhooks/core.ts';
@@ -52,4 +53,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   adoptCore,
   powerCore,
   keysCore,
+  stackUpdatesCore,
 ];

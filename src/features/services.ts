@@ -6,6 +6,7 @@ import { createAdoptService } from './adopt/service.ts';
 import { type BackupService, createBackupService } from './backup/service.ts';
 import { createCodeService } from './code/service.ts';
 import { createChainService } from './chains/service.ts';
+import { createStackUpdateService } from './stack-updates/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createDiskService } from './disk/service.ts';
@@ -117,6 +118,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       needs: () => exportNeeds(driver.peer.state(), ctx.dataKeys),
     }),
     createComposeService(ctx, mounts.transfers),
+    createStackUpdateService(ctx, images.operations),
     mounts,
     network,
     createReachabilityService(ctx),

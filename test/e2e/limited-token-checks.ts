@@ -217,6 +217,12 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
       expect(await upload(`/images/archive?image=${image}`)).toEqual(refusal('not reserved'));
     expect(await upload('/images/archive?image=shop-shared:latest')).toEqual(refusal('also used'));
     expect(await call('POST', '/images/pull', { image: 'docker.io/library/db' })).toEqual(refusal('also used'));
+    expect(await call('PUT', '/stacks/wiki', project('wiki', { db: { image: 'db' }, web: { image: 'wiki' } }))).toBe(
+      'accepted',
+    );
+    expect(await call('POST', '/stacks/wiki/updates', {})).toEqual(refusal('also used'));
+    expect(await call('POST', '/stacks/wiki/updates', { services: ['web'] })).toMatch(/^refused: .*has not run yet/);
+    expect(await call('DELETE', '/stacks/wiki?volumes=true')).toBe('accepted');
   });
 
   it('keeps a deployed priority, but cannot use or restore what gives access', async () => {

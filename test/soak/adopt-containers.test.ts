@@ -244,7 +244,7 @@ services:
       sh("cd /; for s in moved untagged built; do task-org exec exact-$s sh -c 'echo $VERSION'; done", host);
     const plain = await up();
     expect(plain.match(/ unchanged$/gm), plain).toHaveLength(3);
-    expect(plain).toContain('moved keeps its adopted image');
+    expect(plain).toContain('moved keeps its image');
     expect(plain).not.toMatch(/building|untagged keeps/);
     expect(await versions()).toBe('moved1\nuntagged1\nbuilt1');
     expect(await userTags()).toBe(tagsBefore);

@@ -10,7 +10,7 @@ import { quorumText } from './cluster/quorum-text.ts';
 import { briefState, dataRiskOf, hasData } from './task/summaries.ts';
 
 interface Problem {
-  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'image' | 'offsite' | 'domain';
+  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'image' | 'offsite' | 'domain' | 'update';
   readonly name: string;
   readonly problem: string;
   readonly next: string;
@@ -80,11 +80,8 @@ function taskProblems({ name, state, error, update, managed, stack, slots }: Tas
   return [{ ...about, problem: `update ${update.status}: ${update.message}`, next: `task-org history ${name}` }];
 }
 
-export function statusOf(
-  cluster: ClusterView,
-  nodes: readonly NodeView[],
-  { items, offsiteProblems, certificateProblems = [], rebootProblem, rebootProgress, soleImages = [] }: TaskList,
-): Status {
+export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks: TaskList): Status {
+  const { items, offsiteProblems, certificateProblems = [], rebootProblem, rebootProgress, soleImages = [] } = tasks;
   const risks = items.flatMap((task): Problem[] => {
     const risk = dataRiskOf(task);
     return risk ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next }] : [];
@@ -102,6 +99,14 @@ export function statusOf(
         ? [{ kind: 'cluster', name: '', problem: rebootProblem, next: 'task-org cluster reboot --status' } as const]
         : []),
       ...nodes.flatMap((node) => machineProblems(node, cluster.quorum.ok)),
+      ...(tasks.pausedUpdates ?? []).map(
+        ({ stack, problem }): Problem => ({
+          kind: 'update',
+          name: stack,
+          problem,
+          next: `task-org compose -p ${stack} update --status`,
+        }),
+      ),
       ...items.flatMap(taskProblems),
       ...risks,
       ...soleImages.map(

@@ -11,7 +11,7 @@ import { checkSpecs, privilegeIn } from './scope-specs.ts';
 type Request = FastifyRequest<{
   Params: Partial<Record<'name' | 'project' | 'task' | 'seed' | 'id' | 'volume', string>>;
   Querystring: { stack?: string; image?: string };
-  Body: { id?: string; image?: string; values?: { kind: string; name: string }[] };
+  Body: { id?: string; image?: string; services?: string[]; values?: { kind: string; name: string }[] };
 }>;
 
 interface RouteRule {
@@ -90,6 +90,14 @@ function uploadImage(scope: Scope, { query: { image = '' } }: Request): void {
   moveTag(scope, image);
 }
 
+/** A schedule is not among these routes: it would later pull whatever tags the stack then has. */
+function updateImages(scope: Scope, request: Request): void {
+  const stack = writable(scope, stackInPath(scope, request));
+  for (const { spec } of scope.state.tasks.values())
+    if (spec.stack === stack && (request.body.services?.includes(spec.service ?? '') ?? spec.service !== undefined))
+      moveTag(scope, spec.image);
+}
+
 const OPEN: RouteRule = {};
 const READ_STACK: RouteRule = { check: stackInPath };
 const CHANGE_STACK: RouteRule = { check: (scope, request) => writable(scope, stackInPath(scope, request)) };
@@ -124,6 +132,9 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'POST /v1/stacks/:name/stop': CHANGE_STACK,
   'POST /v1/stacks/:name/kill': CHANGE_STACK,
   'POST /v1/stacks/:name/rm': CHANGE_STACK,
+  'GET /v1/stacks/:name/updates': READ_STACK,
+  'POST /v1/stacks/:name/updates': { check: updateImages },
+  'POST /v1/stacks/:name/updates/rollback': CHANGE_STACK,
   'POST /v1/stacks/:name/runs': {
     check: (scope, request) => [deploy(scope, request, stackInPath(scope, request)), ownRun(scope, request.body.id)],
   },

@@ -10,7 +10,7 @@ import { imagesCommand } from './cli/images.ts';
 import { lsCommand, psCommand } from './cli/listings.ts';
 import { logsCommand } from './cli/logs.ts';
 import { portCommand } from './cli/port.ts';
-import { loadOptions } from './cli/project.ts';
+import { loadOptions, projectName } from './cli/project.ts';
 import { pullCommand, runCommand } from './cli/run-command.ts';
 import { scaleCommand } from './cli/scale.ts';
 import { stateCommands, withTimeout } from './cli/state.ts';
@@ -20,7 +20,11 @@ import { upCommand } from './cli/up-command.ts';
 import { versionCommand } from './cli/version.ts';
 import { waitCommand } from './cli/wait-command.ts';
 
-export function composeCommands(program: Command): void {
+/** `addOthers` defines the commands of features that build on this one. */
+export function composeCommands(
+  program: Command,
+  addOthers?: (compose: Command, projectName: () => Promise<string>) => void,
+): void {
   const compose = program
     .command('compose')
     .description('run a Compose project on the cluster')
@@ -51,6 +55,7 @@ export function composeCommands(program: Command): void {
   versionCommand(compose);
   for (const command of compose.commands)
     command.addHelpText('after', examples(`task-org compose ${command.name()} ${EXAMPLES[command.name()] ?? 'web'}`));
+  addOthers?.(compose, () => projectName(compose));
   addCompatibility(compose);
 }
 

@@ -32,6 +32,7 @@ export interface WatchUpdate {
   readonly failover: Failover | null;
   readonly offsiteProblems?: readonly OffsiteProblemView[];
   readonly certificateProblems?: readonly CertificateProblem[];
+  readonly pausedUpdates?: readonly { readonly stack: string }[];
 }
 
 /** Computes each update once for all watchers, and nothing while there are none. */

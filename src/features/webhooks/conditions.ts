@@ -11,7 +11,7 @@ import type { TaskRecord } from '../../model/records.ts';
 /** A backup is stale after three intervals, but not before this. */
 const MIN_STALE_MS = 120_000;
 
-const alert = (type: Alert['type'], subject: string, message: string, id = subject): Alert => ({
+export const alert = (type: Alert['type'], subject: string, message: string, id = subject): Alert => ({
   key: `${type}/${id}`,
   type,
   subject,

@@ -23,6 +23,7 @@ function nextStep({ type, subject }: Entry['alert']): string {
     offsite: 'offsite ls',
     certificate: 'domain ls',
     reboot: 'cluster reboot --status',
+    update: `compose -p ${subject} update --status`,
     'update.available': 'outdated',
   };
   return `task-org ${steps[type] ?? steps[type.split('.')[0] ?? ''] ?? 'status'}`;

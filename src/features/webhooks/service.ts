@@ -23,6 +23,7 @@ import { type Alert, eventsOf } from './model.ts';
 import { Outbox } from './outbox.ts';
 import { Pinger } from './pinger.ts';
 import { webhookRoutes } from './routes.ts';
+import { isBeingUpdated, updateAlerts } from './update-alerts.ts';
 import { FAULTS_VERSION } from '../../model/machine-faults.ts';
 
 const CHECK_MS = 2000;
@@ -57,7 +58,8 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
       ...(clusterSupports(peer.state(), FAULTS_VERSION) ? [...tasks.values()].flatMap(waitingAlerts) : []),
       ...[...tasks.values()].flatMap((task) => {
         const shown = viewTask(view, task);
-        return [...taskAlerts(shown, task.spec.backup?.everyMs ?? 0, clock.wall()), ...replicationAlerts(shown)];
+        const own = taskAlerts(shown, task.spec.backup?.everyMs ?? 0, clock.wall());
+        return [...(isBeingUpdated(peer.state(), task.spec.stack) ? [] : own), ...replicationAlerts(shown)];
       }),
     ];
   }
@@ -78,6 +80,7 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
       outboxes.set(name, outbox);
       const all = common?.concat(
         [...peer.state().dataSets.values()].flatMap((set) => branchAlerts(set, hook.sinceIndex)),
+        updateAlerts(peer.state(), hook.sinceIndex, clock.wall()),
       );
       const events = eventsOf(hook);
       void outbox.update(all?.filter(({ type }) => events.includes(type)));

@@ -163,6 +163,7 @@ export const listOf = <T extends TSchema>(item: T) =>
 
 const PROBLEM_FIELDS = {
   rebootProgress: Type.Optional(Type.String({ description: 'set while the machines reboot one at a time' })),
+  pausedUpdates: Type.Optional(Type.Array(Type.Object({ stack: Type.String(), problem: Type.String() }))),
   rebootProblem: Type.Optional(Type.String({ description: 'why the latest reboot of the machines stopped' })),
   soleImages: Type.Optional(
     Type.Array(Type.Object({ image: Type.String(), node: Type.String(), tasks: Type.Array(Type.String()) }), {

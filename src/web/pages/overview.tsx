@@ -9,6 +9,7 @@ import { Choice } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link, Meter, Notice, PrimaryLink, Stat, toneOf } from '../components/layout.tsx';
 import { OffsiteNotices, OffsiteStat, SiteLoss } from '../components/offsite.tsx';
 import { ReplicationBadge } from '../components/replication.tsx';
+import { PausedUpdateNotices } from '../components/stack-updates.tsx';
 import { Table } from '../components/table.tsx';
 import { age, ago, bytes, count, duration } from '../format.ts';
 import { useCluster } from '../state/cluster.ts';
@@ -239,6 +240,7 @@ export function Overview() {
       <Summary active={active} />
       <StrategyNotices />
       <OffsiteNotices />
+      <PausedUpdateNotices />
       {certificateProblems.slice(0, MAX_NOTICES).map(({ name, message }) => (
         <Notice key={name}>
           Domain {name}: {message} (<a href="#/domains">all domains</a>)

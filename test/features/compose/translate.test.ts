@@ -73,17 +73,15 @@ it.each([
   expect([...project.diagnostics.warnings]).toEqual([expect.stringContaining('compose.yaml:4: services.web.')]);
 });
 
-it.each([
-  'pid: container:a',
-  'restart: sometimes',
-  'mem_limit: 1k',
-  'x-task-org: {backup: often}',
-])('refuses %s with its own file and line', (line) => {
-  const project = load({ 'compose.yaml': web(), 'compose.override.yaml': web(line) });
-  expect(errorsOf(() => translateProject(project))).toContain(
-    `compose.override.yaml:4: services.web.${line.split(':')[0]}`,
-  );
-});
+it.each(['pid: container:a', 'restart: sometimes', 'mem_limit: 1k', 'x-task-org: {backup: often}'])(
+  'refuses %s with its own file and line',
+  (line) => {
+    const project = load({ 'compose.yaml': web(), 'compose.override.yaml': web(line) });
+    expect(errorsOf(() => translateProject(project))).toContain(
+      `compose.override.yaml:4: services.web.${line.split(':')[0]}`,
+    );
+  },
+);
 
 it('runs the example without a warning, and every mount survives', () => {
   const project = load(readFileSync('examples/uploads/compose.yaml', 'utf8'));

@@ -1,11 +1,6 @@
 import { expect, it } from 'vitest';
 import { findSavedPath, locate, renamed } from '../../../src/features/offsite/restore/paths.ts';
-import {
-  planRestore,
-  type SavedTask,
-  selectStack,
-  selectTasks,
-} from '../../../src/features/offsite/restore/plan.ts';
+import { planRestore, type SavedTask, selectStack, selectTasks } from '../../../src/features/offsite/restore/plan.ts';
 import type { StoredTree } from '../../../src/features/offsite/restore/stored-tree.ts';
 import { chunkId } from '../../../src/model/backups.ts';
 import { undoCommand } from '../../../src/terminal/replaced-data.ts';

@@ -1,0 +1,153 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { type Command, Option } from 'commander';
+import type { ApiClient } from '../../client/api-client.ts';
+import { hasCode, TaskOrgError } from '../../model/errors.ts';
+import { shortImageId } from '../../model/image-reference.ts';
+import { escapeLine } from '../../model/terminal-text.ts';
+import { MAX_UPDATE_MS } from '../../model/update-policy.ts';
+import { clientAction, examples, formatOption } from '../../terminal/command.ts';
+import { confirm } from '../../terminal/confirm.ts';
+import { note, print, printTable, printWarnings } from '../../terminal/output.ts';
+import { describeSchedule, type ScheduleOptions, scheduleOf } from '../../terminal/schedule-options.ts';
+import { wholeSeconds } from '../../terminal/time-options.ts';
+import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
+
+const POLL_MS = 300;
+/** The peer may be restarting. */
+const SILENCE_MS = 60_000;
+
+interface Options extends ScheduleOptions {
+  readonly monitor: number;
+  readonly waitTimeout: number;
+  readonly window?: number;
+  readonly retry?: boolean;
+  readonly status?: boolean;
+  readonly rollback?: boolean;
+  readonly withData?: boolean;
+  readonly yes?: boolean;
+  readonly detach?: boolean;
+  readonly format: string;
+}
+
+function expectCompanions(services: readonly string[], options: Options): void {
+  const { schedule, status, rollback } = options;
+  const problem =
+    (schedule === undefined && options.window !== undefined && '--window needs --schedule') ||
+    (options.withData && !rollback && '--with-data needs --rollback') ||
+    (services.length > 0 &&
+      (schedule !== undefined || status || rollback) &&
+      '--schedule, --status and --rollback are for the whole stack; the label task-org.update=false leaves a service out');
+  if (problem) throw new TaskOrgError('invalid_input', problem);
+}
+
+function printNotes({ excluded, warnings }: UpdatesView): void {
+  for (const { service, reason } of excluded) note(escapeLine(`${service} is left out: ${reason}`));
+  printWarnings(warnings);
+}
+
+function printSchedule({ schedule }: UpdatesView): void {
+  if (schedule === undefined) return note('no updates are scheduled');
+  note(escapeLine(`scheduled: ${describeSchedule(schedule)}, for ${schedule.windowMs / 60_000} minutes`));
+}
+
+const describeChanges = ({ changes }: UpdateView): string[] =>
+  changes.map(({ service, from, to }) => `${service} ${shortImageId(from)} -> ${shortImageId(to)}`);
+
+function printHistory({ items }: UpdatesView): void {
+  if (items[0] === undefined) return note('the stack has had no update');
+  printTable(
+    [
+      { title: 'STARTED', value: ({ startedAt }) => `${new Date(startedAt).toISOString().slice(0, 19)}Z` },
+      { title: 'BY', value: ({ isScheduled }) => (isScheduled ? 'schedule' : 'request') },
+      { title: 'STATE', value: ({ state }) => state },
+      { title: 'IMAGES', value: (update) => describeChanges(update).join(', ') },
+    ],
+    items,
+  );
+  note(escapeLine(items[0].summary));
+}
+
+async function follow(client: ApiClient, path: string, first: UpdateView): Promise<UpdateView> {
+  let [update, shown, heardAt] = [first, '', Date.now()];
+  for (; isUnderWay(update); await delay(POLL_MS)) {
+    if (update.summary !== shown) note(escapeLine(update.summary));
+    shown = update.summary;
+    const view = await client.get<UpdatesView>(path).catch((cause: unknown) => {
+      if (!hasCode(cause, 'unreachable', 'timeout', 'no_master')) throw cause;
+      if (Date.now() - heardAt < SILENCE_MS) return undefined;
+      throw new TaskOrgError('unreachable', 'the peer does not answer; the update goes on without it', {
+        cause,
+        hint: 'follow it on another machine with --status',
+      });
+    });
+    if (view === undefined) continue;
+    heardAt = Date.now();
+    update = view.items.find(({ id }) => id === first.id) ?? view.items[0] ?? update;
+  }
+  return update;
+}
+
+async function update(client: ApiClient, stack: string, services: string[], options: Options): Promise<void> {
+  expectCompanions(services, options);
+  const { window, withData, retry, format } = options;
+  const times = scheduleOf(options);
+  const path = `/v1/stacks/${encodeURIComponent(stack)}/updates`;
+  const timing = { monitorMs: options.monitor * 1000, waitTimeoutMs: options.waitTimeout * 1000 };
+  if (options.status || times !== undefined) {
+    const view = await (times === undefined
+      ? client.get<UpdatesView>(path)
+      : times === 'off'
+        ? client.json<UpdatesView>('DELETE', `${path}/schedule`)
+        : client.json<UpdatesView>('PUT', `${path}/schedule`, {
+            ...timing,
+            ...times,
+            windowMs: window && window * 1000,
+          }));
+    if (format === 'json') return print(JSON.stringify(view));
+    if (options.status) printHistory(view);
+    if (times !== 'off') printNotes(view);
+    return printSchedule(view);
+  }
+  if (withData) await confirm(`Stop ${stack} and restore its data from before the update?`, options.yes);
+  const view = await (options.rollback
+    ? client.json<UpdatesView>('POST', `${path}/rollback`, { withData })
+    : client.json<UpdatesView>('POST', path, { ...timing, retry, ...(services.length > 0 && { services }) }));
+  if (!options.rollback && services.length === 0) printNotes(view);
+  const [begun] = view.items;
+  if (begun === undefined) return;
+  const result = options.detach ? begun : await follow(client, path, begun);
+  if (format === 'json') print(JSON.stringify(result));
+  else for (const line of [...describeChanges(result), result.summary]) print(escapeLine(line));
+  const wanted = options.rollback ? ['rolled-back'] : ['completed', 'unchanged'];
+  if (!options.detach && !wanted.includes(result.state)) process.exitCode = 1;
+}
+
+export function updateCommand(compose: Command, projectName: () => Promise<string>): void {
+  const seconds = (least: number) => wholeSeconds(least, MAX_UPDATE_MS / 1000);
+  const { monitorMs, waitTimeoutMs } = UPDATE_DEFAULTS;
+  const starting = ['monitor', 'waitTimeout', 'retry', 'schedule'];
+  const command = compose
+    .command('update [service...]')
+    .description('update to the newest images of the tags; if that fails, roll all services back with their data')
+    .option('--monitor <duration>', 'how long all services must stay healthy', seconds(0), monitorMs / 1000)
+    .option('--wait-timeout <duration>', 'how long they may take to become healthy', seconds(1), waitTimeoutMs / 1000)
+    .addOption(new Option('--retry', 'also try versions that have failed').conflicts('schedule'))
+    .option('-d, --detach', 'do not wait for the outcome')
+    .option('--schedule <cron>', "do it at these times instead of now, such as '0 4 * * *'; off removes the schedule")
+    .option('--timezone <zone>', 'of the schedule (default: UTC)')
+    .option('--window <duration>', 'how long after each time it may still stop the stack (default: 1h)', seconds(60))
+    .addOption(new Option('--status', 'show the latest updates and the schedule').conflicts([...starting, 'rollback']))
+    .addOption(
+      new Option('--rollback', 'return all services to the images from before the latest update').conflicts(starting),
+    )
+    .option('--with-data', 'with --rollback: also restore the data from before it; newer data is kept as a branch')
+    .option('-y, --yes', 'do not ask before restoring data')
+    .addOption(formatOption('table, or json'))
+    .addHelpText(
+      'after',
+      examples('task-org compose update', "task-org compose -p shop update --schedule '0 4 * * *'"),
+    );
+  clientAction(command, async (client, services: string[], options: Options) =>
+    update(client, await projectName(), services, options),
+  );
+}

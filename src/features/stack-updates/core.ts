@@ -1,0 +1,22 @@
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import { closedStacks } from '../../core/state/closed-stacks.ts';
+import {
+  advanceUpdate,
+  beginUpdate,
+  fireSchedule,
+  forgetRemovedStack,
+  rollBackUpdate,
+  scheduleUpdates,
+} from './core/commands.ts';
+import { CONTROLLERS } from './core/controller.ts';
+import { activeUpdates, stackUpdates, updateSchedules } from './model.ts';
+
+export { pausedUpdate } from './core/plan.ts';
+export { adviseAfter, describeUpdate } from './core/text.ts';
+
+export const stackUpdatesCore: FeatureCore = {
+  records: [activeUpdates, stackUpdates, updateSchedules, closedStacks],
+  commands: [beginUpdate, advanceUpdate, rollBackUpdate, scheduleUpdates, fireSchedule],
+  afterApply: forgetRemovedStack,
+  controllers: CONTROLLERS,
+};

@@ -1,0 +1,174 @@
+import { type Static, Type } from 'typebox';
+import { whyNotRunnable } from '../../../core/state/adoptions.ts';
+import { taskDesire } from '../../../core/state/apply-tasks.ts';
+import { defineCommand } from '../../../core/state/descriptors.ts';
+import { OK, refused } from '../../../core/state/results.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import type { ApplyHook, Change } from '../../../core/state/types.ts';
+import type { ApplyResult } from '../../../model/commands.ts';
+import { Closed, Null, Whole } from '../../../model/record-schemas.ts';
+import { removeStack } from '../../compose/core.ts';
+import { STACK_LIMITS, StackName } from '../../compose/model.ts';
+import {
+  activeUpdates,
+  Reason,
+  StoredSchedule,
+  stackUpdates,
+  UPDATES_VERSION as since,
+  type Update,
+  UpdateRequest,
+  UpdateState,
+  updateSchedules,
+} from '../model.ts';
+import { pausedUpdate, reversibleUpdate, servicesOf, whyNotRestorable } from './plan.ts';
+import { ApplyStep, applyImages, FailStep, fail, markFailed, revert, save } from './transitions.ts';
+
+const UNDER_WAY = refused('refused', 'an update of it is under way; follow it with --status');
+
+function begin(change: Change, stack: string, request: UpdateRequest, windowEnd?: number): ApplyResult {
+  const { state, at } = change;
+  if (servicesOf(state, stack).length === 0) return refused('not_found', `no stack ${stack}`);
+  if (activeUpdates.get(state, stack) !== undefined) return UNDER_WAY;
+  const obstacle = whyNotRunnable(state, stack);
+  if (obstacle !== undefined) return refused('refused', obstacle);
+  if (stackUpdates.get(state, stack) === undefined && stackUpdates.all(state).size >= STACK_LIMITS.stacks)
+    return refused('limit', `the limit of ${STACK_LIMITS.stacks} stacks with updates is reached`);
+  return save(change, stack, {
+    id: change.index,
+    state: 'preparing',
+    reason: '',
+    startedAt: at,
+    changedAt: at,
+    request,
+    isScheduled: windowEnd !== undefined,
+    deadline: windowEnd ?? at + request.waitTimeoutMs,
+    attempt: 1,
+    changes: [],
+  });
+}
+
+export const beginUpdate = defineCommand({
+  name: 'stack-update.begin',
+  since,
+  schema: Closed({ stack: StackName, request: UpdateRequest }),
+  apply: (change, { stack, request }) => begin(change, stack, request),
+});
+
+export const rollBackUpdate = defineCommand({
+  name: 'stack-update.roll-back',
+  since,
+  schema: Closed({ stack: StackName, withData: Type.Boolean() }),
+  apply: (change, { stack, withData }) => {
+    if (activeUpdates.get(change.state, stack) !== undefined) return UNDER_WAY;
+    const update = reversibleUpdate(change.state, stack);
+    if (update?.applied === undefined)
+      return refused(
+        'refused',
+        'it has no update to undo, or was changed since; task-org rollback TASK returns one service',
+      );
+    const obstacle = withData ? whyNotRestorable(change.state, update.applied) : undefined;
+    if (obstacle !== undefined) return refused('refused', obstacle);
+    markFailed(change, stack, update.changes);
+    const rollback = { withData: withData && !update.applied.isRolling, isRetried: false };
+    return save(change, stack, { ...update, state: 'reverting', reason: 'a rollback was requested', rollback });
+  },
+});
+
+export const scheduleUpdates = defineCommand({
+  name: 'stack-update.schedule',
+  since,
+  schema: Closed({ stack: StackName, schedule: Null(StoredSchedule) }),
+  apply: (change, { stack, schedule }) => {
+    const all = updateSchedules.all(change.state);
+    if (schedule === null) updateSchedules.delete(change, stack);
+    else if (all.has(stack) || all.size < STACK_LIMITS.stacks) updateSchedules.put(change, stack, schedule);
+    else return refused('limit', `the limit of ${STACK_LIMITS.stacks} schedules is reached`);
+    return OK;
+  },
+});
+
+/** A window that has passed, as while the cluster was off, is left out. So is a stack that is down or paused. */
+export const fireSchedule = defineCommand({
+  name: 'stack-update.fire',
+  since,
+  leaderOnly: true,
+  schema: Closed({ stack: StackName, dueAt: Whole(), nextAt: Null(Whole()) }),
+  apply: (change, { stack, dueAt, nextAt }) => {
+    const schedule = updateSchedules.get(change.state, stack);
+    if (schedule?.nextAt !== dueAt) return refused('stale', 'the schedule was changed meanwhile');
+    updateSchedules.put(change, stack, { ...schedule, nextAt });
+    const { monitorMs, waitTimeoutMs, windowMs } = schedule;
+    if (change.at < dueAt + windowMs && pausedUpdate(change.state, stack) === undefined)
+      begin(change, stack, { monitorMs, waitTimeoutMs }, dueAt + windowMs);
+    return OK;
+  },
+});
+
+const Step = Type.Union([
+  ApplyStep,
+  FailStep,
+  Closed({ action: Type.Literal('served'), reason: Reason }),
+  Closed({ action: Type.Literal('open') }),
+  Closed({ action: Type.Literal('revert') }),
+  Closed({ action: Type.Literal('restart'), task: StackName }),
+  Closed({ action: Type.Literal('retry') }),
+  Closed({ action: Type.Literal('end'), state: UpdateState, reason: Reason }),
+]);
+export type Step = Static<typeof Step>;
+
+function advance(change: Change, stack: string, update: Update, step: Step): ApplyResult {
+  const { by, at } = change;
+  const { applied, rollback: _, ...begun } = update;
+  const served = (reason: string) => applied && { applied: { served: reason, ...applied } };
+  switch (step.action) {
+    case 'apply':
+      return applyImages(change, stack, update, step);
+    case 'served':
+      return save(change, stack, { ...update, ...served(step.reason) }, false);
+    case 'open':
+      return save(change, stack, { ...update, ...served('clients may have written since'), state: 'monitoring' });
+    case 'fail':
+      return fail(change, stack, update, step);
+    case 'revert':
+      return revert(change, stack, update);
+    case 'restart': {
+      const taskId = taskNamed(change.state, step.task)?.id;
+      return taskId
+        ? taskDesire(change, { type: 'task.desire', by, at, taskId, desired: 'running', restart: true })
+        : OK;
+    }
+    case 'retry': {
+      const deadline = Math.max(update.deadline, at + update.request.waitTimeoutMs);
+      return save(change, stack, { ...begun, state: 'preparing', changes: [], attempt: update.attempt + 1, deadline });
+    }
+    case 'end':
+      return save(change, stack, { ...update, state: step.state, reason: step.reason });
+  }
+}
+
+/** Names what it was decided on, so that a late or repeated one does nothing. */
+export const advanceUpdate = defineCommand({
+  name: 'stack-update.advance',
+  since,
+  schema: Closed({ stack: StackName, id: Whole(), attempt: Whole(1), state: UpdateState, step: Step }),
+  apply: (change, { stack, id, attempt, state, step }) => {
+    const update = activeUpdates.get(change.state, stack);
+    return update?.id === id && update.attempt === attempt && update.state === state
+      ? advance(change, stack, update, step)
+      : refused('stale', 'the update has moved on');
+  },
+});
+
+export const targetOf = (stack: string, { id, attempt, state }: Update) => ({ stack, id, attempt, state });
+
+/** `down` ends an update. The schedule and the failed versions stay until `down -v`. */
+export const forgetRemovedStack: ApplyHook = {
+  since,
+  run: (change, command) => {
+    if (command.type !== 'feature' || command.name !== removeStack.name) return;
+    const { name, data } = command.body as { readonly name: string; readonly data: boolean };
+    const update = activeUpdates.get(change.state, name);
+    if (update !== undefined) save(change, name, { ...update, state: 'superseded', reason: 'the stack was removed' });
+    if (data) for (const table of [stackUpdates, updateSchedules]) table.delete(change, name);
+  },
+};

@@ -1,0 +1,35 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import type { ReplicaFact } from '../../../model/facts.ts';
+import { sameGeneration } from '../../../model/generation.ts';
+import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
+import { runsCurrentSpec } from '../../../model/task-update.ts';
+
+// What the machines report about a service. Reports of a lost machine or of an earlier version do not count.
+
+export type Reports = Pick<ClusterView, 'facts' | 'isAlive'>;
+
+export function reportOf(reports: Reports, task: TaskRecord, { slot, state, generation }: SlotRecord) {
+  if (state.kind === 'pending' || !reports.isAlive(state.node)) return undefined;
+  const isOfSlot = (one: ReplicaFact): boolean =>
+    one.taskId === task.id && one.slot === slot && sameGeneration(one.generation, generation);
+  return reports.facts.get(state.node)?.copies.find((one) => isOfSlot(one) && runsCurrentSpec(task, one));
+}
+
+export const isServing = (fact: ReplicaFact | undefined): boolean =>
+  fact?.state === 'running' && (fact.health === 'none' || fact.health === 'healthy');
+
+/** Undefined if it serves, or has finished with code 0. */
+export function problemOf(reports: Reports, task: TaskRecord, slot: SlotRecord): string | undefined {
+  const { state } = slot;
+  if (state.kind === 'finished') return undefined;
+  if (state.kind === 'failed') return state.error || `exited with code ${state.exitCode}`;
+  if (state.kind !== 'assigned') return `waits for a machine (${state.reason})`;
+  const fact = reportOf(reports, task, slot);
+  if (isServing(fact)) return undefined;
+  if (fact?.state === 'running') return fact.health === 'unhealthy' ? 'is unhealthy' : 'has passed no health check';
+  if (fact?.state === 'backoff' && fact.exitCode) return `keeps exiting with code ${fact.exitCode}`;
+  return fact?.error || 'has not started';
+}
+
+export const isHealthy = (reports: Reports, task: TaskRecord): boolean =>
+  task.slots.every((slot) => problemOf(reports, task, slot) === undefined);

@@ -1,0 +1,182 @@
+import { type Static, Type } from 'typebox';
+import { backupChoose } from '../../../core/state/apply-data.ts';
+import { taskUpdate } from '../../../core/state/apply-tasks.ts';
+import { addEvent } from '../../../core/state/change.ts';
+import { closedStacks } from '../../../core/state/closed-stacks.ts';
+import { OK, refused } from '../../../core/state/results.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import type { Change } from '../../../core/state/types.ts';
+import { newestBackup } from '../../../model/backups.ts';
+import type { ApplyResult } from '../../../model/commands.ts';
+import { currentPins, ImagePins } from '../../../model/image-pin.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import { Closed, Str } from '../../../model/record-schemas.ts';
+import { isActive, type TaskRecord } from '../../../model/records.ts';
+import { STACK_LIMITS, StackName } from '../../compose/model.ts';
+import { disownBackup, keepOwnBackups, revertFailed, revisionOf } from '../../rollout/core.ts';
+import {
+  type Applied,
+  activeUpdates,
+  isUnderWay,
+  Names,
+  Reason,
+  stackUpdates,
+  UPDATE_LIMITS,
+  type Update,
+} from '../model.ts';
+import { describeUpdate } from './text.ts';
+import {
+  dataSetsIn,
+  delayedTasks,
+  serviceName,
+  servicesOf,
+  stackVersion,
+  whyDataIsUncovered,
+  whyNoRoom,
+  whyNotRestorable,
+} from './plan.ts';
+
+// How an update advances in the records. README.md has the safety argument.
+
+export const ApplyStep = Closed({
+  action: Type.Literal('apply'),
+  /** The `stackVersion` that the images were chosen for. */
+  basis: Str(32),
+  images: Type.Array(Closed({ task: StackName, pins: ImagePins }), { minItems: 1, maxItems: STACK_LIMITS.services }),
+  isRolling: Type.Boolean(),
+  tasks: Names,
+  healthy: Names,
+});
+
+export const FailStep = Closed({
+  action: Type.Literal('fail'),
+  reason: Reason,
+  /** Absent if a machine was lost, which says nothing about the new version. */
+  task: Type.Optional(StackName),
+});
+
+/** Stores the update. The stack is closed to clients in the states whose writes may be taken back. */
+export function save(change: Change, stack: string, next: Update, hasMoved = true): ApplyResult {
+  const reason = next.reason.slice(0, UPDATE_LIMITS.reasonLength).toWellFormed();
+  const update = { ...next, reason, ...(hasMoved && { changedAt: change.at }) };
+  const { state, applied } = update;
+  if ((state === 'starting' || state === 'reverting') && !applied?.isRolling) closedStacks.put(change, stack, true);
+  else closedStacks.delete(change, stack);
+  if (hasMoved) addEvent(change, `update.${state}`, stack, describeUpdate(stack, update));
+  if (isUnderWay(update)) {
+    activeUpdates.put(change, stack, update);
+    return OK;
+  }
+  activeUpdates.delete(change, stack);
+  // A later update must not release the only backups from before this one.
+  if (state === 'paused' || state === 'superseded')
+    for (const { set, root } of applied?.backups ?? []) disownBackup(change, set, root);
+  const { history = [], failed = [] } = stackUpdates.get(change.state, stack) ?? {};
+  // Nights without a change must not push the others out.
+  const isRepeat = (one: Update): boolean => one.state === state && !applied && history.at(-1) === one;
+  const earlier = history.filter((one) => one.id !== update.id && !isRepeat(one));
+  const proven = state === 'completed' ? fingerprintsOf(update.changes) : [];
+  stackUpdates.put(change, stack, {
+    history: [...earlier, update].slice(-UPDATE_LIMITS.history),
+    failed: failed.filter((one) => !proven.includes(one)),
+  });
+  return OK;
+}
+
+const fingerprintsOf = (changes: Update['changes']): string[] => changes.flatMap(({ fingerprints }) => fingerprints);
+
+export function markFailed(change: Change, stack: string, changes: Update['changes']): void {
+  const { history = [], failed = [] } = stackUpdates.get(change.state, stack) ?? {};
+  const all = [...new Set([...failed, ...fingerprintsOf(changes)])];
+  stackUpdates.put(change, stack, { history, failed: all.slice(-UPDATE_LIMITS.failedVersions) });
+}
+
+const named = ({ state }: Change, names: readonly string[]): TaskRecord[] =>
+  names.flatMap((name) => taskNamed(state, name) ?? []);
+
+/** Keeps the newest backups of the stopped stack, and records the new images. */
+export function applyImages(
+  change: Change,
+  stack: string,
+  update: Update,
+  step: Static<typeof ApplyStep>,
+): ApplyResult {
+  const { state, by, at } = change;
+  const { isRolling, healthy } = step;
+  const tasks = servicesOf(state, stack).filter(({ spec }) => step.tasks.includes(spec.name));
+  if (step.basis !== stackVersion(state, stack) || (!isRolling && tasks.some(isActive)))
+    return refused('stale', 'the stack was changed meanwhile');
+  const backups: Applied['backups'] = [];
+  for (const set of isRolling ? [] : dataSetsIn(tasks)) {
+    const known = state.dataSets.get(set);
+    const newest = newestBackup(known);
+    if (known === undefined || newest === undefined) return refused('not_found', `${set} has no backup`);
+    if ([...known.backups, ...known.branches].filter(({ pinned }) => pinned).length >= LIMITS.pinnedBackupsPerSet)
+      return refused('limit', `${set} has ${LIMITS.pinnedBackupsPerSet} manual backups; remove one`);
+    const obstacle = whyNoRoom(state, [set]);
+    if (obstacle !== undefined) return refused('limit', obstacle);
+    backups.push({ set, root: newest.root });
+  }
+  if (!isRolling) for (const task of tasks) keepOwnBackups(change, task);
+  const changes: Update['changes'] = [];
+  for (const task of tasks) {
+    const { name } = task.spec;
+    const imagePins = step.images.find((one) => one.task === name)?.pins;
+    if (imagePins === undefined) continue;
+    const spec = { ...task.spec, imagePins };
+    // Only the pins differ, so nothing refuses it.
+    taskUpdate({ ...change, isChecked: true }, { type: 'task.update', by, at, taskId: task.id, spec });
+    const pins = currentPins(spec);
+    changes.push({
+      task: name,
+      service: serviceName(task),
+      from: currentPins(task.spec)[0]?.id ?? '',
+      to: pins[0]?.id ?? '',
+      revision: revisionOf(task),
+      fingerprints: pins.map(({ fingerprint }) => fingerprint),
+      builtAt: Math.max(0, ...pins.map(({ builtAt }) => builtAt)),
+    });
+  }
+  const changed = changes.map(({ task }) => task);
+  const delayed = isRolling ? [] : delayedTasks(tasks, changed);
+  const version = stackVersion(state, stack);
+  const applied = { index: change.index, version, isRolling, tasks: step.tasks, healthy, delayed, backups };
+  return save(change, stack, { ...update, state: 'starting', reason: '', changes, applied });
+}
+
+/** Decides between a rollback and a pause. The old versions never start by themselves on data that the new ones may have changed. */
+export function fail(change: Change, stack: string, update: Update, step: Static<typeof FailStep>): ApplyResult {
+  const { applied, changes, attempt } = update;
+  if (applied === undefined) return refused('stale', 'nothing was updated');
+  const own = changes.filter(({ task }) => task === step.task);
+  if (step.task !== undefined) markFailed(change, stack, own.length > 0 ? own : changes);
+  const started = named(change, applied.tasks).filter(({ spec }) => !applied.delayed.includes(spec.name));
+  const obstacle = applied.isRolling
+    ? undefined
+    : (applied.served ?? whyDataIsUncovered(change.state, started) ?? whyNotRestorable(change.state, applied));
+  if (obstacle !== undefined)
+    return save(change, stack, { ...update, state: 'paused', reason: `${step.reason}. No rollback, as ${obstacle}` });
+  const isRetried = step.task === undefined && attempt < UPDATE_LIMITS.attempts;
+  const rollback = { withData: !applied.isRolling, isRetried };
+  return save(change, stack, { ...update, state: 'reverting', reason: step.reason, rollback });
+}
+
+/** Returns all images, and with `withData` all data, in this one entry. */
+export function revert(change: Change, stack: string, update: Update): ApplyResult {
+  const { state, by, at } = change;
+  const { applied, rollback, changes } = update;
+  if (applied === undefined || rollback === undefined) return refused('stale', 'nothing was updated');
+  if (!applied.isRolling && (applied.version !== stackVersion(state, stack) || servicesOf(state, stack).some(isActive)))
+    return refused('stale', 'the stack was changed meanwhile');
+  const obstacle = rollback.withData ? whyNotRestorable(state, applied) : undefined;
+  if (obstacle !== undefined) return refused('refused', obstacle);
+  for (const { set, root } of rollback.withData ? applied.backups : [])
+    backupChoose(change, { type: 'backup.choose', by, at, set, root });
+  for (const { task: name, revision, builtAt } of changes) {
+    const task = taskNamed(state, name);
+    // The tag now names the failed version. Held pins keep `up` and `restart` from following it.
+    if (task) revertFailed({ ...change, isChecked: true }, task, revision, update.reason, { builtAt, pulledAt: at });
+  }
+  const version = stackVersion(state, stack);
+  return save(change, stack, { ...update, state: 'restarting', applied: { ...applied, index: change.index, version } });
+}

@@ -1,0 +1,137 @@
+import { type Static, Type } from 'typebox';
+import { defineRecord } from '../../core/state/descriptors.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import { ImageVersion } from '../../model/image-pin.ts';
+import { ChunkIdSchema, Closed, DataSetIdSchema, Null, Str, Whole } from '../../model/record-schemas.ts';
+import { MAX_UPDATE_MS } from '../../model/update-policy.ts';
+import { STACK_LIMITS, StackName } from '../compose/model.ts';
+
+export const UPDATES_VERSION = 11;
+export const UPDATE_LIMITS = { history: 10, failedVersions: 100, attempts: 3, reasonLength: 1024 } as const;
+export const UPDATE_DEFAULTS = { monitorMs: 60_000, waitTimeoutMs: 300_000, windowMs: 3_600_000 } as const;
+
+export const Names = Type.Array(StackName, { maxItems: STACK_LIMITS.services });
+export const Reason = Str(UPDATE_LIMITS.reasonLength);
+const Ms = (minimum: number, description: string) => Type.Integer({ minimum, maximum: MAX_UPDATE_MS, description });
+
+export const Timing = Closed({
+  monitorMs: Ms(0, 'how long all services must stay healthy'),
+  waitTimeoutMs: Ms(1000, 'how long they may take to become healthy'),
+});
+
+export const UpdateRequest = Closed({
+  ...Timing.properties,
+  services: Type.Optional(Type.Array(StackName, { ...Names, minItems: 1, description: 'only these' })),
+  retry: Type.Optional(Type.Boolean({ description: 'also try versions that have failed' })),
+});
+export type UpdateRequest = Static<typeof UpdateRequest>;
+
+export const Schedule = Closed({
+  ...Timing.properties,
+  cron: Str(128),
+  timezone: Str(64),
+  windowMs: Ms(60_000, 'how long after each time an update may still stop the stack'),
+});
+export const StoredSchedule = Closed({ ...Schedule.properties, nextAt: Null(Whole()) });
+
+/** README.md has the transitions. */
+export const ACTIVE_STATES = ['preparing', 'starting', 'monitoring', 'reverting', 'restarting'] as const;
+export const UpdateState = Type.Enum([
+  ...ACTIVE_STATES,
+  ...(['completed', 'unchanged', 'skipped', 'rolled-back', 'paused', 'superseded'] as const),
+]);
+export type UpdateState = Static<typeof UpdateState>;
+
+const ImageChange = Closed({
+  task: StackName,
+  service: StackName,
+  /** Image ids. */
+  from: Type.String(),
+  to: Type.String(),
+  /** The task's revision before the update. */
+  revision: Whole(1),
+  fingerprints: Type.Array(ImageVersion.properties.fingerprint),
+  builtAt: Whole(),
+});
+
+const Update = Closed({
+  /** The log index at which it began. */
+  id: Whole(),
+  state: UpdateState,
+  reason: Reason,
+  startedAt: Whole(),
+  /** When it entered its state. */
+  changedAt: Whole(),
+  request: UpdateRequest,
+  isScheduled: Type.Boolean(),
+  /** It does not stop the stack after this time. */
+  deadline: Whole(),
+  attempt: Whole(1),
+  /** Empty until the new images are recorded. */
+  changes: Type.Array(ImageChange),
+  applied: Type.Optional(
+    Closed({
+      index: Whole(),
+      /** The `stackVersion` that it left. */
+      version: Str(32),
+      /** The stack has no data, so its replicas are replaced one by one. */
+      isRolling: Type.Boolean(),
+      /** The tasks that were not stopped, those of them that were healthy, and those that start only once the others are. */
+      tasks: Names,
+      healthy: Names,
+      delayed: Names,
+      backups: Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema })),
+      /** Why clients may have written since the backups. */
+      served: Type.Optional(Reason),
+    }),
+  ),
+  /** From `reverting` on. `isRetried`: the attempt says nothing about the new version. */
+  rollback: Type.Optional(Closed({ withData: Type.Boolean(), isRetried: Type.Boolean() })),
+});
+export type Update = Static<typeof Update>;
+export type Applied = NonNullable<Update['applied']>;
+
+const StackUpdates = Closed({
+  /** Oldest first. */
+  history: Type.Array(Update),
+  /** Fingerprints of images. */
+  failed: Type.Array(Type.String()),
+});
+
+// All are by stack.
+export const stackUpdates = defineRecord({ prefix: 'stack-update', schema: StackUpdates, since: UPDATES_VERSION });
+/** The update that is under way. It moves to `stackUpdates` when it ends. */
+export const activeUpdates = defineRecord({ prefix: 'stack-updating', schema: Update, since: UPDATES_VERSION });
+export const updateSchedules = defineRecord({
+  prefix: 'stack-update-schedule',
+  schema: StoredSchedule,
+  since: UPDATES_VERSION,
+  exported: true,
+});
+
+export const endedUpdates = (state: ClusterState, stack: string): readonly Update[] =>
+  stackUpdates.get(state, stack)?.history ?? [];
+
+export const UpdateView = Type.Object({
+  id: Type.Number(),
+  state: UpdateState,
+  summary: Type.String(),
+  startedAt: Type.Number({ description: 'epoch ms' }),
+  isScheduled: Type.Boolean(),
+  changes: Type.Array(Type.Pick(ImageChange, ['service', 'from', 'to'])),
+  backups: Type.Array(Type.Object({ set: Type.String(), id: Type.String() }), { description: 'from before it' }),
+});
+export type UpdateView = Static<typeof UpdateView>;
+
+export const UpdatesView = Type.Object({
+  items: Type.Array(UpdateView, { description: 'newest first' }),
+  schedule: Type.Optional(StoredSchedule),
+  canRollBack: Type.Boolean(),
+  excluded: Type.Array(Type.Object({ service: Type.String(), reason: Type.String() }), {
+    description: 'services that an update leaves as they are',
+  }),
+  warnings: Type.Array(Type.String(), { description: 'what would make a failed update pause' }),
+});
+export type UpdatesView = Static<typeof UpdatesView>;
+
+export const isUnderWay = ({ state }: Pick<Update, 'state'>): boolean => ACTIVE_STATES.some((one) => one === state);

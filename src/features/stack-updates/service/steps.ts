@@ -1,0 +1,169 @@
+import { replacementOf } from '../../../core/state/replacements.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { currentPins, imageFor, releasePins, replacesImage } from '../../../model/image-pin.ts';
+import { backupOf } from '../../../model/backups.ts';
+import { isActive, type TaskRecord } from '../../../model/records.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
+import { replaceData } from '../../../services/api/replace-data.ts';
+import { isThere } from '../../../services/api/task-data.ts';
+import { stackTasks } from '../../compose/model.ts';
+import { stopWavesKeepingEnded } from '../../compose/service.ts';
+import type { ImageService } from '../../images/service.ts';
+import { advanceUpdate, type Step, targetOf } from '../core/commands.ts';
+import { isHealthy, type Reports } from '../core/health.ts';
+import { dataSetsIn, serviceName, servicesOf, stackVersion, whyExcluded, writesData } from '../core/plan.ts';
+import { activeUpdates, stackUpdates, UPDATE_LIMITS, type Update } from '../model.ts';
+
+// The steps of an update that pull images or stop the stack. The master runs them, and a new master runs them again.
+
+export interface Work {
+  readonly api: ApiContext;
+  readonly images: ImageService['operations'];
+  readonly stack: string;
+  readonly update: Update;
+  readonly signal: AbortSignal;
+}
+
+const commandOf = ({ api, stack, update }: Work, step: Step) =>
+  advanceUpdate.create(metaOf(api), { ...targetOf(stack, update), step });
+
+const propose = (work: Work, step: Step): Promise<void> =>
+  commitAndApply(work.api, `update of stack ${work.stack}`, commandOf(work, step));
+
+export const end = (work: Work, state: Update['state'], reason: string): Promise<void> =>
+  propose(work, { action: 'end', state, reason: reason.slice(0, UPDATE_LIMITS.reasonLength).toWellFormed() });
+
+const reportsOf = ({ driver: { peer }, clock }: ApiContext): Reports => peer.clusterView(clock.mono(), clock.wall());
+
+/** What has to pass before the stack is stopped. */
+export function whyBusy(api: ApiContext, stack: string): string | undefined {
+  const state = api.driver.peer.state();
+  const { isAlive } = reportsOf(api);
+  for (const task of stackTasks(state, stack)) {
+    const { name, oneOff, volumesOnly } = task.spec;
+    if ((oneOff && isActive(task)) || volumesOnly) return `compose run is using ${name}`;
+    if (replacementOf(state, task.id)) return `the data of ${name} is being replaced`;
+    if (task.rollout) return `${name} has an unfinished update; see task-org history ${name}`;
+    const isPlaced = task.slots.every(
+      ({ state }) => 'exitCode' in state || (state.kind === 'assigned' && isAlive(state.node)),
+    );
+    if (isActive(task) && !isPlaced) return `${name} waits for a machine`;
+  }
+  return undefined;
+}
+
+/** Throws if the update has moved on, as under another master. */
+function expectCurrent({ api, stack, update }: Work): void {
+  const now = activeUpdates.get(api.driver.peer.state(), stack);
+  if (now?.id !== update.id || now.attempt !== update.attempt || now.state !== update.state)
+    throw new TaskOrgError('refused', 'the update has moved on');
+}
+
+/** Pulls the images, and returns the specs whose version differs. */
+async function pullImages({ api, images, signal }: Work, tasks: readonly TaskRecord[]) {
+  const warnings: string[] = [];
+  for (const image of new Set(tasks.map(({ spec }) => spec.image)))
+    warnings.push(...(await images.pull({ image }, () => {}, signal, { keepsHeldPins: true })).warnings);
+  const specs: TaskSpec[] = [];
+  for (const { spec } of tasks) {
+    const next = await api.images.resolve(spec, { ...spec, imagePins: releasePins(spec.imagePins ?? []) });
+    if (replacesImage(spec, next)) specs.push(next);
+  }
+  return { specs, warnings };
+}
+
+/** So that the stack is not down while its machines fetch them. A machine that fails here tries again at the start. */
+async function deliverImages({ api, images, signal }: Work, specs: readonly TaskSpec[]): Promise<void> {
+  const { peer } = api.driver;
+  for (const spec of specs) {
+    const slots = taskNamed(peer.state(), spec.name)?.slots ?? [];
+    const nodes = new Set(slots.flatMap(({ state }): NodeId[] => (state.kind === 'assigned' ? [state.node] : [])));
+    const bring = (node: NodeId) =>
+      images.bring(imageFor(spec, peer.facts().get(node)?.arch ?? ''), node, () => {}, signal);
+    await Promise.allSettled([...nodes].map(bring));
+  }
+}
+
+/** Returns what it waits for, if it has to be called again. */
+export async function prepare(work: Work): Promise<string | undefined> {
+  const { api, stack, update } = work;
+  const { state } = api.driver.peer;
+  const { services, retry } = update.request;
+  const basis = stackVersion(state(), stack);
+  const wanted = servicesOf(state(), stack).filter(
+    (task) => task.spec.service && (services?.includes(task.spec.service) ?? true) && whyExcluded(task) === undefined,
+  );
+  if (wanted.length === 0) return void (await end(work, 'unchanged', 'no service has an image that can be updated'));
+  const { specs, warnings } = await pullImages(work, wanted);
+  const failed = retry ? [] : (stackUpdates.get(state(), stack)?.failed ?? []);
+  const known = specs.find((spec) => currentPins(spec).some(({ fingerprint }) => failed.includes(fingerprint)));
+  // The others wait for it: versions that are released together may need each other.
+  if (known !== undefined)
+    return void (await end(
+      work,
+      'unchanged',
+      `this version of ${known.image} has failed before; --retry tries it again`,
+    ));
+  if (specs.length === 0) return void (await end(work, 'unchanged', warnings.join('; ')));
+  await deliverImages(work, specs);
+
+  expectCurrent(work);
+  const tasks = servicesOf(state(), stack).filter(({ desired }) => desired === 'running');
+  const healthy = tasks.filter((task) => isHealthy(reportsOf(api), task));
+  const unhealthy = tasks.find((task) => !healthy.includes(task) && specs.some(({ name }) => name === task.spec.name));
+  if (update.isScheduled && unhealthy) return `${serviceName(unhealthy)} is not healthy`;
+  if (update.isScheduled && api.clock.wall() > update.deadline) return 'the pull took longer than the window';
+  const obstacle =
+    whyBusy(api, stack) ?? (basis === stackVersion(state(), stack) ? undefined : 'the stack was changed');
+  if (obstacle !== undefined) return obstacle;
+  const namesOf = (some: readonly TaskRecord[]): string[] => some.map(({ spec }) => spec.name);
+  const step: Step = {
+    action: 'apply',
+    basis,
+    images: specs.map(({ name, imagePins = [] }) => ({ task: name, pins: [...imagePins] })),
+    isRolling: !tasks.some(writesData),
+    tasks: namesOf(tasks),
+    healthy: namesOf(healthy),
+  };
+  if (step.isRolling) return void (await propose(work, step));
+  await replaceData(api, {
+    what: `update of stack ${stack}`,
+    stop: stopWavesKeepingEnded(tasks),
+    sets: dataSetsIn(tasks),
+    readsData: true,
+    stage: (_id, [doubt]) => {
+      // A rollback to an incomplete backup would take acknowledged writes away.
+      if (doubt !== undefined) throw new TaskOrgError('unreachable', doubt, { retryable: true });
+      return [commandOf(work, step)];
+    },
+  });
+  return undefined;
+}
+
+export async function rollBack(work: Work): Promise<string | undefined> {
+  const { api, stack, update } = work;
+  const { peer } = api.driver;
+  if (update.applied?.isRolling) return void (await propose(work, { action: 'revert' }));
+  if (update.applied?.version !== stackVersion(peer.state(), stack))
+    return void (await end(work, 'superseded', 'the stack was changed meanwhile'));
+  const tasks = stackTasks(peer.state(), stack);
+  const busy = tasks.find((task) => replacementOf(peer.state(), task.id) || (task.spec.oneOff && isActive(task)));
+  if (busy !== undefined) return `${busy.spec.name} is in use by another command`;
+  const backups = update.rollback?.withData ? update.applied.backups : [];
+  const away = backups.find(
+    ({ set, root }) => !backupOf(peer.state().dataSets.get(set), root)?.holders.some(isThere(peer)),
+  );
+  if (away !== undefined) return `no machine that holds the backup of ${away.set} is up`;
+  expectCurrent(work);
+  await replaceData(api, {
+    what: `rollback of stack ${stack}`,
+    stop: stopWavesKeepingEnded(tasks),
+    sets: backups.map(({ set }) => set),
+    readsData: false,
+    stage: () => [commandOf(work, { action: 'revert' })],
+  });
+  return undefined;
+}

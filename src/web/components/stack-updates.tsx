@@ -1,0 +1,93 @@
+import type { UpdatesView } from '../../features/stack-updates/model.ts';
+import { shortImageId } from '../../model/image-reference.ts';
+import { ago, NONE } from '../format.ts';
+import { call, v1 } from '../state/api.ts';
+import { useCluster } from '../state/cluster.ts';
+import { useQuery } from '../state/query.ts';
+import { Action, Check, Field, textOf } from './forms.tsx';
+import { Card, Link, Notice, StateWithReason } from './layout.tsx';
+import { Table } from './table.tsx';
+
+export const PausedUpdateNotices = () => (
+  <>
+    {useCluster().pausedUpdates?.map(({ stack }) => (
+      <Notice key={stack} tone="bad">
+        The update of <Link to="stacks" name={stack} /> has failed, and waits for your decision.
+      </Notice>
+    ))}
+  </>
+);
+
+export function StackUpdates({ stack }: { stack: string }) {
+  const path = v1`/stacks/${stack}/updates`;
+  const { data } = useQuery<UpdatesView>(path);
+  if (data === undefined) return null;
+  const { items, schedule, canRollBack, excluded, warnings } = data;
+  // The answer repeats the warnings that the dialog has shown.
+  const send = (method: string, suffix: string, body?: object) => call(method, path + suffix, body).then(() => {});
+  const saveSchedule = (form: FormData) => {
+    const [cron, timezone] = [textOf(form, 'cron'), textOf(form, 'timezone')];
+    const { nextAt: _, ...kept } = schedule ?? {};
+    return cron === '' ? send('DELETE', '/schedule') : send('PUT', '/schedule', { ...kept, cron, timezone });
+  };
+  const notes = [...excluded.map(({ service, reason }) => `${service} is left out: ${reason}`), ...warnings].map(
+    (text) => <Notice key={text}>{text}</Notice>,
+  );
+  const actions = (
+    <>
+      <Action label="Update now" done="Update started" run={(form) => send('POST', '', { retry: form.has('retry') })}>
+        <p>Pull the images of {stack}? If one is newer, a stack with data is stopped, backed up and started again.</p>
+        {notes}
+        <Check name="retry" label="Also try versions that have failed" />
+      </Action>
+      <Action label="Schedule" done="Schedule saved" run={saveSchedule}>
+        <Field
+          label="Times"
+          name="cron"
+          initial={schedule?.cron ?? '0 4 * * *'}
+          hint="A cron pattern. Empty for never."
+        />
+        <Field
+          label="Time zone"
+          name="timezone"
+          required
+          initial={schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone}
+        />
+        {notes}
+      </Action>
+      {canRollBack && (
+        <Action
+          label="Undo update"
+          done="Rollback started"
+          run={(form) => send('POST', '/rollback', { withData: form.has('data') })}
+        >
+          <p>
+            Return all services to the images from before the latest update? They may not read data that it converted.
+          </p>
+          <Check name="data" label="Also restore the data from before it, and keep newer data as a branch" />
+        </Action>
+      )}
+    </>
+  );
+  return (
+    <Card title="Image updates" actions={actions}>
+      <p>
+        {schedule?.nextAt
+          ? `Scheduled: ${schedule.cron} (${schedule.timezone}), next at ${new Date(schedule.nextAt).toLocaleString()}.`
+          : 'No updates are scheduled.'}
+      </p>
+      {items.length > 0 && (
+        <Table
+          rows={items}
+          pageSize={3}
+          columns={{
+            Started: (one) => ago(one.startedAt),
+            Outcome: (one) => <StateWithReason state={one.state} reason={one.summary} />,
+            Images: ({ changes }) =>
+              changes.map(({ service, to }) => `${service} ${shortImageId(to)}`).join(', ') || NONE,
+          }}
+        />
+      )}
+    </Card>
+  );
+}

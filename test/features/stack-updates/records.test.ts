@@ -1,0 +1,411 @@
+import { describe, expect, test } from 'vitest';
+import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
+import { createCatalog } from '../../../src/core/state/catalog.ts';
+import { createState } from '../../../src/core/state/snapshot.ts';
+import { apply } from '../../../src/core/state/state.ts';
+import { composeCore } from '../../../src/features/compose/core.ts';
+import { upstreamsOf } from '../../../src/features/domains/core.ts';
+import { choosePins } from '../../../src/features/images/service/choose-pins.ts';
+import { serviceDirectory } from '../../../src/features/network/core.ts';
+import { historyOf, rolloutCore } from '../../../src/features/rollout/core.ts';
+import { targetOf } from '../../../src/features/stack-updates/core/commands.ts';
+import { delayedTasks, stackVersion, whyExcluded } from '../../../src/features/stack-updates/core/plan.ts';
+import { pausedUpdate, stackUpdatesCore } from '../../../src/features/stack-updates/core.ts';
+import {
+  activeUpdates,
+  endedUpdates,
+  stackUpdates,
+  updateSchedules,
+} from '../../../src/features/stack-updates/model.ts';
+import { updateAlerts } from '../../../src/features/webhooks/update-alerts.ts';
+import { dataSetOf, newestBackup } from '../../../src/model/backups.ts';
+import type { Command } from '../../../src/model/commands.ts';
+import { logIndex, monoMs, nodeId, taskId } from '../../../src/model/ids.ts';
+import {
+  assign,
+  close,
+  commit,
+  end,
+  HOUR,
+  init,
+  POLICY,
+  release,
+  rootOf,
+  START,
+  submit,
+  taken,
+} from '../../core/state/fixtures.ts';
+
+const TIMING = { monitorMs: 10_000, waitTimeoutMs: 60_000 };
+type Versions = Record<string, number>;
+type Shop = ReturnType<typeof shop>;
+
+const some = <T>(value: T | undefined): T => value ?? expect.unreachable('nothing there');
+const fingerprint = (version: number) => String(version).repeat(32);
+const pin = (version: number) => ({
+  ...{ platform: 'linux/amd64', id: `sha256:${version}`, fingerprint: fingerprint(version), builtAt: version },
+  ...{ repoDigest: `app@sha256:${version}`, source: 'n1', newestSeenAt: version },
+});
+const PORT = { host: 8080, container: 80, protocol: 'tcp', mode: 'ingress' };
+const DB = { backup: POLICY, volumes: [{ name: 'shop_rows', path: '/rows', readOnly: false }] };
+const APP = { ports: [PORT], dependsOn: [{ task: 'db' }] };
+
+/** The stack `shop` on n1, whose machine reports what the test says. */
+function shop(services: Record<string, object> = { db: DB, app: APP }) {
+  const state = createState(createCatalog([composeCore, rolloutCore, stackUpdatesCore]));
+  const names = Object.keys(services);
+  const facts = new Map();
+  let [now, backups] = [0, 0];
+  const run = (draft: object) =>
+    apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START + now } as Command).result;
+  const must = (draft: object) => expect(run(draft)).toEqual({ ok: true });
+  const send = (name: string, body: object) =>
+    run({ type: 'feature', name: `stack-update.${name}`, body: { stack: 'shop', ...body } });
+  const active = () => activeUpdates.get(state, 'shop');
+  const latest = () => some(active() ?? endedUpdates(state, 'shop').at(-1));
+  const step = (one: object) => send('advance', { ...targetOf('shop', some(active())), step: one });
+  const task = (name: string) => some(state.tasks.get(taskId(name)));
+  const slot = (name: string) => some(task(name).slots[0]);
+  const pinOf = (name: string) => some(task(name).spec.imagePins?.[0]);
+  const g = (name: string) => slot(name).generation.g;
+  const report = (name: string, fields = {}) => {
+    const { specVersion } = task(name);
+    const running = {
+      state: 'running',
+      health: 'healthy',
+      startedAt: START,
+      restarts: 0,
+      error: '',
+      handle: '',
+      ports: [],
+    };
+    facts.set(name, {
+      taskId: name,
+      slot: 0,
+      generation: slot(name).generation,
+      specVersion,
+      address: '10.0.0.9',
+      ...running,
+      ...fields,
+    });
+  };
+  const place = (name: string) => slot(name).state.kind === 'pending' && must(assign(name, 0, g(name) + 1, 'n1'));
+  const backUp = () => must(commit('db', 0, taken(++backups, g('db'), backups)));
+  const view = () => ({
+    state,
+    facts: new Map([['n1', { copies: [...facts.values()] }]]),
+    self: nodeId('n1'),
+    wall: START + now,
+  });
+  const newMaster = () =>
+    [stackUpdatesCore, rolloutCore].flatMap(({ controllers = [] }) => controllers).map((one) => one.create());
+  let controllers = newMaster();
+  const wait = (seconds: number) => {
+    for (let i = 0; i < seconds; i++, now += 1000)
+      for (const decide of controllers)
+        for (const command of decide({ ...view(), isAlive: () => true } as unknown as ControllerContext, monoMs(now))
+          .commands ?? [])
+          run(command);
+  };
+  /** As `replaceData` does. */
+  function whileStopped(one: object) {
+    if (services.db) backUp();
+    for (const desired of ['stopped', 'running']) {
+      for (const name of names) must({ type: 'task.desire', taskId: name, desired, restart: false });
+      if (desired === 'stopped') expect(step(one)).toEqual({ ok: true });
+    }
+    facts.clear();
+    for (const name of names) place(name);
+  }
+  const applyStep = (versions: Versions, isRolling = false) => {
+    const images = Object.entries(versions).map(([name, version]) => ({ task: name, pins: [pin(version)] }));
+    return { action: 'apply', basis: stackVersion(state, 'shop'), images, isRolling, tasks: names, healthy: names };
+  };
+  function update(versions: Versions = { app: 2 }) {
+    if (active() === undefined) expect(send('begin', { request: TIMING })).toEqual({ ok: true });
+    whileStopped(applyStep(versions));
+  }
+  function finishRollback() {
+    whileStopped({ action: 'revert' });
+    for (const name of names) report(name);
+    wait(1);
+  }
+  must({ ...init, cluster: { ...(init as { cluster: object }).cluster, version: 11 } });
+  for (const [name, spec] of Object.entries(services)) {
+    const networks = [{ name: 'shop_default', aliases: [] }];
+    must(
+      submit(name, {
+        runtime: 'docker',
+        image: name,
+        stack: 'shop',
+        service: name,
+        imagePins: [pin(1)],
+        networks,
+        ...spec,
+      }),
+    );
+    place(name);
+    report(name);
+  }
+  return {
+    ...{ state, must, send, step, task, slot, pinOf, g, report },
+    ...{ place, backUp, wait, update, finishRollback, latest, applyStep },
+    changeMaster: () => (controllers = newMaster()),
+    skip: (ms: number) => (now += ms),
+    versions: () => names.map((name) => pinOf(name).builtAt),
+    data: () => some(state.dataSets.get(dataSetOf('db', 0))),
+    failed: () => stackUpdates.get(state, 'shop')?.failed ?? [],
+    alerts: () => updateAlerts(state, 0, START + now).map(({ type }) => type),
+    reach: () => {
+      const app = some(serviceDirectory({ ...view(), members: new Map() } as never).find(({ id }) => id === 'app'));
+      return { ports: app.spec.ports.length, domains: upstreamsOf(app).length, neighbours: app.targets.length };
+    },
+  };
+}
+
+const CRASHING = { state: 'backoff', health: 'starting', restarts: 5, exitCode: 1 };
+
+test('clients are admitted once all new versions are healthy, and it completes after the monitoring', () => {
+  const { update, report, wait, latest, reach, versions, alerts, changeMaster } = shop();
+  update({ app: 2, db: 3 });
+  report('app');
+  report('db', { health: 'starting' });
+  wait(30);
+  expect(latest().state).toBe('starting');
+  expect(reach()).toEqual({ ports: 0, domains: 0, neighbours: 1 });
+  report('db');
+  wait(8);
+  expect(reach()).toEqual({ ports: 1, domains: 1, neighbours: 1 });
+  changeMaster();
+  wait(8);
+  report('app', { restarts: 1 });
+  wait(8);
+  expect([latest().state, alerts()]).toEqual(['monitoring', []]);
+  wait(4);
+  expect([latest().state, versions(), alerts()]).toEqual(['completed', [3, 2], ['update.completed']]);
+});
+
+test.each([
+  ['crashes', CRASHING, 22, 'app: keeps exiting with code 1'],
+  ['is never healthy', { health: 'unhealthy' }, 62, 'app: is unhealthy after 60 s'],
+])("a version that %s takes all services back, with the other service's data", (_, fields, seconds, reason) => {
+  const s = shop();
+  s.update({ app: 2, db: 3 });
+  s.report('db');
+  s.report('app', fields);
+  s.wait(seconds - 4);
+  expect(s.latest().state).toBe('starting');
+  s.wait(4);
+  expect(s.latest()).toMatchObject({ state: 'reverting', reason });
+  expect(s.reach().ports).toBe(0);
+  s.finishRollback();
+  expect([s.latest().state, s.versions(), s.alerts()]).toEqual(['rolled-back', [1, 1], ['update.failed']]);
+  expect(newestBackup(s.data())?.root).toBe(rootOf(1));
+  expect(s.data().branches.map(({ root }) => root)).toEqual([rootOf(2)]);
+  expect(s.reach().ports).toBe(1);
+  expect(s.failed()).toEqual([fingerprint(2)]);
+  expect(historyOf(s.state, s.task('app')).map(({ status }) => status)).toEqual(['completed', 'failed', 'completed']);
+  // Without the hold, the next `up` would follow the tag.
+  const kept = s.pinOf('app');
+  expect(choosePins([kept], [{ ...pin(2), node: nodeId('n1') }])[0]?.builtAt).toBe(2);
+  expect(kept.held).toMatchObject({ builtAt: 2 });
+});
+
+test('a version without a health check admits no client in its first seconds', () => {
+  const { update, report, wait, latest, must, g } = shop();
+  update();
+  report('db');
+  report('app', { health: 'none' });
+  wait(8);
+  must(end('app', 0, g('app'), 'failed'));
+  wait(1);
+  expect(latest().state).toBe('reverting');
+});
+
+describe('it pauses, and leaves versions and data as they are,', () => {
+  function expectPause(s: Shop, why: string) {
+    s.report('app', CRASHING);
+    s.wait(25);
+    expect(s.latest()).toMatchObject({ state: 'paused', reason: expect.stringContaining(why) });
+    expect([s.versions(), s.data().branches, s.reach().ports, s.alerts()]).toEqual([[1, 2], [], 1, ['update.paused']]);
+  }
+
+  test('after clients were admitted, until the user decides', () => {
+    const s = shop();
+    s.update();
+    for (const name of ['db', 'app']) s.report(name);
+    s.wait(2);
+    expectPause(s, 'clients may have written since');
+    const schedule = { ...TIMING, cron: '0 * * * *', timezone: 'UTC', windowMs: HOUR, nextAt: START };
+    s.send('schedule', { schedule });
+    s.wait(1);
+    expect(s.latest().state).toBe('paused');
+    expect(s.send('roll-back', { withData: true })).toEqual({ ok: true });
+    s.finishRollback();
+    expect([s.latest().state, s.versions(), newestBackup(s.data())?.root]).toEqual(['rolled-back', [1, 1], rootOf(1)]);
+    expect(pausedUpdate(s.state, 'shop')).toBeUndefined();
+    expect(s.send('roll-back', { withData: true })).toMatchObject({ ok: false });
+  });
+
+  test.each([
+    ['the host port 5432', { ports: [{ host: 5432, hostIp: '127.0.0.1', container: 5432, protocol: 'tcp' }] }],
+    ["its machine's network", { networks: [{ name: 'host', aliases: [] }] }],
+    ['the network shared', { networks: [{ name: 'shared', aliases: [] }] }],
+    ['no backup holds /srv/rows of db', { binds: [{ source: '/srv/rows', target: '/more', readOnly: false }] }],
+  ])('because of %s', (why, fields) => {
+    const s = shop({ db: { ...DB, ...fields }, app: APP });
+    s.must(submit('other', { runtime: 'docker', networks: [{ name: 'shared', aliases: [] }] }));
+    s.update();
+    s.report('db');
+    s.wait(1);
+    // The next master no longer hears that it was healthy.
+    s.report('db', { health: 'starting' });
+    s.changeMaster();
+    expectPause(s, why);
+  });
+
+  test('after compose run', () => {
+    const s = shop();
+    s.update();
+    s.must(submit('run-1', { stack: 'shop', oneOff: { service: 'app' } }));
+    expectPause(s, 'run-1 was started meanwhile');
+  });
+
+  test('and a later update does not release its backup', () => {
+    const s = shop();
+    const pinned = () => s.data().backups.flatMap(({ root, pinned }) => (pinned ? root : []));
+    const serve = (version: number, seconds: number) => {
+      s.update({ app: version });
+      for (const name of ['db', 'app']) s.report(name);
+      s.wait(seconds);
+    };
+    serve(2, 2);
+    expectPause(s, 'clients');
+    serve(3, 15);
+    serve(4, 15);
+    expect(pinned()).toEqual([rootOf(1), rootOf(3)]);
+  });
+});
+
+test('the loss of a machine restores the data and begins again, three times at most, and blames no version', () => {
+  const s = shop();
+  for (const next of ['preparing', 'preparing', 'rolled-back']) {
+    s.update();
+    s.must(close('db', 0, s.g('db')));
+    s.must(release('db', 0, s.g('db')));
+    s.place('db');
+    for (const name of ['db', 'app']) s.report(name);
+    s.wait(1);
+    expect(s.latest()).toMatchObject({ state: 'reverting', reason: 'db lost its machine' });
+    s.finishRollback();
+    expect([s.latest().state, s.versions(), s.failed()]).toEqual([next, [1, 1], []]);
+  }
+});
+
+test('a rollback is reported only once the old versions work', () => {
+  const s = shop();
+  s.update();
+  s.must(end('app', 0, s.g('app'), 'failed'));
+  s.wait(1);
+  for (const name of ['app', 'db']) s.must({ type: 'task.desire', taskId: name, desired: 'stopped', restart: false });
+  s.step({ action: 'revert' });
+  for (const name of ['app', 'db']) s.must({ type: 'task.desire', taskId: name, desired: 'running', restart: false });
+  s.place('app');
+  s.must(end('app', 0, s.g('app'), 'failed'));
+  s.wait(7);
+  expect([s.latest().state, s.slot('app').state.kind]).toEqual(['restarting', 'pending']);
+  s.wait(60);
+  expect(s.latest()).toMatchObject({ state: 'paused', reason: expect.stringContaining('after the rollback') });
+});
+
+test('images and data change only while nothing runs, and only once', () => {
+  const s = shop();
+  s.backUp();
+  s.send('begin', { request: TIMING });
+  expect(s.send('begin', { request: TIMING })).toMatchObject({ ok: false });
+  const late = { ...targetOf('shop', s.latest()), step: s.applyStep({ app: 5 }) };
+  expect(s.send('advance', late)).toMatchObject({ code: 'stale' });
+  s.update();
+  expect(s.send('advance', late)).toMatchObject({ code: 'stale' });
+  s.must(end('app', 0, s.g('app'), 'failed'));
+  s.wait(1);
+  expect(s.step({ action: 'revert' })).toMatchObject({ code: 'stale' });
+  expect(s.versions()).toEqual([1, 2]);
+});
+
+test('a stack without data is not closed, and one failure takes all its services back', () => {
+  const s = shop({ web: {}, app: { ports: [PORT] } });
+  s.send('begin', { request: TIMING });
+  s.step(s.applyStep({ web: 2, app: 3 }, true));
+  expect(s.reach().ports).toBe(1);
+  for (const name of ['web', 'app'])
+    s.must({ type: 'feature', name: 'rollout.fetched', body: { taskId: name, revision: 2, error: '' } });
+  s.wait(1);
+  s.report('web');
+  s.report('app', CRASHING);
+  s.wait(8);
+  expect(s.latest().state).toBe('reverting');
+  expect(s.versions()).toEqual([2, 1]);
+  s.step({ action: 'revert' });
+  expect([s.versions(), s.failed()]).toEqual([[1, 1], [fingerprint(3)]]);
+  expect(s.pinOf('app').held).toBeDefined();
+});
+
+test.each([
+  [
+    'superseded',
+    (s: Shop) => s.must({ type: 'task.update', taskId: 'app', spec: { ...s.task('app').spec, args: ['new'] } }),
+  ],
+  ['paused', (s: Shop) => s.must({ type: 'task.desire', taskId: 'db', desired: 'stopped', restart: false })],
+])('a change by the user ends it as %s, and opens the stack', (outcome, change) => {
+  const s = shop();
+  s.update();
+  change(s);
+  s.wait(1);
+  expect([s.latest().state, s.reach().ports, s.data().branches]).toEqual([outcome, 1, []]);
+});
+
+test('a schedule leaves out a window that has passed, and stays until down -v', () => {
+  const s = shop();
+  const schedule = { ...TIMING, cron: '0 4 * * *', timezone: 'UTC', windowMs: HOUR, nextAt: START };
+  s.send('schedule', { schedule });
+  s.skip(HOUR);
+  s.wait(1);
+  expect(activeUpdates.all(s.state).size).toBe(0);
+  const nextAt = updateSchedules.get(s.state, 'shop')?.nextAt ?? 0;
+  s.skip(nextAt - START - HOUR);
+  s.wait(1);
+  expect(s.latest()).toMatchObject({ state: 'preparing', isScheduled: true, deadline: nextAt + HOUR });
+  s.update();
+  for (const data of [false, true]) {
+    s.must({ type: 'feature', name: 'stack.remove', body: { name: 'shop', data } });
+    const left = ['stack-update', 'stack-update-schedule', 'stack-updating', 'stack-closed'].map(
+      (one) => s.state.tables.get(one)?.size,
+    );
+    expect(left).toEqual(data ? [0, 0, 0, 0] : [1, 1, 0, 0]);
+  }
+});
+
+test('only dependents that nothing else needs are delayed', () => {
+  const on = (task: string) => ({ dependsOn: [{ task }] });
+  const { state } = shop({
+    db: DB,
+    migrate: on('db'),
+    app: on('migrate'),
+    worker: on('db'),
+    proxy: on('app'),
+    cache: {},
+  });
+  expect(delayedTasks([...state.tasks.values()], ['app'])).toEqual(['worker', 'proxy']);
+});
+
+test.each([
+  [{}, undefined],
+  [{ labels: { 'task-org.update': 'true' } }, undefined],
+  [{ labels: { 'task-org.update': 'false' } }, 'label'],
+  [{ labels: { 'com.centurylinklabs.watchtower.enable': 'False' } }, 'label'],
+  [{ image: `app@sha256:${'0'.repeat(64)}` }, 'digest'],
+  [{ imagePins: [{ ...pin(1), repoDigest: undefined }] }, 'not from a registry'],
+])('a service with %j is left out: %s', (fields, why) => {
+  expect(whyExcluded(shop({ app: fields }).task('app'))).toEqual(why && expect.stringContaining(why));
+});
