@@ -124,6 +124,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/stacks/:name/adoption': READ_STACK,
   'GET /v1/stacks/:name/binds': READ_STACK,
   'GET /v1/stacks/:name/imported-binds': READ_STACK,
+  'GET /v1/stacks/:name/logs': READ_STACK,
   'GET /v1/stacks/:name/networks/:network': READ_STACK,
   'PUT /v1/stacks/:name': { check: (scope, request) => deploy(scope, request, stackInPath(scope, request)) },
   'DELETE /v1/stacks/:name': CHANGE_STACK,

@@ -17,6 +17,7 @@ import { COPY, type Method } from './messages.ts';
 import { expiredRuns, LOG_LIMITS, LOGS_SINCE, type RunInfo } from './model.ts';
 import { LogReader } from './reader.ts';
 import { Recorder } from './recorder.ts';
+import { stackLogRoute } from './stack-log.ts';
 import { LogStore } from './store.ts';
 
 const TIMEOUT_MS = 4000;
@@ -80,6 +81,7 @@ export function createLogService(ctx: FeatureContext): LogService {
 
   return {
     kept: new LogReader({ self, machines, ask }),
+    routes: stackLogRoute,
     preStart: async (replica, { beforeRun }) => {
       await recorder.beforeStart(replica);
       beforeRun?.(() => recorder.beforeRun(replica));

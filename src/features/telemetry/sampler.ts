@@ -14,7 +14,7 @@ import type { Row, Sample } from './model.ts';
 import { PROC_METRICS, SYS_METRICS } from './schemas.ts';
 
 /** More replicas take turns, so that the cost does not grow with their number. */
-const REPLICAS_PER_SAMPLE = 8;
+export const REPLICAS_PER_SAMPLE = 8;
 const GPU_EVERY_MS = 30_000;
 const STATS_TIMEOUT_MS = 3000;
 

@@ -39,6 +39,13 @@ export const ProcInfo = Type.Object({
 });
 export type ProcInfo = Static<typeof ProcInfo>;
 
+export const TaskUsage = Type.Object({
+  id: Type.String({ description: 'task id' }),
+  cpuPercent: Type.Number({ description: 'of one core' }),
+  memoryBytes: Type.Number(),
+});
+export type TaskUsage = Static<typeof TaskUsage>;
+
 export const TABLES = { sys_info: SysInfo, proc_info: ProcInfo };
 export type Table = keyof typeof TABLES;
 export const MAX_ROWS = 5000;

@@ -7,6 +7,7 @@ import { PacketLog } from './packet-log.ts';
 import { telemetryRoutes } from './routes.ts';
 import { Sampler } from './sampler.ts';
 import { TelemetryStore } from './store.ts';
+import { usageRoute } from './usage.ts';
 
 export { sendCsv, tableOf, viewRows } from './routes.ts';
 
@@ -46,7 +47,10 @@ export function createTelemetryService(ctx: FeatureContext): TelemetryService {
   }
 
   return {
-    routes: (app, api) => telemetryRoutes(app, api, exchange),
+    routes: (app, api) => {
+      telemetryRoutes(app, api, exchange);
+      usageRoute(app, api, exchange, settings.telemetry.intervalMs);
+    },
     recordPacket: (packet) => {
       if (settings.telemetry.enabled) packets.add(packet);
     },

@@ -1,88 +1,80 @@
-import { useEffect, useRef, useState } from 'preact/hooks';
-import { FRAME } from '../../services/remote/stream-frames.ts';
+import Anser from 'anser';
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { matches } from '../format.ts';
-import { framesOf, request } from '../state/api.ts';
-import { Search } from './forms.tsx';
+import { type LogLine, plainText, withColorsOnly } from '../log-buffer.ts';
+import { downloadLog, type Log, useLog } from '../state/log.ts';
+import { Action, Search } from './forms.tsx';
 import { Card, type Children, ErrorNotice } from './layout.tsx';
 
-const TAIL_LINES = 1000;
-const MAX_CHARACTERS = 200_000;
-const RENDER_MS = 100;
-// biome-ignore lint/suspicious/noControlCharactersInRegex: matches terminal escape sequences
-const ESCAPES = /\x1b\[[0-?]*[ -/]*[@-~]/g;
+/** In degrees. Steps of the golden angle keep any number of hues apart. */
+const HUE_STEP = 137.5;
+const TIME = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium' });
 
-/** Output, or a mark: a line from task-org about a restart, a move or missing output. */
-interface Part {
-  readonly id: number;
-  readonly text: string;
-  readonly isMark: boolean;
-}
+/** Colours keep their hue, with a lightness that is readable on the dark console. */
+const colored = (text: string) =>
+  Anser.ansiToJson(withColorsOnly(text), { remove_empty: true }).map(({ content, fg, bg, decorations }, i) => (
+    <span
+      key={i}
+      style={{
+        color: fg && `oklch(from rgb(${fg}) max(l, 0.76) min(c, 0.14) h)`,
+        background: bg && `oklch(from rgb(${bg}) min(l, 0.34) min(c, 0.1) h)`,
+        fontWeight: decorations.includes('bold') ? 'bold' : undefined,
+      }}
+    >
+      {content}
+    </span>
+  ));
 
-/** Keeps the last MAX_CHARACTERS. */
-function append(parts: readonly Part[], text: string, isMark: boolean): Part[] {
-  const last = parts.at(-1);
-  const all =
-    last && !last.isMark && !isMark
-      ? parts.with(-1, { ...last, text: last.text + text })
-      : [...parts, { id: (last?.id ?? 0) + 1, text, isMark }];
-  let excess = all.reduce((sum, part) => sum + part.text.length, -MAX_CHARACTERS);
-  return all.flatMap((part) => {
-    const cut = Math.max(0, excess);
-    excess -= part.text.length;
-    return cut >= part.text.length ? [] : { ...part, text: part.text.slice(cut) };
-  });
+function Line({ line: { at, source, isMark, text }, hue }: { line: LogLine; hue: number }) {
+  return useMemo(() => {
+    const label = source && <b style={{ color: `oklch(0.8 0.12 ${hue})` }}>{source} </b>;
+    const Row = isMark ? 'mark' : 'div';
+    return (
+      <Row>
+        {at && <time title={new Date(at).toISOString()}>{TIME.format(at)} </time>}
+        {label}
+        {colored(text)}
+        {'\n'}
+      </Row>
+    );
+  }, [at, source, isMark, text, hue]);
 }
 
 interface Props extends Children {
-  /** Has a query already. */
+  /** Of the downloaded file. */
+  name: string;
   path: string;
-  /** A stream that has ended is opened again when this changes. */
+  /** A log that has ended is opened again when this changes. */
   run?: string;
 }
 
-/** Follows a log route. */
-export function Logs({ path, run, children }: Props) {
-  const [parts, setParts] = useState<readonly Part[]>([]);
+/** Follows a log route. Scrolling up pauses it, so that the lines stay where they are. */
+export function Logs({ name, path, run, children }: Props) {
+  const live = useLog(path, run);
+  const [paused, setPaused] = useState<Log & { path: string }>();
   const [search, setSearch] = useState('');
-  const [end, setEnd] = useState<{ error?: Error }>();
-  const [openedFor, setOpenedFor] = useState(run);
   const ref = useRef<HTMLPreElement>(null);
-  const isAtEnd = useRef(true);
-  useEffect(() => {
-    if (end) setOpenedFor(run);
-  }, [end, run]);
-  useEffect(() => {
-    const controller = new AbortController();
-    const decoder = new TextDecoder();
-    let received: readonly Part[] = [];
-    const timer = setInterval(() => setParts(received), RENDER_MS);
-    setEnd(undefined);
-    void (async () => {
-      const response = await request('GET', `${path}&follow=true&tail=${TAIL_LINES}`, undefined, controller.signal);
-      for await (const { kind, body } of framesOf(response))
-        received = append(received, decoder.decode(body, { stream: true }), kind === FRAME.mark);
-      setEnd({});
-    })().catch((error: Error) => controller.signal.aborted || setEnd({ error }));
-    return () => {
-      controller.abort();
-      clearInterval(timer);
-    };
-  }, [path, openedFor]);
-  useEffect(() => {
-    if (isAtEnd.current) ref.current?.scrollTo(0, ref.current.scrollHeight);
-  });
+  const top = useRef(0);
+  const services = useRef<string[]>([]).current;
+  const isPaused = paused?.path === path;
+  const { lines, isCut, hasEnded } = isPaused ? paused : live;
+  useLayoutEffect(() => {
+    if (isPaused || !ref.current) return;
+    ref.current.scrollTo(0, ref.current.scrollHeight);
+    top.current = ref.current.scrollTop;
+  }, [isPaused, lines, search]);
   const onScroll = ({ currentTarget: box }: { currentTarget: HTMLElement }): void => {
-    isAtEnd.current = box.scrollHeight - box.scrollTop - box.clientHeight < 20;
+    const isAtEnd = box.scrollHeight - box.scrollTop - box.clientHeight < 20;
+    if (!isPaused && !isAtEnd && box.scrollTop < top.current) setPaused({ ...live, path });
   };
-  const linesOf = (text: string): string =>
-    text
-      .replace(ESCAPES, '')
-      .split('\n')
-      .filter((line) => matches(search, line))
-      .join('\n');
+  const hueOf = (source: string): number => {
+    const service = source.replace(/-\d+$/, '');
+    if (!services.includes(service)) services.push(service);
+    return 200 + services.indexOf(service) * HUE_STEP;
+  };
   // Marks stay, so that a match can be told from those of other runs.
-  const shown = parts.map((part) => (part.isMark ? part : { ...part, text: linesOf(part.text) }));
-  const absence = search && parts.length > 0 ? 'No line matches.' : end ? 'No output.' : 'No output yet.';
+  const shown = search ? lines.filter((one) => one.isMark || matches(search, one.source, plainText(one.text))) : lines;
+  const absence = search && lines.length > 0 ? 'No line matches.' : hasEnded ? 'No output.' : 'No output yet.';
   return (
     <Card
       title="Logs"
@@ -90,14 +82,25 @@ export function Logs({ path, run, children }: Props) {
         <>
           {children}
           <Search label="Filter lines" value={search} onChange={setSearch} />
+          <button
+            type="button"
+            class={isPaused ? 'primary' : ''}
+            onClick={() => setPaused(isPaused ? undefined : { ...live, path })}
+          >
+            {isPaused ? 'Follow' : 'Pause'}
+          </button>
+          <Action label="Download log" done="Log saved" needs="viewer" run={() => downloadLog(path, name)} />
         </>
       }
     >
-      <ErrorNotice error={end?.error} />
+      <ErrorNotice error={live.error} />
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users must be able to scroll it */}
       <pre class="console" ref={ref} tabIndex={0} onScroll={onScroll}>
-        {shown.map(({ id, text, isMark }) => (isMark ? <mark key={id}>{text}</mark> : text))}
-        {!shown.some(({ text, isMark }) => text && !isMark) && absence}
+        {isCut && <mark>Download the log for earlier lines.</mark>}
+        {shown.map((line) => (
+          <Line key={line.id} line={line} hue={hueOf(line.source)} />
+        ))}
+        {shown.every(({ isMark }) => isMark) && absence}
       </pre>
     </Card>
   );

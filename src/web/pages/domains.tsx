@@ -1,21 +1,13 @@
 import type { DomainView } from '../../features/domains/schemas.ts';
 import { certificateText, notesOf, targetText } from '../../features/domains/text.ts';
+import { AddressLink } from '../components/addresses.tsx';
 import { Badge, Card, Empty, Heading } from '../components/layout.tsx';
 import { LoadedTable } from '../components/table.tsx';
 import { dateTime, NONE } from '../format.ts';
+import { domainAddress } from '../links.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useList } from '../state/query.ts';
 import { href } from '../state/router.ts';
-
-/** A wildcard has no address to open. */
-const Address = ({ domain }: { domain: string }) =>
-  /^[a-z0-9][\w.~/-]*$/.test(domain) ? (
-    <a href={`https://${domain}`} target="_blank" rel="noopener noreferrer">
-      {domain}
-    </a>
-  ) : (
-    <span>{domain}</span>
-  );
 
 /** All domains, or those of one task. */
 export function DomainList({ task }: { task?: string }) {
@@ -28,7 +20,7 @@ export function DomainList({ task }: { task?: string }) {
         rows={query.items.filter((one) => task === undefined || one.task === task)}
         id={(one) => one.domain}
         columns={{
-          Domain: (one) => <Address domain={one.domain} />,
+          Domain: (one) => <AddressLink {...domainAddress(one.domain)} />,
           State: (one) => <Badge state={one.state} />,
           Target: (one) => <a href={href('tasks', one.task)}>{targetText(one)}</a>,
           Certificate: certificateText,

@@ -119,7 +119,7 @@ function Output({ job }: Props) {
   const earlier = job.history.map((one) => one.attempt).filter((one) => one > 0 && one < job.attempts);
   const path = v1`/jobs/${job.name}/logs?task=${task}` + (attempt === 'latest' ? '' : `&attempt=${Number(attempt)}`);
   return (
-    <Logs key={job.attempts} path={path}>
+    <Logs key={job.attempts} name={job.name} path={path}>
       {earlier.length > 0 && (
         <Choice
           label="Attempt"

@@ -1,13 +1,15 @@
-import type { StackDetail, StackView } from '../../features/compose/schemas.ts';
+import type { StackView } from '../../features/compose/schemas.ts';
+import { useAddresses } from '../components/addresses.tsx';
 import { Edit, EditLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
 import { Card, Heading, Link, NotFound, PrimaryLink, StateWithReason } from '../components/layout.tsx';
-import { LoadedTable } from '../components/table.tsx';
+import { Logs } from '../components/logs.tsx';
+import { LoadedTable, Table } from '../components/table.tsx';
 import { ago, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
-import { useList, useQuery } from '../state/query.ts';
+import { useList } from '../state/query.ts';
 import { href, navigate } from '../state/router.ts';
 import { TaskSections } from './task.tsx';
 
@@ -47,9 +49,9 @@ export const Stack = (props: Props) =>
 
 function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
   const path = v1`/stacks/${name}`;
-  const query = useQuery<StackDetail>(path);
+  const addresses = useAddresses(6);
   const tasks = useCluster().tasks.filter(({ stack }) => stack === name);
-  const task = tasks.find((one) => one.name === selected) ?? tasks[0];
+  const task = tasks.find((one) => one.name === selected);
   if (selected === 'edit' && task?.name !== selected) return <Edit kind="stacks" name={name} />;
   return (
     <>
@@ -67,8 +69,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
         </Action>
       </Heading>
       <Card title="Services">
-        <LoadedTable
-          query={query}
+        <Table
           rows={tasks}
           columns={{
             Service: (one) => (
@@ -77,20 +78,27 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
               </a>
             ),
             State: (one) => <StateWithReason state={one.state} reason={one.error} />,
-            Image: (one) => one.image,
+            Image: (one) => one.image || one.runtime,
             Machines: (one) => one.node || NONE,
-            Ports: (one) => query.data?.tasks.find(({ id }) => id === one.id)?.ingress.join(', ') || NONE,
+            Published: (one) => addresses(one) ?? NONE,
             'Would lose': (one) => <Exposure task={one} />,
           }}
         />
       </Card>
-      {task && (
+      {task ? (
         <>
-          <h2>
-            <Link to="tasks" name={task.name} />
-          </h2>
+          <div class="heading">
+            <h2>
+              <Link to="tasks" name={task.name} />
+            </h2>
+            <div class="actions">
+              <a href={href('stacks', name)}>Logs of all services</a>
+            </div>
+          </div>
           <TaskSections task={task} base={['stacks', name, task.name]} tab={tab} />
         </>
+      ) : (
+        <Logs name={name} path={`${path}/logs`} />
       )}
     </>
   );

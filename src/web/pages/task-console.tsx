@@ -27,7 +27,8 @@ export function TaskLogs({ task }: { task: TaskView }) {
   const path = v1`/tasks/${task.id}/logs?slot=${replica?.slot ?? 0}`;
   return (
     <Logs
-      path={`${path}&${runs === 'previous' ? 'previous' : 'history'}=true`}
+      name={task.name}
+      path={`${path}&${runs === 'previous' ? 'previous' : 'history'}=true&timestamps=true`}
       run={`${replica?.generation}/${replica?.startedAt}`}
     >
       {picker}

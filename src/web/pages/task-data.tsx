@@ -65,7 +65,7 @@ function BackupList({ task }: { task: TaskView }) {
           Replica: (one) => one.slot,
           Kind: (one) => (
             <>
-              <Badge state={one.newest ? 'newest' : one.kind} /> {one.pinned && <Badge state="pinned" />}{' '}
+              <Badge state={one.newest ? 'current' : one.kind} /> {one.pinned && <Badge state="pinned" />}{' '}
               <small>{one.reason}</small>
             </>
           ),

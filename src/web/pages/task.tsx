@@ -1,4 +1,5 @@
 import type { SlotView, TaskDetail, TaskView, WhyView } from '../../services/api/schemas.ts';
+import { useAddresses } from '../components/addresses.tsx';
 import { Edit, EditLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Field, textOf } from '../components/forms.tsx';
@@ -45,12 +46,15 @@ function Move({ task, replica }: Props & { replica: SlotView }) {
   );
 }
 
+const Published = ({ task }: Props) => useAddresses(20)(task) ?? NONE;
+
 const Summary = ({ task }: Props) => (
   <>
     <Card title="Details">
       <Facts
         items={{
           Image: task.image,
+          Published: <Published task={task} />,
           Runtime: task.runtime,
           Stack: task.stack && <Link to="stacks" name={task.stack} />,
           'Shares volumes with': task.group && <Link to="tasks" name={task.group} />,

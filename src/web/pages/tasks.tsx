@@ -1,13 +1,16 @@
+import type { TaskUsage } from '../../features/telemetry/schemas.ts';
 import { worstReplication } from '../../features/replication/text.ts';
 import { wantedSlots } from '../../services/api/copies-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
+import { useAddresses } from '../components/addresses.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Choice, Search } from '../components/forms.tsx';
 import { Card, Heading, Link, PrimaryLink, StateWithReason } from '../components/layout.tsx';
 import { ReplicationBadge } from '../components/replication.tsx';
 import { Table } from '../components/table.tsx';
-import { ago, count, matches, NONE } from '../format.ts';
+import { ago, bytes, count, matches, NONE } from '../format.ts';
 import { useCluster } from '../state/cluster.ts';
+import { useList } from '../state/query.ts';
 import { useParam } from '../state/router.ts';
 
 export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
@@ -17,6 +20,12 @@ export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
     (task) =>
       (state === 'all' || task.state === state) && matches(search, task.name, task.image, task.node, task.stack),
   );
+  const [order, setOrder] = useParam('sort', 'name');
+  const addresses = useAddresses(3);
+  const measured = useList<TaskUsage>('/v1/telemetry/usage', { everyMs: 5000 }).items;
+  const usage = new Map(measured.map((one) => [one.id, one]));
+  const amount = ({ id }: TaskView): number => usage.get(id)?.[order === 'CPU' ? 'cpuPercent' : 'memoryBytes'] ?? -1;
+  if (order !== 'name') rows.sort((a, b) => amount(b) - amount(a));
   const states = [...new Set(['all', state, ...tasks.map((task) => task.state)])].sort();
   return (
     <Card
@@ -24,6 +33,7 @@ export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
       actions={
         <>
           <Choice label="State" value={state} onChange={setState} options={states} />
+          <Choice label="Sort by" value={order} onChange={setOrder} options={['name', 'CPU', 'memory']} />
           <Search label="Search tasks" value={search} onChange={setSearch} />
         </>
       }
@@ -36,9 +46,12 @@ export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
           Name: (task) => <Link to="tasks" name={task.name} />,
           State: (task) => <StateWithReason state={task.state} reason={task.error} />,
           Image: (task) => task.image || task.runtime,
+          Published: (task) => addresses(task) ?? NONE,
           Replicas: (task) =>
             `${task.slots.filter((slot) => slot.state === 'running').length} of ${wantedSlots(task).length}`,
           Machines: (task) => task.node.replaceAll(',', ', ') || NONE,
+          CPU: ({ id }) => <data>{usage.get(id)?.cpuPercent.toFixed(1).concat('%') ?? NONE}</data>,
+          Memory: ({ id }) => <data>{bytes(usage.get(id)?.memoryBytes)}</data>,
           ...(tasks.some(worstReplication) && {
             Replication: (task: TaskView) => {
               const view = worstReplication(task);

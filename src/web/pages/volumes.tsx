@@ -27,10 +27,10 @@ function Actions({ volume: { id, task, removed, backups, sizeBytes } }: { volume
         <>
           <Action
             label="Download"
-            done={`Saved the newest backup of ${id}`}
+            done={`Saved the current backup of ${id}`}
             run={() => download(`${path}/files`, `${id}.tar`)}
           />
-          <Action label="Verify" done={`The newest backup of ${id} restores correctly`} run={() => verify(path)} />
+          <Action label="Verify" done={`The current backup of ${id} restores correctly`} run={() => verify(path)} />
         </>
       )}
       {removed && !isProjectFiles(task) && (

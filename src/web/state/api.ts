@@ -41,6 +41,17 @@ export async function* chunksOf({ body }: Response): AsyncGenerator<Uint8Array> 
   for (let part = await reader.read(); !part.done; part = await reader.read()) yield part.value;
 }
 
+/** The complete lines of each chunk of an NDJSON answer. */
+export async function* jsonLinesOf<T>(response: Response): AsyncGenerator<T[]> {
+  const decoder = new TextDecoder();
+  let rest = '';
+  for await (const chunk of chunksOf(response)) {
+    const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n');
+    rest = lines.pop() ?? '';
+    yield lines.map((line) => JSON.parse(line));
+  }
+}
+
 export async function* framesOf(response: Response): AsyncGenerator<StreamFrame> {
   for await (const frame of decodeFrames(chunksOf(response))) {
     if (frame.kind === FRAME.error) throw errorOfFrame(frame.body);

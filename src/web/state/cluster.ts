@@ -1,6 +1,6 @@
 import type { WatchUpdate } from '../../features/web/client.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
-import { chunksOf, request, sleep } from './api.ts';
+import { jsonLinesOf, request, sleep } from './api.ts';
 import { Store, useStore } from './store.ts';
 
 /** A machine that loses power closes no connection. The peer sends an update every 2 s. */
@@ -20,25 +20,20 @@ async function readUpdates(signal: AbortSignal): Promise<void> {
   const watchdog = () => setTimeout(() => silence.abort(new Error('The peer does not answer.')), SILENCE_MS);
   let timer = watchdog();
   const tasks = new Map<string, TaskView>();
-  const decoder = new TextDecoder();
-  let rest = '';
   try {
-    for await (const chunk of chunksOf(
+    for await (const updates of jsonLinesOf<WatchUpdate>(
       await request('GET', '/v1/watch', undefined, AbortSignal.any([signal, silence.signal])),
     )) {
       clearTimeout(timer);
       timer = watchdog();
-      const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n');
-      rest = lines.pop() ?? '';
-      for (const line of lines) {
-        const update = JSON.parse(line) as WatchUpdate;
+      for (const update of updates) {
         for (const id of update.removed) tasks.delete(id);
         for (const task of update.tasks) tasks.set(task.id, task);
         cluster.set({ ...update, nodes: update.nodes.toSorted(byName), tasks: [...tasks.values()].sort(byName) });
         connectionError.set(undefined);
       }
       // Browsers allow six connections to a host, so background tabs give theirs up.
-      if (document.hidden && lines.length > 0) return;
+      if (document.hidden && updates.length > 0) return;
     }
   } finally {
     clearTimeout(timer);

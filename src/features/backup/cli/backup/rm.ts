@@ -21,9 +21,9 @@ export function rmCommand(backup: Command): void {
     if (newest !== undefined && !volume.removed)
       throw new TaskOrgError(
         'refused',
-        `${shortId(newest.id)} is the newest backup of ${volume.id}: failover needs it`,
+        `${shortId(newest.id)} is the current backup of ${volume.id}: failover needs it`,
         {
-          hint: 'remove it once there is a newer one; nothing was removed',
+          hint: 'remove it after the next backup; nothing was removed',
         },
       );
     await confirm(`Remove ${backups.map((b) => shortId(b.id)).join(', ')} of ${volume.id} permanently?`, options.yes);
