@@ -50,11 +50,12 @@ export interface FeatureRestore {
   whoAnswers?(): Promise<readonly string[]>;
 }
 
-/** Prepares the hooks without changing anything. `only` is the selected tasks, or undefined for a full restore. */
+/** Prepares the hooks without changing anything. `only` is the selected tasks, or undefined for a full restore. `stacks`: the selected ones. */
 export type FeatureRestores = (
   client: ApiClient,
   exported: ExportedState,
   only: readonly TaskToRestore[] | undefined,
+  stacks: readonly string[],
 ) => Promise<readonly FeatureRestore[]>;
 
 export const isRecordOf = (tables: readonly { readonly prefix: string }[], key: string): boolean =>

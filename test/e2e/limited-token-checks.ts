@@ -77,6 +77,7 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
     expect(routes).toEqual(expect.arrayContaining(Object.keys(LIMITED_ROUTES)));
     const bodies: Record<string, object> = {
       'PUT /v1/stacks/:name': project('blog', web()),
+      'PUT /v1/stacks/:name/files': { files: [{ path: 'compose.yaml', role: 'compose', text: '' }] },
       'POST /v1/stacks/:name/runs': { id: 'run-000000000000', task: {} },
       'POST /v1/stacks/:name/runs/:id/signal': { signal: 'SIGHUP' },
       'POST /v1/tasks/:task/scale': { replicas: 0 },
@@ -122,6 +123,25 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
     expect(await names('/v1/stacks')).toEqual(['shop']);
     expect(await names('/v1/tasks')).toEqual(['shop-web', 'shop-web.volumes', 'shop-worker']);
     expect(await call('POST', '/tasks/shop-web.volumes/exec', {})).toEqual(refusal('runtime'));
+    expect(await call('DELETE', '/stacks/shop?volumes=true')).toBe('accepted');
+  });
+
+  it('edits the files of its stack within its limits, and a viewer sees only their revisions', async () => {
+    const paste = (service: object, rest = {}) => {
+      const text = JSON.stringify({ services: { web: { image: 'a', ...service } }, ...rest });
+      return call('PUT', '/stacks/shop/files', { files: [{ path: 'compose.yaml', role: 'compose', text }] });
+    };
+    expect(await paste({ privileged: true })).toEqual(refusal('privileged'));
+    expect(await paste({ configs: ['c'] }, { configs: { c: { name: 'blog_c', content: 'x' } } })).toEqual(
+      refusal('not reserved'),
+    );
+    expect(await paste({ environment: { KEY: 'hunter2' }, volumes: ['./data:/data'] })).toBe('accepted');
+    expect(await call('GET', '/stacks/shop/files')).toBe('accepted');
+    const viewer = (await command('create', 'reader', '--role', 'viewer')).stdout.trim();
+    for (const path of ['files', 'project']) expect(await status(viewer, 'GET', `/v1/stacks/shop/${path}`)).toBe(403);
+    const shown = await remote(viewer).get('/v1/stacks/shop/revisions');
+    expect(shown).toMatchObject({ items: [{ by: 'ci', origin: 'api', hasFiles: true }] });
+    expect(JSON.stringify([shown, await remote(viewer).get('/v1/events')])).not.toContain('hunter2');
     expect(await call('DELETE', '/stacks/shop?volumes=true')).toBe('accepted');
   });
 

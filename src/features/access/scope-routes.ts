@@ -45,10 +45,16 @@ function stackOfTask(scope: Scope, { params }: Request): string {
 /** The handler passes its final specs to `request.permit`. */
 function deploy(scope: Scope, request: Request, stack: string): void {
   writable(scope, stack);
-  for (const { kind, name } of request.body.values ?? [])
-    if (stackOfName(scope, name, '_') !== stack)
-      throw forbidden(`${kind}s: the name ${name} is not reserved for stack ${stack}`, 'leave out its name key');
-  request.permit = (specs, dataFrom = []) => checkSpecs(scope, stack, specs, dataFrom);
+  const checkValues = (values: Request['body']['values'] = []): void => {
+    for (const { kind, name } of values)
+      if (stackOfName(scope, name, '_') !== stack)
+        throw forbidden(`${kind}s: the name ${name} is not reserved for stack ${stack}`, 'leave out its name key');
+  };
+  checkValues(request.body.values);
+  request.permit = (specs, dataFrom = [], values = []) => {
+    checkValues([...values]);
+    checkSpecs(scope, stack, specs, dataFrom);
+  };
 }
 
 /** Ids take precedence over names, so a freely chosen one could stand in for another task. */
@@ -71,7 +77,7 @@ function changeBind(scope: Scope, request: Request): void {
     throw forbidden(`${volume} is not a volume of stack ${stack}`, 'use a token for its stack');
 }
 
-function uploadSeed(scope: Scope, { params: { seed } }: Request): void {
+function ownSeed(scope: Scope, { params: { seed } }: Request): void {
   const stack = scope.stacks.find((one) => seed?.startsWith(scope.lookups.seedPrefix(one)));
   writable(scope, readable(scope, stack, `seed ${seed}`));
 }
@@ -127,6 +133,11 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/stacks/:name/logs': READ_STACK,
   'GET /v1/stacks/:name/networks/:network': READ_STACK,
   'PUT /v1/stacks/:name': { check: (scope, request) => deploy(scope, request, stackInPath(scope, request)) },
+  'GET /v1/stacks/:name/revisions': READ_STACK,
+  // The files have values that a token could not reach in a stack that is read-only for it.
+  'GET /v1/stacks/:name/files': CHANGE_STACK,
+  'GET /v1/stacks/:name/project': CHANGE_STACK,
+  'PUT /v1/stacks/:name/files': { check: (scope, request) => deploy(scope, request, stackInPath(scope, request)) },
   'DELETE /v1/stacks/:name': CHANGE_STACK,
   'POST /v1/stacks/:name/start': CHANGE_STACK,
   'POST /v1/stacks/:name/restart': CHANGE_STACK,
@@ -167,7 +178,8 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'POST /v1/mounts/projects/:project/binds/:volume/preview': { check: changeBind },
   'POST /v1/mounts/projects/:project/binds/:volume/choice': { check: changeBind },
   'DELETE /v1/mounts/projects/:project': CHANGE_STACK,
-  'PUT /v1/mounts/seeds/:seed': { check: uploadSeed },
+  'GET /v1/mounts/seeds/:seed': { check: ownSeed },
+  'PUT /v1/mounts/seeds/:seed': { check: ownSeed },
   'GET /v1/mounts/conflicts': {
     filter: (scope, conflicts: { taskId: string }[]) => conflicts.filter((one) => isOwnTask(scope, one.taskId)),
   },

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import { clientAction, collect, examples } from '../../terminal/command.ts';
+import { clientAction, collect, examples, whole } from '../../terminal/command.ts';
 import { buildCommand, pushCommand } from './cli/build-command.ts';
 import { addCompatibility } from './cli/compatibility.ts';
 import { configCommand } from './cli/config.ts';
@@ -50,6 +50,7 @@ export function composeCommands(
   portCommand(compose);
   lsCommand(compose);
   configCommand(compose);
+  checkoutCommand(compose);
   buildCommand(compose);
   pushCommand(compose);
   versionCommand(compose);
@@ -77,7 +78,18 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   version: '--short',
   ls: '--format json',
   config: '--format json',
+  checkout: './shop',
 };
+
+function checkoutCommand(compose: Command): void {
+  const command = compose
+    .command('checkout <directory>')
+    .description('write the files that the cluster keeps of a project into a new folder')
+    .option('--revision <number>', 'an earlier revision', whole(1));
+  clientAction(command, async (client, directory: string, { revision }: { revision?: number }) =>
+    (await import('./cli/checkout.ts')).checkout(client, await projectName(compose), directory, revision),
+  );
+}
 
 function downCommand(compose: Command): void {
   const command = withTimeout(compose.command('down [service...]'))

@@ -7,6 +7,7 @@ import { releaseHold } from './core/volume-holds.ts';
 import { stacks, stagedParts } from './model.ts';
 import { bindImports, trackImports } from './core/bind-imports.ts';
 import { deployStack, removeStack, stagePart } from './core/commands.ts';
+import { fileParts, importRevision, revisions, stageFiles } from './core/revisions.ts';
 import { followersController } from './core/followers.ts';
 import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './core/global-mode.ts';
 
@@ -15,8 +16,8 @@ export { holdersVersion } from './core/adoption.ts';
 export { planDeployment } from './core/plan.ts';
 
 export const composeCore: FeatureCore = {
-  records: [stacks, stagedParts, globalTasks, adoptions],
-  commands: [stagePart, deployStack, removeStack, resizeGlobalTask],
+  records: [stacks, stagedParts, globalTasks, adoptions, revisions, fileParts],
+  commands: [stagePart, deployStack, removeStack, resizeGlobalTask, stageFiles, importRevision],
   afterApply: indexGlobalTasks,
   controllers: [globalModeController, followersController],
 };

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import type { AdoptionChoices } from '../../core/state/adoptions.ts';
-import { type DeployedTask, planMounts } from '../mounts/document.ts';
-import { loadProject } from './loader/load-project.ts';
+import { type DeployedTask, type MountPlan, planMounts } from '../mounts/document.ts';
+import { type LoadOptions, loadProject, type Project } from './loader/load-project.ts';
 import type { StackNetwork } from './model.ts';
 import type { ComposeText, StackValue } from './schemas.ts';
 import { withChoices } from './translate/adoption.ts';
@@ -17,7 +17,7 @@ import { projectValues } from './translate/values.ts';
 export { taskNameOf } from './translate/names.ts';
 
 /** About what one request may hold as task documents. */
-const MAX_EXPANDED_SIZE = 1024 * 1024;
+export const MAX_EXPANDED_SIZE = 1024 * 1024;
 
 export interface TextStack extends StackDraft {
   readonly name: string;
@@ -27,19 +27,24 @@ export interface TextStack extends StackDraft {
   readonly unsetVariables: ReadonlyMap<string, string>;
 }
 
-/** A stack from Compose text alone. Pure: it reads neither this machine's files nor its environment. Throws invalid_input. */
-export function stackFromText(
-  { compose, env, name, profiles, replication, removeOrphans }: ComposeText,
-  deployedIn: (stack: string) => readonly DeployedTask[] = () => [],
-  networkOf: (stack: string, name: string) => StackNetwork | undefined = () => undefined,
-  choicesOf: (stack: string) => AdoptionChoices | undefined = () => undefined,
-): TextStack {
+export function textOptions({ compose, env, name, profiles }: ComposeText): LoadOptions {
   const files = new Map([
     ['/compose.yaml', compose],
     ['/.env', env],
   ]);
   const readFile = (path: string): string | undefined => files.get(resolve(path));
-  const loaded = loadProject({ cwd: '/', environment: {}, readFile, name, profiles, maxSize: MAX_EXPANDED_SIZE });
+  return { cwd: '/', environment: {}, readFile, name, profiles, maxSize: MAX_EXPANDED_SIZE };
+}
+
+/** A stack from Compose text alone. Pure: it reads neither this machine's files nor its environment. Throws invalid_input. */
+export function stackFromText(
+  text: ComposeText,
+  deployedIn: (stack: string) => readonly DeployedTask[] = () => [],
+  networkOf: (stack: string, name: string) => StackNetwork | undefined = () => undefined,
+  choicesOf: (stack: string) => AdoptionChoices | undefined = () => undefined,
+): TextStack {
+  const options = textOptions(text);
+  const loaded = loadProject(options);
   const project = withChoices(loaded, choicesOf(loaded.name));
   const { diagnostics } = project;
   const message = 'needs the project directory; run task-org compose up there';
@@ -53,15 +58,28 @@ export function stackFromText(
       )
         diagnostics.error(diagnostics.locate(mount), message);
   }
-  warnAboutMissingNetworks(project, (network) => networkOf(project.name, network)?.exists ?? true);
-  for (const network of networksToSettle(project))
-    settleNetwork(project, network, networkOf(project.name, network.name ?? ''));
-  setProjectReplication(project, replication);
-  const deployed = remainingTasks(project, deployedIn(project.name), removeOrphans);
-  const draft = translateProject(project, planMounts({ ...project, deployed }, serviceMounts(project)));
-  const values = projectValues(project, readFile, 'error');
+  setProjectReplication(project, text.replication);
+  const deployed = remainingTasks(project, deployedIn(project.name), text.removeOrphans);
+  const planned = () => planMounts({ ...project, deployed }, serviceMounts(project));
+  return textStack(project, (network) => networkOf(project.name, network), planned, options.readFile);
+}
+
+/** The steps that need no folder. `planned` runs once the networks are settled. */
+export function textStack<P extends MountPlan>(
+  project: Project,
+  networkOf: (name: string) => StackNetwork | undefined,
+  planned: () => P,
+  readBytes: (path: string) => Uint8Array | string | undefined,
+): TextStack & { readonly plan: P } {
+  const { diagnostics } = project;
+  warnAboutMissingNetworks(project, (network) => networkOf(network)?.exists ?? true);
+  for (const network of networksToSettle(project)) settleNetwork(project, network, networkOf(network.name ?? ''));
+  const plan = planned();
+  const draft = translateProject(project, plan);
+  const values = projectValues(project, readBytes, 'error');
   return {
     ...draft,
+    plan,
     name: project.name,
     services: [...project.allServices.keys()],
     values,

@@ -60,3 +60,60 @@ export const DeployFiles = Closed({
   removeOrphans: Type.Optional(Type.Boolean({ description: 'remove services that the files no longer have' })),
 });
 export type DeployFiles = Static<typeof DeployFiles>;
+
+const Strings = Type.Array(Type.String());
+const StringMap = Type.Record(Type.String(), Type.String());
+
+const Edit = Closed({
+  revision: Whole(),
+  at: Whole(),
+  by: Type.String(),
+  folder: Type.Optional(Type.String({ description: 'HOST:PATH of the folder that last deployed it' })),
+});
+
+export const RevisionList = Type.Object({
+  items: Type.Array(StackRevision),
+  keepsFiles: Type.Boolean({ description: 'false until every machine is upgraded' }),
+  edit: Type.Optional(Type.Object({ revision: Whole(), at: Whole(), by: Type.String() })),
+});
+export type RevisionList = Static<typeof RevisionList>;
+
+/** How a project's files are read. Paths are relative to its directory. `checkout` writes these into the folder. */
+export const ProjectSettings = Type.Object({
+  composeFiles: Type.Array(Type.String(), { description: 'empty: those with the usual names' }),
+  envFiles: Strings,
+  profiles: Strings,
+  storage: Strings,
+  replication: Type.Optional(Type.Enum(['sync', 'none'])),
+  variables: Variables,
+  hostPaths: Type.Record(Type.String(), Type.String(), { description: 'of the relative binds that are not copied' }),
+  /** The last edit in the page, for as long as the files include it. */
+  edit: Type.Optional(Edit),
+});
+export type ProjectSettings = Static<typeof ProjectSettings>;
+
+/** All that a revision keeps. It is compressed and encrypted as a whole. */
+export const StoredProject = Closed({
+  ...ProjectSettings.properties,
+  directory: Type.String({ pattern: '^/' }),
+  files: Files,
+  resources: Type.Record(Type.String(), Type.String(), { description: 'files of secrets and configs, as base64' }),
+  binds: Type.Record(Type.String(), Type.String(), { description: 'the paths of copied binds, by volume' }),
+  /** Set by the peer. Seeds are by volume, and machines by the name of their Docker network. */
+  deployed: Type.Optional(Closed({ seeds: StringMap, images: Strings, dockerNetworks: StringMap })),
+});
+export type StoredProject = Static<typeof StoredProject>;
+
+export const ProjectView = Type.Object({
+  revision: Type.Number(),
+  project: StoredProject,
+  seeds: Type.Record(Type.String(), Type.String(), { description: 'by volume: the uploads that the cluster has' }),
+});
+export type ProjectView = Static<typeof ProjectView>;
+
+export const isKeepable = (project: StoredProject): boolean =>
+  project.files.length <= FILE_LIMITS.files &&
+  Object.keys(project.variables).length <= FILE_LIMITS.variables &&
+  new TextEncoder().encode(JSON.stringify(project)).length <= FILE_LIMITS.textBytes;
+
+export const TOO_LARGE = `with its secrets and configs, the project exceeds ${FILE_LIMITS.files} files, ${FILE_LIMITS.variables} shell variables or ${FILE_LIMITS.textBytes / 1024} KiB`;

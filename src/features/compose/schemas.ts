@@ -4,6 +4,7 @@ import { SecretName } from '../../model/task-secrets.ts';
 import { PortSpec } from '../../model/task-spec.ts';
 import { TaskView } from '../../services/api/schemas.ts';
 import { StartAdopted } from './core/adoption.ts';
+import { StoredProject } from './files-schemas.ts';
 import { STACK_LIMITS, StackName } from './model.ts';
 
 export type { DeployFiles, StackFile, StackFiles, StackRevision } from './files-schemas.ts';
@@ -43,6 +44,8 @@ export const DeployRequest = Closed({
   services: Names('services that are not deployed now but are no orphans'),
   values: Type.Optional(Type.Array(StackValue, { maxItems: 256, description: "the stack's own secrets and configs" })),
   source: Type.Optional(Type.String({ description: 'where the stack came from, for listings' })),
+  project: Type.Optional(StoredProject),
+  isPartial: Flag('the tasks are only a part of that project, or differ from it'),
   keep: Names('tasks that keep their deployed documents, except for the number of replicas'),
   imageIds: Type.Optional(
     Type.Record(Type.String(), Type.String({ pattern: '^sha256:[0-9a-f]{64}$' }), {

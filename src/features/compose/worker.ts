@@ -1,9 +1,9 @@
-import { stackFromText } from './document.ts';
+import { textOptions } from './document.ts';
+import { stackFromFiles } from './edited-project.ts';
+import { findProjectName } from './loader/load-project.ts';
 import type { ComposeText } from './schemas.ts';
 
-type Given = Required<Parameters<typeof stackFromText>>;
-
 export const composeReaders = {
-  stack: (text: ComposeText, lookups: { deployedIn: Given[1]; networkOf: Given[2]; choicesOf: Given[3] }) =>
-    stackFromText(text, lookups.deployedIn, lookups.networkOf, lookups.choicesOf),
+  name: (text: ComposeText, _lookups: object) => findProjectName(textOptions(text)),
+  stack: stackFromFiles,
 };

@@ -13,7 +13,7 @@ import type { FeatureRestore, FeatureRestores } from '../restore.ts';
 import { contentsOf } from './contents.ts';
 import type { ExportedTask, Manifest } from './manifest.ts';
 import { type Guard, planGuard, type RestoreMode } from './restore-guard.ts';
-import { isEverything, type Selection, select } from './restore-selection.ts';
+import { isEverything, type Selection, select, stacksIn } from './restore-selection.ts';
 import { createTransfer, type Transfer } from './restore-transfer.ts';
 import type { ExportView } from './view.ts';
 import type { Source } from './source.ts';
@@ -60,7 +60,14 @@ export async function restoreExport(
 ): Promise<Restored> {
   const chosen = select(source.manifest, options);
   const isFull = isEverything(options);
-  const features = [...(await featureRestores(client, source.manifest, isFull ? undefined : chosen.tasks))];
+  const features = [
+    ...(await featureRestores(
+      client,
+      source.manifest,
+      isFull ? undefined : chosen.tasks,
+      stacksIn(chosen.records ?? []),
+    )),
+  ];
   const images = source.manifest.images.filter(
     (image) => chosen.images.includes(image) || features.some((feature) => feature.images?.includes(image.name)),
   );

@@ -1,8 +1,10 @@
 import { hash } from 'node:crypto';
+import { basename } from 'node:path';
 import type { ApiClient } from '../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
 import {
+  CHECKOUT_FILE,
   type DeployedTask,
   importSeed,
   isBindVolume,
@@ -39,7 +41,9 @@ async function readBind(path: string, isWritten: boolean): Promise<{ digest: str
     if (source === undefined) return { digest, manifest: new Map([['', { content: DIRECTORY, mode: 0o755 }]]) };
     const manifest = await readManifest(directoryTree(source), source);
     if (manifest.size === 0) throw new Error('it is neither a file nor a directory');
-    const named = [...manifest].map(([name, { content, mode }]) => [name, { content, mode }]);
+    const named = [...manifest]
+      .filter(([name]) => basename(name) !== CHECKOUT_FILE)
+      .map(([name, { content, mode }]) => [name, { content, mode }]);
     return { digest: hash('sha256', JSON.stringify(named)), manifest };
   } catch (cause) {
     if (cause instanceof TaskOrgError) throw cause;

@@ -59,6 +59,8 @@ export interface MountProject {
   readonly directory: string;
   /** The stack's tasks that will remain. Groups keep their owners, and include deployed services that share a volume. */
   readonly deployed?: readonly DeployedTask[];
+  /** By volume: the seeds to use, where there is no directory to read. */
+  readonly seeds?: ReadonlyMap<string, string>;
 }
 
 export interface MountPlan {
@@ -95,6 +97,9 @@ interface Use {
 /** In place of the digest of a bind whose directory is a live folder now. It keeps its deployed seed. */
 export const MOUNTED = 'mounted';
 
+/** Written into a project by `compose checkout`. It does not count as a change of a bind. */
+export const CHECKOUT_FILE = '.task-org.json';
+
 /** Ends the seed of a live bind, by which every copy of the project can tell that the volume is a live folder's. */
 const LIVE_SUFFIX = '000000000000';
 export const isLiveSeed = (seed = ''): boolean => seed.endsWith(LIVE_SUFFIX);
@@ -111,6 +116,9 @@ const validName = (text: string): string =>
 /** The same whatever the files are: a seed is delivered once, so the original is never merged in again. */
 export const importSeed = (project: string, path: string): string =>
   `${seedPrefix(project)}${digest(path, 8)}-${digest(path, 32)}`;
+
+/** Whether it stands for a folder that did not exist. */
+export const isEmptySeed = (seed = ''): boolean => seed.endsWith(`-${digest('', 32)}`);
 
 /** `path`: relative to the project's directory if the files write it so. */
 export const bindVolume = (project: string, path: string): string => validName(`${project}/${path}`);
@@ -244,7 +252,7 @@ function usesOf(
       const seed = present?.endsWith(suffix)
         ? present
         : `${seedPrefix(project.name)}${digest(relative, 8)}-${digest(digests.get(path) ?? '', 32 - suffix.length)}${suffix}`;
-      const store = { volume, path, seed, ...(isLive && { isLive }) };
+      const store = { volume, path, seed: project.seeds?.get(volume) ?? seed, ...(isLive && { isLive }) };
       return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(path, mount.source)) };
     }),
   );

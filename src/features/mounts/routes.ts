@@ -1,4 +1,5 @@
-import { mkdir } from 'node:fs/promises';
+import { chmod, mkdir } from 'node:fs/promises';
+import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -9,6 +10,7 @@ import type { ApiContext } from '../../services/api/context.ts';
 import { bytesOf, fields, route, type Routes } from '../../services/api/openapi.ts';
 import { itemsOf } from '../../services/api/schemas.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../services/api/streaming.ts';
+import { packFiles } from '../../services/archive/pack.ts';
 import { unpackEntries, whatIsAt } from '../../services/archive/unpack.ts';
 import { readTar, type TarEntry } from '../../services/archive/tar-reader.ts';
 import { commit } from '../../services/commit.ts';
@@ -128,7 +130,27 @@ export async function* withinLimits(entries: AsyncIterable<TarEntry>, seed: stri
   }
 }
 
+/** As if a missing folder had been uploaded. */
+export function storeEmptySeed(ctx: MountContext, seed: string, signal: AbortSignal): Promise<void> {
+  const create = async (path: string): Promise<void> => {
+    await mkdir(join(path, SEED_CONTENT), { recursive: true });
+    await chmod(join(path, SEED_CONTENT), 0o755);
+  };
+  return replaceParts(ctx, seed, new Map([[SEED_PART, create]]), signal);
+}
+
 export function uploadRoutes(app: Routes, ctx: MountContext): void {
+  app.get(
+    '/mounts/seeds/:seed',
+    route('operator', 'Download the uploaded files of a relative bind', body, { params: Type.Object({ seed: Seed }) }),
+    async ({ params: { seed } }, reply) => {
+      const [backup, signal] = [newestOf(ctx, seed), whileWaited(reply)];
+      if (backup === undefined) throw new TaskOrgError('not_found', `the cluster does not have the files ${seed}`);
+      await ctx.blobs.get(backup, signal);
+      const items = ctx.blobs.trees.walk(backup.root, `${SEED_PART}/${SEED_CONTENT}`, signal);
+      return await reply.type(TAR_TYPE).send(packFiles(items, (name) => name.slice(SEED_PART.length + 1)));
+    },
+  );
   app.put(
     '/mounts/seeds/:seed',
     route('operator', 'Upload the files of a relative bind', Type.Object({}), {

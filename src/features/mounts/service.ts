@@ -9,7 +9,7 @@ import type { BlobService } from '../../storage/blobs/types.ts';
 import type { MountContext } from './context.ts';
 import type { BackupService } from '../backup/service.ts';
 import type { FeatureContext } from '../context.ts';
-import { projectRoutes, uploadRoutes } from './routes.ts';
+import { projectRoutes, storeEmptySeed, uploadRoutes } from './routes.ts';
 import { seedVolumes } from './seeding.ts';
 import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts } from './stored-volumes.ts';
 import { buildTransfer, prefetchTransfer } from './transfer.ts';
@@ -27,6 +27,7 @@ export interface VolumeTransfers {
   readonly prefetch: WithoutContext<typeof prefetchTransfer>;
   readonly build: WithoutContext<typeof buildTransfer>;
   readonly partsIn: WithoutContext<typeof partsIn>;
+  readonly storeEmptySeed: WithoutContext<typeof storeEmptySeed>;
   /** Names of the parts in a task's newest backup. */
   readonly partsOf: (task: string, signal: AbortSignal) => Promise<readonly string[]>;
 }
@@ -54,6 +55,7 @@ export function createMountService(
   return {
     transfers: {
       arrange: arrangeVolumes.bind(null, ctx),
+      storeEmptySeed: storeEmptySeed.bind(null, ctx),
       partsIn: partsIn.bind(null, ctx),
       partsOf: (task, signal) => partsIn(ctx, newestOf(ctx, task), signal),
       locate: locateVolumes.bind(null, ctx),

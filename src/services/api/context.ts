@@ -18,8 +18,12 @@ import type { FeatureViews } from './feature-views.ts';
 import type { RemoteReplicas } from '../remote/remote-replicas.ts';
 import type { ChangeView } from './schemas.ts';
 
-/** Throws forbidden unless the caller may store these specs, and move the data of the tasks `dataFrom` to them. */
-export type Permit = (specs: readonly TaskSpec[], dataFrom?: readonly string[]) => void;
+/** Throws forbidden unless the caller may store these specs with their secrets and configs, and move the data of the tasks `dataFrom` to them. */
+export type Permit = (
+  specs: readonly TaskSpec[],
+  dataFrom?: readonly string[],
+  values?: readonly { readonly kind: string; readonly name: string }[],
+) => void;
 
 /** What the routes need of the agent. */
 export interface ApiContext {

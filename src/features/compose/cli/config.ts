@@ -1,10 +1,11 @@
 import { type Command, Option } from 'commander';
 import { stringify } from 'yaml';
+import { ApiClient, resolveTarget } from '../../../client/api-client.ts';
 import { print, printWarnings } from '../../../terminal/output.ts';
 import { loadProject, type Project } from '../loader/load-project.ts';
 import { renderProject } from '../loader/render.ts';
 import { imageOf } from '../translate/names.ts';
-import { loadOptions } from './project.ts';
+import { optionsOrStored } from './project.ts';
 
 const LISTS: Readonly<Record<string, (project: Project) => string[]>> = {
   services: ({ services }) => [...services.keys()],
@@ -22,7 +23,8 @@ export function configCommand(compose: Command): void {
     .option('-q, --quiet', 'only validate');
   for (const name of Object.keys(LISTS)) command.option(`--${name}`, `only the names of its ${name}`);
   command.action(async (services: string[], flags: Record<string, unknown>) => {
-    const project = loadProject({ ...(await loadOptions(compose)), services });
+    const connect = () => new ApiClient(resolveTarget(command.optsWithGlobals()));
+    const project = loadProject({ ...(await optionsOrStored(compose, connect)), services });
     printWarnings([...project.diagnostics.warnings]);
     if (flags.quiet) return;
     const list = Object.entries(LISTS).find(([name]) => flags[name])?.[1];

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import { clientAction, collect } from '../../../terminal/command.ts';
-import { loadOptions } from './project.ts';
+import { loadOptions, optionsOrStored } from './project.ts';
 import type { PullFlags } from './pull.ts';
 import type { RunFlags } from './run-document.ts';
 
@@ -57,6 +57,6 @@ export function pullCommand(compose: Command): void {
     .option('--include-deps', 'also pull the images of their dependencies')
     .addOption(new Option('--policy <policy>', "replaces each service's pull_policy").choices(['always', 'missing']));
   clientAction(command, async (client, services: string[], flags: PullFlags) =>
-    (await import('./pull.ts')).pull(client, await loadOptions(compose), services, flags),
+    (await import('./pull.ts')).pull(client, await optionsOrStored(compose, () => client), services, flags),
   );
 }

@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import { clientAction, collect, formatOption } from '../../../terminal/command.ts';
 import { wholeSeconds } from '../../../terminal/time-options.ts';
 import type { UpFlags } from './up-flags.ts';
-import { loadOptions } from './project.ts';
+import { optionsOrStored } from './project.ts';
 import { storageOption } from '../../../terminal/storage-option.ts';
 import { pullOption } from './run-command.ts';
 
@@ -70,6 +70,6 @@ export function upCommand(compose: Command): void {
     .option('-y, --yes', "do not ask when a bind's data would no longer be mounted")
     .addOption(formatOption('table, or json'));
   clientAction(command, async (client, services: string[], flags: UpFlags) =>
-    (await import('./up.ts')).up(client, await loadOptions(compose), services, flags),
+    (await import('./up.ts')).up(client, await optionsOrStored(compose, () => client), services, flags),
   );
 }

@@ -2,12 +2,16 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import type { ApiClient } from '../../../client/api-client.ts';
 import type { AdoptionChoices } from '../../../core/state/adoptions.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
+import { LIMITS } from '../../../model/limits.ts';
 import type { Listing } from '../../../terminal/output.ts';
-import { deployedTasksOf, prepareMounts } from '../../mounts/client.ts';
+import { deployedTasksOf, type PreparedMounts, prepareMounts } from '../../mounts/client.ts';
+import type { DeployedTask } from '../../mounts/document.ts';
 import type { DockerNetworksView } from '../../network/schemas.ts';
+import { isKeepable, type ProjectView, TOO_LARGE } from '../files-schemas.ts';
 import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
 import type { StackNetwork } from '../model.ts';
 import type { DeployRequest } from '../schemas.ts';
+import { planStoredMounts, storedBytes } from '../stored-project.ts';
 import { withChoices } from '../translate/adoption.ts';
 import { type ClusterNetwork, resolveExternalNetworks } from '../translate/docker-networks.ts';
 import { remainingTasks } from '../translate/groups.ts';
@@ -17,10 +21,11 @@ import { serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
 import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
 import { expectBackedUp, expectOriginalsUnchanged, planImports, withImportedBinds } from './import-binds.ts';
+import { captureProject, fetchRevisions } from './kept-files.ts';
 import { expectDataKept } from './kind-changes.ts';
 import { stackRoute } from './project.ts';
 import type { UpFlags } from './up-flags.ts';
-import { applyUpFlags } from './up-overrides.ts';
+import { applyUpFlags, stopsOnExit } from './up-overrides.ts';
 
 export type Prepared = Awaited<ReturnType<typeof prepare>>;
 
@@ -49,6 +54,25 @@ async function settleNetworks(client: ApiClient, project: Project): Promise<void
     settleNetwork(project, network, known, docker);
   }
 }
+
+/** The holdings have no paths, so that nothing is read, uploaded or mounted on this machine. */
+function storedMounts(project: Project, deployed: readonly DeployedTask[], { seeds }: ProjectView) {
+  const plan = planStoredMounts(
+    project,
+    deployed,
+    (volume) => seeds[volume],
+    () => false,
+  );
+  const mounts: PreparedMounts = {
+    ...plan,
+    holdings: plan.holdings.map(({ path: _, ...one }) => one),
+    manifests: new Map(),
+  };
+  return { plan, mounts };
+}
+
+/** Room in a request for what is added later. */
+const REQUEST_RESERVE_BYTES = 32 * 1024;
 
 /**
  * Groups depend on the whole project, so it is translated whole even if only some services are deployed. `adopting`: the choices of an
@@ -80,17 +104,20 @@ export async function prepare(
   const chosen = withChoices(loaded, adopting ?? adoption?.choices);
   if (flags.dependenciesOf === undefined) await warnOfEditedFolders(chosen, adoption);
   adjust?.(loaded);
-  setProjectReplication(loaded, flags.replication);
+  const { stored, kept } = options;
+  const replication = flags.replication ?? kept?.replication;
+  setProjectReplication(loaded, replication);
   const current = await withImportedBinds(client, chosen);
   if (flags.importBinds && !flags.dryRun) await expectOriginalsUnchanged(client, current);
-  if (!adopting) await expectDataKept(client, current, flags);
+  if (!adopting && !stored) await expectDataKept(client, current, flags);
   const imports = await planImports(client, current, [...selected.services.keys()], flags);
   const project = { ...current, importedBinds: [...(current.importedBinds ?? []), ...imports.map(({ path }) => path)] };
   const services = serviceMounts(project);
   await settleNetworks(client, project);
   const present = adopting ? [] : await deployedTasksOf(client, project.name);
   const deployed = remainingTasks(project, present, flags.removeOrphans);
-  const mountPlan = await prepareMounts({ ...project, deployed }, services);
+  const fromCluster = stored && storedMounts(project, deployed, stored);
+  const mountPlan = fromCluster?.mounts ?? (await prepareMounts({ ...project, deployed }, services));
   const whole = translateProject(project, mountPlan);
   expectBackedUp(whole, imports);
   const groups = [...selected.services.keys()].flatMap((name) => mountPlan.fields.get(name)?.group ?? []);
@@ -103,10 +130,13 @@ export async function prepare(
   const ownGroup = mountPlan.fields.get(flags.dependenciesOf ?? '')?.group;
   const keep = flags.recreate === false ? tasks.map(({ spec }) => spec.name) : ownGroup && [ownGroup];
   const skipsDependencies = selected.services.size < withDependencies.services.size;
+  const values = new Map<string, Uint8Array | string | undefined>();
+  const read = (path: string) =>
+    values.set(path, stored ? storedBytes(stored.project, path) : readBytes(path)).get(path);
   const request: DeployRequest = {
     tasks: tasks.map(({ document }) => document),
     services: [...project.allServices.keys()],
-    values: projectValues({ ...project, services: selected.services }, readBytes, flags.dryRun ? 'warn' : 'error'),
+    values: projectValues({ ...project, services: selected.services }, read, flags.dryRun ? 'warn' : 'error'),
     source: project.files.join(),
     ...(keep && { keep }),
     ...(project.choices && { hasAdoptionChoices: true }),
@@ -117,9 +147,22 @@ export async function prepare(
     removeOrphans: flags.removeOrphans === true,
     ...(flags.bindsOn !== undefined && { bindsOn: flags.bindsOn }),
   };
+  const isDeploying = adopting !== undefined || flags.mayImport === true;
+  const files = isDeploying
+    ? captureProject(options, project, fromCluster?.plan ?? mountPlan, { values, replication })
+    : undefined;
+  // The dependencies of a one-off task are not worth a revision's files.
+  if (files && flags.dependenciesOf === undefined && (await fetchRevisions(client, project.name))?.keepsFiles) {
+    const isPartial =
+      tasks.length < whole.tasks.length || Boolean(keep) || Boolean(flags.scale?.length) || stopsOnExit(flags);
+    const sizeBytes = Buffer.byteLength(JSON.stringify([request, files])) + REQUEST_RESERVE_BYTES;
+    if (isKeepable(files) && sizeBytes <= LIMITS.rpcFrameBytes) Object.assign(request, { project: files, isPartial });
+    else project.diagnostics.warnings.add(`the cluster does not keep these files: ${TOO_LARGE}`);
+  }
   const untouched = deployed.flatMap(({ name }) => (request.keep?.includes(name) ? name : []));
   return {
     project,
+    files,
     untouched,
     whole,
     draft,

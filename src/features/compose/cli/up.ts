@@ -10,6 +10,7 @@ import type { DeployView } from '../schemas.ts';
 import { planBinds } from './bind-plan.ts';
 import { planImages, provideImages } from './images-for-up.ts';
 import { describeImports, importAndDeploy } from './import-binds.ts';
+import { editCheck } from './kept-files.ts';
 import { planLiveBinds } from './live-binds.ts';
 import { renameWarnings } from './other-names.ts';
 import { stackRoute } from './project.ts';
@@ -32,23 +33,32 @@ export async function up(
   if (flags.forceRecreate && (flags.recreate === false || flags.start === false))
     throw new TaskOrgError('invalid_input', '--force-recreate cannot be combined with --no-recreate or --no-start');
   const since = Date.now();
-  const { project, untouched, draft, request, imports, wholePlan, mountPlan } = await whileNoMaster(() =>
+  const { project, files, untouched, draft, request, imports, wholePlan, mountPlan } = await whileNoMaster(() =>
     prepare(client, { ...options, storage: flags.storage }, named, { ...flags, mayImport: true }),
   );
+  const checkEdit = files && editCheck(client, project.name, options, files, flags);
+  let edit = await checkEdit?.();
   if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
-  const mountLive = await planLiveBinds(client, { project, draft }, { since, useProject: flags.useProject }).catch(
-    (error: unknown) => {
-      if (!flags.dryRun || !(error instanceof TaskOrgError)) throw error;
-      printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
-    },
-  );
+  const local = options.stored ? { tasks: [], holdings: [] } : draft;
+  const mountLive = await planLiveBinds(
+    client,
+    { project, draft: local },
+    { since, useProject: flags.useProject },
+  ).catch((error: unknown) => {
+    if (!flags.dryRun || !(error instanceof TaskOrgError)) throw error;
+    printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
+  });
   const binds = await planBinds(client, mountPlan, flags, untouched);
   const withheld = binds.view.flatMap((bind) => (bind.withheld ? bind.path : []));
   const tasks = request.tasks.map(binds.withKeptSeeds);
   const route = `${stackRoute(project.name)}?id=${randomBytes(16).toString('base64url')}`;
   let followTags: string[] | undefined;
-  const send = (dryRun: boolean, replacement?: string): Promise<DeployView> =>
-    whileNoMaster(() => client.json('PUT', route, { ...request, tasks, dryRun, replacement, followTags }));
+  const send = (dryRun: boolean, replacement?: string): Promise<DeployView> => {
+    const kept = dryRun ? undefined : request.project && { ...request.project, edit };
+    return whileNoMaster(() =>
+      client.json('PUT', route, { ...request, project: kept, tasks, dryRun, replacement, followTags }),
+    );
+  };
   const preview = async (): Promise<Preview> => {
     const plan = await send(true);
     const mayAbandon =
@@ -93,6 +103,11 @@ export async function up(
     await confirm('Deploy without that data?', flags.yes);
   }
   const own = plan.steps.filter(({ task }) => draft.tasks.some(({ spec }) => spec.name === task));
+  const [unbuilt] = options.stored ? planImages(project, own, flags).builds : [];
+  if (unbuilt !== undefined)
+    throw new TaskOrgError('refused', `${unbuilt} cannot be built, since the cluster does not keep build contexts`, {
+      hint: "run this in the project's folder, or add --no-build",
+    });
   const { built, mayHaveChanged } = await provideImages(client, project, own, flags);
   // A build from the cache leaves the tag as it was. Earlier releases hold no images, and would refuse the field.
   if (own.some(({ imageHeld }) => imageHeld)) followTags = [...built];
@@ -105,6 +120,8 @@ export async function up(
         hint: 'run this on a machine of the cluster, or point DOCKER_HOST at one',
       },
     );
+  // A build may have taken minutes.
+  edit = await checkEdit?.();
   await whileNoMaster(() => deliverMounts(client, binds.delivered, { progress: note }));
   await existing.importVolumes();
   await binds.record();

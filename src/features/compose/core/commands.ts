@@ -30,6 +30,14 @@ import {
   stagedParts,
 } from '../model.ts';
 import { AdoptionStep, adoptionRefusal, applyAdoption } from './adoption.ts';
+import {
+  addRevision,
+  closeRevision,
+  dropRevisions,
+  presentRevision,
+  RevisionStep,
+  revisionRefusal,
+} from './revisions.ts';
 import { enforcesNetworks } from './stack-networks.ts';
 import { type Deployment, type PlanStep, planDeployment } from './plan.ts';
 
@@ -74,6 +82,8 @@ export const deployStack = defineCommand({
     /** Refused unless this is the `definitionVersion` of the stack's tasks. */
     basis: Type.Optional(Str(32)),
     adoption: Type.Optional(AdoptionStep),
+    /** Since version 11. */
+    revision: Type.Optional(RevisionStep),
   }),
   apply: (change, body) => {
     const { name, id, source, transfer, keepStopped, adoption } = body;
@@ -85,12 +95,15 @@ export const deployStack = defineCommand({
     const parts = keys.flatMap((key) => stagedParts.get(change.state, key) ?? []);
     if (parts.length < keys.length) return refused('stale', 'a part of the deployment was lost; deploy again');
     const refusal =
-      adoptionRefusal(change.state, name, adoption) ?? (transfer && transferRefusal(change.state, transfer));
+      revisionRefusal(change.state, name, body.revision) ??
+      adoptionRefusal(change.state, name, adoption) ??
+      (transfer && transferRefusal(change.state, transfer));
     if (refusal !== undefined) return refusal;
     const specs = [...parts.flatMap((part) => part.specs), ...body.specs];
     const plan = planDeployment(change.state, { ...body, holders: transfer?.basis.map(({ task }) => task), specs });
     if (!plan.ok) return plan;
     for (const key of [...keys, ...expiredParts(change)]) stagedParts.delete(change, key);
+    closeRevision(change, name);
     if (transfer !== undefined) applyTransfer(change, transfer);
     if (adoption !== undefined) applyAdoption(change, name, adoption, specs);
     const enforces = enforcesNetworks(change.state, name);
@@ -105,7 +118,8 @@ export const deployStack = defineCommand({
     }
     const removed = plan.steps.flatMap((step) => (step.action === 'remove' ? step.task : []));
     const deployed = plan.steps.flatMap((step) => (step.action === 'remove' ? [] : step.spec.name));
-    const revision = (before?.revision ?? 0) + 1;
+    const revision = presentRevision(change.state, name) + 1;
+    if (body.revision !== undefined) addRevision(change, name, revision, body.revision);
     const dataOwners = dataOwnersAfter(change, name, removed);
     stacks.put(change, name, {
       name,
@@ -205,6 +219,8 @@ export const removeStack = defineCommand({
     const record = stacks.get(state, name);
     const tasks = stackTasks(state, name);
     if (data) adoptions.delete(change, name);
+    closeRevision(change, name);
+    dropRevisions(change, name, data);
     if (record === undefined && tasks.length === 0) return OK;
     for (const { id } of tasks) taskRemove(change, { type: 'task.remove', by, at, taskId: id, data });
     const dataOwners = dataOwnersAfter(change, name, tasks);
@@ -228,6 +244,7 @@ export function deploymentCommands(
     readonly transfer?: Transfer | undefined;
     readonly basis?: string | undefined;
     readonly adoption?: AdoptionStep | undefined;
+    readonly revision?: RevisionStep | undefined;
   },
 ): Command[] {
   const { name, id, recreate = false, transfer, keepStopped = [], noDeps, graceMs, basis, adoption } = deployment;
@@ -243,6 +260,7 @@ export function deploymentCommands(
     ...(graceMs !== undefined && { graceMs }),
     ...(basis !== undefined && { basis }),
     ...(adoption && { adoption }),
+    ...(deployment.revision && { revision: deployment.revision }),
   };
   const staged: TaskSpec[][] = [];
   let specs: TaskSpec[] = [];

@@ -1,10 +1,10 @@
 import { relative } from 'node:path';
 import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
 import { MAX_ISSUES } from '../../../model/schema-check.ts';
-import { ValueError } from './interpolate.ts';
+import { ValueError, type Variables } from './interpolate.ts';
 
 /** `FILE:LINE: KEY`, computed only when a message needs it. */
-export type Location = () => string;
+export type Location = (() => string) & { readonly place?: () => Pick<FieldIssue, 'file' | 'line' | 'column'> };
 
 /** All files of a project with their variables filled in, in characters. */
 const MAX_PROJECT_SIZE = 32 * 1024 * 1024;
@@ -15,6 +15,8 @@ export class Diagnostics {
   readonly warnings = new Set<string>();
   /** By name, where each was first used. */
   readonly unsetVariables = new Map<string, string>();
+  /** The names that were looked up, whether or not they are set. */
+  readonly usedVariables = new Set<string>();
   readonly #errors: FieldIssue[] = [];
   readonly #keys = new WeakMap<object, Map<string, Location>>();
   readonly #directory: string;
@@ -29,6 +31,17 @@ export class Diagnostics {
   fileName(path: string): string {
     const short = relative(this.#directory, path);
     return short.startsWith('..') ? path : short;
+  }
+
+  /** `line` is computed only when a message needs it. */
+  at(path: string, line: () => number, { key = '', column }: { key?: string; column?: number } = {}): Location {
+    const place = () => ({ file: relative(this.#directory, path), line: line(), ...(column && { column }) });
+    return Object.assign(() => `${this.fileName(path)}:${line()}${key && `: ${key}`}`, { place });
+  }
+
+  variable(variables: Variables, name: string): string | undefined {
+    this.usedVariables.add(name);
+    return variables.get(name);
   }
 
   remember(parent: object, key: string, where: Location): void {
@@ -47,7 +60,7 @@ export class Diagnostics {
   }
 
   error(where: Location, message: string): void {
-    this.#errors.push({ path: where(), message });
+    this.#errors.push({ path: where(), message, ...where.place?.() });
     if (this.#errors.length >= MAX_ISSUES) this.throwErrors();
   }
 

@@ -27,9 +27,9 @@ export function parseEnvFile(
   const lines = file.text.split('\n').entries();
   for (const [index, line] of lines) {
     if (/^\s*(#|$)/.test(line)) continue;
-    const where = (): string => `${diagnostics.fileName(file.path)}:${index + 1}`;
+    const where = diagnostics.at(file.path, () => index + 1);
     const scope: Scope = {
-      get: (name) => outer.get(name) ?? variables.get(name),
+      get: (name) => diagnostics.variable(outer, name) ?? variables.get(name),
       onUnset: (name) => diagnostics.unsetVariable(where, name),
     };
     diagnostics.attempt(where, () => {
@@ -37,7 +37,11 @@ export function parseEnvFile(
       if (name === undefined) throw new ValueError('expected NAME=VALUE');
       const nextLine = (): string | undefined => lines.next().value?.[1];
       const value =
-        rest === undefined ? outer.get(name) : file.raw ? rest : readValue(rest.trimStart(), nextLine, scope);
+        rest === undefined
+          ? diagnostics.variable(outer, name)
+          : file.raw
+            ? rest
+            : readValue(rest.trimStart(), nextLine, scope);
       diagnostics.spend(value?.length ?? 0);
       if (value !== undefined) variables.set(name, value);
     });

@@ -30,7 +30,7 @@ const labels = mapOrList((value, at) => text(value ?? '', at), splitAssignment);
 /** A name without a value takes it from the project's variables. */
 const environment: Reader<Record<string, string | null>> = (value, at) => {
   const entries = mapOrList(nullable(text), splitAssignment)(value, at);
-  for (const name of Object.keys(entries)) entries[name] ??= at.variables.get(name) ?? null;
+  for (const name of Object.keys(entries)) entries[name] ??= at.diagnostics.variable(at.variables, name) ?? null;
   return entries;
 };
 

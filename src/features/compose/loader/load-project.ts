@@ -2,6 +2,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 import type { AdoptionChoices } from '../../../core/state/adoptions.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { SourceScalar } from '../../../model/schema-coerce.ts';
+import type { ProjectSettings, ProjectView } from '../files-schemas.ts';
 import { Diagnostics } from './diagnostics.ts';
 import type { ComposeFile, Service } from './file-schema.ts';
 import { interpolate, type Variables } from './interpolate.ts';
@@ -13,7 +14,7 @@ import {
   resolveResources,
   selectServices,
 } from './normalize.ts';
-import { ProjectReader, type ReadFile } from './read-files.ts';
+import { ProjectReader, type ReadFile, type Source } from './read-files.ts';
 import { isMap } from './readers.ts';
 
 export interface LoadOptions {
@@ -27,6 +28,10 @@ export interface LoadOptions {
   readonly profiles?: readonly string[] | undefined;
   /** The values of `--storage`. */
   readonly storage?: readonly string[] | undefined;
+  /** How the project was deployed, if these files come from the cluster. */
+  readonly kept?: ProjectSettings;
+  /** Set if there is no folder, so that everything comes from the cluster. */
+  readonly stored?: ProjectView;
   /** Limit on the expanded project, in characters. */
   readonly maxSize?: number;
   /** Only these services and their dependencies, whatever their profiles. */
@@ -45,6 +50,14 @@ export interface Project {
   readonly allServices: ReadonlyMap<string, Service>;
   readonly variables: Variables;
   readonly relativePaths: ReadonlySet<string>;
+  /** All files that were read, by path. */
+  readonly sources: ReadonlyMap<string, Source>;
+  /** The files with its variables, unless that is only the `.env` in its directory. */
+  readonly envFiles: readonly string[];
+  /** The values of `--storage` that apply. */
+  readonly storage: readonly string[];
+  /** Where relative binds that are not copied were deployed, by their path in this directory. */
+  readonly hostPaths: ReadonlyMap<string, string>;
   /** Host paths that are volumes in the cluster. The loader does not know them. */
   readonly importedBinds?: readonly string[];
   /** Of an adopted project. The loader does not know them either. */
@@ -62,8 +75,9 @@ const OVERRIDE_NAMES = [
 
 /** Throws invalid_input with the file and line of every mistake. */
 export function loadProject(options: LoadOptions): Project {
-  const { reader, files, directory, variables, name } = locateProject(options);
-  const { diagnostics, relativePaths } = reader;
+  const { reader, ...located } = locateProject(options);
+  const { files, directory, variables, name } = located;
+  const { diagnostics, relativePaths, sources } = reader;
   const model = reader.read(files, { directory, variables, trail: [] }, () => '--file');
   diagnostics.throwErrors();
   if (Object.keys(model).length === 0) throw new TaskOrgError('invalid_input', `${files[0]} is empty`);
@@ -78,10 +92,22 @@ export function loadProject(options: LoadOptions): Project {
   model.services = Object.fromEntries(services);
   delete model.version;
   resolveResources(model, diagnostics);
-  addKindLines({ allServices, diagnostics }, options.storage ?? []);
+  const storage = [...(options.storage ?? [])];
+  addKindLines({ allServices, diagnostics }, storage);
+  for (const flag of options.kept?.storage ?? [])
+    try {
+      addKindLines({ allServices, diagnostics }, [flag]);
+      if (!storage.includes(flag)) storage.push(flag);
+    } catch (error) {
+      // The files have dropped that mount, or give it a kind themselves.
+      if (!(error instanceof TaskOrgError)) throw error;
+    }
+  const hostPaths = new Map(
+    Object.entries(options.kept?.hostPaths ?? {}).map(([path, host]) => [resolve(directory, path), host]),
+  );
   checkMountKinds({ allServices, diagnostics });
   diagnostics.throwErrors();
-  return { name, directory, files, model, services, allServices, variables, relativePaths, diagnostics };
+  return { ...located, model, services, allServices, relativePaths, sources, storage, hostPaths, diagnostics };
 }
 
 /** Needs no file if the name is given, and otherwise reads only `name`, so that `down` works on a project with mistakes. */
@@ -89,6 +115,24 @@ export function findProjectName(options: LoadOptions): string {
   const given = options.name || options.environment.COMPOSE_PROJECT_NAME;
   return given ? checkName(given) : locateProject(options).name;
 }
+
+/** The options for reading a stored project in `directory`. */
+export function settingsOptions(settings: ProjectSettings, directory: string) {
+  const absolute = (paths: readonly string[]): string[] => paths.map((path) => resolve(directory, path));
+  const { composeFiles, envFiles, profiles } = settings;
+  return { directory, files: absolute(composeFiles), envFiles: absolute(envFiles), profiles, kept: settings };
+}
+
+/** False only if no Compose file is named or found. */
+export function hasComposeFile(options: LoadOptions): boolean {
+  try {
+    return locateProject(options).files.length > 0;
+  } catch (error) {
+    return !(error instanceof NoComposeFile);
+  }
+}
+
+class NoComposeFile extends TaskOrgError {}
 
 const splitList = (text: string | undefined, separator: string): string[] =>
   (text ?? '')
@@ -123,17 +167,20 @@ function locateProject(options: LoadOptions) {
   const name = checkName(
     options.name || variables.get('COMPOSE_PROJECT_NAME') || normalizeName(declared || basename(directory)),
   );
-  return { reader, files, directory, name, variables: variables.set('COMPOSE_PROJECT_NAME', name) };
+  const hasOuterEnv = directory !== start && envFiles.length === 0 && reader.sources.has(join(start, '.env'));
+  if (hasOuterEnv)
+    envFiles.push(...[directory, start].map((one) => join(one, '.env')).filter((one) => reader.sources.has(one)));
+  return { reader, files, envFiles, directory, name, variables: variables.set('COMPOSE_PROJECT_NAME', name) };
 }
 
-function discoverFiles(start: string, readFile: ReadFile): string[] {
+export function discoverFiles(start: string, readFile: ReadFile): string[] {
   for (let directory = start; ; directory = dirname(directory)) {
     const [main, override] = [FILE_NAMES, OVERRIDE_NAMES].map((names) =>
       names.map((name) => join(directory, name)).find((path) => readFile(path) !== undefined),
     );
     if (main !== undefined) return override === undefined ? [main] : [main, override];
     if (dirname(directory) === directory)
-      throw new TaskOrgError('invalid_input', `there is no compose.yaml in ${start} or above it`, {
+      throw new NoComposeFile('invalid_input', `there is no compose.yaml in ${start} or above it`, {
         hint: 'name the file with -f, or a deployed project with -p',
       });
   }
@@ -147,7 +194,7 @@ function declaredName(reader: ProjectReader, files: readonly string[], variables
   if (typeof name !== 'string') return name instanceof SourceScalar ? name.text : undefined;
   return reader.diagnostics.attempt(
     () => 'name',
-    () => interpolate(name, { get: (key) => variables.get(key), onUnset: () => {} }),
+    () => interpolate(name, { get: (key) => reader.diagnostics.variable(variables, key), onUnset: () => {} }),
   );
 }
 

@@ -1,4 +1,4 @@
-import { dirname, join } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { sameValue } from '../../../core/state/stable.ts';
 import { joinPath } from '../../../model/schema-check.ts';
 import { TaggedValue } from '../../../model/yaml-bounded.ts';
@@ -13,6 +13,11 @@ import { type Cursor, isMap } from './readers.ts';
 
 /** Undefined: there is no such file. The loader touches no file system itself. */
 export type ReadFile = (path: string) => string | undefined;
+
+export interface Source {
+  readonly role: 'compose' | 'env';
+  readonly text: string;
+}
 
 interface Origin {
   readonly directory: string;
@@ -34,6 +39,8 @@ export class ProjectReader {
   readonly relativePaths = new Set<string>();
   /** The variables of the project that included a service, by service name. */
   readonly includedVariables = new Map<string, Variables>();
+  /** The files that were read, by path. */
+  readonly sources = new Map<string, Source>();
   readonly diagnostics: Diagnostics;
   readonly #readFile: ReadFile;
   readonly #parsed = new Map<string, readonly SourceDocument[]>();
@@ -44,8 +51,9 @@ export class ProjectReader {
   }
 
   /** `requiredBy` undefined: the file may be missing. */
-  #text(path: string, requiredBy: Location | undefined): string {
+  #text(path: string, role: Source['role'], requiredBy: Location | undefined): string {
     const text = this.#readFile(path);
+    if (text !== undefined) this.sources.set(resolve(path), { role, text });
     if (text === undefined && requiredBy)
       this.diagnostics.error(requiredBy, `there is no file ${this.diagnostics.fileName(path)}`);
     this.diagnostics.spend(1000 + (text?.length ?? 0));
@@ -53,7 +61,7 @@ export class ProjectReader {
   }
 
   envFile(path: string, outer: Variables, requiredBy: Location | undefined, raw = false): Variables {
-    return parseEnvFile({ path, text: this.#text(path, requiredBy), raw }, outer, this.diagnostics);
+    return parseEnvFile({ path, text: this.#text(path, 'env', requiredBy), raw }, outer, this.diagnostics);
   }
 
   /** `outer` wins over `files`, which default to the directory's `.env`. */
@@ -67,9 +75,12 @@ export class ProjectReader {
   documents(file: string, requiredBy: Location): readonly SourceDocument[] {
     const known = this.#parsed.get(file);
     if (known !== undefined) return known;
-    const parsed = readSource(this.#text(file, requiredBy), { tags: ['!reset', '!override'] });
-    for (const { line, message } of parsed.ok ? [] : parsed.errors)
-      this.diagnostics.error(() => `${this.diagnostics.fileName(file)}:${line}`, message);
+    const parsed = readSource(this.#text(file, 'compose', requiredBy), { tags: ['!reset', '!override'] });
+    for (const { line, column, message } of parsed.ok ? [] : parsed.errors)
+      this.diagnostics.error(
+        this.diagnostics.at(file, () => line, { column }),
+        message,
+      );
     const documents = parsed.ok ? parsed.documents : [];
     this.#parsed.set(file, documents);
     return documents;
@@ -91,7 +102,7 @@ export class ProjectReader {
   #layers(file: string, origin: Origin, requiredBy: Location): Layer[] {
     const { diagnostics, relativePaths } = this;
     return this.documents(file, requiredBy).map(({ value, lineOf }) => {
-      const locate = (path: string) => () => `${diagnostics.fileName(file)}:${lineOf(path)}${path && `: ${path}`}`;
+      const locate = (key: string) => diagnostics.at(file, () => lineOf(key), { key });
       const at: Cursor = { ...origin, path: '', locate, diagnostics, relativePaths };
       const resets: KeyPath[] = [];
       const model = diagnostics.attempt(locate(''), () => composeFile(substitute(value, [], at, resets), at));
@@ -176,7 +187,7 @@ function substitute(value: unknown, path: readonly (string | number)[], at: Curs
   const where = at.locate(path.reduce<string>(joinPath, ''));
   const filled = diagnostics.attempt(where, () =>
     interpolate(value, {
-      get: (name) => variables.get(name),
+      get: (name) => diagnostics.variable(variables, name),
       onUnset: (name) => diagnostics.unsetVariable(where, name),
     }),
   );

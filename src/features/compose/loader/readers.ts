@@ -80,7 +80,10 @@ export const path: Reader<string> = (value, at) => {
   const written = text(value, at);
   if (isAbsolute(written)) return written;
   if (written.startsWith('~'))
-    return join(at.variables.get('HOME') ?? expected('a path without ~, as HOME is not set', value), written.slice(1));
+    return join(
+      at.diagnostics.variable(at.variables, 'HOME') ?? expected('a path without ~, as HOME is not set', value),
+      written.slice(1),
+    );
   const resolved = resolve(at.directory, written);
   at.relativePaths.add(resolved);
   return resolved;

@@ -10,8 +10,9 @@ import { STACK_LIMITS, stacks } from '../model.ts';
 import { StackParams as params } from '../schemas.ts';
 import { deploy } from './deploy.ts';
 import { findStack } from './lifecycle.ts';
+import { type Author, authorOf } from './stored-files.ts';
 
-// A stack's Compose file is not stored, so what people edit is its task documents.
+// Edits of a stack's task documents, which any stack has, with or without stored files.
 
 async function findEditable(api: ApiContext, name: string): Promise<TaskRecord[]> {
   expectOk(await api.driver.readCurrent(), `stack ${name}`);
@@ -32,6 +33,7 @@ async function editStack(
   volumes: VolumeTransfers,
   name: string,
   { text, version, dryRun = false }: EditRequest,
+  author: Author,
 ): Promise<EditView> {
   const { droppedVolumeWarnings, keepingImageVersion, readEdit, replacesReplicas } = await import(
     '../../rollout/document.ts'
@@ -49,6 +51,7 @@ async function editStack(
     basis: version,
     source: stacks.get(api.driver.peer.state(), name)?.source ?? 'API',
     dryRun,
+    revision: { author },
   };
   const result = await deploy({ ...api, images: keepingImageVersion(api) }, name, request, volumes);
   const stopped = tasks.filter(({ desired }) => desired === 'stopped').map(({ spec }) => spec.name);
@@ -87,6 +90,6 @@ export function definitionRoutes(app: Routes, api: ApiContext, volumes: VolumeTr
       params,
       body: EditRequest,
     }),
-    (request) => editStack(api, volumes, request.params.name, request.body),
+    (request) => editStack(api, volumes, request.params.name, request.body, authorOf(request)),
   );
 }

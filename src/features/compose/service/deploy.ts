@@ -28,6 +28,7 @@ import {
 } from '../core/deploy-options.ts';
 import { type PlanStep, planDeployment } from '../core/plan.ts';
 import { holdsData, recoveryPointWarnings } from '../core/recovery-points.ts';
+import { revisionRefusal } from '../core/revisions.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { withJoinedDockerNetworks } from './docker-networks.ts';
 import { withImportedImageVolumes } from './imported-volumes.ts';
@@ -39,6 +40,7 @@ import { joinProblem } from './joined-container.ts';
 import { planRegrouping, type Regrouping, withoutOwnReplication } from './regroup.ts';
 import { planShares } from './shares.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
+import { planRevision, type RevisionRequest } from './stored-files.ts';
 import { socketWarnings } from '../../../model/task-socket-view.ts';
 
 interface Request extends DeployRequest {
@@ -47,6 +49,7 @@ interface Request extends DeployRequest {
   readonly basis?: string;
   /** Tasks that are not deployed now but are no orphans. */
   readonly untouched?: readonly string[];
+  readonly revision?: RevisionRequest;
 }
 
 /** `prepare` runs once the plan has passed its checks, if there is anything to change. */
@@ -67,6 +70,8 @@ export async function deploy(
   if (request.id !== undefined && stacks.get(peer.state(), name)?.deployment === request.id)
     return { name, changed: true, repeated: true, steps: [], warnings: [] };
   expectAdoptionKept(peer.state(), name, request);
+  const stale = revisionRefusal(peer.state(), name, request.revision);
+  if (stale !== undefined) throw new TaskOrgError('refused', `stack ${name}: ${stale.reason}`);
   const tasks = request.tasks.map((document) =>
     withJoinedDockerNetworks(peer.state(), withImportedImageVolumes(peer.state(), withoutOwnReplication(document))),
   );
@@ -128,8 +133,10 @@ export async function deploy(
   const blocked = notAllowed ?? hostPaths.blocked;
   const reported = withConsequences(peer.state(), plan.steps, keepStopped);
   const changed = !request.dryRun && reported.some(({ action }) => action !== 'unchanged');
-  if (changed) {
-    await prepare?.();
+  const revision = planRevision(api, name, specs, request.project, request.revision);
+  if (changed || (revision.isNew && !request.dryRun)) {
+    if (changed) await prepare?.();
+    for (const command of revision.staging) await commitAndApply(api, `stack ${name}`, command);
     await storeValues(api, name, request, false);
     await applyChoices(api, hostPaths);
     const id = request.id ?? Buffer.from(api.random.bytes(16)).toString('base64url');
@@ -142,6 +149,7 @@ export async function deploy(
         transfer,
         basis: request.basis,
         adoption: request.adoption,
+        revision: revision.step,
       }).map((command, i, all) =>
         replacement && i === all.length - 1 ? { ...command, commits: [replacement] } : command,
       );

@@ -1,37 +1,23 @@
 import { Type } from 'typebox';
-import { documentWorker } from '../../../adapters/worker/documents.ts';
-import { adoptions } from '../../../core/state/adoptions.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
-import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
-import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { NetworkName } from '../../../model/task-spec.ts';
 import { stackNetwork } from '../core/stack-networks.ts';
-import { DeploymentId, StackNetwork, stackTasks } from '../model.ts';
-import {
-  ComposeText,
-  DeployRequest,
-  DeployView,
-  StackChange,
-  StackDetail,
-  StackParams as params,
-  StackView,
-} from '../schemas.ts';
-import { withShareVerdicts } from '../translate/shares.ts';
-import type { composeReaders } from '../worker.ts';
+import { DeploymentId, StackNetwork } from '../model.ts';
+import { DeployRequest, DeployView, StackChange, StackDetail, StackParams as params, StackView } from '../schemas.ts';
 import { adoptionRoutes } from './adoption.ts';
 import { stackBackupRoutes } from './backups.ts';
 import { bindImportRoutes } from './bind-imports.ts';
 import { definitionRoutes } from './definition-routes.ts';
 import { deploy } from './deploy.ts';
+import { filesRoutes } from './files-routes.ts';
 import { timeout } from './lifecycle-schemas.ts';
 import { findStack, takeDown } from './lifecycle.ts';
+import { authorOf } from './stored-files.ts';
 import { viewStack } from './views.ts';
-
-const read = documentWorker<typeof composeReaders>('compose');
 
 export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
@@ -40,6 +26,7 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
   adoptionRoutes(app, api);
   deployRoutes(app, api, volumes);
   definitionRoutes(app, api, volumes);
+  filesRoutes(app, api, volumes);
   const querystring = fields({
     volumes: flag('also delete its data and backups'),
     timeout,
@@ -92,29 +79,10 @@ function deployRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): v
       querystring,
       body: DeployRequest,
     }),
-    ({ params, body, query, permit }) => deploy({ ...api, permit }, params.name, { ...body, ...query }, volumes),
-  );
-  app.post(
-    '/stacks',
-    route('operator', 'Deploy the text of a Compose file that needs no other files', DeployView, { body: ComposeText }),
-    async ({ body }, reply): Promise<DeployView> => {
-      const state = api.driver.peer.state();
-      const { name, tasks, services, values, warnings, mounts, holdings } = await read('stack', body, {
-        deployedIn: (stack) => deployedTasks(stackTasks(state, stack)),
-        networkOf: (stack, network) => stackNetwork(state, stack, network),
-        choicesOf: (stack) => adoptions.get(state, stack)?.choices,
-      });
-      const request = {
-        ...body,
-        tasks: tasks.map(({ document }) => document),
-        services,
-        values,
-        hasAdoptionChoices: true,
-      };
-      const result = await deploy(api, name, request, volumes, () =>
-        volumes.arrange(name, storedVolumes(holdings), whileWaited(reply)),
-      );
-      return { ...result, warnings: [...warnings, ...result.warnings], mounts: withShareVerdicts(mounts, result) };
+    (request) => {
+      const { params, body, query, permit } = request;
+      const revision = { author: authorOf(request, body.project && 'cli'), isPartial: body.isPartial };
+      return deploy({ ...api, permit }, params.name, { ...body, ...query, revision }, volumes);
     },
   );
 }

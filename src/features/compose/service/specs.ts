@@ -53,7 +53,7 @@ export async function resolveSpecs(api: ApiContext, stack: string, request: Depl
     specs.push(withJoinedTask(state, parseTask({ ...api, admit }, document), request.dryRun === true));
     await pace();
   }
-  api.permit?.(specs);
+  api.permit?.(specs, [], request.values);
   for (const spec of specs) await api.verify(spec);
   const imageIds = new Map(Object.entries(request.imageIds ?? {}));
   for (const name of imageIds.keys())

@@ -87,7 +87,7 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
       const create = options.bind?.create_host_path === false && { create: false as const };
       const kind = declaredKind(project, written) ?? choice?.as;
       sorted.binds.push({
-        source: resolve(source),
+        source: project.hostPaths.get(resolve(source)) ?? resolve(source),
         target,
         readOnly,
         ...(propagation && { propagation }),

@@ -19,7 +19,7 @@ export function projectValues(
       .filter(([key, { external }]) => !external && used.includes(key))
       .map(([key, resource]) => {
         const { file, environment, content, name = key } = resource;
-        const value = file ? readBytes(file) : environment ? variables.get(environment) : content;
+        const value = file ? readBytes(file) : environment ? diagnostics.variable(variables, environment) : content;
         const source = file
           ? `the file ${diagnostics.fileName(file)}`
           : environment

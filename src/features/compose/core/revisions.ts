@@ -1,0 +1,155 @@
+import { type Static, Type } from 'typebox';
+import { definitionVersion } from '../../../core/state/definition-version.ts';
+import { defineCommand, defineRecord } from '../../../core/state/descriptors.ts';
+import { OK, type Refusal, refused } from '../../../core/state/results.ts';
+import type { Change, ClusterState } from '../../../core/state/types.ts';
+import { ImagePins } from '../../../model/image-pin.ts';
+import { Bytes, Closed, Str, Whole } from '../../../model/record-schemas.ts';
+import { FILE_LIMITS } from '../files-schemas.ts';
+import { STACK_LIMITS, StackName, stacks, stackTasks } from '../model.ts';
+
+// A stack's last revisions, with their encrypted files. The files are staged in parts, which have no effect until a revision names them.
+
+export const REVISIONS_VERSION = 11;
+/** Stacks that are down and have no data, but whose files are kept. */
+const REMOVED_STACKS_KEPT = 50;
+/** Of one revision, so that its record fits in a command. */
+const MAX_PINS = 48;
+
+const FilesId = Type.String({ pattern: '^[0-9a-f]{32}$' });
+const FilesRef = Closed({ id: FilesId, parts: Whole(1, 64) });
+export type FilesRef = Static<typeof FilesRef>;
+const AUTHORED = { by: Str(128), origin: Type.Enum(['cli', 'page', 'api']), files: Type.Optional(FilesRef) };
+
+export const RevisionRecord = Closed({
+  ...AUTHORED,
+  stack: StackName,
+  revision: Whole(1),
+  at: Whole(),
+  /** The `definitionVersion` that these files gave. Absent if only some of their services were deployed. */
+  definition: Type.Optional(Str(32)),
+  /** The images that ran when the revision was replaced. Its deployment may not have pinned them yet. */
+  pins: Type.Optional(Type.Array(Closed({ task: StackName, tag: Str(1024), pins: ImagePins }))),
+});
+export type RevisionRecord = Static<typeof RevisionRecord>;
+
+/** In `stack.deploy`. `basis`: the revision that the stack must have, or null if it must not exist. */
+export const RevisionStep = Closed({
+  ...AUTHORED,
+  basis: Type.Optional(Type.Union([Whole(), Type.Null()])),
+  isPartial: Type.Optional(Type.Literal(true)),
+});
+export type RevisionStep = Static<typeof RevisionStep>;
+
+const STORED = { since: REVISIONS_VERSION, exported: true };
+/** By `STACK.REVISION`. */
+export const revisions = defineRecord({ prefix: 'stack-revision', schema: RevisionRecord, ...STORED });
+/** By `ID.PART`. */
+export const fileParts = defineRecord({
+  prefix: 'stack-files',
+  schema: Closed({ at: Whole(), data: Bytes }),
+  ...STORED,
+});
+
+const keyOf = ({ stack, revision }: RevisionRecord): string => `${stack}.${revision}`;
+export const partKeys = (files: FilesRef | undefined): string[] =>
+  Array.from({ length: files?.parts ?? 0 }, (_, part) => `${files?.id}.${part}`);
+
+/** Newest first. */
+export const revisionsOf = (state: ClusterState, name: string): RevisionRecord[] =>
+  [...revisions.all(state).values()].filter(({ stack }) => stack === name).sort((a, b) => b.revision - a.revision);
+
+/** 0 for an unknown stack. */
+export const presentRevision = (state: ClusterState, name: string): number =>
+  Math.max(stacks.get(state, name)?.revision ?? 0, revisionsOf(state, name)[0]?.revision ?? 0);
+
+export function revisionRefusal(
+  state: ClusterState,
+  name: string,
+  { basis, files }: Pick<RevisionStep, 'basis' | 'files'> = {},
+): Refusal | undefined {
+  if (basis === null && stackTasks(state, name).length > 0)
+    return refused('stale', 'it exists already; edit that stack, or choose another name');
+  if (typeof basis === 'number' && basis !== presentRevision(state, name))
+    return refused('stale', 'it was deployed again after this edit began; load its present files and edit again');
+  if (partKeys(files).some((key) => fileParts.get(state, key) === undefined))
+    return refused('stale', 'a part of its files was lost; deploy again');
+  return undefined;
+}
+
+/** Deletes the revisions, their parts, and parts that were staged too long ago. Returns the number that stay staged. */
+function prune(change: Change, dropped: readonly RevisionRecord[]): number {
+  for (const one of dropped) revisions.delete(change, keyOf(one));
+  const used = new Set([...revisions.all(change.state).values()].flatMap(({ files }) => partKeys(files)));
+  const released = dropped.flatMap(({ files }) => partKeys(files));
+  for (const [key, { at }] of [...fileParts.all(change.state)])
+    if (!used.has(key) && (released.includes(key) || Math.abs(change.at - at) > STACK_LIMITS.stagedMs))
+      fileParts.delete(change, key);
+  return fileParts.all(change.state).size - used.size;
+}
+
+export const stageFiles = defineCommand({
+  name: 'stack.stage-files',
+  since: REVISIONS_VERSION,
+  schema: Closed({ id: FilesId, part: Whole(0, 63), data: Bytes }),
+  apply: (change, { id, part, data }) => {
+    if (prune(change, []) >= STACK_LIMITS.stagedParts)
+      return refused('limit', 'too many deployments are under way; try again in ten minutes');
+    fileParts.put(change, `${id}.${part}`, { at: change.at, data });
+    return OK;
+  },
+});
+
+/** Call it before a deployment or removal changes the stack's tasks. */
+export function closeRevision(change: Change, name: string): void {
+  const [last] = revisionsOf(change.state, name);
+  if (last?.files === undefined || last.pins !== undefined) return;
+  let count = 0;
+  const pins = stackTasks(change.state, name).flatMap(({ spec: { name: task, image: tag, imagePins, oneOff } }) =>
+    imagePins && !oneOff && (count += imagePins.length) <= MAX_PINS ? { task, tag, pins: imagePins } : [],
+  );
+  revisions.put(change, keyOf(last), { ...last, pins });
+}
+
+function add(change: Change, record: RevisionRecord): void {
+  revisions.put(change, keyOf(record), record);
+  const all = revisionsOf(change.state, record.stack);
+  // Deployments without files do not push out the last files.
+  const kept = all.find(({ files }) => files);
+  prune(
+    change,
+    all.slice(FILE_LIMITS.revisions).filter((one) => one !== kept),
+  );
+}
+
+/** Call it once the tasks are changed. */
+export function addRevision(change: Change, stack: string, revision: number, step: RevisionStep): void {
+  const { basis: _, isPartial, ...authored } = step;
+  const definition = step.files && !isPartial && { definition: definitionVersion(stackTasks(change.state, stack)) };
+  add(change, { ...authored, stack, revision, at: change.at, ...definition });
+}
+
+/** For the removal of a stack. */
+export function dropRevisions(change: Change, name: string, withData: boolean): void {
+  const all = [...revisions.all(change.state).values()].sort((a, b) => b.at - a.at || (keyOf(a) < keyOf(b) ? -1 : 1));
+  const removed = new Set(all.flatMap(({ stack }) => (stack === name || stacks.get(change.state, stack) ? [] : stack)));
+  const dropped = [...[...removed].slice(REMOVED_STACKS_KEPT - 1), ...(withData ? [name] : [])];
+  prune(
+    change,
+    all.filter(({ stack }) => dropped.includes(stack)),
+  );
+}
+
+/** For `cluster restore`, oldest first. It does nothing if the cluster has a later revision of that stack. */
+export const importRevision = defineCommand({
+  name: 'stack.import-revision',
+  since: REVISIONS_VERSION,
+  schema: RevisionRecord,
+  apply: (change, record) => {
+    const [last] = revisionsOf(change.state, record.stack);
+    if (last !== undefined && (last.revision >= record.revision || last.at > record.at)) return OK;
+    const refusal = revisionRefusal(change.state, record.stack, record);
+    if (refusal === undefined) add(change, record);
+    return refusal ?? OK;
+  },
+});

@@ -1,0 +1,140 @@
+import { documentWorker } from '../../../adapters/worker/documents.ts';
+import { adoptions } from '../../../core/state/adoptions.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { newestSeed } from '../../mounts/core.ts';
+import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
+import type { VolumeTransfers } from '../../mounts/service.ts';
+import { importedPaths } from '../core/bind-imports.ts';
+import { presentRevision, REVISIONS_VERSION, type RevisionRecord } from '../core/revisions.ts';
+import { stackNetwork } from '../core/stack-networks.ts';
+import type { DeployFiles, StoredProject } from '../files-schemas.ts';
+import { stacks, stackTasks } from '../model.ts';
+import type { ComposeText, DeployRequest, FilesDeployed } from '../schemas.ts';
+import { withShareVerdicts } from '../translate/shares.ts';
+import type { composeReaders } from '../worker.ts';
+import { deploy } from './deploy.ts';
+import { type Author, deployedFacts, findStored, seedsOf } from './stored-files.ts';
+
+// Deploys Compose files that come without a folder.
+
+const read = documentWorker<typeof composeReaders>('compose');
+
+export interface FilesContext {
+  readonly api: ApiContext;
+  readonly volumes: VolumeTransfers;
+  readonly author: Author;
+  readonly signal: AbortSignal;
+}
+
+/** Its directory exists nowhere. It only has to differ from the paths that the files name. */
+const pastedProject = (name: string, files: StoredProject['files']): StoredProject => ({
+  directory: `/task-org/projects/${name}`,
+  files,
+  ...{ composeFiles: [], envFiles: [], profiles: [], storage: [] },
+  ...{ variables: {}, hostPaths: {}, resources: {}, binds: {} },
+});
+
+export const noFiles = (name: string, revision?: number): TaskOrgError =>
+  new TaskOrgError(
+    'not_found',
+    `the cluster has no files of stack ${name}${revision ? `, revision ${revision}` : ''}`,
+    {
+      hint: 'task-org up stores them; those of the last 10 revisions are kept',
+    },
+  );
+
+/** Changes only what the files change: images are not resolved again, and a stopped service stays so. */
+export async function deployFiles(ctx: FilesContext, name: string, body: DeployFiles): Promise<FilesDeployed> {
+  const { api } = ctx;
+  const { files, variables = {}, basis = null, from, ...options } = body;
+  expectOk(await api.driver.readCurrent(), `stack ${name}`);
+  const base = findStored(api, name, from);
+  if (from !== undefined && base === undefined) throw noFiles(name, from);
+  const tasks = stackTasks(api.driver.peer.state(), name).filter(({ spec }) => !spec.oneOff);
+  const isRollback = from !== undefined && from !== presentRevision(api.driver.peer.state(), name);
+  const { edit: _, ...kept } = base?.project ?? pastedProject(name, files);
+  const stored = { ...kept, files, variables, composeFiles: mainFiles(kept.composeFiles, files) };
+  const stopped = tasks.filter(({ desired }) => desired === 'stopped').map(({ spec }) => spec.name);
+  const keepStopped = stopped.length > 0 && stopped.length < tasks.length && { keepStopped: stopped };
+  const images = keepingImages(api, isRollback ? base?.pins : undefined);
+  const request = { ...options, ...keepStopped, source: stacks.get(api.driver.peer.state(), name)?.source ?? 'API' };
+  return await deployStored({ ...ctx, api: { ...api, images } }, name, stored, request, { basis, isRollback });
+}
+
+/** `POST /stacks`: like `up` from a folder with these files. */
+export async function deployText(ctx: FilesContext, body: ComposeText): Promise<FilesDeployed> {
+  const { compose, env, name: _, profiles = [], replication, ...options } = body;
+  const name = await read('name', body, {});
+  const files: StoredProject['files'] = [{ path: 'compose.yaml', role: 'compose', text: compose }];
+  if (env !== undefined) files.push({ path: '.env', role: 'env', text: env });
+  const stored = { ...pastedProject(name, files), profiles, ...(replication && { replication }) };
+  expectOk(await ctx.api.driver.readCurrent(), `stack ${name}`);
+  return await deployStored(ctx, name, stored, options, { isRollback: false });
+}
+
+/** The files to merge: as before if they are all there, or else the first unless it has a usual name. */
+function mainFiles(before: string[], files: StoredProject['files']): string[] {
+  if (before.length > 0 && before.every((path) => files.some((file) => file.path === path))) return before;
+  const paths = files.flatMap(({ path, role }) => (role === 'compose' ? path : []));
+  return paths.some((path) => /^(docker-)?compose\.ya?ml$/.test(path)) ? [] : paths.slice(0, 1);
+}
+
+const keepingImages = ({ images }: ApiContext, earlier: RevisionRecord['pins']): ApiContext['images'] => ({
+  resolve: async (spec, before) => {
+    const pins = earlier?.find(({ task, tag }) => task === spec.name && tag === spec.image)?.pins;
+    if (pins !== undefined) return { ...spec, imagePins: pins };
+    return before?.image === spec.image ? spec : await images.resolve(spec, before);
+  },
+});
+
+async function deployStored(
+  { api, volumes, author, signal }: FilesContext,
+  name: string,
+  stored: StoredProject,
+  options: Omit<DeployRequest, 'tasks'>,
+  { isRollback, ...basis }: { readonly isRollback: boolean; readonly basis?: number | null },
+): Promise<FilesDeployed> {
+  const state = api.driver.peer.state();
+  const tasks = stackTasks(state, name);
+  const facts = deployedFacts(tasks.map(({ spec }) => spec));
+  const seeds = seedsOf(api, name, stored, isRollback);
+  const edit = {
+    name,
+    stored,
+    seeds,
+    removeOrphans: options.removeOrphans,
+    deployed: deployedTasks(tasks),
+    choices: adoptions.get(state, name)?.choices,
+    importedBinds: importedPaths(state, name),
+    hostBinds: tasks.flatMap(({ spec }) => spec.binds ?? []).map(({ source }) => source),
+    images: [...facts.images, ...(stored.deployed?.images ?? [])],
+    dockerNetworks: { ...stored.deployed?.dockerNetworks, ...facts.dockerNetworks },
+  };
+  const { project, services, values, holdings, emptySeeds, warnings, ...stack } = await read('stack', edit, {
+    networkOf: (network) => stackNetwork(state, name, network),
+    newestSeed: (seed) => newestSeed(state, seed),
+  });
+  for (const [volume, path] of Object.entries(isRollback ? project.binds : {}))
+    if (seeds[volume] !== stored.deployed?.seeds[volume]) warnings.push(`${path} keeps its present files`);
+  if (!clusterSupports(state, REVISIONS_VERSION))
+    warnings.push('the files are kept only once all machines are upgraded');
+  const documents = stack.tasks.map(({ document }) => document);
+  const request = { ...options, tasks: documents, services, values, project, hasAdoptionChoices: true };
+  const before = presentRevision(state, name);
+  const result = await deploy(api, name, { ...request, revision: { author, ...basis } }, volumes, async () => {
+    for (const seed of emptySeeds) await volumes.storeEmptySeed(seed, signal);
+    // This would also take data that no stack has left.
+    if (api.permit === undefined) await volumes.arrange(name, storedVolumes(holdings), signal);
+  });
+  const revision = presentRevision(api.driver.peer.state(), name);
+  return {
+    ...result,
+    changed: result.changed || (!options.dryRun && basis.basis !== undefined && revision !== before),
+    warnings: [...warnings, ...result.warnings],
+    mounts: withShareVerdicts(stack.mounts, result),
+    revision,
+    unsetVariables: [...stack.unsetVariables.keys()],
+  };
+}

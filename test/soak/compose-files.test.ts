@@ -1,0 +1,59 @@
+import { readFileSync } from 'node:fs';
+import { afterEach, expect, it } from 'vitest';
+import { TestCluster } from '../fixtures/cluster.ts';
+import { areReleasesBuilt, releaseDist } from '../fixtures/releases.ts';
+import { changes, StoredStack } from '../fixtures/stored-files.ts';
+
+const clusters: TestCluster[] = [];
+afterEach(async () => {
+  for (const cluster of clusters.splice(0)) await cluster.dispose();
+});
+
+const OK = { code: 0 };
+const FILES = {
+  'compose.yaml':
+    '# kept\nservices: {a: {image: a, scale: 0, secrets: [key], environment: [A], volumes: [./conf:/c:ro]}}\nsecrets: {key: {file: key}}',
+  '.env': 'A=1',
+  key: 'hunter2',
+  'conf/a': 'shipped',
+};
+
+it('opens the files after a rotation of the keys, and in a restored cluster', async () => {
+  const [old, fresh] = await Promise.all([TestCluster.start(1), TestCluster.start(1)]);
+  clusters.push(old, fresh);
+  const [before, after] = [new StoredStack(old, 'shop'), new StoredStack(fresh, 'shop')];
+  before.write('shop', FILES);
+  expect(await before.compose('shop', 'up -d')).toMatchObject(OK);
+  await before.client.json('POST', '/v1/cluster/keys/rotate', {});
+  expect(await before.edit('kept', 'edited')).toMatchObject({ revision: 2 });
+  const place = [before.path('export'), '--key-file', before.path('recovery.key')];
+  expect(await old.cli(1, ['backup', 'export', '--all', '--to', ...place])).toMatchObject(OK);
+  const expected = [await before.files(1), await before.files()];
+  await old.stop(1);
+  expect(await fresh.cli(1, ['cluster', 'restore', '--from', ...place])).toMatchObject(OK);
+  expect([await after.files(1), await after.files()]).toEqual(expected);
+  expect(changes(await after.edit('', '', { dryRun: true }))).toEqual([]);
+  expect(await after.compose('.', '-p shop checkout copy')).toMatchObject(OK);
+  expect(readFileSync(after.path('copy/key'), 'utf8')).toBe('hunter2');
+  expect(await after.plan('copy')).toEqual([]);
+});
+
+it.skipIf(!areReleasesBuilt())('deploys without files through an earlier release, and in a mixed cluster', async () => {
+  const cluster = new TestCluster();
+  clusters.push(cluster);
+  cluster.extras.set(2, { programs: releaseDist('0.4.0') });
+  cluster.extras.set(1, { programs: releaseDist('0.4.0') });
+  await cluster.fleet.form({ peers: 2, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
+  const shop = new StoredStack(cluster, 'shop');
+  shop.write('shop', FILES);
+  expect(await shop.compose('shop', 'up -d')).toMatchObject(OK);
+  await cluster.stop(1);
+  cluster.extras.delete(1);
+  await cluster.restart(1);
+  shop.write('shop', { '.env': 'A=2' });
+  expect(await shop.compose('shop', 'up -d')).toMatchObject(OK);
+  expect(await shop.client.get(`${shop.route}/revisions`)).toMatchObject({
+    keepsFiles: false,
+    items: [{ revision: 2, hasFiles: false }],
+  });
+});
