@@ -76,7 +76,7 @@ async function checkView(name: string): Promise<void> {
 describe.skipIf(lacks('program:chromium', 'root'))('the page in daily use', { timeout: 120_000 }, () => {
   beforeAll(async () => {
     for (const node of [1, 2, 3]) cluster.extras.set(node, { env: { TASKORG_TELEMETRY_INTERVAL: '500ms' } });
-    const peers = process.env.TASKORG_TEST_SOAK ? 3 : 1;
+    const peers = lacks('soak') ? 1 : 3;
     [browser, port] = await Promise.all([
       launchBrowser(),
       freePort(),
