@@ -36,11 +36,11 @@ const createToken = async (name: string, more: object = {}) =>
 
 /** What has arrived after a moment, since some routes never end. */
 async function read(path: string, token: string): Promise<{ status: number; text: string }> {
+  const response = await fetch(new URL(path, page.url()), { headers: { authorization: `Bearer ${token}` } });
   const signal = AbortSignal.timeout(/watch|follow=true/.test(path) ? 1000 : WAIT_MS);
-  const response = await fetch(new URL(path, page.url()), { headers: { authorization: `Bearer ${token}` }, signal });
   let text = '';
   const sink = new WritableStream({ write: (chunk) => void (text += Buffer.from(chunk)) });
-  await response.body?.pipeTo(sink).catch((error) => expect(error.name).toBe('TimeoutError'));
+  await response.body?.pipeTo(sink, { signal }).catch((error) => expect(error.name).toBe('TimeoutError'));
   return { status: response.status, text };
 }
 
