@@ -5,12 +5,10 @@ import { dirname, join, resolve } from 'node:path';
 import { gzipSync } from 'node:zlib';
 
 const ROOT = 'src/web';
-const PACKAGES = ['vite', 'preact', 'uplot', '@xterm/xterm', '@xterm/addon-fit', 'yaml'];
 
 function hashInputs() {
-  const { dependencies, devDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
   const hash = createHash('sha256').update(readFileSync(new URL(import.meta.url)));
-  hash.update(PACKAGES.map((name) => devDependencies[name] ?? dependencies[name]).join());
+  hash.update(readFileSync('package-lock.json'));
   const names = readdirSync(ROOT, { recursive: true }).filter((name) => /\.\w+$/.test(name));
   const files = new Set(names.sort().map((name) => join(ROOT, name)));
   // The loop also visits the imports that it adds.
