@@ -3,6 +3,7 @@ import { can } from '../state/session.ts';
 import { lazy } from './lazy.tsx';
 
 export const Edit = lazy(() => import('../pages/edit.tsx'), 'Edit');
+export const StackRevisions = lazy(() => import('../pages/stack-revisions.tsx'), 'StackRevisions');
 
 export const EditLink = ({ to, name }: { to: 'tasks' | 'stacks'; name: string }) =>
   can('operator') ? (

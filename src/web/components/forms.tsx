@@ -38,12 +38,10 @@ interface FieldProps {
   rows?: number;
   options?: readonly string[];
   multiple?: boolean;
-  /** Of a text area. */
-  onInput?: (text: string) => void;
 }
 
 export function Field(props: FieldProps) {
-  const { label, name, hint, initial = '', required = false, type = 'text', rows, options, multiple, onInput } = props;
+  const { label, name, hint, initial = '', required = false, type = 'text', rows, options, multiple } = props;
   const id = useId();
   const common = { id, name, required, spellcheck: false, 'aria-describedby': hint && `${id}-hint` };
   return (
@@ -56,14 +54,7 @@ export function Field(props: FieldProps) {
           ))}
         </select>
       )}
-      {rows && (
-        <textarea
-          {...common}
-          rows={rows}
-          defaultValue={initial}
-          onInput={(event) => onInput?.(event.currentTarget.value)}
-        />
-      )}
+      {rows && <textarea {...common} rows={rows} defaultValue={initial} />}
       {!options && !rows && (
         <input
           {...common}

@@ -1,18 +1,15 @@
-import { useState } from 'preact/hooks';
-import type { DeployView } from '../../features/compose/schemas.ts';
 import type { SubmitView } from '../../services/api/schemas.ts';
-import { Check, envOf, Field, Form, linesOf, textOf, toast, wordsOf } from '../components/forms.tsx';
-import { Card, Heading, Notice, Tabs } from '../components/layout.tsx';
+import { envOf, Field, Form, linesOf, textOf, toast, wordsOf } from '../components/forms.tsx';
+import { Card, Heading, Tabs } from '../components/layout.tsx';
 import { lazy } from '../components/lazy.tsx';
 import { NeedsRole } from '../components/needs-role.tsx';
-import { Table } from '../components/table.tsx';
-import { NONE } from '../format.ts';
 import { call, sleep } from '../state/api.ts';
 import { cluster, useCluster } from '../state/cluster.ts';
-import { href, navigate } from '../state/router.ts';
+import { navigate } from '../state/router.ts';
 import { can } from '../state/session.ts';
 
 const JobForm = lazy(() => import('./job-form.tsx'), 'JobForm');
+const StackEditor = lazy(() => import('./stack-editor.tsx'), 'StackEditor');
 
 function documentOf(form: FormData): object {
   const text = (name: string) => textOf(form, name) || undefined;
@@ -61,80 +58,13 @@ function TaskForm() {
   );
 }
 
-function ComposeForm() {
-  const [result, setResult] = useState<DeployView & { dryRun: boolean }>();
-  const submit = async (form: FormData): Promise<void> => {
-    setResult(undefined);
-    const dryRun = form.has('preview');
-    const body = {
-      name: textOf(form, 'name') || undefined,
-      compose: form.get('compose'),
-      env: form.get('env'),
-      removeOrphans: form.has('orphans'),
-      dryRun,
-    };
-    setResult({ ...(await call<DeployView>('POST', '/v1/stacks', body)), dryRun });
-  };
-  return (
-    <div class="columns">
-      <Card title="New or updated stack">
-        <Form
-          label="Deploy"
-          onSubmit={submit}
-          buttons={
-            <button type="submit" name="preview">
-              Preview
-            </button>
-          }
-        >
-          <Field label="Stack name" name="name" hint="Optional if the file has a name." />
-          <Field
-            label="Compose file"
-            name="compose"
-            rows={14}
-            required
-            hint="For builds and local files, use task-org compose up."
-          />
-          <Field label="Variables (.env)" name="env" rows={2} />
-          <Check name="orphans" label="Remove services that the file no longer has" />
-        </Form>
-      </Card>
-      {result && (
-        <Card
-          title={result.dryRun ? 'Plan' : 'Deployed'}
-          actions={!result.dryRun && <a href={href('stacks', result.name)}>Open {result.name}</a>}
-        >
-          {result.blocked && <Notice tone="bad">{result.blocked}</Notice>}
-          {result.warnings.length > 0 && <Notice>{result.warnings.join('\n')}</Notice>}
-          <Table
-            rows={result.steps}
-            columns={{
-              Task: (one) => one.task,
-              Action: (one) => one.action,
-              Changes: (one) => one.fields.join(', ') || NONE,
-            }}
-          />
-          <Table
-            rows={result.mounts ?? []}
-            empty="No mounts."
-            columns={{
-              Mount: (one) => `${one.service}:${one.target}`,
-              'Survives a failover': (one) => `${one.survives ? 'yes' : 'no'}: ${one.reason}`,
-            }}
-          />
-        </Card>
-      )}
-    </div>
-  );
-}
-
 export function Deploy({ name }: { name: string }) {
   if (!can('operator')) return <NeedsRole needs="operator" />;
   return (
     <>
       <Heading title="Deploy" />
       <Tabs base={['deploy']} names={['Task', 'Compose', 'Job']} current={name} />
-      {name === 'compose' ? <ComposeForm /> : name === 'job' ? <JobForm /> : <TaskForm />}
+      {name === 'compose' ? <StackEditor /> : name === 'job' ? <JobForm /> : <TaskForm />}
     </>
   );
 }

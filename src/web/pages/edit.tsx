@@ -1,13 +1,17 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
+import type { StackRevision } from '../../features/compose/schemas.ts';
 import type { Definition, EditView } from '../../features/rollout/schemas.ts';
-import { Field, Form, toast } from '../components/forms.tsx';
+import { CodeEditor } from '../components/code-editor.tsx';
+import { Form, toast } from '../components/forms.tsx';
 import { Card, Empty, Heading, Loaded, Notice } from '../components/layout.tsx';
 import { NeedsRole } from '../components/needs-role.tsx';
 import { Table } from '../components/table.tsx';
 import { call, v1 } from '../state/api.ts';
-import { useQuery } from '../state/query.ts';
+import { useList, useQuery } from '../state/query.ts';
 import { href, navigate } from '../state/router.ts';
 import { can } from '../state/session.ts';
+import { useDraft } from '../state/stack-files.ts';
+import { StackEditor } from './stack-editor.tsx';
 
 interface Props {
   kind: 'tasks' | 'stacks';
@@ -60,11 +64,12 @@ function Editor({ kind, name, latest }: Props & { latest: Definition }) {
   const [plan, setPlan] = useState<EditView>();
   const [isDeploying, setDeploying] = useState(false);
   const [replacedText, setReplacedText] = useState<string>();
-  const draft = useRef(base.text);
+  const [text, setText] = useState(base.text);
+  const draft = useRef(text);
+  draft.current = text;
   const send = (dryRun: boolean) =>
-    call<EditView>('PUT', v1`/${kind}/${name}/definition`, { text: draft.current, version: base.version, dryRun });
+    call<EditView>('PUT', v1`/${kind}/${name}/definition`, { text, version: base.version, dryRun });
   const preview = async (): Promise<void> => {
-    const text = draft.current;
     setPlan(undefined);
     const answer = await send(true);
     // Only the text that was previewed may be deployed.
@@ -80,13 +85,13 @@ function Editor({ kind, name, latest }: Props & { latest: Definition }) {
     navigate(kind, (kind === 'tasks' && steps[0]?.task) || name);
   };
   const reload = (): void => {
-    setReplacedText(draft.current === base.text ? undefined : draft.current);
-    draft.current = latest.text;
+    setReplacedText(text === base.text ? undefined : text);
+    setText(latest.text);
     setBase(latest);
     setPlan(undefined);
   };
-  const onInput = (text: string): void => {
-    draft.current = text;
+  const onChange = (next: string): void => {
+    setText(next);
     setPlan(undefined);
   };
   return (
@@ -99,18 +104,11 @@ function Editor({ kind, name, latest }: Props & { latest: Definition }) {
           </button>
         </Notice>
       )}
-      <div class="columns">
+      <div class="columns editing">
         <Card title="Definition">
           <Form key={base.version} label="Preview" onSubmit={preview}>
-            <Field
-              label="YAML"
-              name="text"
-              rows={22}
-              initial={base.text}
-              hint={HINTS[kind]}
-              onInput={onInput}
-              required
-            />
+            <CodeEditor label="YAML" text={text} onChange={onChange} />
+            <small>{HINTS[kind]}</small>
           </Form>
         </Card>
         {plan ? (
@@ -129,19 +127,32 @@ function Editor({ kind, name, latest }: Props & { latest: Definition }) {
   );
 }
 
-function EditPage(props: Props) {
-  const { kind, name } = props;
-  const query = useQuery<Definition>(v1`/${kind}/${name}/definition`, { everyMs: 3000 });
+function Documents(props: Props) {
+  const query = useQuery<Definition>(v1`/${props.kind}/${props.name}/definition`, { everyMs: 3000 });
+  return <Loaded query={query}>{(latest) => <Editor {...props} latest={latest} />}</Loaded>;
+}
+
+/** Chooses the editor once, so that a deployment by somebody else does not close it. */
+function FilesOrDocuments({ name }: { name: string }) {
+  const query = useList<StackRevision>(v1`/stacks/${name}/revisions`, { everyMs: Number.POSITIVE_INFINITY });
+  const [draft] = useDraft(name);
+  const hasFiles = draft || query.items.some((one) => one.hasFiles);
   return (
-    <>
-      <Heading title={`Edit ${name}`}>
-        <a class="button" href={href(kind, name)}>
-          Back
-        </a>
-      </Heading>
-      <Loaded query={query}>{(latest) => <Editor {...props} latest={latest} />}</Loaded>
-    </>
+    <Loaded query={query}>
+      {() => (hasFiles ? <StackEditor stack={name} /> : <Documents kind="stacks" name={name} />)}
+    </Loaded>
   );
 }
+
+const EditPage = ({ kind, name }: Props) => (
+  <>
+    <Heading title={`Edit ${name}`}>
+      <a class="button" href={href(kind, name)}>
+        Back
+      </a>
+    </Heading>
+    {kind === 'stacks' ? <FilesOrDocuments name={name} /> : <Documents kind={kind} name={name} />}
+  </>
+);
 
 export const Edit = (props: Props) => (can('operator') ? <EditPage {...props} /> : <NeedsRole needs="operator" />);

@@ -1,6 +1,6 @@
 import type { StackView } from '../../features/compose/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
-import { Edit, EditLink } from '../components/edit-link.tsx';
+import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
 import { Card, Heading, Link, NotFound, PrimaryLink, StateWithReason } from '../components/layout.tsx';
@@ -53,9 +53,11 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
   const tasks = useCluster().tasks.filter(({ stack }) => stack === name);
   const task = tasks.find((one) => one.name === selected);
   if (selected === 'edit' && task?.name !== selected) return <Edit kind="stacks" name={name} />;
+  if (selected === 'revisions' && task?.name !== selected) return <StackRevisions name={name} />;
   return (
     <>
       <Heading title={name}>
+        <a href={href('stacks', name, 'revisions')}>Revisions</a>
         <EditLink to="stacks" name={name} />
         <Action label="Start" done="Stack started" run={() => call('POST', `${path}/start`, {})} />
         <Action label="Restart" done="Stack restarted" run={() => call('POST', `${path}/restart`, {})}>

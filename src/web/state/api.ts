@@ -8,6 +8,17 @@ export const sleep = (ms: number): Promise<void> => new Promise((resolve) => set
 export const v1 = (parts: TemplateStringsArray, ...values: (string | number)[]): string =>
   `/v1${String.raw(parts, ...values.map(encodeURIComponent))}`;
 
+/** The peer's refusal of a request. */
+export class ApiError extends Error {
+  readonly view: ErrorView['error'];
+
+  constructor(view: ErrorView['error']) {
+    const details = view.details.map((one) => `${one.path}: ${one.message}`);
+    super([view.message, ...details, ...(view.hint ? [`Hint: ${view.hint}`] : [])].join('\n'));
+    this.view = view;
+  }
+}
+
 /** `body` is sent as JSON, unless it is a Blob. Rejects with a message for the user. */
 export async function request(method: string, path: string, body?: object, signal?: AbortSignal): Promise<Response> {
   const token = sessionToken();
@@ -29,8 +40,7 @@ export async function request(method: string, path: string, body?: object, signa
   if (response.status === 401 && !isSignIn && token === sessionToken()) forgetSession();
   const { error } = (await response.json().catch(() => ({}))) as Partial<ErrorView>;
   if (!error) throw new Error(`The peer answered with status ${response.status}.`);
-  const details = error.details.map((one) => `${one.path}: ${one.message}`);
-  throw new Error([error.message, ...details, ...(error.hint ? [`Hint: ${error.hint}`] : [])].join('\n'));
+  throw new ApiError(error);
 }
 
 export const call = async <T>(...args: Parameters<typeof request>): Promise<T> => (await request(...args)).json();

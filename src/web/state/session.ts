@@ -15,6 +15,9 @@ export const can = (role: Role): boolean => ROLES.indexOf(identity.value?.role ?
 export const sessionToken = (): string | null => localStorage.getItem(KEY);
 export const saveSession = (token: string): void => localStorage.setItem(KEY, token);
 
+// Drafts may hold passwords, so they end with the session, also if that was ended in another tab.
+identity.listeners.add(() => sessionToken() === null && sessionStorage.clear());
+
 export function forgetSession(): void {
   localStorage.removeItem(KEY);
   identity.set(null);

@@ -1,0 +1,126 @@
+import { useState } from 'preact/hooks';
+import type { DeployFiles, FilesDeployed } from '../../features/compose/schemas.ts';
+import type { FieldIssue } from '../../model/errors.ts';
+import { NONE } from '../format.ts';
+import { ApiError, call, sleep, v1 } from '../state/api.ts';
+import { cluster } from '../state/cluster.ts';
+import { useQuery } from '../state/query.ts';
+import { navigate } from '../state/router.ts';
+import { changedFiles, type Deployed, type Project } from '../state/stack-files.ts';
+import { TextDiff } from './code-editor.tsx';
+import { Form, toast } from './forms.tsx';
+import { Empty, Notice } from './layout.tsx';
+import { Table } from './table.tsx';
+
+const DEBOUNCE_MS = 500;
+const ACTIONS: Record<string, string> = {
+  update: 'update',
+  restart: 'replace its replicas',
+  remove: 'remove; its data stays',
+};
+
+type Request = { readonly name: string } & DeployFiles;
+type Planned = FilesDeployed & { readonly request: Request };
+
+const send = ({ name, ...body }: Request, dryRun: boolean, signal?: AbortSignal) =>
+  call<FilesDeployed>('PUT', v1`/stacks/${name}/files`, { ...body, dryRun, removeOrphans: true }, signal);
+
+async function load(
+  key: string,
+  signal: AbortSignal,
+): Promise<{ plan?: Planned; mistake?: ApiError; problems: FieldIssue[] }> {
+  const [request] = JSON.parse(key) as [Request | null];
+  if (!request) return { problems: [] };
+  await sleep(DEBOUNCE_MS);
+  try {
+    return { plan: { ...(await send(request, true, signal)), request }, problems: [] };
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.view.code !== 'invalid_input') throw error;
+    return { mistake: error, problems: error.view.details };
+  }
+}
+
+/** The dry run of exactly this request. It has no answer while that is under way. */
+export function usePlan(request: Request | undefined) {
+  const [attempt, setAttempt] = useState(0);
+  const query = useQuery(JSON.stringify([request, attempt]), { load, everyMs: Number.POSITIVE_INFINITY });
+  return { ...query.data, error: query.error, planAgain: () => setAttempt(attempt + 1) };
+}
+
+export function Difference({ before, after }: { before: Project; after: Project }) {
+  const changed = changedFiles(before, after);
+  if (changed.length === 0) return <Empty>The files are the same.</Empty>;
+  return changed.map(({ path, ...texts }) => (
+    <figure key={path}>
+      <figcaption>{path}</figcaption>
+      <TextDiff label={`Difference in ${path}`} {...texts} />
+      {texts.before.replaceAll('\r', '') === texts.after.replaceAll('\r', '') && <small>Only line ends differ.</small>}
+    </figure>
+  ));
+}
+
+interface Props {
+  label: string;
+  plan: Planned;
+  deployed: Deployed;
+  planAgain: () => void;
+  setDeploying: (isDeploying: boolean) => void;
+  onDeployed?: () => void;
+}
+
+const effectsOf = ({ steps, blocked }: FilesDeployed): string =>
+  JSON.stringify([blocked, steps.map(({ task, action, fields }) => [task, action, fields])]);
+
+/** Deploys the request that was planned, and only if its effects are still those shown. */
+export function StackPlan({ label, plan, deployed, planAgain, setDeploying, onDeployed }: Props) {
+  const { request, name, steps, mounts = [] } = plan;
+  const after = { variables: {}, ...request };
+  const deploy = async (): Promise<void> => {
+    if (effectsOf(await send(request, true)) !== effectsOf(plan)) {
+      toast.set({ text: 'Nothing was deployed, because the plan has changed. Review it again.', isError: true });
+      return planAgain();
+    }
+    const { revision, warnings } = await send(request, false);
+    // Until the live view has the stack, its page would say "not found".
+    for (let tries = 0; tries < 40 && !cluster.value?.tasks.some(({ stack }) => stack === name); tries++)
+      await sleep(50);
+    const news = warnings.filter((one) => !plan.warnings.includes(one));
+    toast.set({ text: [`Revision ${revision} of ${name} accepted`, ...news].join('\n'), isError: news.length > 0 });
+    onDeployed?.();
+    navigate('stacks', name);
+  };
+  const submit = (): Promise<void> => {
+    setDeploying(true);
+    return deploy().finally(() => setDeploying(false));
+  };
+  if (steps.every(({ action }) => action === 'unchanged') && changedFiles(deployed, after).length === 0)
+    return <Empty>Nothing changes.</Empty>;
+  return (
+    <Form label={label} onSubmit={submit}>
+      {plan.blocked && <Notice tone="bad">{plan.blocked}</Notice>}
+      {plan.warnings.length > 0 && <Notice>{plan.warnings.join('\n')}</Notice>}
+      <Table
+        rows={steps}
+        columns={{
+          Service: (one) => one.service || one.task,
+          Action: ({ action }) => (
+            <span class={`badge ${action === 'remove' ? 'bad' : action === 'unchanged' ? 'plain' : 'warn'}`}>
+              {ACTIONS[action] ?? action}
+            </span>
+          ),
+          Changes: (one) => one.fields.join(', ') || NONE,
+        }}
+      />
+      {mounts.length > 0 && (
+        <Table
+          rows={mounts}
+          columns={{
+            Mount: (one) => `${one.service}:${one.target}`,
+            'Survives a lost machine': (one) => `${one.survives ? 'yes' : 'no'}: ${one.reason}`,
+          }}
+        />
+      )}
+      {deployed.latest > 0 && <Difference before={deployed} after={after} />}
+    </Form>
+  );
+}

@@ -1,0 +1,175 @@
+import { useState } from 'preact/hooks';
+import type { StackFile } from '../../features/compose/schemas.ts';
+import { CodeEditor } from '../components/code-editor.tsx';
+import { Action } from '../components/forms.tsx';
+import { Card, Empty, ErrorNotice, Link, Notice } from '../components/layout.tsx';
+import { Difference, StackPlan, usePlan } from '../components/stack-plan.tsx';
+import { Table } from '../components/table.tsx';
+import { changedFiles, type Draft, NO_STACK, useDeployed, useDraft } from '../state/stack-files.ts';
+
+const ENV: StackFile = { path: '.env', role: 'env', text: '' };
+const BLANK: Draft = {
+  name: '',
+  base: NO_STACK,
+  files: [{ path: 'compose.yaml', role: 'compose', text: '' }],
+  variables: {},
+};
+/** A top-level `name` without variables. */
+const NAME_IN_FILE = /^name:[ \t]+["']?([\w-]+)["']?[ \t]*(?:#.*)?$/m;
+
+type Check = ReturnType<typeof usePlan>;
+type Editing = { draft: Draft; edit: (change: Partial<Draft>) => void };
+
+function Files({ draft: { files, base }, edit, problems }: Editing & Pick<Check, 'problems'>) {
+  const [selected, select] = useState<string>();
+  const tabs = files.some(({ path }) => path === ENV.path) ? files : [...files, ENV];
+  const current = tabs.find(({ path }) => path === selected) ?? tabs[0];
+  const problemsIn = (path: string) => problems?.filter(({ file }) => file === path);
+  const isNeeded = ({ path, text }: StackFile) =>
+    path !== ENV.path || text || base.files.some((one) => one.path === path);
+  const change = (file: StackFile, text: string) =>
+    edit({ files: tabs.map((one) => (one === file ? { ...one, text } : one)).filter(isNeeded) });
+  return (
+    <>
+      <nav class="tabs" aria-label="Files">
+        {tabs.map(({ path }) => (
+          <button key={path} type="button" aria-current={path === current?.path} onClick={() => select(path)}>
+            {path} {!!problemsIn(path)?.length && <span class="badge bad">errors</span>}
+          </button>
+        ))}
+      </nav>
+      {tabs.map((file) => (
+        <div key={file.path} hidden={file !== current}>
+          <CodeEditor
+            label={file.path}
+            isYaml={file.role === 'compose'}
+            text={file.text}
+            problems={problemsIn(file.path)}
+            onChange={(text) => change(file, text)}
+          />
+        </div>
+      ))}
+    </>
+  );
+}
+
+function ShellVariables({ draft: { variables }, edit }: Editing) {
+  const entries = Object.entries(variables);
+  if (entries.length === 0) return null;
+  const remove = (name: string) => edit({ variables: Object.fromEntries(entries.filter(([one]) => one !== name)) });
+  return (
+    <figure>
+      <figcaption>
+        Shell variables <small>Stored by compose up. They override .env.</small>
+      </figcaption>
+      <Table
+        rows={entries}
+        id={([name]) => name}
+        columns={{
+          Name: ([name]) => <code>{name}</code>,
+          Value: ([name, value]) => (
+            <textarea
+              aria-label={name}
+              rows={1}
+              spellcheck={false}
+              value={value}
+              onInput={(event) => edit({ variables: { ...variables, [name]: event.currentTarget.value } })}
+            />
+          ),
+          Actions: ([name]) => (
+            <button type="button" aria-label={`Remove ${name}`} onClick={() => remove(name)}>
+              Remove
+            </button>
+          ),
+        }}
+      />
+    </figure>
+  );
+}
+
+/** Edits the files of `stack`, or without it those of a new stack. */
+export function StackEditor({ stack = '' }: { stack?: string }) {
+  const [saved, save] = useDraft(stack);
+  const nameInFile = NAME_IN_FILE.exec(saved?.files[0]?.text ?? '')?.[1] ?? '';
+  const name = stack || saved?.name.trim() || nameInFile;
+  const { data: deployed, error, isDeploying, setDeploying } = useDeployed(name);
+  const draft = saved ?? (stack && deployed ? { ...deployed, name, base: deployed } : BLANK);
+  const { files, variables, base } = draft;
+  // A stack that was removed and created again may have the same revision.
+  const isStale = !!deployed?.latest && (deployed.latest !== base.latest || changedFiles(base, deployed).length > 0);
+  const isReady = deployed && name && (stack || files[0]?.text);
+  const check = usePlan(
+    isReady ? { name, files, variables, ...(deployed.latest > 0 && { basis: deployed.latest }) } : undefined,
+  );
+  const { plan, mistake } = check;
+  const edit = (change: Partial<Draft>): void => {
+    const next = { ...draft, ...change };
+    save(stack && changedFiles(next.base, next).length === 0 ? undefined : next);
+  };
+  if (stack && !deployed) return error ? <ErrorNotice error={error} /> : <Empty>Loading…</Empty>;
+  const discard = saved && (
+    <Action label="Discard draft" done="Draft discarded" run={async () => save(undefined)}>
+      <p>Discard the changes that you have not deployed?</p>
+    </Action>
+  );
+  return (
+    <div class="columns editing" inert={isDeploying}>
+      <Card title={stack ? 'Files' : 'New stack'} actions={discard}>
+        {!stack && (
+          <label class="field">
+            <b>Stack name</b>
+            <input
+              value={draft.name}
+              placeholder={nameInFile}
+              autocapitalize="off"
+              onInput={(event) => edit({ name: event.currentTarget.value, base: NO_STACK })}
+            />
+          </label>
+        )}
+        <Files draft={draft} edit={edit} problems={check.problems} />
+        <ErrorNotice error={mistake} />
+        {!!plan?.unsetVariables.length && (
+          <Notice>Not set: {plan.unsetVariables.join(', ')}. Give them values in .env.</Notice>
+        )}
+        <ShellVariables draft={draft} edit={edit} />
+      </Card>
+      <Card title={isStale ? 'Conflict' : 'Plan'}>
+        <ErrorNotice error={error ?? check.error} />
+        {deployed?.outdated && <Notice>{deployed.outdated}</Notice>}
+        {isStale ? (
+          <>
+            <Notice>
+              <Link to="stacks" name={name} />{' '}
+              {stack
+                ? `was deployed after you began, and is now at revision ${deployed.latest}. Below is what changed. Your draft lacks it: copy what you want to keep, or discard the draft.`
+                : 'exists already. Choose another name, or replace its files with yours.'}
+            </Notice>
+            {stack && <Difference before={base} after={deployed} />}
+            <div class="actions">
+              <button type="button" onClick={() => edit({ name, base: deployed })}>
+                Plan with my files
+              </button>
+            </div>
+          </>
+        ) : plan && deployed ? (
+          <StackPlan
+            label="Deploy"
+            {...{ plan, deployed, setDeploying }}
+            planAgain={check.planAgain}
+            onDeployed={() => save(undefined)}
+          />
+        ) : (
+          !check.error && (
+            <Empty>
+              {mistake
+                ? 'Correct the errors to see the plan.'
+                : isReady
+                  ? 'Checking…'
+                  : 'Name the stack and paste its Compose file.'}
+            </Empty>
+          )
+        )}
+      </Card>
+    </div>
+  );
+}
