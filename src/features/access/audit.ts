@@ -10,6 +10,10 @@ import { ACCESS_LIMITS, type AuditEntry, LOCAL_AUDIT_SINCE, SOCKET_ADDRESS } fro
 
 const RETRY_MS = 2000;
 
+/** The page's editor sends one after each pause in typing, and they would push the real changes out of the log. */
+const isCheckOfDraft = ({ routeOptions, body }: FastifyRequest): boolean =>
+  routeOptions.url === '/v1/stacks/:name/files' && (body as { dryRun?: unknown } | null | undefined)?.dryRun === true;
+
 /** Logs each change made through the API, and replicates the entries in batches whenever there is a quorum. */
 export class AuditLog {
   readonly #ctx: FeatureContext;
@@ -29,6 +33,7 @@ export class AuditLog {
     // Earlier releases would let these entries push out those of the network.
     if (isLocal && !clusterSupports(driver.peer.state(), LOCAL_AUDIT_SINCE)) return;
     reply.raw.once('close', () => {
+      if (isCheckOfDraft(request)) return;
       if (this.#queue.length >= ACCESS_LIMITS.auditEntries) return log.warn(start, 'audit queue is full');
       const name = (request.body as { name?: unknown } | null | undefined)?.name;
       this.#queue.push({

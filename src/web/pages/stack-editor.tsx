@@ -1,5 +1,6 @@
 import { useState } from 'preact/hooks';
 import type { StackFile } from '../../features/compose/schemas.ts';
+import type { FieldIssue } from '../../model/errors.ts';
 import { CodeEditor } from '../components/code-editor.tsx';
 import { Action } from '../components/forms.tsx';
 import { Card, Empty, ErrorNotice, Link, Notice } from '../components/layout.tsx';
@@ -17,10 +18,9 @@ const BLANK: Draft = {
 /** A top-level `name` without variables. */
 const NAME_IN_FILE = /^name:[ \t]+["']?([\w-]+)["']?[ \t]*(?:#.*)?$/m;
 
-type Check = ReturnType<typeof usePlan>;
 type Editing = { draft: Draft; edit: (change: Partial<Draft>) => void };
 
-function Files({ draft: { files, base }, edit, problems }: Editing & Pick<Check, 'problems'>) {
+function Files({ draft: { files, base }, edit, problems }: Editing & { problems: FieldIssue[] | undefined }) {
   const [selected, select] = useState<string>();
   const tabs = files.some(({ path }) => path === ENV.path) ? files : [...files, ENV];
   const current = tabs.find(({ path }) => path === selected) ?? tabs[0];

@@ -323,11 +323,9 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
 
   it.skipIf(lacks('soak'))('previews and deploys a Compose file', async () => {
     await go('deploy/compose');
-    await fill('Compose file', 'name: shop\nservices:\n  cache:\n    image: redis:7\n');
-    await button('Preview').click();
+    await fill('compose.yaml', 'name: shop\nservices:\n  cache:\n    image: redis:7\n');
     await card('Plan').getByText('create').waitFor();
     await button('Deploy').click();
-    await follow('Open shop');
     await card('Services').getByText('redis:7').first().waitFor();
     await checkView('stack');
     await go('events?q=shop');

@@ -7,7 +7,7 @@ import { until } from '../../../src/chaos/scenario/until.ts';
 import type { DomainView } from '../../../src/features/domains/schemas.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { directory, offsiteOf } from '../../features/offsite/site.ts';
-import { accessibilityProblems, launchBrowser } from '../../fixtures/browser.ts';
+import { accessibilityProblems, editorText, launchBrowser } from '../../fixtures/browser.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
@@ -50,7 +50,7 @@ async function download(from: Locator): Promise<Download> {
 }
 
 async function replace(from: string, to: string): Promise<void> {
-  await field('YAML').fill((await field('YAML').inputValue()).replace(from, to));
+  await field('YAML').fill((await editorText(field('YAML'))).replace(from, to));
 }
 
 async function screenshot(name: string): Promise<void> {
@@ -189,7 +189,7 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
     const before = await specOf('shop-db');
     await go('stacks/shop');
     await follow('Edit');
-    expect(await field('YAML').inputValue()).toContain('PASSWORD: (hidden)');
+    expect(await editorText(field('YAML'))).toContain('PASSWORD: (hidden)');
     await replace('postgres:17', 'postgres:18');
     await button('Preview').click();
     await card('Changes').getByText('postgres:18').waitFor();
