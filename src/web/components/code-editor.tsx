@@ -15,7 +15,6 @@ import '../styles/editor.css';
 const common = (label: string, isYaml: boolean): Extension => [
   EditorView.cspNonce.of(document.querySelector<HTMLElement>('meta[name=style-nonce]')?.nonce ?? ''),
   EditorView.contentAttributes.of({ 'aria-label': label, tabindex: '0' }),
-  EditorView.lineWrapping,
   lineNumbers(),
   highlightSpecialChars(),
   isYaml ? [yaml(), syntaxHighlighting(classHighlighter)] : [],
@@ -63,10 +62,11 @@ export function CodeEditor(props: Props) {
   useLayoutEffect(() => {
     if (!props.problems || !view.current) return;
     const { state } = view.current;
-    const marks = props.problems.flatMap(({ line, column = 1, message }) => {
+    const marks = props.problems.flatMap(({ line, column, message }) => {
       if (!line) return [];
-      const { from, to } = state.doc.line(Math.min(line, state.doc.lines));
-      return { from: from + column - 1 < to ? from + column - 1 : from, to, severity: 'error' as const, message };
+      const { from, to, text } = state.doc.line(Math.min(line, state.doc.lines));
+      const start = column && column <= text.length ? column - 1 : Math.max(0, text.search(/\S/));
+      return { from: from + start, to, severity: 'error' as const, message };
     });
     view.current.dispatch(setDiagnostics(state, marks));
   }, [JSON.stringify(props.problems)]);
@@ -86,12 +86,17 @@ export function TextDiff(props: { label: string; isYaml: boolean; before: string
   useLayoutEffect(() => {
     if (!parent.current) return;
     const merge = unifiedMergeView({ original: before, mergeControls: false, gutter: false, collapseUnchanged: {} });
-    const extensions = [common(label, isYaml), EditorState.readOnly.of(true), EditorView.editable.of(false), merge];
+    const extensions = [
+      common(label, isYaml),
+      EditorState.readOnly.of(true),
+      EditorView.editable.of(false),
+      EditorView.lineWrapping,
+    ];
     // Against an empty text, the merge view would show one deleted line.
     const view = new EditorView({
       parent: parent.current,
       doc: after,
-      extensions: extensions.slice(0, before ? 4 : 3),
+      extensions: [extensions, before ? merge : []],
     });
     return () => view.destroy();
   }, [label, isYaml, before, after]);

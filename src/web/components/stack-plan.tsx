@@ -13,11 +13,6 @@ import { Empty, Notice } from './layout.tsx';
 import { Table } from './table.tsx';
 
 const DEBOUNCE_MS = 500;
-const ACTIONS: Record<string, string> = {
-  update: 'update',
-  restart: 'replace its replicas',
-  remove: 'remove; its data stays',
-};
 
 type Request = { readonly name: string } & DeployFiles;
 type Planned = FilesDeployed & { readonly request: Request };
@@ -103,12 +98,13 @@ export function StackPlan({ label, plan, deployed, planAgain, setDeploying, onDe
         rows={steps}
         columns={{
           Service: (one) => one.service || one.task,
-          Action: ({ action }) => (
+          Action: ({ action, replaces }) => (
             <span class={`badge ${action === 'remove' ? 'bad' : action === 'unchanged' ? 'plain' : 'warn'}`}>
-              {ACTIONS[action] ?? action}
+              {replaces ? 'replace' : action}
             </span>
           ),
-          Changes: (one) => one.fields.join(', ') || NONE,
+          Changes: (one) =>
+            one.action === 'remove' ? 'Not in these files. Its data stays.' : one.fields.join(', ') || NONE,
         }}
       />
       {mounts.length > 0 && (
@@ -116,7 +112,7 @@ export function StackPlan({ label, plan, deployed, planAgain, setDeploying, onDe
           rows={mounts}
           columns={{
             Mount: (one) => `${one.service}:${one.target}`,
-            'Survives a lost machine': (one) => `${one.survives ? 'yes' : 'no'}: ${one.reason}`,
+            'If its machine is lost': (one) => `${one.survives ? 'survives' : 'does not survive'}: ${one.reason}`,
           }}
         />
       )}

@@ -22,7 +22,7 @@ const HINTS = {
   tasks: 'A task document. Fields with their default are left out.',
   stacks:
     'One task document for each service; deleting one removes the service and keeps its data. ' +
-    '(hidden) keeps the stored value. The next compose up replaces these edits.',
+    '(hidden) keeps the stored value. The next compose up replaces these edits, and stores its files for editing here.',
 };
 const Value = ({ text }: { text: string | undefined }) =>
   text === undefined ? <small>not set</small> : <code>{text || '""'}</code>;

@@ -59,9 +59,10 @@ function ShellVariables({ draft: { variables }, edit }: Editing) {
   const remove = (name: string) => edit({ variables: Object.fromEntries(entries.filter(([one]) => one !== name)) });
   return (
     <figure>
-      <figcaption>
-        Shell variables <small>Stored by compose up. They override .env.</small>
-      </figcaption>
+      <figcaption>Shell variables</figcaption>
+      <p>
+        <small>Stored by compose up. They override .env.</small>
+      </p>
       <Table
         rows={entries}
         id={([name]) => name}
@@ -141,7 +142,7 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
             <Notice>
               <Link to="stacks" name={name} />{' '}
               {stack
-                ? `was deployed after you began, and is now at revision ${deployed.latest}. Below is what changed. Your draft lacks it: copy what you want to keep, or discard the draft.`
+                ? `was deployed after you began, and is now at revision ${deployed.latest}. Your draft lacks the changes below: copy in those that should stay, or discard it.`
                 : 'exists already. Choose another name, or replace its files with yours.'}
             </Notice>
             {stack && <Difference before={base} after={deployed} />}

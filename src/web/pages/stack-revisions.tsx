@@ -89,7 +89,8 @@ export function StackRevisions({ name }: { name: string }) {
             columns={{
               Revision: (one) => `${one.revision}${one === query.items[0] ? ' (current)' : ''}`,
               Deployed: (one) => dateTime(one.at),
-              By: (one) => `${one.by || NONE} (${ORIGINS[one.origin]})`,
+              By: (one) => one.by || NONE,
+              Through: (one) => ORIGINS[one.origin],
               Files: files,
             }}
           />

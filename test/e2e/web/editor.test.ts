@@ -138,7 +138,7 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     await follow('Edit');
     await see('Nothing changes.');
     await typeAtEndOf('nginx:1.27', 1, '8');
-    await step('web', 'update');
+    await step('web', 'replace');
     await step('db', 'unchanged');
     await expectDifference(['image: nginx:1.27'], ['image: nginx:1.28']);
     await checkView('edit');
@@ -151,7 +151,7 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     await checkView('revisions');
     await follow('Roll back to 1');
     await see('Data is not rolled back');
-    await step('web', 'update');
+    await step('web', 'replace');
     await expectDifference(['image: nginx:1.28'], ['image: nginx:1.27']);
     await checkView('rollback');
     await deploy('Roll back');
@@ -220,7 +220,7 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     await api('PUT', '/stacks/shop/files', { files, variables: { PASSWORD: 'marlin' }, basis: latest });
     await follow('Edit');
     await editor('PASSWORD').fill('tuna');
-    await step('db', 'update');
+    await step('db', 'replace');
     await checkView('variables');
     await api('POST', '/stacks/shop/stop', {});
     await button('Deploy').click();

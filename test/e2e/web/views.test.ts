@@ -182,10 +182,13 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
     expect((await specOf('notes')).backup?.everyMs).toBe(420_000);
   });
 
-  it('edits a stack, and keeps the values that it hides', async () => {
-    const compose =
-      'services:\n  db: {image: "postgres:17", environment: {PASSWORD: swordfish}}\n  web: {image: "nginx:1"}';
-    await api('POST', '/stacks', { name: 'shop', compose });
+  it('edits a stack that has no stored files, and keeps the values that it hides', async () => {
+    const service = (service: string, more: object) => ({ name: `shop-${service}`, stack: 'shop', service, ...more });
+    const tasks = [
+      service('db', { image: 'postgres:17', env: { PASSWORD: 'swordfish' } }),
+      service('web', { image: 'nginx:1' }),
+    ];
+    await api('PUT', '/stacks/shop', { tasks });
     const before = await specOf('shop-db');
     await go('stacks/shop');
     await follow('Edit');
