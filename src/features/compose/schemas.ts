@@ -91,6 +91,7 @@ export const DeployView = Type.Object({
       service: Type.String(),
       action: Type.String({ description: 'create | update | start | restart | unchanged | remove' }),
       fields: Type.Array(Type.String(), { description: 'those that an update changes' }),
+      replaces: Flag('the update replaces its replicas'),
       revision: Type.Number({ description: "of the task's latest update before this one; 0 if it had none" }),
       hasImage: Type.Boolean({ description: 'a machine has its image' }),
       pinnedImage: Type.Optional(Type.String({ description: 'the local tag of an image that imageIds chose' })),

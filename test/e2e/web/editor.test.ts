@@ -165,7 +165,7 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     await expect.poll(audited).toHaveLength(3);
   });
 
-  it('marks a mistake at its line, ignores a late answer, and works by keyboard', async () => {
+  it.skipIf(lacks('soak'))('marks a mistake at its line, ignores a late answer, and works by keyboard', async () => {
     await follow('Edit');
     await see('Nothing changes.');
     const isHeld = Promise.withResolvers<() => Promise<void>>();
@@ -193,29 +193,32 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     expect(await page.evaluate('document.activeElement.textContent')).toBe('Search');
   });
 
-  it("keeps a draft through a reload and somebody else's deployment, and shows what it removes", async () => {
-    const mine = FILE.replace(/ {2}cache:.*/s, '');
-    await paste(mine);
-    await go('tasks');
-    const { files, latest } = await stored();
-    const theirs = files.map((file) => ({ ...file, text: file.text.replace('1.27', '1.29') }));
-    await api('PUT', '/stacks/shop/files', { files: theirs, variables: { PASSWORD: 'marlin' }, basis: latest });
-    await page.reload();
-    await go('stacks/shop/edit');
-    await see('was deployed after you began');
-    expect(await editorText(editor())).toBe(mine.replaceAll('\r', ''));
-    await expectDifference(['image: nginx:1.27'], ['image: nginx:1.29']);
-    expect(await button('Deploy').count()).toBe(0);
-    await checkView('conflict');
-    await button('Plan with my files').click();
-    await step('cache', 'remove');
-    await card('Plan').locator('.cm-deletedLine', { hasText: 'nginx:1.29' }).waitFor();
-    await deploy();
-    expect((await stored()).files[0]?.text).toBe(mine);
-    await expect.poll(() => cluster.task(1, 'shop-cache')).toBeUndefined();
-  });
+  it.skipIf(lacks('soak'))(
+    "keeps a draft through a reload and somebody else's deployment, and shows what it removes",
+    async () => {
+      const mine = FILE.replace(/ {2}cache:.*/s, '');
+      await paste(mine);
+      await go('tasks');
+      const { files, latest } = await stored();
+      const theirs = files.map((file) => ({ ...file, text: file.text.replace('1.27', '1.29') }));
+      await api('PUT', '/stacks/shop/files', { files: theirs, variables: { PASSWORD: 'marlin' }, basis: latest });
+      await page.reload();
+      await go('stacks/shop/edit');
+      await see('was deployed after you began');
+      expect(await editorText(editor())).toBe(mine.replaceAll('\r', ''));
+      await expectDifference(['image: nginx:1.27'], ['image: nginx:1.29']);
+      expect(await button('Deploy').count()).toBe(0);
+      await checkView('conflict');
+      await button('Plan with my files').click();
+      await step('cache', 'remove');
+      await card('Plan').locator('.cm-deletedLine', { hasText: 'nginx:1.29' }).waitFor();
+      await deploy();
+      expect((await stored()).files[0]?.text).toBe(mine);
+      await expect.poll(() => cluster.task(1, 'shop-cache')).toBeUndefined();
+    },
+  );
 
-  it('edits stored shell variables, and deploys nothing if the plan has changed', async () => {
+  it.skipIf(lacks('soak'))('edits stored shell variables, and deploys nothing if the plan has changed', async () => {
     const { files, latest } = await stored();
     await api('PUT', '/stacks/shop/files', { files, variables: { PASSWORD: 'marlin' }, basis: latest });
     await follow('Edit');

@@ -16,6 +16,7 @@ import { replaceData } from '../../../services/api/replace-data.ts';
 import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
 import type { Transfer } from '../../mounts/core.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
+import { sameReplicas } from '../../rollout/model.ts';
 import { checkAllowed } from '../../secrets/service.ts';
 import { adoptionRefusal } from '../core/adoption.ts';
 import { deploymentCommands } from '../core/commands.ts';
@@ -164,6 +165,7 @@ export async function deploy(
     service: spec.service ?? '',
     action,
     fields: [...fields],
+    ...(action === 'update' && !sameReplicas(task.spec, spec) && { replaces: true }),
     hasImage: spec.imagePins !== undefined,
     ...(request.imageIds?.[spec.service ?? ''] !== undefined && { pinnedImage: imageFor(spec, process.arch) }),
     ...(action !== 'remove' && spec.imagePins?.some(({ held }) => held) && { imageHeld: true }),
