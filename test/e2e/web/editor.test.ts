@@ -91,7 +91,7 @@ async function deploy(label = 'Deploy'): Promise<void> {
 async function checkView(name: string): Promise<void> {
   const dir = process.env.SCREENSHOTS;
   for (const [viewport, colorScheme] of [
-    [{ width: 375, height: 700 }, 'dark'],
+    [{ width: 375, height: 1400 }, 'dark'],
     [WIDE, 'light'],
   ] as const) {
     await page.setViewportSize(viewport);
