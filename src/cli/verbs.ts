@@ -145,6 +145,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => (await import('../features/backup/cli.ts')).loadDrillCommand(),
     ],
     ['image', 'manage images on all machines', async () => (await import('../features/images/cli.ts')).imageCommands],
+    [
+      'outdated',
+      'check the registries for newer images, without pulling',
+      async () => (await import('../features/images/cli.ts')).outdatedCommand,
+    ],
   ],
   Cluster: [
     [

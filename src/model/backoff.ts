@@ -4,3 +4,9 @@ const MAX_EXPONENT = 30;
 /** Exponential back-off: `firstMs` when `retries` is 0, times `factor` for each retry, at most `capMs`. Callers add their own jitter. */
 export const backoffMs = (firstMs: number, capMs: number, retries: number, factor = 2): number =>
   Math.min(capMs, firstMs * factor ** Math.min(retries, MAX_EXPONENT));
+
+/** The header Retry-After: seconds or a date (RFC 9110, section 10.2.3). 0 if it is absent or invalid. */
+export function retryAfterMs(header: unknown, now: number): number {
+  const text = String(header).trim();
+  return Math.max(0, /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - now || 0);
+}

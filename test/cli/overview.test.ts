@@ -38,6 +38,13 @@ it('status names an image that one machine has, and how to copy it', () => {
   expect(problems).toMatchObject([{ kind: 'image', name: 'shop:3', next: 'task-org image push shop:3 NODE' }]);
 });
 
+it('status shows a newer image as a notice, and a failing check as a problem', () => {
+  expect(status(true, 'alive', [task({ newerImage: 'sha256:1' })])).toMatchObject({ outdated: ['db'], problems: [] });
+  expect(status(true, 'alive', [], { imageCheckProblem: 'it fails' }).problems).toMatchObject([
+    { problem: 'it fails' },
+  ]);
+});
+
 it('status does not call data safe without a quorum', () => {
   expect(status(false, 'alive', [task({})])).toMatchObject({ data: { atRisk: null }, problems: [{ kind: 'cluster' }] });
 });

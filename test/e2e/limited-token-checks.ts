@@ -122,6 +122,8 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
       (await remote(token, 2).get<{ items: { name: string }[] }>(path)).items.map(({ name }) => name).sort();
     expect(await names('/v1/stacks')).toEqual(['shop']);
     expect(await names('/v1/tasks')).toEqual(['shop-web', 'shop-web.volumes', 'shop-worker']);
+    expect(await names('/v1/images/updates')).toEqual(['shop-web', 'shop-worker']);
+    expect(await call('POST', '/images/updates', { stacks: ['blog'] })).toEqual(refusal('outside'));
     expect(await call('POST', '/tasks/shop-web.volumes/exec', {})).toEqual(refusal('runtime'));
     expect(await call('DELETE', '/stacks/shop?volumes=true')).toBe('accepted');
   });

@@ -20,6 +20,8 @@ interface Problem {
 interface Status {
   /** Set while the machines reboot one at a time. */
   readonly reboot?: string;
+  /** Tasks for which a check found a newer image. Absent if there are none. */
+  readonly outdated?: readonly string[];
   /** Without it, the rest may be out of date. */
   readonly hasQuorum: boolean;
   readonly master: string | null;
@@ -33,6 +35,7 @@ interface Status {
 
 /** Two lines each, on a screen of 24. */
 const MAX_PROBLEMS = 7;
+const OUTDATED = 'task-org outdated --status';
 
 function countEach(words: readonly string[]): Record<string, number> {
   const counts: Record<string, number> = {};
@@ -82,10 +85,12 @@ function taskProblems({ name, state, error, update, managed, stack, slots }: Tas
 
 export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks: TaskList): Status {
   const { items, offsiteProblems, certificateProblems = [], rebootProblem, rebootProgress, soleImages = [] } = tasks;
+  const { imageCheckProblem } = tasks;
   const risks = items.flatMap((task): Problem[] => {
     const risk = dataRiskOf(task);
     return risk ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next }] : [];
   });
+  const outdated = items.flatMap(({ name, newerImage }) => (newerImage ? name : []));
   return {
     hasQuorum: cluster.quorum.ok,
     master: cluster.masterName,
@@ -93,6 +98,7 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
     tasks: countEach(items.map(briefState)),
     data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? risks.length : null },
     ...(rebootProgress !== undefined && { reboot: rebootProgress }),
+    ...(outdated.length > 0 && { outdated }),
     problems: [
       ...clusterProblems(cluster),
       ...(rebootProblem
@@ -117,6 +123,9 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
           next: `task-org image push ${image} NODE`,
         }),
       ),
+      ...(imageCheckProblem
+        ? [{ kind: 'cluster', name: '', problem: imageCheckProblem, next: OUTDATED } as const]
+        : []),
       ...(offsiteProblems ?? []).map(
         ({ cause, remedy }): Problem => ({ kind: 'offsite', name: '', problem: cause, next: remedy }),
       ),
@@ -134,7 +143,7 @@ function describeData({ tasks, atRisk }: Status['data']): string {
 }
 
 function printStatus(
-  { hasQuorum, master, machines, tasks, data, reboot, problems }: Status,
+  { hasQuorum, master, machines, tasks, data, reboot, outdated, problems }: Status,
   { quorum }: ClusterView,
 ): void {
   const width = (process.stdout.isTTY && process.stdout.columns) || Infinity;
@@ -146,6 +155,8 @@ function printStatus(
   print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : lack}`);
   print(`Tasks     ${list(tasks) || 'none'}${hasQuorum ? '' : ' (may be out of date)'}`);
   if (reboot !== undefined) print(`Reboot    ${escapeLine(reboot)}; see task-org cluster reboot --status`);
+  if (outdated)
+    print(`Images    newer for ${outdated.length === 1 ? outdated[0] : `${outdated.length} tasks`}; see ${OUTDATED}`);
   print(`Data      ${describeData(data)}\n`);
   for (const { kind, name, problem, next } of problems.slice(0, MAX_PROBLEMS)) {
     print(cutToWidth(escapeLine(`${kind === 'data' ? 'data of' : kind}${name && ` ${name}`}: ${problem}`), width));

@@ -11,7 +11,13 @@ import { checkSpecs, privilegeIn } from './scope-specs.ts';
 type Request = FastifyRequest<{
   Params: Partial<Record<'name' | 'project' | 'task' | 'seed' | 'id' | 'volume', string>>;
   Querystring: { stack?: string; image?: string };
-  Body: { id?: string; image?: string; services?: string[]; values?: { kind: string; name: string }[] };
+  Body: {
+    id?: string;
+    image?: string;
+    stacks?: readonly string[];
+    services?: string[];
+    values?: { kind: string; name: string }[];
+  };
 }>;
 
 interface RouteRule {
@@ -104,6 +110,10 @@ function updateImages(scope: Scope, request: Request): void {
       moveTag(scope, spec.image);
 }
 
+function ownStacks(scope: Scope, { body }: Request): void {
+  body.stacks = body.stacks?.map((stack) => readable(scope, stack)) ?? scope.stacks;
+}
+
 const OPEN: RouteRule = {};
 const READ_STACK: RouteRule = { check: stackInPath };
 const CHANGE_STACK: RouteRule = { check: (scope, request) => writable(scope, stackInPath(scope, request)) };
@@ -185,6 +195,8 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   },
 
   'GET /v1/images/replicas': { check: (scope, { query }) => readable(scope, query.stack, 'that stack') },
+  'GET /v1/images/updates': ownItems('stack'),
+  'POST /v1/images/updates': { ...ownItems('stack'), check: ownStacks },
   'POST /v1/images/pull': { check: (scope, { body }) => moveTag(scope, body.image) },
   'PUT /v1/images/archive': { check: uploadImage },
   'GET /v1/network/ports': {

@@ -1,11 +1,14 @@
 import { createInterface } from 'node:readline';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import type { ApiClient } from '../../client/api-client.ts';
 import { shortImageId } from '../../model/image-reference.ts';
 import type { ImageView } from '../../services/api/views-images.ts';
 import { clientAction, examples, formatOption, listOptions } from '../../terminal/command.ts';
-import { bytes, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
+import { age, bytes, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
+import { describeSchedule, type ScheduleOptions, scheduleOf } from '../../terminal/schedule-options.ts';
+import { hasFailed, type UpdateList } from './model.ts';
 import type { BringLine } from './routes.ts';
+import { UPDATE_STATES } from './text.ts';
 
 interface Options {
   readonly format: string;
@@ -71,4 +74,51 @@ async function bring(client: ApiClient, body: { image: string; nodes?: string[] 
     else if (progress.state === 'there') print(`${progress.node}: ${progress.words}`);
     else note(`${progress.node}: ${progress.words}`);
   }
+}
+
+async function outdated(client: ApiClient, options: ListOptions & ScheduleOptions & { status?: true }): Promise<void> {
+  const path = '/v1/images/updates';
+  const wanted = scheduleOf(options);
+  if (wanted !== undefined) {
+    const { schedule } = await (wanted === 'off'
+      ? client.json<UpdateList>('DELETE', `${path}/schedule`)
+      : client.json<UpdateList>('PUT', `${path}/schedule`, wanted));
+    return note(schedule ? `scheduled: ${describeSchedule(schedule)}` : 'no checks are scheduled');
+  }
+  if (!options.status && process.stderr.isTTY) note('asking the registries');
+  const list = await (options.status ? client.get<UpdateList>(path) : client.json<UpdateList>('POST', path, {}));
+  printList(
+    list,
+    [
+      { title: 'TASK', value: (one) => one.name },
+      { title: 'IMAGE', value: (one) => one.image, width: 60 },
+      { title: 'STATUS', value: (one) => UPDATE_STATES[one.state] },
+      { title: 'CHECKED', priority: 'low', value: (one) => age(one.checkedAt) },
+      { title: 'REASON', value: (one) => one.detail, width: 100 },
+    ],
+    (one) => one.name,
+    options,
+  );
+  if (list.schedule) note(`scheduled: ${describeSchedule(list.schedule)}`);
+  if (list.problem) note(`warning: ${list.problem}`);
+  if (!options.status && list.items.some(hasFailed)) process.exitCode = 1;
+}
+
+export function outdatedCommand(program: Command): void {
+  const command = listOptions(program.command('outdated'))
+    .description('check the registries for newer images, without pulling')
+    .option('--schedule <cron>', "do it at these times instead of now, such as '0 6 * * *'; off removes the schedule")
+    .option('--timezone <zone>', 'of the schedule (default: UTC)')
+    .addOption(
+      new Option('--status', 'show the last result and the schedule, and ask no registry').conflicts('schedule'),
+    )
+    .addHelpText(
+      'after',
+      examples(
+        'task-org outdated',
+        "task-org outdated --schedule '0 6 * * *'",
+        'task-org outdated --status -f state=newer',
+      ),
+    );
+  clientAction(command, outdated);
 }

@@ -3,6 +3,9 @@ import type { FeatureCore } from '../../core/peer/feature.ts';
 import { defineCommand, defineRecord } from '../../core/state/descriptors.ts';
 import { OK } from '../../core/state/results.ts';
 import { Closed, Whole } from '../../model/record-schemas.ts';
+import { imageChecks, recordCheck, schedules, setSchedule } from './core/updates.ts';
+
+export { newerImages } from './core/updates.ts';
 
 export const PULL_TIMES_SINCE = 9;
 /** The oldest is forgotten, which only makes its next pull come early. */
@@ -25,4 +28,7 @@ export const recordPull = defineCommand({
   },
 });
 
-export const imagesCore: FeatureCore = { records: [pullTimes], commands: [recordPull] };
+export const imagesCore: FeatureCore = {
+  records: [pullTimes, imageChecks, schedules],
+  commands: [recordPull, recordCheck, setSchedule],
+};

@@ -32,6 +32,10 @@ import { prepareImage } from './service/prepare-image.ts';
 import type { ClusterLogin } from '../../adapters/docker/images/registry-credentials.ts';
 import { cpuVariant } from '../../adapters/host/cpu-variant.ts';
 import { emulatedPlatforms } from '../../adapters/host/emulation.ts';
+import { dockerClient } from '../../adapters/docker/docker-client.ts';
+import { imageChecks, isChecked, scheduleProblem, viewUpdate } from './core/updates.ts';
+import { updateRoutes } from './routes-updates.ts';
+import { createUpdateChecks } from './service/update-checks.ts';
 
 export interface ImageService extends FeatureService {
   readonly operations: ImageApiContext['images'];
@@ -61,6 +65,8 @@ function startCleanup(
   );
   return stop;
 }
+
+const SCHEDULE_ROUND = { pauseMs: 10_000, retryMs: 300_000 };
 
 /** Exchanges Docker images with other machines. The worker thread starts when the first image is needed. */
 export function createImageService(deps: FeatureContext, blobs: AgentBlobs, login: ClusterLogin): ImageService {
@@ -114,6 +120,13 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const jobs = [(signal: AbortSignal) => tasks.pinRunning(signal)];
   const stopCleanup = startCleanup({ ...common, fetched, keepUnusedMs });
   const maintenance = startImageReplication({ ...common, jobs, operations: remote });
+  const engineInfo = (signal: AbortSignal) => dockerClient(new EngineApi(), { signal }).info();
+  const updates = createUpdateChecks({ ...common, login, engineInfo });
+  const scheduled = startRounds(
+    { clock, ...SCHEDULE_ROUND },
+    (): Promise<void> => updates.checkIfDue(scheduled.signal),
+    (error) => log.warn({ error: String(error) }, 'the scheduled check for newer images failed'),
+  );
   const operations: ImageApiContext['images'] = {
     ...remote,
     push: tags.push,
@@ -128,7 +141,13 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     views: {
       problemFields: () => {
         const soleImages = imagesAtRisk(peer).map((one) => ({ ...one, node: peerName(peer.state(), one.node) }));
-        return soleImages.length > 0 ? { soleImages } : {};
+        const imageCheckProblem = scheduleProblem(peer.state(), clock.wall());
+        return { ...(soleImages.length > 0 && { soleImages }), ...(imageCheckProblem && { imageCheckProblem }) };
+      },
+      taskFields: () => (task) => {
+        const newerImage =
+          imageChecks.all(peer.state()).size > 0 && isChecked(task) && viewUpdate(peer.state(), task).digest;
+        return newerImage ? { newerImage } : {};
       },
     },
     giveToUser: async (wanted, signal) => {
@@ -149,6 +168,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
       uploadRoute(app, api, fetcher, tags);
       replicaImageRoute(app, api, remote);
       removalRoute(app, api, remote, removal);
+      updateRoutes(app, api, updates);
     },
     preStart: async (replica, { runtime, signal, onProgress }) =>
       runtime.kind === 'docker' ? await prepareImage(tasks, runtime, replica, signal, onProgress) : replica,
@@ -156,6 +176,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
       fetcher.exchange.onRequest(method, payload, signal) ??
       remote.onRequest(method, signal) ??
       removal.onRequest(method, payload, signal) ??
+      updates.onRequest(method, payload, signal) ??
       tags.onRequest(method, payload, signal),
     onStream: (from, method, payload, stream, signal) =>
       fetcher.exchange.onStream(from, method, payload, stream, signal) ??
@@ -163,7 +184,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
         ? pulls.serve(payload, stream, signal)
         : remote.onStream(method, payload, stream, signal)),
     stop: async () => {
-      await Promise.all([maintenance.stop(), stopCleanup()]);
+      await Promise.all([maintenance.stop(), stopCleanup(), scheduled.stop()]);
       await fetcher.stop();
     },
   };

@@ -2,6 +2,8 @@ import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetRecord, dataSetOf } from '../../model/backups.ts';
 import type { OffsiteProblemView } from '../../model/offsite-views.ts';
 import type { CertificateProblem } from '../../model/task-domains.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import { newerImages } from '../images/core.ts';
 import { describeDifference } from '../replication/text.ts';
 import { describeProgress } from '../../services/api/copies-text.ts';
 import type { NodeView, TaskView } from '../../services/api/schemas.ts';
@@ -110,3 +112,11 @@ export const branchAlerts = ({ id, branches }: DataSetRecord, sinceIndex: number
 
 export const rebootAlerts = (problem: string | undefined): Alert[] =>
   problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];
+
+/** One alert for each image and digest. Its records exist only from version 11, as does its type. */
+export const newerImageAlerts = (state: ClusterState, sinceIndex: number): Alert[] =>
+  newerImages(state, sinceIndex).map(({ image, digest, tasks }) => {
+    const subject = image.slice(-WEBHOOK_LIMITS.subjectLength);
+    const message = `a newer ${image} is available${tasks.length > 0 ? ` for ${tasks.join(', ')}` : ''}`;
+    return alert('update.available', subject, message, `${subject}@${digest}`);
+  });

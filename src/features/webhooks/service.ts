@@ -12,6 +12,7 @@ import {
   certificateAlert,
   faultAlerts,
   machineAlerts,
+  newerImageAlerts,
   offsiteAlerts,
   rebootAlerts,
   replicationAlerts,
@@ -81,6 +82,7 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
       const all = common?.concat(
         [...peer.state().dataSets.values()].flatMap((set) => branchAlerts(set, hook.sinceIndex)),
         updateAlerts(peer.state(), hook.sinceIndex, clock.wall()),
+        newerImageAlerts(peer.state(), hook.sinceIndex),
       );
       const events = eventsOf(hook);
       void outbox.update(all?.filter(({ type }) => events.includes(type)));

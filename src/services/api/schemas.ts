@@ -103,6 +103,9 @@ export const TaskView = Type.Object({
   id: Type.String(),
   name: Type.String(),
   image: Type.String(),
+  newerImage: Type.Optional(
+    Type.String({ description: 'the digest of a newer image that a check found under its tag' }),
+  ),
   command: Type.Array(Type.String()),
   runtime: Type.String(),
   node: Type.String({ description: 'node of slot 0, or of all slots, comma-separated' }),
@@ -170,6 +173,7 @@ const PROBLEM_FIELDS = {
       description: 'images of running tasks that one machine has, and no registry; absent if there are none',
     }),
   ),
+  imageCheckProblem: Type.Optional(Type.String({ description: 'set while scheduled checks for newer images fail' })),
   offsiteProblems: OffsiteProblems,
   certificateProblems: Type.Optional(Type.Array(CertificateProblem, { description: 'absent if there are none' })),
 };

@@ -2,6 +2,7 @@ import type { PullLine } from '../../features/images/schemas.ts';
 import { shortImageId } from '../../model/image-reference.ts';
 import type { ImageView } from '../../services/api/views-images.ts';
 import { Action, Field, Search, textOf } from '../components/forms.tsx';
+import { ImageUpdates } from '../components/image-updates.tsx';
 import { Card, Heading } from '../components/layout.tsx';
 import { LoadedTable } from '../components/table.tsx';
 import { TaskLinks } from '../components/task-links.tsx';
@@ -47,6 +48,7 @@ export function Images() {
           <Field label="Image" name="image" required hint="Such as nginx:1. Running tasks keep their version." />
         </Action>
       </Heading>
+      <ImageUpdates />
       <Card title="On all machines" actions={<Search label="Search images" value={search} onChange={setSearch} />}>
         <LoadedTable
           query={query}

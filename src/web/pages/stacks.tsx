@@ -3,6 +3,7 @@ import { useAddresses } from '../components/addresses.tsx';
 import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
+import { TaskImage } from '../components/image-updates.tsx';
 import { Card, Heading, Link, NotFound, PrimaryLink, StateWithReason } from '../components/layout.tsx';
 import { Logs } from '../components/logs.tsx';
 import { LoadedTable, Table } from '../components/table.tsx';
@@ -80,7 +81,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
               </a>
             ),
             State: (one) => <StateWithReason state={one.state} reason={one.error} />,
-            Image: (one) => one.image || one.runtime,
+            Image: (one) => (one.image ? <TaskImage task={one} /> : one.runtime),
             Machines: (one) => one.node || NONE,
             Published: (one) => addresses(one) ?? NONE,
             'Would lose': (one) => <Exposure task={one} />,

@@ -3,6 +3,7 @@ import { useAddresses } from '../components/addresses.tsx';
 import { Edit, EditLink } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Field, textOf } from '../components/forms.tsx';
+import { TaskImage } from '../components/image-updates.tsx';
 import { Badge, Card, Facts, Heading, Link, Loaded, NotFound, Notice, Tabs } from '../components/layout.tsx';
 import { lazy } from '../components/lazy.tsx';
 import { OffsiteCopy } from '../components/offsite.tsx';
@@ -53,7 +54,7 @@ const Summary = ({ task }: Props) => (
     <Card title="Details">
       <Facts
         items={{
-          Image: task.image,
+          Image: task.image && <TaskImage task={task} />,
           Published: <Published task={task} />,
           Runtime: task.runtime,
           Stack: task.stack && <Link to="stacks" name={task.stack} />,

@@ -204,7 +204,10 @@ describe.skipIf(lacks('program:chromium', 'program:tar', 'root'))("the page's vi
 
   it('lists images, and says why a pull or a removal failed', async () => {
     await go('images');
-    await row('postgres:18').getByRole('link', { name: 'shop-db' }).waitFor();
+    await card('On all machines').getByRole('row', { name: 'postgres:18' }).getByText('shop-db').waitFor();
+    await button('Check now').click();
+    await see('Check finished');
+    await card('Updates').getByRole('row', { name: 'shop-db' }).getByText('no registry digest is known').waitFor();
     // These peers have no engine.
     const items = [{ image: 'old:1', id: `sha256:${'3f'.repeat(32)}`, sizeBytes: 5e7, nodes: ['node2'], tasks: [] }];
     const kept = [{ node: 'node2', image: 'old:1', outcome: 'in-use', reason: 'a container uses it' }];

@@ -2,10 +2,11 @@ import { Agent } from 'node:https';
 import { setTimeout as delay } from 'node:timers/promises';
 import { createSecureContext, getCACertificates } from 'node:tls';
 import acme, { type Client, type Order as AcmeOrder } from 'acme-client';
+import { retryAfterMs } from '../../../model/backoff.ts';
 import { acmeUrlOf } from '../core/certificate-plan.ts';
 import type { Order } from '../core/certificates.ts';
 import type { DomainSettings } from '../model.ts';
-import { isProblem, OrderFailure, type Problem, refusal, retryAfterMs, unreachable } from './causes.ts';
+import { isProblem, OrderFailure, type Problem, refusal, unreachable } from './causes.ts';
 import type { Binding } from './credentials.ts';
 
 const REQUEST_TIMEOUT_MS = 30_000;

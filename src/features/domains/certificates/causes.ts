@@ -57,12 +57,6 @@ export function refusal(problem: Problem): OrderFailure {
   return new OrderFailure(type === 'caa' ? 'caa' : 'ca-refused', withDetail(text, detailOf(problem)));
 }
 
-/** Seconds or a date (RFC 9110, section 10.2.3). 0 if it is absent or invalid. */
-export function retryAfterMs(header: unknown, now: number): number {
-  const text = String(header).trim();
-  return Math.max(0, /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - now || 0);
-}
-
 export function unreachable(
   acmeUrl: string,
   { code, message }: { code?: string | undefined; message: string },
