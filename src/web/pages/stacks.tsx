@@ -6,6 +6,7 @@ import { Action } from '../components/forms.tsx';
 import { TaskImage } from '../components/image-updates.tsx';
 import { Card, Heading, Link, NotFound, PrimaryLink, StateWithReason } from '../components/layout.tsx';
 import { Logs } from '../components/logs.tsx';
+import { StackUpdates } from '../components/stack-updates.tsx';
 import { LoadedTable, Table } from '../components/table.tsx';
 import { ago, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
@@ -88,6 +89,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
           }}
         />
       </Card>
+      <StackUpdates stack={name} />
       {task ? (
         <>
           <div class="heading">

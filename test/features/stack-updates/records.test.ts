@@ -318,6 +318,17 @@ test('a rollback is reported only once the old versions work', () => {
   expect(s.latest()).toMatchObject({ state: 'paused', reason: expect.stringContaining('after the rollback') });
 });
 
+test('a rollback that could not take place can be requested again', () => {
+  const s = shop();
+  s.update();
+  s.must(end('app', 0, s.g('app'), 'failed'));
+  s.wait(1);
+  s.step({ action: 'end', state: 'paused', reason: 'no machine that holds the backup is up' });
+  expect(s.send('roll-back', { withData: true })).toEqual({ ok: true });
+  s.finishRollback();
+  expect([s.latest().state, s.versions()]).toEqual(['rolled-back', [1, 1]]);
+});
+
 test('images and data change only while nothing runs, and only once', () => {
   const s = shop();
   s.backUp();

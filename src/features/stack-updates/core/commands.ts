@@ -107,6 +107,7 @@ export const fireSchedule = defineCommand({
 const Step = Type.Union([
   ApplyStep,
   FailStep,
+  Closed({ action: Type.Literal('progress'), reason: Reason }),
   Closed({ action: Type.Literal('served'), reason: Reason }),
   Closed({ action: Type.Literal('open') }),
   Closed({ action: Type.Literal('revert') }),
@@ -123,6 +124,8 @@ function advance(change: Change, stack: string, update: Update, step: Step): App
   switch (step.action) {
     case 'apply':
       return applyImages(change, stack, update, step);
+    case 'progress':
+      return save(change, stack, { ...update, reason: step.reason }, false);
     case 'served':
       return save(change, stack, { ...update, ...served(step.reason) }, false);
     case 'open':
@@ -139,10 +142,22 @@ function advance(change: Change, stack: string, update: Update, step: Step): App
     }
     case 'retry': {
       const deadline = Math.max(update.deadline, at + update.request.waitTimeoutMs);
-      return save(change, stack, { ...begun, state: 'preparing', changes: [], attempt: update.attempt + 1, deadline });
+      return save(change, stack, {
+        ...begun,
+        state: 'preparing',
+        reason: `beginning again, as ${update.reason}`,
+        changes: [],
+        attempt: update.attempt + 1,
+        deadline,
+      });
     }
     case 'end':
-      return save(change, stack, { ...update, state: step.state, reason: step.reason });
+      // A rollback that did not take place can be requested again.
+      return save(change, stack, {
+        ...(update.state === 'reverting' ? { ...begun, ...(applied && { applied }) } : update),
+        state: step.state,
+        reason: step.reason,
+      });
   }
 }
 

@@ -10,7 +10,7 @@ export function describeUpdate(stack: string, { state, reason, changes, applied,
   const because = reason && `: ${reason}`;
   switch (state) {
     case 'preparing':
-      return `stack ${stack}: pulling its images${reason && ` again, as ${reason}`}`;
+      return `stack ${stack}: ${reason || 'looking for newer images'}`;
     case 'starting':
       return `stack ${stack}: starting the new version of ${what}${applied?.isRolling ? '' : ', closed to clients'}`;
     case 'monitoring':
@@ -40,7 +40,6 @@ export function adviseAfter(stack: string, { state, applied, rollback }: Update)
   if (state === 'rolled-back' && rollback?.withData && applied?.backups.length)
     return 'Data written since the update is kept as a branch: task-org volume branches';
   if (state !== 'paused') return undefined;
-  if (rollback !== undefined && applied?.served === undefined)
-    return `See task-org compose -p ${stack} logs. To resume updates: ${update}`;
+  if (rollback !== undefined) return `See task-org compose -p ${stack} logs. To resume updates: ${update}`;
   return `To go back: ${update} --rollback [--with-data]. To keep this version or take a newer one: ${update}`;
 }

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { toTaskOrgError } from '../../../model/errors.ts';
 import { activeUpdates, UPDATE_LIMITS } from '../model.ts';
-import { end, prepare, rollBack, type Work, whyBusy } from './steps.ts';
+import { end, prepare, report, rollBack, type Work, whyBusy } from './steps.ts';
 
 const POLL_MS = 500;
 const RETRY_MS = 5_000;
@@ -53,5 +53,6 @@ export async function carryOut(work: Work): Promise<void> {
     }
     if (obstacle === undefined) return;
     if (api.clock.wall() > deadline && isDue()) return await giveUp(obstacle);
+    if (isPreparing) await report(work, `waiting, as ${obstacle}`);
   }
 }

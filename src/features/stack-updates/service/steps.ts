@@ -36,6 +36,13 @@ const propose = (work: Work, step: Step): Promise<void> =>
 export const end = (work: Work, state: Update['state'], reason: string): Promise<void> =>
   propose(work, { action: 'end', state, reason: reason.slice(0, UPDATE_LIMITS.reasonLength).toWellFormed() });
 
+/** Says what the state `preparing` is doing. */
+export async function report(work: Work, text: string): Promise<void> {
+  const reason = text.slice(0, UPDATE_LIMITS.reasonLength).toWellFormed();
+  if (activeUpdates.get(work.api.driver.peer.state(), work.stack)?.reason !== reason)
+    await propose(work, { action: 'progress', reason });
+}
+
 const reportsOf = ({ driver: { peer }, clock }: ApiContext): Reports => peer.clusterView(clock.mono(), clock.wall());
 
 /** What has to pass before the stack is stopped. */
@@ -63,10 +70,13 @@ function expectCurrent({ api, stack, update }: Work): void {
 }
 
 /** Pulls the images, and returns the specs whose version differs. */
-async function pullImages({ api, images, signal }: Work, tasks: readonly TaskRecord[]) {
+async function pullImages(work: Work, tasks: readonly TaskRecord[]) {
+  const { api, images, signal } = work;
   const warnings: string[] = [];
-  for (const image of new Set(tasks.map(({ spec }) => spec.image)))
+  for (const image of new Set(tasks.map(({ spec }) => spec.image))) {
+    await report(work, `pulling ${image}`);
     warnings.push(...(await images.pull({ image }, () => {}, signal, { keepsHeldPins: true })).warnings);
+  }
   const specs: TaskSpec[] = [];
   for (const { spec } of tasks) {
     const next = await api.images.resolve(spec, { ...spec, imagePins: releasePins(spec.imagePins ?? []) });
@@ -108,9 +118,9 @@ export async function prepare(work: Work): Promise<string | undefined> {
       `this version of ${known.image} has failed before; --retry tries it again`,
     ));
   if (specs.length === 0) return void (await end(work, 'unchanged', warnings.join('; ')));
+  await report(work, 'copying the images to its machines');
   await deliverImages(work, specs);
 
-  expectCurrent(work);
   const tasks = servicesOf(state(), stack).filter(({ desired }) => desired === 'running');
   const healthy = tasks.filter((task) => isHealthy(reportsOf(api), task));
   const unhealthy = tasks.find((task) => !healthy.includes(task) && specs.some(({ name }) => name === task.spec.name));
@@ -129,6 +139,8 @@ export async function prepare(work: Work): Promise<string | undefined> {
     healthy: namesOf(healthy),
   };
   if (step.isRolling) return void (await propose(work, step));
+  await report(work, 'stopping it, and backing up its data');
+  expectCurrent(work);
   await replaceData(api, {
     what: `update of stack ${stack}`,
     stop: stopWavesKeepingEnded(tasks),
