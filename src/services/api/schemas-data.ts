@@ -76,6 +76,7 @@ export const BackupView = Type.Object({
   kind: Type.String({ description: 'backup | branch' }),
   pinned: Type.Boolean({ description: 'a manual backup: kept until it is removed' }),
   newest: Type.Boolean({ description: 'the next replica begins with it' }),
+  restored: Type.Optional(Type.Boolean({ description: 'it counts as the newest, although a later one exists' })),
   at: Type.Number({ description: 'epoch ms: all that was written before is in it' }),
   source: Type.String({ description: 'machine that ran the task' }),
   holders: Type.Array(Type.String()),

@@ -104,6 +104,7 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
   const { taskName } = partsOfDataSet(id);
   const runner = runsOn(peer.state(), set);
   const copiesWanted = task?.spec.backup?.copies ?? DEFAULT_COPIES;
+  const all = [...set.backups.toReversed(), ...set.branches.toReversed()];
   const view = (b: BackupRecord | BranchRecord): BackupView => {
     const copies = copiesHeld(b, isThere(peer), runner);
     return {
@@ -114,6 +115,7 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
       kind: 'reason' in b ? 'branch' : 'backup',
       pinned: b.pinned === true,
       newest: b === newestBackup(set),
+      ...(b === newestBackup(set) && b.chosen && all.some(({ at }) => at > b.at) && { restored: true }),
       at: b.at,
       source: nodeName(peer, b.source),
       holders: b.holders.map((h) => nodeName(peer, h)).sort(),
@@ -129,7 +131,7 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
       reason: 'reason' in b ? named(peer, b.reason) : '',
     };
   };
-  return [...set.backups.toReversed(), ...set.branches.toReversed()].map(view);
+  return all.map(view);
 }
 
 export function viewVolume(

@@ -65,8 +65,8 @@ function BackupList({ task }: { task: TaskView }) {
           Replica: (one) => one.slot,
           Kind: (one) => (
             <>
-              <Badge state={one.newest ? 'current' : one.kind} /> {one.pinned && <Badge state="pinned" />}{' '}
-              <small>{one.reason}</small>
+              <Badge state={one.restored ? 'restored' : one.newest ? 'newest' : one.kind} />{' '}
+              {one.pinned && <Badge state="pinned" />} <small>{one.reason}</small>
             </>
           ),
           Size: (one) => `${bytes(one.sizeBytes)}, ${count(one.files, 'file')}`,

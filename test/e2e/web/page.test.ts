@@ -298,8 +298,8 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
     await cluster.untilRunning(1, 'notes');
     await see(/^running$/);
     expect(await card('Backups').getByText('newest', { exact: true }).count()).toBe(0);
-    await card('Backups').getByText('current', { exact: true }).waitFor();
-    expect((await cluster.cli(1, ['backup', 'ls', 'notes'])).stdout).toMatch(/notes\.0 +current /);
+    await card('Backups').getByText('restored', { exact: true }).waitFor();
+    expect((await cluster.cli(1, ['backup', 'ls', 'notes'])).stdout).toMatch(/notes\.0 +restored /);
     await follow('Logs');
     await page.locator('pre', { hasText: /note=first\s*$/ }).waitFor();
     await page.setViewportSize({ width: 1360, height: 800 });

@@ -25,7 +25,7 @@ export function backupColumns(options: ListOptions): Column<BackupView>[] {
   return [
     { title: 'ID', value: (b) => (options.trunc === false ? b.id : shortId(b.id)) },
     { title: 'TASK', priority: 'key', value: (b) => b.set, width: 32 },
-    { title: 'KIND', priority: 'high', value: (b) => (b.newest ? 'current' : b.kind) },
+    { title: 'KIND', priority: 'high', value: (b) => (b.restored ? 'restored' : b.newest ? 'newest' : b.kind) },
     { title: 'HELD', priority: 'high', value: (b) => (b.held ? 'yes' : ''), isSummary: true },
     { title: 'AGE', priority: 'high', value: (b) => age(b.at) },
     { title: 'SOURCE', priority: 'low', value: (b) => b.source, width: 24 },
