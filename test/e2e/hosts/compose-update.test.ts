@@ -6,6 +6,8 @@ import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
 import { launchPeer } from '../../../src/chaos/scenario/host-peer.ts';
 import type { HostProcess } from '../../../src/chaos/scenario/hosts/types.ts';
 import { peerProgram } from '../../../src/chaos/scenario/peer-command.ts';
+import { ApiClient } from '../../../src/client/api-client.ts';
+import type { StackFiles } from '../../../src/features/compose/files-schemas.ts';
 import type { UpdatesView } from '../../../src/features/stack-updates/model.ts';
 import { OurCluster } from '../../bench/ours.ts';
 import { report } from '../../fixtures/example-cluster.ts';
@@ -45,6 +47,8 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       ...['--data-dir', `${lab.homeInside}/task-org`, ...args],
     ];
     const taskOrg = (...args: string[]) => lab.run(anyHost(), command(args), { timeoutMs: 240_000 });
+    const up = () =>
+      taskOrg('compose', '-f', `${lab.homeInside}/shop/compose.yaml`, 'up', '--wait', '--replication', 'sync');
     const update = (...args: string[]) =>
       lab.exec(anyHost(), command(['compose', '-p', 'shop', 'update', ...args]), { timeoutMs: 240_000 });
     const latest = async () =>
@@ -132,8 +136,13 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
         lab.address(OUTSIDE),
       ]);
       mkdirSync(join(lab.paths(1).home, 'shop'));
-      writeFileSync(join(lab.paths(1).home, 'shop/compose.yaml'), JSON.stringify(shopProject(address)));
-      await taskOrg('compose', '-f', `${lab.homeInside}/shop/compose.yaml`, 'up', '--wait', '--replication', 'sync');
+      for (const comment of ['# first', '# second']) {
+        writeFileSync(
+          join(lab.paths(1).home, 'shop/compose.yaml'),
+          `${comment}\n${JSON.stringify(shopProject(address))}`,
+        );
+        await up();
+      }
       const events = ['completed', 'failed', 'paused'].flatMap((type) => ['--event', `update.${type}`]);
       const [url = ''] = linesOf(mailServer);
       await taskOrg('webhook', 'add', 'mail', url, '--to', 'me@example.org', '--from', 'shop@example.org', ...events);
@@ -159,6 +168,15 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
 
     it('deploys a good version', () => runUnattended('good'));
 
+    it('keeps that version when the files are rolled back', async () => {
+      const api = new ApiClient({ host: `unix:${cluster.fleet.socketPath(1)}` });
+      const { files, latest: basis } = await api.get<StackFiles>('/v1/stacks/shop/files?revision=1');
+      expect(await api.json('PUT', '/v1/stacks/shop/files', { files, basis, from: 1 })).toMatchObject({
+        revision: 3,
+        steps: [{ action: 'unchanged' }, { action: 'unchanged' }],
+      });
+    });
+
     it.skipIf(lacks('soak'))('rolls back a version that crashes', () => runUnattended('crashing'));
 
     it.skipIf(lacks('soak'))('rolls back a failed migration', () => runUnattended('migrating'));
@@ -168,8 +186,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
 
     it('does not try the failed version again, nor does up', async () => {
       expect(await update()).toMatchObject({ code: 0, stdout: expect.stringContaining('has failed before') });
-      const up = await lab.run(1, command(['compose', '-f', `${lab.homeInside}/shop/compose.yaml`, 'up', '--wait']));
-      expect(up).toContain('shop-app unchanged');
+      expect(await up()).toContain('shop-app unchanged');
       await expectEveryRow();
     });
 

@@ -83,9 +83,10 @@ function mainFiles(before: string[], files: StoredProject['files']): string[] {
 
 const keepingImages = ({ images }: ApiContext, earlier: RevisionRecord['pins']): ApiContext['images'] => ({
   resolve: async (spec, before) => {
+    // Also in a rollback: an update of the same tag may have converted the data since.
+    if (before?.image === spec.image) return spec;
     const pins = earlier?.find(({ task, tag }) => task === spec.name && tag === spec.image)?.pins;
-    if (pins !== undefined) return { ...spec, imagePins: pins };
-    return before?.image === spec.image ? spec : await images.resolve(spec, before);
+    return pins === undefined ? await images.resolve(spec, before) : { ...spec, imagePins: pins };
   },
 });
 
