@@ -85,6 +85,7 @@ describe('the current schemas', () => {
       'feature.body',
       'record.import.value',
       // Encrypted bytes, which applying a command never reads.
+      'stack.stage-files.data',
       'secret.create.record.sealed',
       'architecture.add.sealed',
       'offsite.add.sealed',

@@ -1,7 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { afterEach, expect, it } from 'vitest';
 import { TestCluster } from '../fixtures/cluster.ts';
-import { areReleasesBuilt, releaseDist } from '../fixtures/releases.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
+import { releaseDist } from '../fixtures/releases.ts';
 import { changes, StoredStack } from '../fixtures/stored-files.ts';
 
 const clusters: TestCluster[] = [];
@@ -38,7 +39,7 @@ it('opens the files after a rotation of the keys, and in a restored cluster', as
   expect(await after.plan('copy')).toEqual([]);
 });
 
-it.skipIf(!areReleasesBuilt())('deploys without files through an earlier release, and in a mixed cluster', async () => {
+it.skipIf(lacks('release'))('deploys without files through an earlier release, and in a mixed cluster', async () => {
   const cluster = new TestCluster();
   clusters.push(cluster);
   cluster.extras.set(2, { programs: releaseDist('0.4.0') });

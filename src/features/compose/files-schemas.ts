@@ -3,7 +3,7 @@ import { Closed, Str, Whole } from '../../model/record-schemas.ts';
 
 // Bodies of the routes for a stack's stored Compose files. The answer to a PUT is `FilesDeployed` in schemas.ts.
 
-export const FILE_LIMITS = { files: 100, textBytes: 512 * 1024, variables: 500, revisions: 10 } as const;
+export const FILE_LIMITS = { files: 100, textBytes: 512 * 1024, variables: 500 } as const;
 
 export const StackFile = Closed({
   path: Type.String({

@@ -16,6 +16,8 @@ export const STACK_LIMITS = {
   dataOwners: 1000,
   /** Volumes whose present holder is remembered. */
   movedVolumes: 256,
+  /** Revisions that are kept with their files. */
+  revisions: 10,
 } as const;
 
 export const StackName = Type.String({ pattern: NAME_PATTERN });

@@ -5,7 +5,6 @@ import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { ImagePins } from '../../../model/image-pin.ts';
 import { Bytes, Closed, Str, Whole } from '../../../model/record-schemas.ts';
-import { FILE_LIMITS } from '../files-schemas.ts';
 import { STACK_LIMITS, StackName, stacks, stackTasks } from '../model.ts';
 
 // A stack's last revisions, with their encrypted files. The files are staged in parts, which have no effect until a revision names them.
@@ -118,7 +117,7 @@ function add(change: Change, record: RevisionRecord): void {
   const kept = all.find(({ files }) => files);
   prune(
     change,
-    all.slice(FILE_LIMITS.revisions).filter((one) => one !== kept),
+    all.slice(STACK_LIMITS.revisions).filter((one) => one !== kept),
   );
 }
 

@@ -8,8 +8,8 @@ import { whileWaited } from '../../../services/api/streaming.ts';
 import { principalOf } from '../../access/service.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { importRevision, presentRevision, REVISIONS_VERSION, RevisionRecord, revisionsOf } from '../core/revisions.ts';
-import { DeployFiles, FILE_LIMITS, ProjectView, RevisionList, StackFiles, StoredProject } from '../files-schemas.ts';
-import { stacks, stackTasks } from '../model.ts';
+import { DeployFiles, ProjectView, RevisionList, StackFiles, StoredProject } from '../files-schemas.ts';
+import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { ComposeText, FilesDeployed, StackParams as params } from '../schemas.ts';
 import { deployFiles, deployText, type FilesContext, noFiles } from './deploy-files.ts';
 import { type Author, authorOf, findStored, type StoredRevision, seedsOf, stageProject } from './stored-files.ts';
@@ -115,7 +115,7 @@ function listRevisions(api: ApiContext, name: string): RevisionList {
   if (revision > (items[0]?.revision ?? 0)) items.unshift({ revision, at, by: '', origin: 'api', hasFiles: false });
   const edit = findStored(api, name)?.project.edit;
   return {
-    items: items.slice(0, FILE_LIMITS.revisions),
+    items: items.slice(0, STACK_LIMITS.revisions),
     keepsFiles: clusterSupports(state, REVISIONS_VERSION),
     ...(edit && { edit: { revision: edit.revision, at: edit.at, by: edit.by } }),
   };
