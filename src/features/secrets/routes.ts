@@ -38,12 +38,19 @@ export async function storeSecret(
 ): Promise<Static<typeof Changed>> {
   const { data, replace = false, versioned, dryRun, ...metadata } = body;
   const value = decodeValue(data);
-  const forms = keyHistory(ctx.dataKeys).map((keys) => {
-    const name = versioned
-      ? `${body.name.slice(0, 110)}-${fingerprint(keys, `version/${body.name}`, value).toString('hex', 0, 8)}`
-      : body.name;
-    const before = SECRET_TABLES[kind].get(ctx.driver.peer.state(), name);
-    return { name, before, sealed: encrypt(keys, `${kind}/${name}`, value) };
+  const stored = SECRET_TABLES[kind].all(ctx.driver.peer.state());
+  const prefix = `${body.name.slice(0, 110)}-`;
+  // A restored version has the digest of another cluster's key.
+  const restored = [...(versioned && body.stack ? stored.values() : [])].flatMap(({ name, stack, versionOf }) =>
+    stack === body.stack && versionOf === undefined && name.slice(0, -16) === prefix ? name : [],
+  );
+  const forms = keyHistory(ctx.dataKeys).flatMap((keys) => {
+    const own = versioned ? prefix + fingerprint(keys, `version/${body.name}`, value).toString('hex', 0, 8) : body.name;
+    return [own, ...restored.sort()].map((name) => ({
+      name,
+      before: stored.get(name),
+      sealed: encrypt(keys, `${kind}/${name}`, value),
+    }));
   });
   // A value that was stored before a rotation keeps its name and ciphertext, so giving it again changes nothing.
   const unchanged = forms.find(({ before, sealed }) => before && Buffer.compare(before.sealed, sealed) === 0);
