@@ -20,6 +20,15 @@ const common = (label: string, isYaml: boolean): Extension => [
   isYaml ? [yaml(), syntaxHighlighting(classHighlighter)] : [],
 ];
 
+/** Left to itself, Chromium would carry the selection's colour over as an inline style, which the page's policy forbids. */
+const typeOverSelection = EditorView.domEventHandlers({
+  beforeinput({ inputType, data, cancelable }, view) {
+    if (inputType !== 'insertText' || data === null || !cancelable || view.state.selection.main.empty) return false;
+    view.dispatch(view.state.replaceSelection(data), { userEvent: 'input.type', scrollIntoView: true });
+    return true;
+  },
+});
+
 interface Props {
   label: string;
   isYaml?: boolean;
@@ -46,6 +55,7 @@ export function CodeEditor(props: Props) {
     const extensions = [
       common(label, isYaml),
       history(),
+      typeOverSelection,
       search({ top: true }),
       lintGutter(),
       keymap.of([...defaultKeymap, ...historyKeymap, ...searchKeymap]),

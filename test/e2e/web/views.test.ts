@@ -50,7 +50,9 @@ async function download(from: Locator): Promise<Download> {
 }
 
 async function replace(from: string, to: string): Promise<void> {
-  await field('YAML').fill((await editorText(field('YAML'))).replace(from, to));
+  const text = await editorText(field('YAML'));
+  await field('YAML').press('Control+a');
+  await page.keyboard.insertText(text.replace(from, to));
 }
 
 async function screenshot(name: string): Promise<void> {
