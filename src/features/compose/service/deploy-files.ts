@@ -119,7 +119,7 @@ async function deployStored(
   });
   for (const [volume, path] of Object.entries(isRollback ? project.binds : {}))
     if (seeds[volume] !== stored.deployed?.seeds[volume]) warnings.push(`${path} keeps its present files`);
-  if (!clusterSupports(state, REVISIONS_VERSION))
+  if (basis.basis !== undefined && !clusterSupports(state, REVISIONS_VERSION))
     warnings.push('the files are kept only once all machines are upgraded');
   const documents = stack.tasks.map(({ document }) => document);
   const request = { ...options, tasks: documents, services, values, project, hasAdoptionChoices: true };
