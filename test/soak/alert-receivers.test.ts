@@ -49,7 +49,7 @@ test.skipIf(lacks('soak'))(
 
     const shown = [await ok('webhook ls'), await ok('webhook ls --format json'), await ok('audit --format json')];
     expect(shown[0]).toMatch(/mail +smtp:\/\/127.0.0.1:\d+ .* email +me@example.org/);
-    const logs = await Promise.all(NODES.map(async (node) => (await cluster.peer(node).says(/.+/s))[0]));
+    const logs = NODES.map((node) => cluster.peer(node).text);
     for (const secret of [PASSWORD, BOT_TOKEN, '/ping/key']) expect([...shown, ...logs].join()).not.toContain(secret);
 
     const first = await masterAt(1);
