@@ -40,6 +40,8 @@ export interface LeaseHolder {
   isExtended(): boolean;
   /** Whether a deadline of an earlier agent, which may be an extended one, is still to come. */
   hasAdoptedDeadline(now: MonoMs): boolean;
+  /** While set, an acknowledgement does not shorten an adopted deadline. */
+  keepAdopted(keep: boolean): void;
   /** Later renewals are numbered from here at least: the master may have seen higher numbers before a rollback. */
   skipTo(firstSeq: number): void;
   onAck(from: NodeId, message: RenewAckMessage, now: MonoMs): HolderEffect[];
@@ -78,6 +80,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   const sent = new Map<number, { readonly at: number; readonly to: NodeId }>();
   /** Adopted deadlines that neither an acknowledgement nor a release has replaced. */
   const adoptedUntil = new Map<string, MonoMs>();
+  let keepsAdopted = false;
   let settledAt: number | undefined;
   let seq = options.firstSeq;
   let master: NodeId | null = null;
@@ -164,7 +167,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     const extended = held.extension && acked >= held.extension.firstSeq ? held.extension.deadline : 0;
     const deadline = monoMs(Math.max(extended, sentAt + holderLeaseMs(short ?? ordinary)));
     const isLater = held.deadline === undefined || deadline > held.deadline;
-    const mayShorten = adoptedUntil.has(text) && now >= settledAt && held.extension === undefined;
+    const mayShorten = !keepsAdopted && adoptedUntil.has(text) && now >= settledAt && held.extension === undefined;
     if (now >= fenceAt(deadline, short) || !(isLater || mayShorten)) return [];
     adoptedUntil.delete(text);
     const first = held.deadline === undefined;
@@ -188,6 +191,9 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   return {
     agree: (terms) => {
       ordinary = asHolder(config, terms);
+    },
+    keepAdopted: (keep) => {
+      keepsAdopted = keep;
     },
     skipTo: (firstSeq) => {
       seq = Math.max(seq, firstSeq);

@@ -14,6 +14,7 @@ import type { LeaseDeadline, LeaseKey, RenewAckMessage, RenewMessage, SlotKey } 
 import { createReconcile } from '../reconcile/reconcile.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { DesiredReplica, ReconcileEffect, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
+import { trialMsOf } from '../state/restart-leases.ts';
 import { isAwaited, orderedGraceMs } from '../state/restarts.ts';
 import type { ClusterState } from '../state/types.ts';
 import { earlier } from './context.ts';
@@ -286,7 +287,12 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         run(event.type === 'start-failed' && !isUpgraded() ? { ...event, machineFault: false } : event);
       }),
     incidentApplied: (report, at) => incidents.applied(report, at),
-    onAck: (from, message, at, wallAt) => turn(at, wallAt, () => hold(holder.onAck(from, message, now))),
+    onAck: (from, message, at, wallAt) =>
+      turn(at, wallAt, () => {
+        // A new release may yet crash, and the rollback takes longer than an ordinary lease.
+        holder.keepAdopted(records !== undefined && trialMsOf(records, self) !== undefined);
+        hold(holder.onAck(from, message, now));
+      }),
     provenDead: (keys, at, wallAt) =>
       turn(at, wallAt, () => {
         for (const key of keys) {

@@ -45,3 +45,7 @@ export const endRestartLease = defineCommand({
 /** The ids of the restart leases of one machine, or of all. */
 export const restartLeaseIds = (state: ClusterState, node?: NodeId): string[] =>
   [...restartLeases.all(state)].filter(([, lease]) => node === undefined || lease.node === node).map(([id]) => id);
+
+/** Defined while the machine tries a new release: see the hook `trialMs`. */
+export const trialMsOf = (state: ClusterState, node: NodeId): number | undefined =>
+  state.catalog.hooks.flatMap((hook) => hook.trialMs?.(state, node) ?? [])[0];

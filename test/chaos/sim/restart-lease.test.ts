@@ -1,6 +1,9 @@
 import { expect, test } from 'vitest';
 import { formCluster } from '../../../src/chaos/sim/setup.ts';
 import { RESTART_LEASE_MS, restartLeases } from '../../../src/core/state/restart-leases.ts';
+import { machinesIn, setMachine, startUpgrade, storeFile, latestUpgrade } from '../../../src/features/upgrade/core.ts';
+import { wallMs } from '../../../src/model/ids.ts';
+import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import { makeSpec, replicated, runCampaign } from '../../simulate/campaign.ts';
 import { stopCleanly } from '../../simulate/clean-stop.ts';
 import { keepVolumeRecords } from '../../simulate/replicated-tasks.ts';
@@ -113,6 +116,61 @@ test('a machine that loses power during the restart and is soon back does not wa
   follower.powerOn();
   wait(8000);
   expect([starts.length, records()]).toEqual([1, 0]);
+});
+
+/** A follower has restarted on a new release 5 s ago, and is still on trial. */
+function onTrial(isReplicated: boolean) {
+  const site = cluster(3, isReplicated);
+  const { world, master, wait } = site;
+  const state = () => master.peer?.state() as never;
+  const run = (command: object) => {
+    world.propose(master, { ...command });
+    wait(1000);
+  };
+  const stamp = { by: master.id, at: wallMs(world.wallNow()) };
+  const sha256 = '1'.repeat(64);
+  const release = { id: '1.0-a', version: '1.0', records: RECORDS_VERSION };
+  run(storeFile.create(stamp, { sha256, root: 'root', holders: [master.id] }));
+  run(startUpgrade.create(stamp, { release, files: [{ arch: 'x64', format: 'tar', sha256 }], timeoutMs: 120_000 }));
+  const victim = world.machines.find(({ id }) => machinesIn(state(), 'preparing').includes(id)) as Machine;
+  const step = { id: latestUpgrade(state())?.id ?? 0, node: victim.id, detail: '' };
+  run(setMachine.create(stamp, { ...step, from: 'preparing', state: 'restarting' }));
+  const stoppedAt = world.now;
+  stopCleanly(victim, 'restart', 2000);
+  wait(7000);
+  const endTrial = () => run(setMachine.create(stamp, { ...step, from: 'restarting', state: 'failed' }));
+  return { ...site, victim, stoppedAt, endTrial };
+}
+
+test.each([false, true])(
+  'a crash on trial and its rollback freeze and move nothing (replicated: %s)',
+  (isReplicated) => {
+    const { world, victim, starts, wait, isolate, records, endTrial } = onTrial(isReplicated);
+    // The supervisor exits too, so the machine is declared dead.
+    victim.killAgent(10_000);
+    isolate(victim);
+    wait(10_000);
+    world.network.heal();
+    wait(3000);
+    endTrial();
+    wait(2000);
+    expect([world.tally.leaseExpiries, starts.length, records()]).toEqual([0, 0, 0]);
+  },
+);
+
+test('a machine that is cut off on trial is replaced when its restart lease ends', () => {
+  const { world, victim, stoppedAt, starts, wait, isolate } = onTrial(true);
+  isolate(victim);
+  wait(stoppedAt + RESTART_LEASE_MS - 1000 - world.now);
+  expect(starts).toHaveLength(0);
+  wait(4000);
+  expect(starts).toHaveLength(1);
+});
+
+test('a trial that outlasts the restart lease freezes nothing', () => {
+  const { world, starts, wait, records } = onTrial(true);
+  wait(RESTART_LEASE_MS + 10_000);
+  expect([world.tally.leaseExpiries, starts.length, records()]).toEqual([0, 0, 0]);
 });
 
 test('every invariant holds with planned restarts, changes of master and partitions together', () => {
