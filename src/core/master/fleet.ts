@@ -6,7 +6,7 @@ import { reserve } from '../scheduling/scheduling.ts';
 import type { Candidate } from '../scheduling/types.ts';
 import { isOfEpoch } from './recovery.ts';
 import { hostAccessOf } from '../state/host-grants.ts';
-import { restartLeaseIds, trialMsOf } from '../state/restart-leases.ts';
+import { mayBeRollingBack, trialMsOf } from '../state/restart-leases.ts';
 import type { FailoverWait, MasterContext } from './types.ts';
 
 // The master's view of machines: the condition of each, and the resources reserved on it. Reservations are updated slot
@@ -47,8 +47,7 @@ export function conditionOf(
   const since = member?.since ?? masterSince;
   const trialMs = trialMsOf(ctx.state, node);
   const trial = trialMs !== undefined && now < since + trialMs && { trialUntil: monoMs(since + trialMs) };
-  // A peer on trial keeps its restart lease, so that its replicas outlast a rollback.
-  const isRestarting = peer.maintenance === 'restart' || (trial && restartLeaseIds(ctx.state, node).length > 0);
+  const isRestarting = peer.maintenance === 'restart' || mayBeRollingBack(ctx.state, node);
   if (isRestarting && now < since + RESTART_WAIT_MS)
     return { kind: 'unsure', until: monoMs(since + RESTART_WAIT_MS), awaits: 'restart', ...trial };
   return { ...silentCondition(member?.status, since, now, agentDownMs), ...trial };

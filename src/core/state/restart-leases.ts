@@ -49,3 +49,7 @@ export const restartLeaseIds = (state: ClusterState, node?: NodeId): string[] =>
 /** Defined while the machine tries a new release: see the hook `trialMs`. */
 export const trialMsOf = (state: ClusterState, node: NodeId): number | undefined =>
   state.catalog.hooks.flatMap((hook) => hook.trialMs?.(state, node) ?? [])[0];
+
+/** A peer on trial keeps its restart lease. If it is silent, its replicas may still run while the previous release starts. */
+export const mayBeRollingBack = (state: ClusterState, node: NodeId): boolean =>
+  trialMsOf(state, node) !== undefined && restartLeaseIds(state, node).length > 0;

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
+import { restartLeases } from '../../../src/core/state/restart-leases.ts';
 import { createState } from '../../../src/core/state/snapshot.ts';
 import { apply } from '../../../src/core/state/state.ts';
 import { buildZone } from '../../../src/features/dns/core.ts';
@@ -136,4 +137,19 @@ it('network status shows the faults of the network only', () => {
     ['tunnel-path fails; repair it'],
     ['chains fails; repair it'],
   ]);
+});
+
+it.each([
+  ['keeps the only replica', [3], true, true, [3]],
+  ['gets nothing while there is another replica', [2, 3], true, true, [2]],
+  ['gets nothing after its restart lease', [3], true, false, []],
+  ['gets nothing after the trial', [3], false, true, []],
+])('a machine that seems dead during the trial of a release %s', (_, replicasOn, isOnTrial, hasLease, expected) => {
+  const { input } = cluster({ faults: {}, replicasOn });
+  const { state } = input;
+  const hooks = [{ since: 0, run: () => {}, trialMs: () => (isOnTrial ? 1000 : undefined) }];
+  Object.assign(state, { catalog: { ...state.catalog, hooks } });
+  if (hasLease) state.tables.set(restartLeases.prefix, new Map([['id', { node: 'n3', index: 1 }]]));
+  input.members.set('n3', { status: 'dead' });
+  expect(machinesOf(addressesOf(serviceDirectory(input)[0]?.targets ?? []))).toEqual(expected);
 });

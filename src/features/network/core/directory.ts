@@ -1,6 +1,7 @@
 import type { MemberView } from '../../../core/membership/types.ts';
 import { withoutUnadoptedPorts } from '../../../core/state/adoptions.ts';
 import { isClosedToClients } from '../../../core/state/closed-stacks.ts';
+import { mayBeRollingBack } from '../../../core/state/restart-leases.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeFacts, ReplicaFact } from '../../../model/facts.ts';
 import { compareGeneration, type Generation, sameGeneration } from '../../../model/generation.ts';
@@ -69,7 +70,9 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
     const known = (byTask.get(id) ?? []).sort(
       (a, b) => a.slot - b.slot || compareGeneration(b.generation, a.generation),
     );
-    const reachable = known.filter(({ node }) => isReachable(input, node));
+    const up = known.filter(({ node }) => isReachable(input, node));
+    // A machine that rolls back its peer seems dead while its replicas run. It may really be dead, so any other comes first.
+    const reachable = up.length > 0 ? up : known.filter(({ node }) => mayBeRollingBack(state, node));
     const healthy = reachable.filter((one) => one.healthy);
     // Under Docker, health does not affect traffic, and a service may need a set-up container or its peers to become healthy.
     const usable = healthy.length > 0 || spec.stack === undefined ? healthy : reachable.filter((one) => !one.stopping);
