@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import type { StackFile } from '../../features/compose/schemas.ts';
 import type { FieldIssue } from '../../model/errors.ts';
 import { CodeEditor } from '../components/code-editor.tsx';
-import { Action } from '../components/forms.tsx';
+import { Action, Field, textOf } from '../components/forms.tsx';
 import { Card, Empty, ErrorNotice, Link, Notice } from '../components/layout.tsx';
 import { Difference, StackPlan, usePlan } from '../components/stack-plan.tsx';
 import { Table } from '../components/table.tsx';
@@ -29,6 +29,12 @@ function Files({ draft: { files, base }, edit, problems }: Editing & { problems:
     path !== ENV.path || text || base.files.some((one) => one.path === path);
   const change = (file: StackFile, text: string) =>
     edit({ files: tabs.map((one) => (one === file ? { ...one, text } : one)).filter(isNeeded) });
+  const add = async (form: FormData): Promise<void> => {
+    const path = textOf(form, 'path').replace(/^\.\//, '');
+    const role = /\.ya?ml$/.test(path) ? 'compose' : 'env';
+    if (!tabs.some((one) => one.path === path)) edit({ files: [...files, { path, role, text: '' }] });
+    select(path);
+  };
   return (
     <>
       <nav class="tabs" aria-label="Files">
@@ -49,6 +55,16 @@ function Files({ draft: { files, base }, edit, problems }: Editing & { problems:
           />
         </div>
       ))}
+      <p>
+        <Action label="Add file" done="File added" run={add}>
+          <Field
+            label="Name"
+            name="path"
+            required
+            hint="As an env_file, include or extends names it, such as app.env."
+          />
+        </Action>
+      </p>
     </>
   );
 }

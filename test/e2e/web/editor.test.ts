@@ -237,6 +237,19 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     expect(await drafts()).not.toContain('tuna');
   });
 
+  it.skipIf(lacks('soak'))('takes a further file that the Compose file names', async () => {
+    await paste(`${FILE}    env_file: cache.env\r\n`);
+    await see('there is no file');
+    await button('Add file').click();
+    await page.getByRole('textbox', { name: 'Name' }).fill('./cache.env');
+    await page.locator('dialog [type=submit]').click();
+    await paste('SIZE=1', editor('cache.env'));
+    await step('cache', 'create');
+    await deploy();
+    expect((await stored()).files).toContainEqual({ path: 'cache.env', role: 'env', text: 'SIZE=1' });
+    expect((await specOf('shop-cache')).env).toHaveProperty('SIZE');
+  });
+
   it('says that a name exists, forgets drafts at sign-out, and shows a viewer only the list', async () => {
     const { token } = await api<{ token: string }>('POST', '/api-tokens', { name: 'wall', role: 'viewer' });
     await go('deploy/compose');
