@@ -2,6 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { type Command, Option } from 'commander';
 import type { ApiClient } from '../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
+import { formatDuration } from '../../model/human-units.ts';
 import { shortImageId } from '../../model/image-reference.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
 import { MAX_UPDATE_MS } from '../../model/update-policy.ts';
@@ -47,7 +48,7 @@ function printNotes({ excluded, warnings }: UpdatesView): void {
 
 function printSchedule({ schedule }: UpdatesView): void {
   if (schedule === undefined) return note('no updates are scheduled');
-  note(escapeLine(`scheduled: ${describeSchedule(schedule)}, for ${schedule.windowMs / 60_000} minutes`));
+  note(escapeLine(`scheduled: ${describeSchedule(schedule)}, within ${formatDuration(schedule.windowMs)}`));
 }
 
 const describeChanges = ({ changes }: UpdateView): string[] =>
@@ -135,7 +136,7 @@ export function updateCommand(compose: Command, projectName: () => Promise<strin
     .option('-d, --detach', 'do not wait for the outcome')
     .option('--schedule <cron>', "do it at these times instead of now, such as '0 4 * * *'; off removes the schedule")
     .option('--timezone <zone>', 'of the schedule (default: UTC)')
-    .option('--window <duration>', 'how long after each time it may still stop the stack (default: 1h)', seconds(60))
+    .option('--window <duration>', 'how long after each time it may still stop the stack (default: 1h)', seconds(1))
     .addOption(new Option('--status', 'show the latest updates and the schedule').conflicts([...starting, 'rollback']))
     .addOption(
       new Option('--rollback', 'return all services to the images from before the latest update').conflicts(starting),

@@ -30,7 +30,7 @@ export const Schedule = Closed({
   ...Timing.properties,
   cron: Str(128),
   timezone: Str(64),
-  windowMs: Ms(60_000, 'how long after each time an update may still stop the stack'),
+  windowMs: Ms(1000, 'how long after each time an update may still stop the stack'),
 });
 export const StoredSchedule = Closed({ ...Schedule.properties, nextAt: Null(Whole()) });
 
