@@ -6,6 +6,8 @@ export interface ExportedImages {
   readonly images: ExportedImage[];
   /** Images that nothing runs and no machine has. The cluster would have to pull them too. */
   readonly absent: string[];
+  /** By task: the name in `images` of a version that shares its tag with another. */
+  readonly references: Map<string, string>;
 }
 
 const isRunning = ({ desired, document }: ExportedTask): boolean => desired === 'running' && document.replicas !== 0;
@@ -17,19 +19,28 @@ export async function exportImages(
   others: readonly string[],
 ): Promise<ExportedImages> {
   const { client, copier, last, problems } = work;
-  const result: ExportedImages = { images: [], absent: [] };
+  const result: ExportedImages = { images: [], absent: [], references: new Map() };
   const wanted = new Set([...tasks.map(({ image }) => image).filter((image) => image !== ''), ...others]);
   if (wanted.size === 0) return result;
   const { items } = await client.get<{ items: ImageView[] }>('/v1/images', work.signal);
+  // Further versions of a tag are added to both while the loop runs.
+  const rows = new Map<string, Pick<ImageView, 'id' | 'nodes' | 'pinned'>>(items.map((row) => [row.image, row]));
   for (const name of wanted) {
-    const row = items.find(({ image }) => image === name);
-    const users = tasks.filter(({ image }) => image === name);
+    const row = rows.get(name);
+    const users = tasks.filter((task) => (result.references.get(task.name) ?? task.image) === name);
     // Prefer the pinned version, which wrote the data, to whatever the tag refers to now.
     const [pinned, ...rest] = row?.pinned?.filter((one) => users.some((task) => one.tasks.includes(task.name))) ?? [];
-    for (const other of rest.filter(({ platform }) => platform === pinned?.platform))
-      problems.push(
-        `image ${name}: the version that ${other.tasks.join(', ')} runs is not in the export, which holds one per tag`,
-      );
+    for (const other of rest.filter(({ platform }) => platform === pinned?.platform)) {
+      const own = users.filter((task) => other.tasks.includes(task.name));
+      if (own.every(({ pins }) => pins)) {
+        rows.set(other.reference, other);
+        wanted.add(other.reference);
+        for (const task of own) result.references.set(task.name, other.reference);
+      } else
+        problems.push(
+          `image ${name}: ${other.tasks.join(', ')} would be restored with another version, until every machine is upgraded`,
+        );
+    }
     const { id = '', nodes = [] } = pinned ?? row ?? {};
     const known = last?.images.find((image) => image.name === name);
     const older = known !== undefined && (await copier.has(known.whole)) ? known : undefined;

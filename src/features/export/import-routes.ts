@@ -2,8 +2,11 @@ import { Type } from 'typebox';
 import { takeChunks } from '../../storage/transfer/chunk-exchange.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { blocksOf } from '../../ports/images.ts';
-import type { ApiContext } from '../../services/api/context.ts';
-import { route, type Routes } from '../../services/api/openapi.ts';
+import { ImagePins } from '../../model/image-pin.ts';
+import { type ApiContext, expectOk, proposeOrThrow } from '../../services/api/context.ts';
+import { presentPins } from '../../services/api/present-pins.ts';
+import { findTask } from '../../services/api/views.ts';
+import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { whileWaited, withBody } from '../../services/api/streaming.ts';
 import { SEED_PATTERN } from '../../model/task-spec.ts';
 import type { ForeignChunks } from '../../storage/blobs/open-blobs.ts';
@@ -48,6 +51,29 @@ export function importRoutes(app: Routes, ctx: ExportApiContext): void {
           ctx.upload(packFiles(trees.walk(root, FILES_PART, signal), inPart), signal),
         );
       }),
+  );
+  app.put(
+    '/import/image-pins/:task',
+    route('admin', 'Pin a restored task to the exported versions of its image that the cluster has', Type.Object({}), {
+      params: Type.Object({ task: Type.String() }),
+      body: fields({ pins: ImagePins }),
+    }),
+    async ({ params, body }) => {
+      expectOk(await ctx.driver.readCurrent(), `task ${params.task}`);
+      const { id, spec } = findTask(ctx.driver.peer, params.task);
+      // A pin follows the tag on its source, which must not be a machine whose tag names another version.
+      const imagePins = (await presentPins(ctx, spec, body.pins)).map((pin) => ({
+        ...pin,
+        source: spec.imagePins?.find(({ fingerprint }) => fingerprint === pin.fingerprint)?.source ?? '',
+      }));
+      if (imagePins.length > 0)
+        await proposeOrThrow(ctx, `task ${spec.name}`, {
+          type: 'task.update',
+          taskId: id,
+          spec: { ...spec, imagePins },
+        });
+      return {};
+    },
   );
   stagingRoutes(app, ctx);
   commitRoutes(app, ctx);

@@ -2,6 +2,7 @@ import { zstdCompressSync, zstdDecompressSync } from 'node:zlib';
 import { type Static, Type } from 'typebox';
 import { decodeCbor, encodeCbor } from '../../model/cbor.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { ImagePins } from '../../model/image-pin.ts';
 import { LIMITS } from '../../model/limits.ts';
 import {
   type Checked,
@@ -72,8 +73,13 @@ const TaskSchema = Closed({
   name: Type.String({ pattern: NAME_PATTERN }),
   /** A task document. The cluster that imports it validates the fields. */
   document: Type.Record(Type.String(), Type.Unknown()),
-  /** The image's full name. Empty if the task has none, or names it by digest, which only a registry can supply. */
+  /**
+   * The image's full name, or its pinned reference if another version has that name in the export. Empty if the task has none, or
+   * names it by digest, which only a registry can supply.
+   */
   image: Str(512),
+  /** The version that wrote its data. Since records version 11. */
+  pins: Type.Optional(ImagePins),
   desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),
   data: Type.Array(DataSchema, { maxItems: LIMITS.replicasPerTask }),
   /** Uploaded project files that it mounts. */

@@ -6,7 +6,9 @@ import { taskNamed } from '../../core/state/task-named.ts';
 import { withoutHold } from '../../core/state/volume-holds.ts';
 import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { encodeCbor } from '../../model/cbor.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { ImagePins } from '../../model/image-pin.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { holdsSharedVolumes } from '../../model/shared-volumes.ts';
 import { documentOf } from '../../model/task-document-of.ts';
@@ -65,6 +67,7 @@ export const ExportView = Type.Object({
       name: Type.String(),
       document: Type.Unknown({ description: 'the task document with every default written out' }),
       desired: Type.String({ description: 'running | stopped' }),
+      pins: Type.Optional(ImagePins),
       hasImageVolumes: Type.Optional(Type.Boolean()),
       unprotectedPaths: Type.Optional(Type.Array(Type.String(), { description: 'volumes that no backup covers' })),
       seeds: Seeds('uploaded project files that it mounts'),
@@ -199,6 +202,7 @@ function viewTask(ctx: ApiContext, task: TaskRecord): ExportView['tasks'][number
     document: documentOf(spec),
     // The queue is not exported, so a restore must not run the command of the job that has the volumes now.
     desired: holdsSharedVolumes(spec) ? 'stopped' : task.desired,
+    ...(spec.imagePins && clusterSupports(ctx.driver.peer.state(), 11) && { pins: spec.imagePins }),
     ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
     unprotectedPaths: [...dataLocation(ctx.driver.peer.state(), task).leftBehind],
     ...(seeds.length > 0 && { seeds }),

@@ -196,9 +196,9 @@ async function contentsOf(work: Work, now: ExportView, dataKeys: Uint8Array[], o
   const isWanted = (image: string): boolean =>
     (options.task ?? options.stack) === undefined || carried?.images.some(({ name }) => name === image) === true;
   const managedImages = tasks.some(({ document }) => document.domains) ? (now.managedImages ?? []) : [];
-  const { images, absent } = options.images
+  const { images, absent, references } = options.images
     ? await exportImages(work, tasks, [...(now.images?.filter(isWanted) ?? []), ...managedImages])
-    : { images: [], absent: [] };
+    : { images: [], absent: [], references: undefined };
   const manifest: Manifest = {
     clusterId: now.clusterId,
     dataKeys,
@@ -207,7 +207,7 @@ async function contentsOf(work: Work, now: ExportView, dataKeys: Uint8Array[], o
     settings: Object.fromEntries(now.settings.map(({ key, value }) => [key, value])),
     ...(now.domain !== undefined && { domain: now.domain }),
     ...(now.replicatesByDefault && { replicatesByDefault: true }),
-    tasks,
+    tasks: tasks.map((task) => ({ ...task, image: references?.get(task.name) ?? task.image })),
     ...(keptData.length > 0 && { keptData }),
     ...(seeds.length > 0 && { seeds }),
     ...(jobInputs.length > 0 && { jobInputs }),
@@ -230,6 +230,7 @@ async function exportTask(work: Work, task: TaskView): Promise<ExportedTask> {
     name,
     document: document as ExportedTask['document'],
     image: image === undefined || image.includes('@') ? '' : normalizeImage(image),
+    ...(task.pins && { pins: task.pins }),
     desired: desired as ExportedTask['desired'],
     data,
     ...(seeds.length > 0 && { seeds }),
