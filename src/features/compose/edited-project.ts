@@ -28,6 +28,8 @@ export interface EditedProject {
   /** The sources of the stack's present binds of host paths. */
   readonly hostBinds: readonly string[];
   readonly seeds: Readonly<Record<string, string>>;
+  /** The paths of the copied binds that are deployed now, by volume. */
+  readonly presentBinds: Readonly<Record<string, string>>;
   readonly images: readonly string[];
   readonly dockerNetworks: Readonly<Record<string, string>>;
 }
@@ -74,7 +76,7 @@ export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: E
   const { plan, ...stack } = textStack(project, networkOf, planned, (path) => storedBytes(stored, path));
   return {
     ...stack,
-    warnings: [...stack.warnings, ...abandonedData(plan, edit.deployed)],
+    warnings: [...stack.warnings, ...abandonedData(plan, edit)],
     emptySeeds: plan.emptySeeds,
     project: { ...stored, ...mountSettings(project, plan), storage: [...project.storage] },
   };
@@ -126,12 +128,12 @@ function checkHostPaths(project: Project, { stored, hostBinds, seeds }: EditedPr
 const isBelow = (path: string, directory: string): boolean => path.startsWith(`${directory}/`);
 
 /** A bind's data is stored under its path, so it stays behind when the path changes. */
-function abandonedData(plan: MountPlan & { emptySeeds: string[] }, deployed: readonly DeployedTask[]): string[] {
+function abandonedData(plan: MountPlan, { deployed, presentBinds }: EditedProject): string[] {
   const left = deployed
     .flatMap(({ volumes }) => volumes.flatMap(({ name, readOnly }) => (readOnly ? [] : name)))
     .filter((name) => isBindVolume(plan.project, name) && !plan.holdings.some(({ volume }) => volume === name));
-  if (left.length === 0 || plan.emptySeeds.length === 0) return [];
-  return [
-    `a new bind starts empty, and the data of ${[...new Set(left)].join(', ')} is no longer mounted; it is kept under its former path`,
-  ];
+  return [...new Set(left)].map(
+    (name) =>
+      `the bind ${presentBinds[name] ?? name} is no longer mounted; its data is kept under that path, and a new path starts empty`,
+  );
 }

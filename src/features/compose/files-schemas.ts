@@ -54,7 +54,10 @@ export const DeployFiles = Closed({
   basis: Type.Optional(Type.Integer({ minimum: 0, description: 'its present revision; required if the stack exists' })),
   /** To roll back, send the files and variables of that revision, with `from`. */
   from: Type.Optional(
-    Type.Integer({ ...Whole(1), description: 'the revision whose secrets and project files to use, and its images where the tag differs' }),
+    Type.Integer({
+      ...Whole(1),
+      description: 'the revision whose secrets and project files to use, and its images where the tag differs',
+    }),
   ),
   dryRun: Type.Optional(Type.Boolean({ description: 'return the plan and change nothing' })),
   removeOrphans: Type.Optional(Type.Boolean({ description: 'remove services that the files no longer have' })),

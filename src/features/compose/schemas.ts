@@ -53,6 +53,7 @@ export const DeployRequest = Closed({
       description: "by service: the image of this peer's engine to run, until its tag is pulled or rebuilt",
     }),
   ),
+  reuseBuilds: Flag('after down: run the built images that ran before, unless their tags name newer ones'),
   followTags: Names('services that give up an image that was chosen by imageIds'),
   noDeps: Flag('start these tasks without waiting for others'),
   noStart: Flag('start no task that does not run now'),

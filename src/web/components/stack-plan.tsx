@@ -44,7 +44,7 @@ export function usePlan(request: Request | undefined) {
 
 export function Difference({ before, after }: { before: Project; after: Project }) {
   const changed = changedFiles(before, after);
-  if (changed.length === 0) return <Empty>The files are the same.</Empty>;
+  if (changed.length === 0) return <Empty>The Compose and env files are the same.</Empty>;
   return changed.map(({ path, ...texts }) => (
     <figure key={path}>
       <figcaption>{path}</figcaption>

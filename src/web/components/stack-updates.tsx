@@ -21,6 +21,7 @@ export const PausedUpdateNotices = () => (
 export function StackUpdates({ stack }: { stack: string }) {
   const path = v1`/stacks/${stack}/updates`;
   const { data } = useQuery<UpdatesView>(path);
+  const newer = useCluster().tasks.filter((task) => task.stack === stack && task.newerImage);
   if (data === undefined) return null;
   const { items, schedule, canRollBack, excluded, warnings } = data;
   // The answer repeats the warnings that the dialog has shown.
@@ -72,6 +73,7 @@ export function StackUpdates({ stack }: { stack: string }) {
   return (
     <Card title="Image updates" actions={actions}>
       <p>
+        {newer.length > 0 && `A newer image is available for ${newer.map(({ name }) => name).join(', ')}. `}
         {schedule?.nextAt
           ? `Scheduled: ${schedule.cron} (${schedule.timezone}), next at ${new Date(schedule.nextAt).toLocaleString()}.`
           : 'No updates are scheduled.'}

@@ -6,7 +6,7 @@ import { Action, Field, textOf } from '../components/forms.tsx';
 import { Card, Empty, ErrorNotice, Link, Notice } from '../components/layout.tsx';
 import { Difference, StackPlan, usePlan } from '../components/stack-plan.tsx';
 import { Table } from '../components/table.tsx';
-import { changedFiles, type Draft, NO_STACK, useDeployed, useDraft } from '../state/stack-files.ts';
+import { changedFiles, isStackName, type Draft, NO_STACK, useDeployed, useDraft } from '../state/stack-files.ts';
 
 const ENV: StackFile = { path: '.env', role: 'env', text: '' };
 const BLANK: Draft = {
@@ -114,7 +114,7 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
   const { files, variables, base } = draft;
   // A stack that was removed and created again may have the same revision.
   const isStale = !!deployed?.latest && (deployed.latest !== base.latest || changedFiles(base, deployed).length > 0);
-  const isReady = deployed && name && (stack || files[0]?.text);
+  const isReady = deployed && isStackName(name) && (stack || files[0]?.text);
   const check = usePlan(
     isReady ? { name, files, variables, ...(deployed.latest > 0 && { basis: deployed.latest }) } : undefined,
   );
@@ -143,6 +143,9 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
             />
           </label>
         )}
+        {name && !isStackName(name) && (
+          <Notice tone="bad">A name has up to 63 lowercase letters, digits, - and _.</Notice>
+        )}
         <Files draft={draft} edit={edit} problems={check.problems} />
         <ErrorNotice error={mistake} />
         {!!plan?.unsetVariables.length && (
@@ -159,7 +162,7 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
               <Link to="stacks" name={name} />{' '}
               {stack
                 ? `was deployed after you began, and is now at revision ${deployed.latest}. Your draft lacks the changes below: copy in those that should stay, or discard it.`
-                : 'exists already. Choose another name, or replace its files with yours.'}
+                : 'exists already, or was removed with its data kept. Choose another name, or replace its files with yours and take over its data.'}
             </Notice>
             {stack && <Difference before={base} after={deployed} />}
             <div class="actions">

@@ -4,19 +4,20 @@ import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
 import { TaskImage } from '../components/image-updates.tsx';
-import { Card, Heading, Link, NotFound, PrimaryLink, StateWithReason } from '../components/layout.tsx';
+import { Card, Heading, Link, NotFound, Notice, PrimaryLink, StateWithReason } from '../components/layout.tsx';
 import { Logs } from '../components/logs.tsx';
 import { StackUpdates } from '../components/stack-updates.tsx';
 import { LoadedTable, Table } from '../components/table.tsx';
 import { ago, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
-import { useList } from '../state/query.ts';
+import { useQuery } from '../state/query.ts';
 import { href, navigate } from '../state/router.ts';
 import { TaskSections } from './task.tsx';
 
 export function Stacks() {
-  const query = useList<StackView>('/v1/stacks');
+  const query = useQuery<{ items: StackView[]; removed?: string[] }>('/v1/stacks');
+  const { items = [], removed } = query.data ?? {};
   return (
     <>
       <Heading title="Stacks">
@@ -25,7 +26,7 @@ export function Stacks() {
       <Card title="Compose projects">
         <LoadedTable
           query={query}
-          rows={query.items}
+          rows={items}
           empty="No stacks yet. Deploy a Compose file to create one."
           columns={{
             Name: (one) => <Link to="stacks" name={one.name} />,
@@ -36,6 +37,15 @@ export function Stacks() {
           }}
         />
       </Card>
+      {removed && (
+        <Card title="Removed stacks">
+          <p>Their files and data are kept. Edit one to deploy it again.</p>
+          <Table
+            rows={removed}
+            columns={{ Name: (name) => name, Actions: (name) => <EditLink to="stacks" name={name} /> }}
+          />
+        </Card>
+      )}
     </>
   );
 }
@@ -43,7 +53,7 @@ export function Stacks() {
 type Props = { name: string; rest: string[] };
 
 export const Stack = (props: Props) =>
-  useCluster().tasks.some(({ stack }) => stack === props.name) ? (
+  useCluster().tasks.some(({ stack }) => stack === props.name) || props.rest[0] === 'edit' ? (
     <StackPage {...props} />
   ) : (
     <NotFound what={`stack named ${props.name}`} />
@@ -69,9 +79,18 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
           <p>Stop every service of {name}?</p>
         </Action>
         <Action label="Remove" done="Stack removed" run={() => call('DELETE', path).then(() => navigate('stacks'))}>
-          <p>Stop and remove {name}? Its data stays.</p>
+          <p>Stop and remove {name}? Its data and files stay.</p>
         </Action>
       </Heading>
+      {tasks.map(
+        ({ name: service, update }) =>
+          update &&
+          update.status !== 'completed' && (
+            <Notice key={service} tone={update.status === 'updating' ? 'plain' : 'warn'}>
+              {service}: {update.status} {update.message && `(${update.message})`}
+            </Notice>
+          ),
+      )}
       <Card title="Services">
         <Table
           rows={tasks}

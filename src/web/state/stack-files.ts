@@ -2,17 +2,19 @@ import { useState } from 'preact/hooks';
 import type { StackFile, StackFiles, StackRevision } from '../../features/compose/schemas.ts';
 import { toast } from '../components/forms.tsx';
 import { call, v1 } from './api.ts';
-import { cluster } from './cluster.ts';
 import { useQuery } from './query.ts';
 import { identity } from './session.ts';
 
 export type Project = Pick<StackFiles, 'files' | 'variables'>;
-/** A stack's newest files, if any are stored. `latest` is 0 if the stack does not exist. */
+/** A stack's newest files, if any are stored. `latest` is 0 if the cluster has nothing of the stack. */
 export type Deployed = Omit<StackFiles, 'revision'>;
 export const NO_STACK: Deployed = { latest: 0, files: [], variables: {} };
 
+/** As Compose has it. */
+export const isStackName = (name: string): boolean => /^[a-z0-9][a-z0-9_-]{0,62}$/.test(name);
+
 async function load(name: string, signal: AbortSignal): Promise<Deployed> {
-  if (!cluster.value?.tasks.some(({ stack }) => name && stack === name)) return NO_STACK;
+  if (!isStackName(name)) return NO_STACK;
   const { items } = await call<{ items: StackRevision[] }>('GET', v1`/stacks/${name}/revisions`, undefined, signal);
   if (!items.some(({ hasFiles }) => hasFiles)) return { ...NO_STACK, latest: items[0]?.revision ?? 0 };
   return call('GET', v1`/stacks/${name}/files`, undefined, signal);

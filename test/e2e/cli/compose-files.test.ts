@@ -105,7 +105,12 @@ describe('a stack from a folder', () => {
     const up = await shop.compose('new/shop', 'up -d');
     expect(up).toMatchObject({ code: 0, stderr: expect.not.stringContaining('lack that edit') });
     expect(await specs()).not.toEqual(before);
-    expect(changes(await shop.edit('', '', { from: revision }))).toEqual(['web update']);
+    const rollback = await shop.edit('', '', { from: revision });
+    expect(changes(rollback)).toEqual(['web update']);
+    expect(rollback.warnings.flatMap((one) => /^(\S+) returns to its content/.exec(one)?.[1] ?? [])).toEqual([
+      'key.txt',
+      'conf',
+    ]);
     expect(await specs()).toEqual(before);
   });
 
@@ -128,7 +133,7 @@ describe('a stack from a folder', () => {
     expect((await shop.files()).outdated).toBeUndefined();
     const { text, version } = await shop.client.get<{ text: string; version: string }>(`${shop.route}/definition`);
     await shop.client.json('PUT', `${shop.route}/definition`, { text: text.replace('web:1', 'web:2'), version });
-    expect((await shop.files()).outdated).toMatch(/changed without these files.* web\.$/);
+    expect((await shop.files()).outdated).toMatch(/changed without them.* web\.$/);
     const { items } = await shop.client.get<RevisionList>(`${shop.route}/revisions`);
     expect(items.slice(0, 3).map(({ origin, hasFiles }) => `${origin} ${hasFiles}`)).toEqual([
       'api false',
@@ -166,7 +171,7 @@ it('gives a pasted ./data the volume that up makes of a missing folder', async (
   blog.write('blog', { 'compose.yaml': text });
   expect(await blog.plan('blog')).toEqual([]);
   const renamed = await blog.edit(text, text.replaceAll('./data', './other'), { dryRun: true });
-  expect(renamed.warnings.join()).toMatch(/blog-data-\w+ is no longer mounted/);
+  expect(renamed.warnings.join()).toMatch(/the bind data is no longer mounted/);
 });
 
 it('deploys a project that is too large to keep, and says so', async () => {

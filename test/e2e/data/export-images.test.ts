@@ -77,5 +77,59 @@ else
       expect((await ok(found, 'image', 'ls', '-q')).split('\n')).toEqual(
         expect.arrayContaining(['spare:1', 'report:1']),
       );
+      await ok(found, 'rm', '-f', '--volumes', 'shop');
+    });
+
+    /** Gives the tag `notes:latest` to a new image with this VERSION. */
+    async function build(version: string): Promise<void> {
+      const { Id } = (await api.call('POST', '/containers/create', { Image: BUSYBOX, Cmd: ['true'] })) as {
+        Id: string;
+      };
+      await api.call('POST', `/commit?container=${Id}&repo=notes&tag=latest`, { Env: [`VERSION=${version}`] });
+      await api.call('DELETE', `/containers/${Id}`);
+    }
+    async function removeImages(pattern: RegExp): Promise<void> {
+      const images = (await api.call('GET', '/images/json')) as { RepoTags: string[] | null }[];
+      for (const tag of images.flatMap(({ RepoTags }) => RepoTags ?? []))
+        if (pattern.test(tag)) await api.call('DELETE', `/images/${tag}?force=true`);
+    }
+    async function versionOf(on: TestCluster, task: string): Promise<string> {
+      await on.untilRunning(1, task);
+      return await ok(on, 'exec', task, 'sh', '-c', 'echo -n $VERSION');
+    }
+
+    test('brings each task back with its own version of a tag', async () => {
+      const lost = cluster ?? expect.unreachable('no cluster');
+      for (const name of ['first', 'second']) {
+        await build(name);
+        await lost.fleet.submit({ name, image: 'notes:latest', command: ['sleep', '1000000'], stopGrace: '0s' });
+        expect(await versionOf(lost, name)).toBe(name);
+      }
+      const to = ['--key-file', join(home, 'key2'), '--format', 'json'];
+      const run = async () => JSON.parse(await ok(lost, 'backup', 'export', '--all', '--to', join(home, 'two'), ...to));
+      expect(await run()).toMatchObject({ tasks: 2, problems: [] });
+      expect(await run()).toMatchObject({ copiedBytes: 0, problems: [] });
+      await ok(lost, 'rm', '-f', 'first', 'second');
+      await lost.dispose();
+      await removeImages(/notes:/);
+
+      const found = await begin();
+      await ok(found, 'cluster', 'restore', '--from', join(home, 'two'), ...to);
+      for (const name of ['first', 'second']) expect(await versionOf(found, name)).toBe(name);
+      await ok(found, 'rm', '-f', 'first', 'second');
+    });
+
+    test('runs a build again after down, although no machine has its tag', async () => {
+      const on = cluster ?? expect.unreachable('no cluster');
+      await build('built');
+      const text = 'services: {app: {image: notes, command: sleep 1000000, stop_grace_period: 0s, network_mode: none}}';
+      const files = [{ path: 'compose.yaml', role: 'compose', text }];
+      await on.call(1, 'PUT', '/v1/stacks/wiki/files', { files });
+      expect(await versionOf(on, 'wiki-app')).toBe('built');
+      await ok(on, 'compose', '-p', 'wiki', 'down');
+      await removeImages(/^notes:/);
+      await ok(on, 'compose', '-p', 'wiki', 'up', '--wait');
+      expect(await versionOf(on, 'wiki-app')).toBe('built');
+      await ok(on, 'compose', '-p', 'wiki', 'down');
     });
   });

@@ -190,6 +190,12 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       await expectEveryRow();
     });
 
+    it.skipIf(lacks('soak'))('nor does up after down', async () => {
+      await taskOrg('compose', '-p', 'shop', 'down');
+      await up();
+      await expectEveryRow();
+    });
+
     it.skipIf(lacks('soak')).each([
       ['good', 'task.stopped'],
       ['good', 'update.starting'],

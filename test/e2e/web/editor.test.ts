@@ -250,6 +250,20 @@ describe.skipIf(lacks('program:chromium', 'root'))('the editor of Compose files'
     expect((await specOf('shop-cache')).env).toHaveProperty('SIZE');
   });
 
+  it.skipIf(lacks('soak'))('lists a removed stack, and deploys it again', async () => {
+    const { files } = await stored();
+    await api('DELETE', '/stacks/shop');
+    await go('stacks');
+    await card('Removed stacks').getByRole('link', { name: 'Edit' }).click();
+    await step('web', 'create');
+    await deploy();
+    expect((await stored()).files).toEqual(files);
+    await go('deploy/compose');
+    await page.getByLabel('Stack name').fill('My Notes');
+    await see('lowercase letters');
+    await page.getByLabel('Stack name').fill('');
+  });
+
   it('says that a name exists, forgets drafts at sign-out, and shows a viewer only the list', async () => {
     const { token } = await api<{ token: string }>('POST', '/api-tokens', { name: 'wall', role: 'viewer' });
     await go('deploy/compose');

@@ -140,6 +140,7 @@ export async function prepare(
     source: project.files.join(),
     ...(keep && { keep }),
     ...(project.choices && { hasAdoptionChoices: true }),
+    ...(kept && { reuseBuilds: true }),
     ...(skipsDependencies && { noDeps: true }),
     ...(flags.start === false && { noStart: true }),
     ...(flags.timeout !== undefined && { timeout: flags.timeout }),

@@ -106,7 +106,9 @@ export async function up(
   const [unbuilt] = options.stored ? planImages(project, own, flags).builds : [];
   if (unbuilt !== undefined)
     throw new TaskOrgError('refused', `${unbuilt} cannot be built, since the cluster does not keep build contexts`, {
-      hint: "run this in the project's folder, or add --no-build",
+      hint: own.some(({ service, hasImage }) => service === unbuilt && hasImage)
+        ? "run this in the project's folder, or add --no-build"
+        : 'no machine has its image either; build it from its sources, or docker load it on any machine',
     });
   const { built, mayHaveChanged } = await provideImages(client, project, own, flags);
   // A build from the cache leaves the tag as it was. Earlier releases hold no images, and would refuse the field.

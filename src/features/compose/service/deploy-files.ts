@@ -41,7 +41,7 @@ export const noFiles = (name: string, revision?: number): TaskOrgError =>
     'not_found',
     `the cluster has no files of stack ${name}${revision ? `, revision ${revision}` : ''}`,
     {
-      hint: 'task-org up stores them; those of the last 10 revisions are kept',
+      hint: 'check the name with task-org compose ls; task-org up stores the files, and the last 10 revisions are kept',
     },
   );
 
@@ -59,7 +59,12 @@ export async function deployFiles(ctx: FilesContext, name: string, body: DeployF
   const stopped = tasks.filter(({ desired }) => desired === 'stopped').map(({ spec }) => spec.name);
   const keepStopped = stopped.length > 0 && stopped.length < tasks.length && { keepStopped: stopped };
   const images = keepingImages(api, isRollback ? base?.pins : undefined);
-  const request = { ...options, ...keepStopped, source: stacks.get(api.driver.peer.state(), name)?.source ?? 'API' };
+  const request = {
+    ...options,
+    ...keepStopped,
+    reuseBuilds: true,
+    source: stacks.get(api.driver.peer.state(), name)?.source ?? 'API',
+  };
   return await deployStored({ ...ctx, api: { ...api, images } }, name, stored, request, { basis, isRollback });
 }
 
@@ -90,6 +95,21 @@ const keepingImages = ({ images }: ApiContext, earlier: RevisionRecord['pins']):
   },
 });
 
+/** What a rollback does to the files that the editor does not show. The seeds are by volume. */
+function otherFiles(
+  present: StoredProject | undefined,
+  { binds, resources, deployed }: StoredProject,
+  next: Readonly<Record<string, string>>,
+  now: Readonly<Record<string, string>>,
+): string[] {
+  const changed = Object.keys(resources).filter((path) => resources[path] !== present?.resources[path]);
+  const kept: string[] = [];
+  for (const [volume, path] of Object.entries(binds))
+    if (next[volume] !== deployed?.seeds[volume]) kept.push(`${path} keeps its present files`);
+    else if (next[volume] !== (now[volume] ?? next[volume])) changed.push(path);
+  return [...changed.map((path) => `${path} returns to its content in that revision`), ...kept];
+}
+
 async function deployStored(
   { api, volumes, author, signal }: FilesContext,
   name: string,
@@ -105,6 +125,7 @@ async function deployStored(
     name,
     stored,
     seeds,
+    presentBinds: findStored(api, name)?.project.binds ?? {},
     removeOrphans: options.removeOrphans,
     deployed: deployedTasks(tasks),
     choices: adoptions.get(state, name)?.choices,
@@ -117,8 +138,7 @@ async function deployStored(
     networkOf: (network) => stackNetwork(state, name, network),
     newestSeed: (seed) => newestSeed(state, seed),
   });
-  for (const [volume, path] of Object.entries(isRollback ? project.binds : {}))
-    if (seeds[volume] !== stored.deployed?.seeds[volume]) warnings.push(`${path} keeps its present files`);
+  if (isRollback) warnings.push(...otherFiles(findStored(api, name)?.project, project, seeds, facts.seeds));
   if (basis.basis !== undefined && !clusterSupports(state, REVISIONS_VERSION))
     warnings.push('the files are kept only once all machines are upgraded');
   const documents = stack.tasks.map(({ document }) => document);

@@ -137,5 +137,5 @@ async function whyOutdated(ctx: FilesContext, stored: StoredRevision, basis: num
   const what = names?.join(', ') ?? 'the stack';
   return definition === undefined && revision === basis
     ? `Only a part of these files was deployed. Deploying them also changes ${what}.`
-    : `The stack was changed without these files. Deploying them undoes that for ${what}.`;
+    : `These files differ from what runs: their update was rolled back, or the stack was changed without them. Deploying them changes ${what}.`;
 }

@@ -5,6 +5,7 @@ import { listOf } from '../../../services/api/schemas.ts';
 import { listing, look } from '../../../services/api/views.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { NetworkName } from '../../../model/task-spec.ts';
+import { revisions } from '../core/revisions.ts';
 import { stackNetwork } from '../core/stack-networks.ts';
 import { DeploymentId, StackNetwork } from '../model.ts';
 import { DeployRequest, DeployView, StackChange, StackDetail, StackParams as params, StackView } from '../schemas.ts';
@@ -38,15 +39,24 @@ export function stackRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
   );
 }
 
+const StackList = Type.Object({
+  ...listOf(StackView).properties,
+  removed: Type.Optional(Type.Array(Type.String(), { description: 'stacks that are down, and whose files are kept' })),
+});
+
 function readRoutes(app: Routes, api: ApiContext): void {
   const { peer } = api.driver;
-  app.get('/stacks', route('viewer', 'List stacks', listOf(StackView)), () => {
+  app.get('/stacks', route('viewer', 'List stacks', StackList), () => {
     const now = look(peer, new Map());
     const items = [...Map.groupBy(peer.state().tasks.values(), ({ spec }) => spec.stack)]
       .flatMap(([name, tasks]) => (name === undefined ? [] : viewStack(now, name, tasks)))
       .map(({ tasks: _tasks, ...stack }) => stack)
       .sort((a, b) => a.name.localeCompare(b.name));
-    return listing(api, items);
+    const names = new Set(
+      [...revisions.all(peer.state()).values()].flatMap(({ stack, files }) => (files ? stack : [])),
+    );
+    const removed = [...names].filter((name) => !items.some((one) => one.name === name)).sort();
+    return { ...listing(api, items), ...(removed.length > 0 && { removed }) };
   });
   app.get(
     '/stacks/:name',
