@@ -20,6 +20,8 @@ interface Problem {
 interface Status {
   /** Set while the machines reboot one at a time. */
   readonly reboot?: string;
+  /** One line for each stack whose images are being updated. */
+  readonly updates?: readonly string[];
   /** Tasks for which a check found a newer image. Absent if there are none. */
   readonly outdated?: readonly string[];
   /** Without it, the rest may be out of date. */
@@ -97,6 +99,7 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
     machines: countEach(nodes.map(({ status }) => status)),
     tasks: countEach(items.map(briefState)),
     data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? risks.length : null },
+    ...(tasks.updateProgress && { updates: tasks.updateProgress }),
     ...(rebootProgress !== undefined && { reboot: rebootProgress }),
     ...(outdated.length > 0 && { outdated }),
     problems: [
@@ -143,7 +146,7 @@ function describeData({ tasks, atRisk }: Status['data']): string {
 }
 
 function printStatus(
-  { hasQuorum, master, machines, tasks, data, reboot, outdated, problems }: Status,
+  { hasQuorum, master, machines, tasks, data, reboot, updates = [], outdated, problems }: Status,
   { quorum }: ClusterView,
 ): void {
   const width = (process.stdout.isTTY && process.stdout.columns) || Infinity;
@@ -154,6 +157,13 @@ function printStatus(
   const lack = quorum.alive < quorum.needed ? 'NO QUORUM' : 'NO MASTER';
   print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : lack}`);
   print(`Tasks     ${list(tasks) || 'none'}${hasQuorum ? '' : ' (may be out of date)'}`);
+  if (updates[0] !== undefined)
+    print(
+      cutToWidth(
+        `Update    ${escapeLine(updates[0])}${updates.length > 1 ? `; and ${updates.length - 1} more` : ''}`,
+        width,
+      ),
+    );
   if (reboot !== undefined) print(`Reboot    ${escapeLine(reboot)}; see task-org cluster reboot --status`);
   if (outdated)
     print(`Images    newer for ${outdated.length === 1 ? outdated[0] : `${outdated.length} tasks`}; see ${OUTDATED}`);

@@ -4,7 +4,7 @@ import { advanceRollout, reportBackup, reportImage, rollBackTask, scaleTask } fr
 import { rolloutController } from './core/controller.ts';
 import { rolloutHook } from './core/transitions.ts';
 
-export { revertFailed } from './core/commands.ts';
+export { revertImage } from './core/commands.ts';
 export { noteOtherVersion, writtenPaths } from './core/data-risk.ts';
 export { disownBackup, historyOf, keepOwnBackups, revisionOf } from './core/history.ts';
 

@@ -51,8 +51,11 @@ function printSchedule({ schedule }: UpdatesView): void {
   note(escapeLine(`scheduled: ${describeSchedule(schedule)}, within ${formatDuration(schedule.windowMs)}`));
 }
 
-const describeChanges = ({ changes }: UpdateView): string[] =>
-  changes.map(({ service, from, to }) => `${service} ${shortImageId(from)} -> ${shortImageId(to)}`);
+const describeChanges = ({ changes, state }: UpdateView): string[] =>
+  changes.map(
+    ({ service, from, to }) =>
+      `${service} ${(state === 'rolled-back' ? [from, to, from] : [from, to]).map(shortImageId).join(' -> ')}`,
+  );
 
 function printHistory({ items }: UpdatesView): void {
   if (items[0] === undefined) return note('the stack has had no update');
@@ -116,6 +119,7 @@ async function update(client: ApiClient, stack: string, services: string[], opti
   if (!options.rollback && services.length === 0) printNotes(view);
   const [begun] = view.items;
   if (begun === undefined) return;
+  if (!options.detach) note('this goes on if you interrupt the command; --status shows it');
   const result = options.detach ? begun : await follow(client, path, begun);
   if (format === 'json') print(JSON.stringify(result));
   else for (const line of [...describeChanges(result), result.summary]) print(escapeLine(line));

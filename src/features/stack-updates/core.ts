@@ -4,7 +4,7 @@ import {
   advanceUpdate,
   beginUpdate,
   fireSchedule,
-  forgetRemovedStack,
+  updateHook,
   rollBackUpdate,
   scheduleUpdates,
 } from './core/commands.ts';
@@ -17,6 +17,6 @@ export { adviseAfter, describeUpdate } from './core/text.ts';
 export const stackUpdatesCore: FeatureCore = {
   records: [activeUpdates, stackUpdates, updateSchedules, closedStacks],
   commands: [beginUpdate, advanceUpdate, rollBackUpdate, scheduleUpdates, fireSchedule],
-  afterApply: forgetRemovedStack,
+  afterApply: updateHook,
   controllers: CONTROLLERS,
 };

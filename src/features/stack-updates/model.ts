@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { defineRecord } from '../../core/state/descriptors.ts';
 import type { ClusterState } from '../../core/state/types.ts';
-import { ImageVersion } from '../../model/image-pin.ts';
+import { ImagePins, ImageVersion } from '../../model/image-pin.ts';
 import { ChunkIdSchema, Closed, DataSetIdSchema, Null, Str, Whole } from '../../model/record-schemas.ts';
 import { MAX_UPDATE_MS } from '../../model/update-policy.ts';
 import { STACK_LIMITS, StackName } from '../compose/model.ts';
@@ -50,6 +50,8 @@ const ImageChange = Closed({
   to: Type.String(),
   /** The task's revision before the update. */
   revision: Whole(1),
+  earlierPins: ImagePins,
+  /** Of the new version. */
   fingerprints: Type.Array(ImageVersion.properties.fingerprint),
   builtAt: Whole(),
 });
@@ -72,8 +74,9 @@ const Update = Closed({
   applied: Type.Optional(
     Closed({
       index: Whole(),
-      /** The `stackVersion` that it left. */
+      /** The `stackVersion` and the `definitionVersion` that it left. */
       version: Str(32),
+      definition: Str(32),
       /** The stack has no data, so its replicas are replaced one by one. */
       isRolling: Type.Boolean(),
       /** The tasks that were not stopped, those of them that were healthy, and those that start only once the others are. */
@@ -94,8 +97,8 @@ export type Applied = NonNullable<Update['applied']>;
 const StackUpdates = Closed({
   /** Oldest first. */
   history: Type.Array(Update),
-  /** Fingerprints of images. */
-  failed: Type.Array(Type.String()),
+  /** Fingerprints of images that were rolled back together, or of the one that failed. */
+  failed: Type.Array(Type.Array(Type.String())),
 });
 
 // All are by stack.

@@ -37,7 +37,8 @@ export function createStackUpdateService(ctx: FeatureContext, images: ImageServi
       const update = activeUpdates.get(peer.state(), stack) ? undefined : pausedUpdate(peer.state(), stack);
       return update ? { stack, problem: describeUpdate(stack, update) } : [];
     });
-    return pausedUpdates.length > 0 ? { pausedUpdates } : {};
+    const updateProgress = [...activeUpdates.all(peer.state())].map(([stack, update]) => describeUpdate(stack, update));
+    return { ...(pausedUpdates.length > 0 && { pausedUpdates }), ...(updateProgress.length > 0 && { updateProgress }) };
   }
 
   return {

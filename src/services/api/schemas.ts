@@ -166,6 +166,9 @@ export const listOf = <T extends TSchema>(item: T) =>
 
 const PROBLEM_FIELDS = {
   rebootProgress: Type.Optional(Type.String({ description: 'set while the machines reboot one at a time' })),
+  updateProgress: Type.Optional(
+    Type.Array(Type.String(), { description: 'of each stack whose images are being updated' }),
+  ),
   pausedUpdates: Type.Optional(Type.Array(Type.Object({ stack: Type.String(), problem: Type.String() }))),
   rebootProblem: Type.Optional(Type.String({ description: 'why the latest reboot of the machines stopped' })),
   soleImages: Type.Optional(

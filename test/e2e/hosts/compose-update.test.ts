@@ -111,7 +111,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       });
       await schedule().catch((error) => (master === undefined ? Promise.reject(error) : undefined));
       if (master !== undefined) await cut;
-      const outcome = kind === 'good' ? /was updated: app/ : /was rolled back, with the data from before: app/;
+      const outcome = kind === 'good' ? /was updated: app(, db)? / : /was rolled back, with the data from before: app/;
       await expect.poll(() => mails().slice(earlier), WAIT).toEqual([expect.stringMatching(outcome)]);
       if (kind === 'good') working = pushedVersion;
       await expectEveryRow();
@@ -185,7 +185,10 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       runUnattended('migrating', 'update.reverting'));
 
     it('does not try the failed version again, nor does up', async () => {
-      expect(await update()).toMatchObject({ code: 0, stdout: expect.stringContaining('has failed before') });
+      expect(await update()).toMatchObject({
+        code: 0,
+        stdout: expect.stringContaining('has failed or was undone before'),
+      });
       expect(await up()).toContain('shop-app unchanged');
       await expectEveryRow();
     });
@@ -196,6 +199,16 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       await expectEveryRow();
     });
 
+    it.skipIf(lacks('soak'))(
+      'tells of an update that waits for the failed version, which up does not take',
+      async () => {
+        await images.pushDatabase('next');
+        expect(await update()).toMatchObject({ code: 1, stdout: expect.stringContaining('compose update db') });
+        await expect.poll(() => mails().at(-1), WAIT).toContain('could not be updated');
+        expect(await up()).toContain('shop-db unchanged');
+      },
+    );
+
     it.skipIf(lacks('soak')).each([
       ['good', 'task.stopped'],
       ['good', 'update.starting'],
@@ -205,21 +218,27 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
       ['migrating', 'update.restarting'],
     ] as const)('ends right with a %s version and a cut at %s', (kind, at) => runUnattended(kind, at));
 
-    it.skipIf(lacks('soak'))('pauses once clients have written, and rolls back on request', async () => {
-      const before = working;
-      working = await push('failingLater');
-      await update('--detach', '--monitor', '5m');
-      await expect.poll(async () => (await latest())?.state, WAIT).toBe('monitoring');
-      await expectEveryRow('title');
-      await taskOrg('exec', 'shop-app', 'busybox', 'touch', '/tmp/fail');
-      await expect.poll(() => mails().at(-1), WAIT).toMatch(/is paused.*clients may have written/);
-      const found = new Set((await sql('select title from orders')).split('\n'));
-      expect(acknowledged().filter((name) => !found.has(name))).toEqual([]);
-      expect((await lab.exec(anyHost(), command(['status']))).stdout).toContain('the update of stack shop is paused');
+    it.skipIf(lacks('soak'))(
+      'pauses once clients have written, and rolls back on request, also after down and up',
+      async () => {
+        const before = working;
+        working = await push('failingLater');
+        await update('--detach', '--monitor', '5m');
+        await expect.poll(async () => (await latest())?.state, WAIT).toBe('monitoring');
+        await expectEveryRow('title');
+        await taskOrg('exec', 'shop-app', 'busybox', 'touch', '/tmp/fail');
+        await expect.poll(() => mails().at(-1), WAIT).toMatch(/is paused.*clients may have written/);
+        const found = new Set((await sql('select title from orders')).split('\n'));
+        expect(acknowledged().filter((name) => !found.has(name))).toEqual([]);
+        expect((await lab.exec(anyHost(), command(['status']))).stdout).toContain('the update of stack shop is paused');
 
-      expect(await update('--rollback', '--with-data', '--yes')).toMatchObject({ code: 0 });
-      expect(await version()).toBe(before);
-      expect(await sql('select count(name) > 0 from orders')).toBe('t\n');
-    });
+        await taskOrg('compose', '-p', 'shop', 'down');
+        // The new version cannot start again, so this fails.
+        await lab.exec(anyHost(), command(['compose', '-p', 'shop', 'up', '--detach']));
+        expect(await update('--rollback', '--with-data', '--yes')).toMatchObject({ code: 0 });
+        expect(await version()).toBe(before);
+        expect(await sql('select count(name) > 0 from orders')).toBe('t\n');
+      },
+    );
   },
 );

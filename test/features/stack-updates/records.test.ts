@@ -3,13 +3,14 @@ import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { createState } from '../../../src/core/state/snapshot.ts';
 import { apply } from '../../../src/core/state/state.ts';
+import { taskNamed } from '../../../src/core/state/task-named.ts';
 import { composeCore } from '../../../src/features/compose/core.ts';
 import { upstreamsOf } from '../../../src/features/domains/core.ts';
 import { choosePins } from '../../../src/features/images/service/choose-pins.ts';
 import { serviceDirectory } from '../../../src/features/network/core.ts';
 import { historyOf, rolloutCore } from '../../../src/features/rollout/core.ts';
 import { targetOf } from '../../../src/features/stack-updates/core/commands.ts';
-import { delayedTasks, stackVersion, whyExcluded } from '../../../src/features/stack-updates/core/plan.ts';
+import { delayedTasks, failedAmong, stackVersion, whyExcluded } from '../../../src/features/stack-updates/core/plan.ts';
 import { pausedUpdate, stackUpdatesCore } from '../../../src/features/stack-updates/core.ts';
 import {
   activeUpdates,
@@ -20,7 +21,7 @@ import {
 import { updateAlerts } from '../../../src/features/webhooks/update-alerts.ts';
 import { dataSetOf, newestBackup } from '../../../src/model/backups.ts';
 import type { Command } from '../../../src/model/commands.ts';
-import { logIndex, monoMs, nodeId, taskId } from '../../../src/model/ids.ts';
+import { logIndex, monoMs, nodeId } from '../../../src/model/ids.ts';
 import {
   assign,
   close,
@@ -64,7 +65,7 @@ function shop(services: Record<string, object> = { db: DB, app: APP }) {
   const active = () => activeUpdates.get(state, 'shop');
   const latest = () => some(active() ?? endedUpdates(state, 'shop').at(-1));
   const step = (one: object) => send('advance', { ...targetOf('shop', some(active())), step: one });
-  const task = (name: string) => some(state.tasks.get(taskId(name)));
+  const task = (name: string) => some(taskNamed(state, name));
   const slot = (name: string) => some(task(name).slots[0]);
   const pinOf = (name: string) => some(task(name).spec.imagePins?.[0]);
   const g = (name: string) => slot(name).generation.g;
@@ -89,7 +90,8 @@ function shop(services: Record<string, object> = { db: DB, app: APP }) {
       ...fields,
     });
   };
-  const place = (name: string) => slot(name).state.kind === 'pending' && must(assign(name, 0, g(name) + 1, 'n1'));
+  const place = (name: string) =>
+    slot(name).state.kind === 'pending' && must(assign(task(name).id, 0, g(name) + 1, 'n1'));
   const backUp = () => must(commit('db', 0, taken(++backups, g('db'), backups)));
   const view = () => ({
     state,
@@ -148,13 +150,13 @@ function shop(services: Record<string, object> = { db: DB, app: APP }) {
     report(name);
   }
   return {
-    ...{ state, must, send, step, task, slot, pinOf, g, report },
+    ...{ state, run, must, send, step, task, slot, pinOf, g, report },
     ...{ place, backUp, wait, update, finishRollback, latest, applyStep },
     changeMaster: () => (controllers = newMaster()),
     skip: (ms: number) => (now += ms),
     versions: () => names.map((name) => pinOf(name).builtAt),
     data: () => some(state.dataSets.get(dataSetOf('db', 0))),
-    failed: () => stackUpdates.get(state, 'shop')?.failed ?? [],
+    failed: () => stackUpdates.get(state, 'shop')?.failed.flat() ?? [],
     alerts: () => updateAlerts(state, 0, START + now).map(({ type }) => type),
     reach: () => {
       const app = some(serviceDirectory({ ...view(), members: new Map() } as never).find(({ id }) => id === 'app'));
@@ -264,10 +266,12 @@ describe('it pauses, and leaves versions and data as they are,', () => {
     expectPause(s, why);
   });
 
-  test('after compose run', () => {
+  test('after a further task was started', () => {
     const s = shop();
-    s.update();
     s.must(submit('run-1', { stack: 'shop', oneOff: { service: 'app' } }));
+    s.must({ type: 'task.desire', taskId: 'run-1', desired: 'stopped', restart: false });
+    s.update();
+    s.must({ type: 'task.desire', taskId: 'run-1', desired: 'running', restart: false });
     expectPause(s, 'run-1 was started meanwhile');
   });
 
@@ -347,6 +351,7 @@ test('images and data change only while nothing runs, and only once', () => {
 test('a stack without data is not closed, and one failure takes all its services back', () => {
   const s = shop({ web: {}, app: { ports: [PORT] } });
   s.send('begin', { request: TIMING });
+  s.step({ action: 'pulled', reference: 'app:latest', fingerprints: [fingerprint(3)], builtAt: 3 });
   s.step(s.applyStep({ web: 2, app: 3 }, true));
   expect(s.reach().ports).toBe(1);
   for (const name of ['web', 'app'])
@@ -362,18 +367,88 @@ test('a stack without data is not closed, and one failure takes all its services
   expect(s.pinOf('app').held).toBeDefined();
 });
 
-test.each([
-  [
-    'superseded',
-    (s: Shop) => s.must({ type: 'task.update', taskId: 'app', spec: { ...s.task('app').spec, args: ['new'] } }),
-  ],
-  ['paused', (s: Shop) => s.must({ type: 'task.desire', taskId: 'db', desired: 'stopped', restart: false })],
-])('a change by the user ends it as %s, and opens the stack', (outcome, change) => {
+test('other changes are refused while the stack is closed, and end the monitoring afterwards', () => {
   const s = shop();
+  const edit = () => s.run({ type: 'task.update', taskId: 'app', spec: { ...s.task('app').spec, args: ['new'] } });
   s.update();
-  change(s);
+  const rollback = {
+    type: 'feature',
+    name: 'task.rollback',
+    body: { taskId: 'app', revision: 2, to: 1, withData: false },
+  };
+  for (const result of [edit(), s.run(rollback)])
+    expect(result).toMatchObject({ ok: false, reason: expect.stringContaining('is being updated') });
+  for (const name of ['db', 'app']) s.report(name);
+  s.wait(2);
+  expect(edit()).toEqual({ ok: true });
   s.wait(1);
-  expect([s.latest().state, s.reach().ports, s.data().branches]).toEqual([outcome, 1, []]);
+  expect([s.latest().state, s.data().branches]).toEqual(['superseded', []]);
+});
+
+test.each([
+  ['stop', (s: Shop) => s.must({ type: 'task.desire', taskId: 'db', desired: 'stopped', restart: false })],
+  [
+    "stop, and one service's rollback",
+    (s: Shop) => {
+      s.must({ type: 'task.desire', taskId: 'app', desired: 'stopped', restart: false });
+      s.wait(1);
+      s.must({ type: 'feature', name: 'task.rollback', body: { taskId: 'app', revision: 2, to: 1, withData: false } });
+    },
+  ],
+  [
+    'down and up',
+    (s: Shop) => {
+      const specs = ['db', 'app'].map((name) => s.task(name).spec);
+      s.must({ type: 'feature', name: 'stack.remove', body: { name: 'shop', data: false } });
+      for (const spec of specs) s.must(submit(`${spec.name}-again`, spec));
+      s.place('db');
+    },
+  ],
+])('after %s it is paused, and all versions and data can still go back', (_, interrupt) => {
+  const s = shop();
+  s.update({ app: 2, db: 3 });
+  s.backUp();
+  interrupt(s);
+  s.wait(1);
+  expect([s.latest().state, s.alerts()]).toEqual(['paused', ['update.paused']]);
+  expect(s.send('roll-back', { withData: true })).toEqual({ ok: true });
+  for (const name of ['db', 'app'])
+    s.must({ type: 'task.desire', taskId: s.task(name).id, desired: 'stopped', restart: false });
+  expect(s.step({ action: 'revert' })).toEqual({ ok: true });
+  expect([s.versions(), newestBackup(s.data())?.root]).toEqual([[1, 1], rootOf(1)]);
+});
+
+test('a pull holds every task that runs another version of the tag, also if nothing is updated', () => {
+  const s = shop();
+  s.must(submit('other', { runtime: 'docker', image: 'app:latest', imagePins: [pin(1)] }));
+  s.must(submit('ahead', { runtime: 'docker', image: 'app', imagePins: [pin(2)] }));
+  s.send('begin', { request: TIMING });
+  s.step({ action: 'pulled', reference: 'app:latest', fingerprints: [fingerprint(2)], builtAt: 2 });
+  expect(['app', 'other', 'ahead', 'db'].map((name) => s.pinOf(name).held?.builtAt)).toEqual([
+    2,
+    2,
+    undefined,
+    undefined,
+  ]);
+  expect(s.task('app').specVersion).toBe(1);
+});
+
+test('a requested rollback blames the version that failed, or else only that combination', () => {
+  const isBlocked = (s: Shop, ...offered: number[]) =>
+    failedAmong(s.state, 'shop', offered.map(fingerprint)).length > 0;
+  for (const [seconds, blocked] of [
+    [2, [true, true, false]],
+    [15, [true, false, false]],
+  ] as const) {
+    const s = shop();
+    s.update({ app: 2, db: 3 });
+    for (const name of ['db', 'app']) s.report(name);
+    s.wait(seconds);
+    s.report('app', CRASHING);
+    s.wait(25);
+    s.send('roll-back', { withData: false });
+    expect([isBlocked(s, 2, 3), isBlocked(s, 2, 5), isBlocked(s, 4, 3)]).toEqual(blocked);
+  }
 });
 
 test('a schedule leaves out a window that has passed, and stays until down -v', () => {

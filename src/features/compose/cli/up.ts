@@ -132,7 +132,9 @@ export async function up(
   const result = answer.repeated ? { ...expected, changed: true } : answer;
   printAllWarnings(result.warnings);
   for (const { service } of result.steps.filter(({ imageHeld }) => imageHeld))
-    note(`${service} keeps its image, but its tag names another; to switch, add --pull always or --build`);
+    note(
+      `${service} keeps its image, but its tag names another; to switch, run compose update, or add --pull always or --build`,
+    );
   printNotices(project, draft, result.steps);
   if (flags.format === 'json') print(JSON.stringify({ ...result, ...existing.view, binds: binds.view }));
   else

@@ -7,7 +7,7 @@ import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { backupOf, dataSetOf } from '../../../model/backups.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
-import type { ImagePin } from '../../../model/image-pin.ts';
+import { type ImagePin, replacesImage } from '../../../model/image-pin.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { ChunkIdSchema, Closed, Null, SlotNumber, Str, TaskIdSchema, Whole } from '../../../model/record-schemas.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
@@ -122,8 +122,6 @@ function fail(change: Change, task: TaskRecord, rollout: Rollout, step: Extract<
   else record(change, withStatus(withDraining(failed, []), 'paused', message), 'rollout.paused', `${message}; paused`);
 }
 
-type Held = NonNullable<ImagePin['held']>;
-
 interface Rollback {
   readonly to: number;
   /** Slots that leave the failed version at once. */
@@ -168,17 +166,17 @@ export function revertedSpec(now: TaskSpec, { replication: _, ...old }: TaskSpec
     : spec;
 }
 
-/** Marks the revision after `to` as failed and returns to `to`, whose images are then held against their tags. */
-export function revertFailed(change: Change, task: TaskRecord, to: number, why: string, held: Held): void {
-  if (revisionOf(task) === to + 1) putTask(change, task, withStatus(task, 'failed', why));
-  revert(change, current(change, task), to, held);
+/** Marks the present revision as failed, and returns to earlier versions of its image. */
+export function revertImage(change: Change, task: TaskRecord, imagePins: ImagePin[], why: string): void {
+  const spec = { ...task.spec, imagePins };
+  if (replacesImage(task.spec, spec)) putTask(change, task, withStatus(task, 'failed', why));
+  update(change, task, spec);
 }
 
-function revert(change: Change, task: TaskRecord, to: number, held?: Held): ApplyResult {
+function revert(change: Change, task: TaskRecord, to: number): ApplyResult {
   const old = specOf(change.state, task, to);
   if (old === undefined) return refused('not_found', `revision ${to} is not in the history`);
-  const imagePins = held && old.imagePins?.map((pin) => ({ ...pin, held }));
-  const result = update(change, task, revertedSpec(task.spec, { ...old, ...(imagePins && { imagePins }) }));
+  const result = update(change, task, revertedSpec(task.spec, old));
   const label = (one: Revision): Revision =>
     one.revision > revisionOf(task) ? { ...one, change: `rollback to ${to}` } : one;
   if (result.ok) histories.put(change, task.id, historyOf(change.state, current(change, task)).map(label));

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { whyNotRunnable } from '../../../core/state/adoptions.ts';
 import { taskDesire } from '../../../core/state/apply-tasks.ts';
+import { isClosedToClients } from '../../../core/state/closed-stacks.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
@@ -20,8 +21,18 @@ import {
   UpdateState,
   updateSchedules,
 } from '../model.ts';
-import { pausedUpdate, reversibleUpdate, servicesOf, whyNotRestorable } from './plan.ts';
-import { ApplyStep, applyImages, FailStep, fail, markFailed, revert, save } from './transitions.ts';
+import { pausedUpdate, reversibleUpdate, servicesOf, stackVersion, whyNotRestorable } from './plan.ts';
+import {
+  ApplyStep,
+  applyImages,
+  FailStep,
+  fail,
+  holdOtherVersions,
+  markFailed,
+  PulledStep,
+  revert,
+  save,
+} from './transitions.ts';
 
 const UNDER_WAY = refused('refused', 'an update of it is under way; follow it with --status');
 
@@ -64,13 +75,22 @@ export const rollBackUpdate = defineCommand({
     if (update?.applied === undefined)
       return refused(
         'refused',
-        'it has no update to undo, or was changed since; task-org rollback TASK returns one service',
+        servicesOf(change.state, stack).length === 0
+          ? 'it is down; run task-org up first'
+          : 'it has no update to undo, or was changed since; task-org rollback TASK returns one service',
       );
     const obstacle = withData ? whyNotRestorable(change.state, update.applied) : undefined;
     if (obstacle !== undefined) return refused('refused', obstacle);
     markFailed(change, stack, update.changes);
     const rollback = { withData: withData && !update.applied.isRolling, isRetried: false };
-    return save(change, stack, { ...update, state: 'reverting', reason: 'a rollback was requested', rollback });
+    const applied = { ...update.applied, version: stackVersion(change.state, stack) };
+    return save(change, stack, {
+      ...update,
+      state: 'reverting',
+      reason: 'a rollback was requested',
+      applied,
+      rollback,
+    });
   },
 });
 
@@ -106,6 +126,7 @@ export const fireSchedule = defineCommand({
 
 const Step = Type.Union([
   ApplyStep,
+  PulledStep,
   FailStep,
   Closed({ action: Type.Literal('progress'), reason: Reason }),
   Closed({ action: Type.Literal('served'), reason: Reason }),
@@ -124,6 +145,8 @@ function advance(change: Change, stack: string, update: Update, step: Step): App
   switch (step.action) {
     case 'apply':
       return applyImages(change, stack, update, step);
+    case 'pulled':
+      return holdOtherVersions(change, step);
     case 'progress':
       return save(change, stack, { ...update, reason: step.reason }, false);
     case 'served':
@@ -176,14 +199,30 @@ export const advanceUpdate = defineCommand({
 
 export const targetOf = (stack: string, { id, attempt, state }: Update) => ({ stack, id, attempt, state });
 
-/** `down` ends an update. The schedule and the failed versions stay until `down -v`. */
-export const forgetRemovedStack: ApplyHook = {
+/** How `down` ends an update. Otherwise the new versions may have changed the data, and it pauses. */
+const AFTER_REMOVAL: Partial<Record<UpdateState, UpdateState>> = { preparing: 'skipped', restarting: 'rolled-back' };
+
+export const updateHook: ApplyHook = {
   since,
+  // Another version would start on data that is half converted, and could not be rolled back with the rest.
+  checkTask: (state, _id, spec) =>
+    isClosedToClients(state, spec)
+      ? refused(
+          'refused',
+          `stack ${spec.stack} is being updated; wait for that, or end it with task-org compose -p ${spec.stack} stop`,
+        )
+      : undefined,
+  // The schedule and the failed versions stay until `down -v`.
   run: (change, command) => {
     if (command.type !== 'feature' || command.name !== removeStack.name) return;
     const { name, data } = command.body as { readonly name: string; readonly data: boolean };
     const update = activeUpdates.get(change.state, name);
-    if (update !== undefined) save(change, name, { ...update, state: 'superseded', reason: 'the stack was removed' });
+    if (update !== undefined)
+      advance(change, name, update, {
+        action: 'end',
+        state: AFTER_REMOVAL[update.state] ?? 'paused',
+        reason: 'the stack was taken down',
+      });
     if (data) for (const table of [stackUpdates, updateSchedules]) table.delete(change, name);
   },
 };

@@ -2,6 +2,7 @@ import { ownerOf } from '../../../core/state/apply-data.ts';
 import { dataLocation } from '../../../core/state/data-location.ts';
 import { definitionVersion } from '../../../core/state/definition-version.ts';
 import { createHash } from '../../../core/state/stable.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { backupOf, type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { writtenHostPaths } from '../../../model/host-access.ts';
@@ -14,7 +15,7 @@ import { isOnLan, networkMode, networksOf, takesHostPort } from '../../../model/
 import { keepsLayer } from '../../../model/task-spec.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { writtenPaths } from '../../rollout/core.ts';
-import { type Applied, endedUpdates, type Update } from '../model.ts';
+import { type Applied, endedUpdates, stackUpdates, type Update } from '../model.ts';
 
 // What an update of a stack covers, read from the records.
 
@@ -112,14 +113,27 @@ export function whyNotRestorable(state: ClusterState, { backups }: Applied): str
   );
 }
 
-/** The latest update that changed images, if the stack still is as that left it. */
-export function reversibleUpdate(state: ClusterState, stack: string): Update | undefined {
-  const last = endedUpdates(state, stack).findLast(({ applied }) => applied !== undefined);
-  return last?.rollback === undefined && last?.applied?.version === stackVersion(state, stack) ? last : undefined;
+/** Whether the stack has the same definition, and each updated service its new or its earlier version. That outlasts `down` and `up`. */
+function isAsLeftBy(state: ClusterState, stack: string, { applied, changes }: Update): boolean {
+  const hasKnownVersion = ({ task, fingerprints, earlierPins }: Update['changes'][number]): boolean => {
+    const known = [...fingerprints, ...earlierPins.map(({ fingerprint }) => fingerprint)];
+    return taskNamed(state, task)?.spec.imagePins?.some(({ fingerprint }) => known.includes(fingerprint)) === true;
+  };
+  return applied?.definition === definitionVersion(servicesOf(state, stack)) && changes.every(hasKnownVersion);
 }
 
-/** It waits for a decision. Any deployment, or an update by hand, is one. */
+/** The latest update that changed images, if it can be undone. */
+export function reversibleUpdate(state: ClusterState, stack: string): Update | undefined {
+  const last = endedUpdates(state, stack).findLast(({ applied }) => applied !== undefined);
+  return last && last.rollback === undefined && isAsLeftBy(state, stack, last) ? last : undefined;
+}
+
+/** It waits for a decision. A deployment of other files or images is one, and so is an update by hand. */
 export function pausedUpdate(state: ClusterState, stack: string): Update | undefined {
   const last = endedUpdates(state, stack).findLast(({ state }) => state !== 'skipped');
-  return last?.state === 'paused' && last.applied?.version === stackVersion(state, stack) ? last : undefined;
+  return last?.state === 'paused' && isAsLeftBy(state, stack, last) ? last : undefined;
 }
+
+/** The fingerprints among `offered` that have been rolled back before. */
+export const failedAmong = (state: ClusterState, stack: string, offered: readonly string[]): string[] =>
+  (stackUpdates.get(state, stack)?.failed ?? []).filter((group) => group.every((one) => offered.includes(one))).flat();

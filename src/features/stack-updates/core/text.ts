@@ -38,7 +38,9 @@ export function describeUpdate(stack: string, { state, reason, changes, applied,
 export function adviseAfter(stack: string, { state, applied, rollback }: Update): string | undefined {
   const update = `task-org compose -p ${stack} update`;
   if (state === 'rolled-back' && rollback?.withData && applied?.backups.length)
-    return 'Data written since the update is kept as a branch: task-org volume branches';
+    return 'Data written since the update is kept as a branch until you discard it: task-org volume branches';
+  if (state === 'superseded' && applied?.backups.length)
+    return `Its backups from before are kept: ${update} --status --format json`;
   if (state !== 'paused') return undefined;
   if (rollback !== undefined) return `See task-org compose -p ${stack} logs. To resume updates: ${update}`;
   return `To go back: ${update} --rollback [--with-data]. To keep this version or take a newer one: ${update}`;

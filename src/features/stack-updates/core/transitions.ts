@@ -1,19 +1,21 @@
 import { type Static, Type } from 'typebox';
-import { backupChoose } from '../../../core/state/apply-data.ts';
+import { continueFrom } from '../../../core/state/apply-data.ts';
 import { taskUpdate } from '../../../core/state/apply-tasks.ts';
-import { addEvent } from '../../../core/state/change.ts';
+import { addEvent, putTask } from '../../../core/state/change.ts';
 import { closedStacks } from '../../../core/state/closed-stacks.ts';
+import { definitionVersion } from '../../../core/state/definition-version.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { Change } from '../../../core/state/types.ts';
 import { newestBackup } from '../../../model/backups.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
-import { currentPins, ImagePins } from '../../../model/image-pin.ts';
+import { currentPins, type ImagePin, ImagePins, MAX_PLATFORMS } from '../../../model/image-pin.ts';
+import { normalizeImage } from '../../../model/image-reference.ts';
 import { LIMITS } from '../../../model/limits.ts';
-import { Closed, Str } from '../../../model/record-schemas.ts';
+import { Closed, Str, Whole } from '../../../model/record-schemas.ts';
 import { isActive, type TaskRecord } from '../../../model/records.ts';
 import { STACK_LIMITS, StackName } from '../../compose/model.ts';
-import { disownBackup, keepOwnBackups, revertFailed, revisionOf } from '../../rollout/core.ts';
+import { disownBackup, keepOwnBackups, revertImage, revisionOf } from '../../rollout/core.ts';
 import {
   type Applied,
   activeUpdates,
@@ -28,6 +30,7 @@ import { describeUpdate } from './text.ts';
 import {
   dataSetsIn,
   delayedTasks,
+  failedAmong,
   serviceName,
   servicesOf,
   stackVersion,
@@ -46,6 +49,14 @@ export const ApplyStep = Closed({
   isRolling: Type.Boolean(),
   tasks: Names,
   healthy: Names,
+});
+
+export const PulledStep = Closed({
+  action: Type.Literal('pulled'),
+  /** Normalized. */
+  reference: Str(600),
+  fingerprints: Type.Array(Str(32), { maxItems: MAX_PLATFORMS }),
+  builtAt: Whole(),
 });
 
 export const FailStep = Closed({
@@ -78,7 +89,7 @@ export function save(change: Change, stack: string, next: Update, hasMoved = tru
   const proven = state === 'completed' ? fingerprintsOf(update.changes) : [];
   stackUpdates.put(change, stack, {
     history: [...earlier, update].slice(-UPDATE_LIMITS.history),
-    failed: failed.filter((one) => !proven.includes(one)),
+    failed: failed.filter((group) => !group.every((one) => proven.includes(one))),
   });
   return OK;
 }
@@ -87,9 +98,31 @@ const fingerprintsOf = (changes: Update['changes']): string[] => changes.flatMap
 
 export function markFailed(change: Change, stack: string, changes: Update['changes']): void {
   const { history = [], failed = [] } = stackUpdates.get(change.state, stack) ?? {};
-  const all = [...new Set([...failed, ...fingerprintsOf(changes)])];
-  stackUpdates.put(change, stack, { history, failed: all.slice(-UPDATE_LIMITS.failedVersions) });
+  const group = [...new Set(changes.flatMap(({ fingerprints }) => fingerprints.slice(0, 1)))];
+  if (failedAmong(change.state, stack, group).length === 0)
+    stackUpdates.put(change, stack, { history, failed: [...failed, group].slice(-UPDATE_LIMITS.failedVersions) });
 }
+
+/**
+ * A pull has moved the tag. Every task that runs another version of it keeps that, so that `up` and `restart` do not deploy the
+ * new one without a backup of the stack.
+ */
+export function holdOtherVersions(
+  change: Change,
+  { reference, fingerprints, builtAt }: Static<typeof PulledStep>,
+): ApplyResult {
+  for (const task of [...change.state.tasks.values()].sort((a, b) => (a.id < b.id ? -1 : 1))) {
+    const { image, imagePins } = task.spec;
+    if (!imagePins || normalizeImage(image) !== reference) continue;
+    if (currentPins(task.spec).some(({ fingerprint }) => fingerprints.includes(fingerprint))) continue;
+    const spec = { ...task.spec, imagePins: withHold(imagePins, builtAt, change.at) };
+    putTask(change, task, { ...task, spec });
+  }
+  return OK;
+}
+
+const withHold = (pins: readonly ImagePin[], builtAt: number, pulledAt: number): ImagePin[] =>
+  pins.map((pin) => ({ ...pin, held: { builtAt: Math.max(builtAt, pin.held?.builtAt ?? 0), pulledAt } }));
 
 const named = ({ state }: Change, names: readonly string[]): TaskRecord[] =>
   names.flatMap((name) => taskNamed(state, name) ?? []);
@@ -133,6 +166,7 @@ export function applyImages(
       from: currentPins(task.spec)[0]?.id ?? '',
       to: pins[0]?.id ?? '',
       revision: revisionOf(task),
+      earlierPins: task.spec.imagePins ?? imagePins,
       fingerprints: pins.map(({ fingerprint }) => fingerprint),
       builtAt: Math.max(0, ...pins.map(({ builtAt }) => builtAt)),
     });
@@ -140,7 +174,8 @@ export function applyImages(
   const changed = changes.map(({ task }) => task);
   const delayed = isRolling ? [] : delayedTasks(tasks, changed);
   const version = stackVersion(state, stack);
-  const applied = { index: change.index, version, isRolling, tasks: step.tasks, healthy, delayed, backups };
+  const definition = definitionVersion(servicesOf(state, stack));
+  const applied = { index: change.index, version, definition, isRolling, tasks: step.tasks, healthy, delayed, backups };
   return save(change, stack, { ...update, state: 'starting', reason: '', changes, applied });
 }
 
@@ -163,19 +198,20 @@ export function fail(change: Change, stack: string, update: Update, step: Static
 
 /** Returns all images, and with `withData` all data, in this one entry. */
 export function revert(change: Change, stack: string, update: Update): ApplyResult {
-  const { state, by, at } = change;
+  const { state, at } = change;
   const { applied, rollback, changes } = update;
   if (applied === undefined || rollback === undefined) return refused('stale', 'nothing was updated');
   if (!applied.isRolling && (applied.version !== stackVersion(state, stack) || servicesOf(state, stack).some(isActive)))
     return refused('stale', 'the stack was changed meanwhile');
   const obstacle = rollback.withData ? whyNotRestorable(state, applied) : undefined;
   if (obstacle !== undefined) return refused('refused', obstacle);
-  for (const { set, root } of rollback.withData ? applied.backups : [])
-    backupChoose(change, { type: 'backup.choose', by, at, set, root });
-  for (const { task: name, revision, builtAt } of changes) {
+  const why = `written after the update of stack ${stack} at ${new Date(update.startedAt).toISOString()}, which was rolled back`;
+  for (const { set, root } of rollback.withData ? applied.backups : []) continueFrom(change, set, root, why);
+  for (const { task: name, earlierPins, fingerprints, builtAt } of changes) {
     const task = taskNamed(state, name);
-    // The tag now names the failed version. Held pins keep `up` and `restart` from following it.
-    if (task) revertFailed({ ...change, isChecked: true }, task, revision, update.reason, { builtAt, pulledAt: at });
+    // In a rolling update, its own rollout may have taken it back, or the user may have deployed a third version.
+    if (task?.spec.imagePins?.some(({ fingerprint }) => fingerprints.includes(fingerprint)))
+      revertImage({ ...change, isChecked: true }, task, withHold(earlierPins, builtAt, at), update.reason);
   }
   const version = stackVersion(state, stack);
   return save(change, stack, { ...update, state: 'restarting', applied: { ...applied, index: change.index, version } });

@@ -78,7 +78,7 @@ function expectServices(state: ClusterState, stack: string, names: readonly stri
     const reason = whyExcluded(task);
     if (reason !== undefined)
       throw new TaskOrgError('refused', `${name} is left out of updates: ${reason}`, {
-        hint: 'update it with task-org compose pull and up',
+        hint: `to update it without a backup of the stack: task-org compose up -d --pull always --no-deps ${name}`,
       });
   }
 }

@@ -4,6 +4,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { currentPins, imageFor, releasePins, replacesImage } from '../../../model/image-pin.ts';
 import { backupOf } from '../../../model/backups.ts';
+import { normalizeImage } from '../../../model/image-reference.ts';
 import { isActive, type TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
@@ -14,8 +15,16 @@ import { stopWavesKeepingEnded } from '../../compose/service.ts';
 import type { ImageService } from '../../images/service.ts';
 import { advanceUpdate, type Step, targetOf } from '../core/commands.ts';
 import { isHealthy, type Reports } from '../core/health.ts';
-import { dataSetsIn, serviceName, servicesOf, stackVersion, whyExcluded, writesData } from '../core/plan.ts';
-import { activeUpdates, stackUpdates, UPDATE_LIMITS, type Update } from '../model.ts';
+import {
+  dataSetsIn,
+  failedAmong,
+  serviceName,
+  servicesOf,
+  stackVersion,
+  whyExcluded,
+  writesData,
+} from '../core/plan.ts';
+import { activeUpdates, UPDATE_LIMITS, type Update } from '../model.ts';
 
 // The steps of an update that pull images or stop the stack. The master runs them, and a new master runs them again.
 
@@ -69,18 +78,28 @@ function expectCurrent({ api, stack, update }: Work): void {
     throw new TaskOrgError('refused', 'the update has moved on');
 }
 
+const fingerprintsOf = (spec: TaskSpec): string[] => currentPins(spec).map(({ fingerprint }) => fingerprint);
+
 /** Pulls the images, and returns the specs whose version differs. */
 async function pullImages(work: Work, tasks: readonly TaskRecord[]) {
   const { api, images, signal } = work;
   const warnings: string[] = [];
-  for (const image of new Set(tasks.map(({ spec }) => spec.image))) {
+  const specs: TaskSpec[] = [];
+  for (const [image, users] of Map.groupBy(tasks, ({ spec }) => spec.image)) {
     await report(work, `pulling ${image}`);
     warnings.push(...(await images.pull({ image }, () => {}, signal, { keepsHeldPins: true })).warnings);
-  }
-  const specs: TaskSpec[] = [];
-  for (const { spec } of tasks) {
-    const next = await api.images.resolve(spec, { ...spec, imagePins: releasePins(spec.imagePins ?? []) });
-    if (replacesImage(spec, next)) specs.push(next);
+    for (const { spec } of users) {
+      const next = await api.images.resolve(spec, { ...spec, imagePins: releasePins(spec.imagePins ?? []) });
+      if (!replacesImage(spec, next)) continue;
+      specs.push(next);
+      const builtAt = Math.max(0, ...currentPins(next).map((pin) => pin.builtAt));
+      await propose(work, {
+        action: 'pulled',
+        reference: normalizeImage(image),
+        fingerprints: fingerprintsOf(next),
+        builtAt,
+      });
+    }
   }
   return { specs, warnings };
 }
@@ -108,15 +127,16 @@ export async function prepare(work: Work): Promise<string | undefined> {
   );
   if (wanted.length === 0) return void (await end(work, 'unchanged', 'no service has an image that can be updated'));
   const { specs, warnings } = await pullImages(work, wanted);
-  const failed = retry ? [] : (stackUpdates.get(state(), stack)?.failed ?? []);
-  const known = specs.find((spec) => currentPins(spec).some(({ fingerprint }) => failed.includes(fingerprint)));
-  // The others wait for it: versions that are released together may need each other.
-  if (known !== undefined)
-    return void (await end(
-      work,
-      'unchanged',
-      `this version of ${known.image} has failed before; --retry tries it again`,
-    ));
+  const failed = retry ? [] : failedAmong(state(), stack, specs.flatMap(fingerprintsOf));
+  const known = specs.filter((spec) => fingerprintsOf(spec).some((one) => failed.includes(one)));
+  if (known.length > 0) {
+    // Versions that are released together may need each other. That others wait is news, and so an alert.
+    const waiting = specs.filter((spec) => !known.includes(spec)).map(({ service }) => service);
+    const why = `the newest version of ${known.map(({ service }) => service).join(', ')} has failed or was undone before; --retry tries it again`;
+    return void (await (waiting.length === 0
+      ? end(work, 'unchanged', why)
+      : end(work, 'skipped', `${why}, and compose update ${waiting.join(' ')} updates the others without it`)));
+  }
   if (specs.length === 0) return void (await end(work, 'unchanged', warnings.join('; ')));
   await report(work, 'copying the images to its machines');
   await deliverImages(work, specs);
@@ -142,7 +162,7 @@ export async function prepare(work: Work): Promise<string | undefined> {
   await report(work, 'stopping it, and backing up its data');
   expectCurrent(work);
   await replaceData(api, {
-    what: `update of stack ${stack}`,
+    what: `pre-update backup of stack ${stack}`,
     stop: stopWavesKeepingEnded(tasks),
     sets: dataSetsIn(tasks),
     readsData: true,
