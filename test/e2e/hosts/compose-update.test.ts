@@ -76,8 +76,12 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
     }
 
     async function expectEveryRow(column = 'name'): Promise<void> {
-      const before = acknowledged().length;
-      await expect.poll(() => acknowledged().length, WAIT).toBeGreaterThan(before + 3);
+      const before = linesOf(client).length;
+      const answers = (host: number): boolean =>
+        linesOf(client)
+          .slice(before)
+          .some((line) => line.startsWith('ok ') && line.includes(`//${lab.address(host)}:`));
+      await expect.poll(() => HOSTS.filter((host) => lab.isUp(host) && !answers(host)), WAIT).toEqual([]);
       const names = acknowledged();
       const found = new Set((await sql(`select ${column} from orders`)).split('\n'));
       expect(names.filter((name) => !found.has(name))).toEqual([]);
@@ -151,12 +155,7 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
     }, 400_000);
     afterEach(async ({ task }) => {
       if (task.result?.state !== 'fail') return;
-      for (const args of [
-        'ps -a --no-trunc',
-        'compose -p shop update --status',
-        'compose -p shop logs -n 8',
-        'cluster events',
-      ])
+      for (const args of ['ps -a --no-trunc', 'compose -p shop update --status', 'compose -p shop logs -n 8', 'events'])
         report(await taskOrg(...args.split(' ')).catch(String));
       report(mails().join('\n'));
     });
