@@ -1,10 +1,8 @@
 import { resolve } from 'node:path';
-import type { AdoptionChoices } from '../../core/state/adoptions.ts';
 import { type DeployedTask, type MountPlan, planMounts } from '../mounts/document.ts';
 import { type LoadOptions, loadProject, type Project } from './loader/load-project.ts';
 import type { StackNetwork } from './model.ts';
 import type { ComposeText, StackValue } from './schemas.ts';
-import { withChoices } from './translate/adoption.ts';
 import { remainingTasks } from './translate/groups.ts';
 import { pathsToImport } from './translate/mount-kinds.ts';
 import { isProjectFile } from './translate/mounts.ts';
@@ -41,11 +39,9 @@ export function stackFromText(
   text: ComposeText,
   deployedIn: (stack: string) => readonly DeployedTask[] = () => [],
   networkOf: (stack: string, name: string) => StackNetwork | undefined = () => undefined,
-  choicesOf: (stack: string) => AdoptionChoices | undefined = () => undefined,
 ): TextStack {
   const options = textOptions(text);
-  const loaded = loadProject(options);
-  const project = withChoices(loaded, choicesOf(loaded.name));
+  const project = loadProject(options);
   const { diagnostics } = project;
   const message = 'needs the project directory; run task-org compose up there';
   const imports = pathsToImport(project);
