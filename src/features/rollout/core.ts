@@ -5,7 +5,8 @@ import { rolloutController } from './core/controller.ts';
 import { rolloutHook } from './core/transitions.ts';
 
 export { revertImage } from './core/commands.ts';
-export { noteOtherVersion, writtenPaths } from './core/data-risk.ts';
+export { isServing } from './core/controller.ts';
+export { BRANCHES_NEEDED, noteOtherVersion, writtenPaths } from './core/data-risk.ts';
 export { disownBackup, historyOf, keepOwnBackups, revisionOf } from './core/history.ts';
 
 export const rolloutCore: FeatureCore = {

@@ -83,6 +83,8 @@ const Update = Closed({
       tasks: Names,
       healthy: Names,
       delayed: Names,
+      /** The tasks that had ended before it, such as a migration. Only they may end again. */
+      ended: Names,
       backups: Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema })),
       /** Why clients may have written since the backups. */
       served: Type.Optional(Reason),

@@ -225,6 +225,9 @@ describe.skipIf(lacks('lab', 'postgres', 'program:nft', 'program:conntrack', REG
         await update('--detach', '--monitor', '5m');
         await expect.poll(async () => (await latest())?.state, WAIT).toBe('monitoring');
         await expectEveryRow('title');
+        expect((await lab.exec(anyHost(), command(['status']))).stdout).toMatch(
+          /^Update +stack shop: .*being monitored/m,
+        );
         await taskOrg('exec', 'shop-app', 'busybox', 'touch', '/tmp/fail');
         await expect.poll(() => mails().at(-1), WAIT).toMatch(/is paused.*clients may have written/);
         const found = new Set((await sql('select title from orders')).split('\n'));

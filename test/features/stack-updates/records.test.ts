@@ -1,169 +1,14 @@
 import { describe, expect, test } from 'vitest';
-import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
-import { createCatalog } from '../../../src/core/state/catalog.ts';
-import { createState } from '../../../src/core/state/snapshot.ts';
-import { apply } from '../../../src/core/state/state.ts';
-import { taskNamed } from '../../../src/core/state/task-named.ts';
-import { composeCore } from '../../../src/features/compose/core.ts';
-import { upstreamsOf } from '../../../src/features/domains/core.ts';
 import { choosePins } from '../../../src/features/images/service/choose-pins.ts';
-import { serviceDirectory } from '../../../src/features/network/core.ts';
-import { historyOf, rolloutCore } from '../../../src/features/rollout/core.ts';
+import { historyOf } from '../../../src/features/rollout/core.ts';
 import { targetOf } from '../../../src/features/stack-updates/core/commands.ts';
-import { delayedTasks, failedAmong, stackVersion, whyExcluded } from '../../../src/features/stack-updates/core/plan.ts';
-import { pausedUpdate, stackUpdatesCore } from '../../../src/features/stack-updates/core.ts';
-import {
-  activeUpdates,
-  endedUpdates,
-  stackUpdates,
-  updateSchedules,
-} from '../../../src/features/stack-updates/model.ts';
-import { updateAlerts } from '../../../src/features/webhooks/update-alerts.ts';
-import { dataSetOf, newestBackup } from '../../../src/model/backups.ts';
-import type { Command } from '../../../src/model/commands.ts';
-import { logIndex, monoMs, nodeId } from '../../../src/model/ids.ts';
-import {
-  assign,
-  close,
-  commit,
-  end,
-  HOUR,
-  init,
-  POLICY,
-  release,
-  rootOf,
-  START,
-  submit,
-  taken,
-} from '../../core/state/fixtures.ts';
-
-const TIMING = { monitorMs: 10_000, waitTimeoutMs: 60_000 };
-type Versions = Record<string, number>;
-type Shop = ReturnType<typeof shop>;
-
-const some = <T>(value: T | undefined): T => value ?? expect.unreachable('nothing there');
-const fingerprint = (version: number) => String(version).repeat(32);
-const pin = (version: number) => ({
-  ...{ platform: 'linux/amd64', id: `sha256:${version}`, fingerprint: fingerprint(version), builtAt: version },
-  ...{ repoDigest: `app@sha256:${version}`, source: 'n1', newestSeenAt: version },
-});
-const PORT = { host: 8080, container: 80, protocol: 'tcp', mode: 'ingress' };
-const DB = { backup: POLICY, volumes: [{ name: 'shop_rows', path: '/rows', readOnly: false }] };
-const APP = { ports: [PORT], dependsOn: [{ task: 'db' }] };
-
-/** The stack `shop` on n1, whose machine reports what the test says. */
-function shop(services: Record<string, object> = { db: DB, app: APP }) {
-  const state = createState(createCatalog([composeCore, rolloutCore, stackUpdatesCore]));
-  const names = Object.keys(services);
-  const facts = new Map();
-  let [now, backups] = [0, 0];
-  const run = (draft: object) =>
-    apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START + now } as Command).result;
-  const must = (draft: object) => expect(run(draft)).toEqual({ ok: true });
-  const send = (name: string, body: object) =>
-    run({ type: 'feature', name: `stack-update.${name}`, body: { stack: 'shop', ...body } });
-  const active = () => activeUpdates.get(state, 'shop');
-  const latest = () => some(active() ?? endedUpdates(state, 'shop').at(-1));
-  const step = (one: object) => send('advance', { ...targetOf('shop', some(active())), step: one });
-  const task = (name: string) => some(taskNamed(state, name));
-  const slot = (name: string) => some(task(name).slots[0]);
-  const pinOf = (name: string) => some(task(name).spec.imagePins?.[0]);
-  const g = (name: string) => slot(name).generation.g;
-  const report = (name: string, fields = {}) => {
-    const { specVersion } = task(name);
-    const running = {
-      state: 'running',
-      health: 'healthy',
-      startedAt: START,
-      restarts: 0,
-      error: '',
-      handle: '',
-      ports: [],
-    };
-    facts.set(name, {
-      taskId: name,
-      slot: 0,
-      generation: slot(name).generation,
-      specVersion,
-      address: '10.0.0.9',
-      ...running,
-      ...fields,
-    });
-  };
-  const place = (name: string) =>
-    slot(name).state.kind === 'pending' && must(assign(task(name).id, 0, g(name) + 1, 'n1'));
-  const backUp = () => must(commit('db', 0, taken(++backups, g('db'), backups)));
-  const view = () => ({
-    state,
-    facts: new Map([['n1', { copies: [...facts.values()] }]]),
-    self: nodeId('n1'),
-    wall: START + now,
-  });
-  const newMaster = () =>
-    [stackUpdatesCore, rolloutCore].flatMap(({ controllers = [] }) => controllers).map((one) => one.create());
-  let controllers = newMaster();
-  const wait = (seconds: number) => {
-    for (let i = 0; i < seconds; i++, now += 1000)
-      for (const decide of controllers)
-        for (const command of decide({ ...view(), isAlive: () => true } as unknown as ControllerContext, monoMs(now))
-          .commands ?? [])
-          run(command);
-  };
-  /** As `replaceData` does. */
-  function whileStopped(one: object) {
-    if (services.db) backUp();
-    for (const desired of ['stopped', 'running']) {
-      for (const name of names) must({ type: 'task.desire', taskId: name, desired, restart: false });
-      if (desired === 'stopped') expect(step(one)).toEqual({ ok: true });
-    }
-    facts.clear();
-    for (const name of names) place(name);
-  }
-  const applyStep = (versions: Versions, isRolling = false) => {
-    const images = Object.entries(versions).map(([name, version]) => ({ task: name, pins: [pin(version)] }));
-    return { action: 'apply', basis: stackVersion(state, 'shop'), images, isRolling, tasks: names, healthy: names };
-  };
-  function update(versions: Versions = { app: 2 }) {
-    if (active() === undefined) expect(send('begin', { request: TIMING })).toEqual({ ok: true });
-    whileStopped(applyStep(versions));
-  }
-  function finishRollback() {
-    whileStopped({ action: 'revert' });
-    for (const name of names) report(name);
-    wait(1);
-  }
-  must({ ...init, cluster: { ...(init as { cluster: object }).cluster, version: 11 } });
-  for (const [name, spec] of Object.entries(services)) {
-    const networks = [{ name: 'shop_default', aliases: [] }];
-    must(
-      submit(name, {
-        runtime: 'docker',
-        image: name,
-        stack: 'shop',
-        service: name,
-        imagePins: [pin(1)],
-        networks,
-        ...spec,
-      }),
-    );
-    place(name);
-    report(name);
-  }
-  return {
-    ...{ state, run, must, send, step, task, slot, pinOf, g, report },
-    ...{ place, backUp, wait, update, finishRollback, latest, applyStep },
-    changeMaster: () => (controllers = newMaster()),
-    skip: (ms: number) => (now += ms),
-    versions: () => names.map((name) => pinOf(name).builtAt),
-    data: () => some(state.dataSets.get(dataSetOf('db', 0))),
-    failed: () => stackUpdates.get(state, 'shop')?.failed.flat() ?? [],
-    alerts: () => updateAlerts(state, 0, START + now).map(({ type }) => type),
-    reach: () => {
-      const app = some(serviceDirectory({ ...view(), members: new Map() } as never).find(({ id }) => id === 'app'));
-      return { ports: app.spec.ports.length, domains: upstreamsOf(app).length, neighbours: app.targets.length };
-    },
-  };
-}
+import { delayedTasks, failedAmong, whyExcluded } from '../../../src/features/stack-updates/core/plan.ts';
+import { pausedUpdate } from '../../../src/features/stack-updates/core.ts';
+import { activeUpdates, updateSchedules } from '../../../src/features/stack-updates/model.ts';
+import { newestBackup } from '../../../src/model/backups.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { close, end, HOUR, release, rootOf, START, submit } from '../../core/state/fixtures.ts';
+import { APP, DB, fingerprint, PORT, pin, type Shop, shop, TIMING } from './shop.ts';
 
 const CRASHING = { state: 'backoff', health: 'starting', restarts: 5, exitCode: 1 };
 
@@ -211,6 +56,19 @@ test.each([
   const kept = s.pinOf('app');
   expect(choosePins([kept], [{ ...pin(2), node: nodeId('n1') }])[0]?.builtAt).toBe(2);
   expect(kept.held).toMatchObject({ builtAt: 2 });
+});
+
+test.each([
+  ['a server that exits with code 0 has failed', false, 'reverting'],
+  ['a migration may end again', true, 'monitoring'],
+])('%s', (_, hadEnded, outcome) => {
+  const { update, report, wait, latest, must, g } = shop();
+  if (hadEnded) must(end('app', 0, g('app')));
+  update();
+  report('db');
+  must(end('app', 0, g('app')));
+  wait(1);
+  expect(latest().state).toBe(outcome);
 });
 
 test('a version without a health check admits no client in its first seconds', () => {
@@ -376,7 +234,7 @@ test('other changes are refused while the stack is closed, and end the monitorin
     name: 'task.rollback',
     body: { taskId: 'app', revision: 2, to: 1, withData: false },
   };
-  for (const result of [edit(), s.run(rollback)])
+  for (const result of [edit(), s.run(rollback), s.run(submit('run-1', { stack: 'shop', oneOff: { service: 'app' } }))])
     expect(result).toMatchObject({ ok: false, reason: expect.stringContaining('is being updated') });
   for (const name of ['db', 'app']) s.report(name);
   s.wait(2);
@@ -455,11 +313,11 @@ test('a schedule leaves out a window that has passed, and stays until down -v', 
   const s = shop();
   const schedule = { ...TIMING, cron: '0 4 * * *', timezone: 'UTC', windowMs: HOUR, nextAt: START };
   s.send('schedule', { schedule });
-  s.skip(HOUR);
+  s.advanceClock(HOUR);
   s.wait(1);
   expect(activeUpdates.all(s.state).size).toBe(0);
   const nextAt = updateSchedules.get(s.state, 'shop')?.nextAt ?? 0;
-  s.skip(nextAt - START - HOUR);
+  s.advanceClock(nextAt - START - HOUR);
   s.wait(1);
   expect(s.latest()).toMatchObject({ state: 'preparing', isScheduled: true, deadline: nextAt + HOUR });
   s.update();

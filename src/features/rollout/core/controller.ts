@@ -58,7 +58,7 @@ const factOf = (view: TaskView, slot: number): ReplicaFact | undefined =>
 const ofNewVersion = ({ task }: TaskView, fact: ReplicaFact | undefined): ReplicaFact | undefined =>
   fact && runsCurrentSpec(task, fact) ? fact : undefined;
 
-const isServing = (fact: ReplicaFact | undefined): boolean =>
+export const isServing = (fact: ReplicaFact | undefined): boolean =>
   fact?.state === 'running' && (fact.health === 'none' || fact.health === 'healthy');
 
 const hasRun = (fact: ReplicaFact): boolean => fact.startedAt !== null || fact.restarts > 0;

@@ -28,7 +28,7 @@ const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
   ...(['backup', 'replication', 'imagePins', 'domains', 'runsWith'] as const),
 ]);
 /** One for the newest backup, and one for what the failed replica wrote after it. */
-const BRANCHES_NEEDED = 2;
+export const BRANCHES_NEEDED = 2;
 const NAMES_SHOWN = 3;
 
 const programOf = (spec: TaskSpec): object =>

@@ -6,10 +6,10 @@ import { monoMs } from '../../../model/ids.ts';
 import { isActive, type SlotRecord, type TaskRecord } from '../../../model/records.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { nextFiring } from '../../jobs/core.ts';
-import { historyOf } from '../../rollout/core.ts';
+import { historyOf, isServing } from '../../rollout/core.ts';
 import { type Applied, activeUpdates, UPDATE_LIMITS, type Update, updateSchedules } from '../model.ts';
 import { advanceUpdate, fireSchedule, type Step, targetOf } from './commands.ts';
-import { isServing, problemOf, reportOf } from './health.ts';
+import { problemOf, reportOf } from './health.ts';
 import { exposureOf, serviceName, servicesOf, stackVersion } from './plan.ts';
 
 // Judges the services of each update. Progress is in the records; a new master loses only the timers, and so waits longer.
@@ -55,6 +55,9 @@ function runOf({ ctx }: View, task: TaskRecord, slot: SlotRecord): string {
 
 function judgeReplica(view: View, task: TaskRecord, slot: SlotRecord): Problem | undefined {
   const { ctx, update, elapsed } = view;
+  const isNewServer =
+    update.state !== 'restarting' && changeOf(view, task) && !view.applied.ended.includes(task.spec.name);
+  if (slot.state.kind === 'finished' && isNewServer) return { task, text: 'exited with code 0', isFinal: true };
   const fact = reportOf(ctx, task, slot);
   const text = problemOf(ctx, task, slot);
   const isLooping = (fact?.restarts ?? 0) >= CRASHES && elapsed(`crashing ${task.id} ${slot.slot}`) >= CRASH_GRACE_MS;

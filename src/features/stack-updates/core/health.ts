@@ -3,6 +3,7 @@ import type { ReplicaFact } from '../../../model/facts.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import { runsCurrentSpec } from '../../../model/task-update.ts';
+import { isServing } from '../../rollout/core.ts';
 
 // What the machines report about a service. Reports of a lost machine or of an earlier version do not count.
 
@@ -14,9 +15,6 @@ export function reportOf(reports: Reports, task: TaskRecord, { slot, state, gene
     one.taskId === task.id && one.slot === slot && sameGeneration(one.generation, generation);
   return reports.facts.get(state.node)?.copies.find((one) => isOfSlot(one) && runsCurrentSpec(task, one));
 }
-
-export const isServing = (fact: ReplicaFact | undefined): boolean =>
-  fact?.state === 'running' && (fact.health === 'none' || fact.health === 'healthy');
 
 /** Undefined if it serves, or has finished with code 0. */
 export function problemOf(reports: Reports, task: TaskRecord, slot: SlotRecord): string | undefined {

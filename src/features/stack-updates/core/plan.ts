@@ -14,15 +14,13 @@ import { writtenShares } from '../../../model/shares.ts';
 import { isOnLan, networkMode, networksOf, takesHostPort } from '../../../model/task-network.ts';
 import { keepsLayer } from '../../../model/task-spec.ts';
 import { stackTasks } from '../../compose/model.ts';
-import { writtenPaths } from '../../rollout/core.ts';
+import { BRANCHES_NEEDED, writtenPaths } from '../../rollout/core.ts';
 import { type Applied, endedUpdates, stackUpdates, type Update } from '../model.ts';
 
 // What an update of a stack covers, read from the records.
 
 /** Projects that come from Watchtower already have the second. */
 const OPT_OUT_LABELS = ['task-org.update', 'com.centurylinklabs.watchtower.enable'];
-/** One for the newest backup, and one for what was written after it. */
-const BRANCHES_NEEDED = 2;
 
 export const servicesOf = (state: ClusterState, stack: string): TaskRecord[] =>
   stackTasks(state, stack).filter(({ spec }) => !spec.oneOff);

@@ -49,6 +49,7 @@ export const ApplyStep = Closed({
   isRolling: Type.Boolean(),
   tasks: Names,
   healthy: Names,
+  ended: Names,
 });
 
 export const PulledStep = Closed({
@@ -135,7 +136,7 @@ export function applyImages(
   step: Static<typeof ApplyStep>,
 ): ApplyResult {
   const { state, by, at } = change;
-  const { isRolling, healthy } = step;
+  const { isRolling, healthy, ended } = step;
   const tasks = servicesOf(state, stack).filter(({ spec }) => step.tasks.includes(spec.name));
   if (step.basis !== stackVersion(state, stack) || (!isRolling && tasks.some(isActive)))
     return refused('stale', 'the stack was changed meanwhile');
@@ -175,7 +176,17 @@ export function applyImages(
   const delayed = isRolling ? [] : delayedTasks(tasks, changed);
   const version = stackVersion(state, stack);
   const definition = definitionVersion(servicesOf(state, stack));
-  const applied = { index: change.index, version, definition, isRolling, tasks: step.tasks, healthy, delayed, backups };
+  const applied = {
+    index: change.index,
+    version,
+    definition,
+    isRolling,
+    tasks: step.tasks,
+    healthy,
+    ended,
+    delayed,
+    backups,
+  };
   return save(change, stack, { ...update, state: 'starting', reason: '', changes, applied });
 }
 

@@ -5,7 +5,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import { currentPins, imageFor, releasePins, replacesImage } from '../../../model/image-pin.ts';
 import { backupOf } from '../../../model/backups.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
-import { isActive, type TaskRecord } from '../../../model/records.ts';
+import { hasEnded, isActive, type TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
 import { replaceData } from '../../../services/api/replace-data.ts';
@@ -157,6 +157,7 @@ export async function prepare(work: Work): Promise<string | undefined> {
     isRolling: !tasks.some(writesData),
     tasks: namesOf(tasks),
     healthy: namesOf(healthy),
+    ended: namesOf(tasks.filter(hasEnded)),
   };
   if (step.isRolling) return void (await propose(work, step));
   await report(work, 'stopping it, and backing up its data');
