@@ -1,4 +1,5 @@
 import type { FieldIssue } from './errors.ts';
+import { formatBytes } from './human-units.ts';
 import { isRecord } from './schema-check.ts';
 import type { TaskSpec } from './task-spec.ts';
 
@@ -6,10 +7,21 @@ const QUOTED = /\\[\s\S]|'[^']*'|"(?:[^"\\]|\\[\s\S])*"/g;
 const SHELL_SYNTAX = /&&|\|\||[|;<>`]|&(?=\s|$)|\$[({A-Za-z_]/;
 const PLACEHOLDER = /\$\{[A-Za-z_]\w{0,127}(?=[}:?+-])/;
 
+/** Nothing runs in less than a MiB, so the unit was probably left out. */
+export const memoryWarnings = ({ memoryBytes }: TaskSpec): FieldIssue[] =>
+  memoryBytes > 0 && memoryBytes < 2 ** 20
+    ? [
+        {
+          path: 'memory',
+          message: `the limit is only ${formatBytes(memoryBytes)}; give a size with its unit, such as 512m`,
+        },
+      ]
+    : [];
+
 /** Parts of a valid document that probably do not do what the author meant. `spec` is the parsed `document`. */
 export function taskWarnings(document: unknown, spec: TaskSpec): FieldIssue[] {
   if (!isRecord(document)) return [];
-  const warnings: FieldIssue[] = [];
+  const warnings = memoryWarnings(spec);
   const backup = isRecord(document.backup) ? document.backup : {};
   const commands = {
     command: document.command,

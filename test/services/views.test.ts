@@ -92,7 +92,7 @@ describe('task views', () => {
   it('put names in the place of peer ids in recorded words', () => {
     const id = `12D3KooW${'a'.repeat(44)}`;
     const peer = {
-      state: () => ({ peers: new Map([[id, { name: 'attic' }]]) }),
+      state: () => ({ ...createState(), peers: new Map([[id, { name: 'attic' }]]) }),
       facts: () => new Map(),
     } as unknown as Parameters<typeof named>[0];
     expect(named(peer, `2 of 2 peers agree: ${id}, ${id}`)).toBe('2 of 2 peers agree: attic, attic');

@@ -58,7 +58,10 @@ function machineProblems({ name, status, condition, faults = [] }: NodeView, has
   const about = { kind: 'machine', name, next: `task-org node inspect ${name}` } as const;
   if (status === 'left') return [];
   const problem = hasQuorum ? status : `${status} as seen from here; it may only be cut off from this machine`;
-  if (status !== 'alive') return [{ ...about, problem, next: `on ${name}: task-org doctor` }];
+  // Only its supervisor's answer shows that the machine is on.
+  if (status === 'agent-down') return [{ ...about, problem, next: `on ${name}: task-org doctor` }];
+  const removal = hasQuorum && status === 'dead' ? `; if it is gone for good: task-org node rm ${name}` : '';
+  if (status !== 'alive') return [{ ...about, problem, next: `check its power, network and peer${removal}` }];
   if (faults.length > 0) return faults.map((fault) => ({ ...about, problem: describeFault(fault) }));
   return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
 }
@@ -92,13 +95,14 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
     const risk = dataRiskOf(task);
     return risk ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next }] : [];
   });
+  const atRisk = items.filter((task) => dataRiskOf(task)?.isSafe === false).length;
   const outdated = items.flatMap(({ name, newerImage }) => (newerImage ? name : []));
   return {
     hasQuorum: cluster.quorum.ok,
     master: cluster.masterName,
     machines: countEach(nodes.map(({ status }) => status)),
     tasks: countEach(items.map(briefState)),
-    data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? risks.length : null },
+    data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? atRisk : null },
     ...(tasks.updateProgress && { updates: tasks.updateProgress }),
     ...(rebootProgress !== undefined && { reboot: rebootProgress }),
     ...(outdated.length > 0 && { outdated }),
@@ -141,8 +145,15 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
 
 function describeData({ tasks, atRisk }: Status['data']): string {
   if (atRisk === null) return 'unknown without a quorum';
-  if (tasks === 0) return 'no task has volumes or backups';
+  if (tasks === 0) return 'no task has data in volumes or backups';
   return `at risk in ${atRisk} of ${tasks} ${tasks === 1 ? 'task' : 'tasks'} with data`;
+}
+
+/** The first of each kind has precedence, so that many failing tasks do not hide a domain's problem. */
+export function problemsShown(problems: readonly Problem[]): Problem[] {
+  const firsts = [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((ofKind) => ofKind.slice(0, 1));
+  const shown = new Set([...new Set([...firsts, ...problems])].slice(0, Math.max(MAX_PROBLEMS, firsts.length)));
+  return problems.filter((problem) => shown.has(problem));
 }
 
 function printStatus(
@@ -168,12 +179,13 @@ function printStatus(
   if (outdated)
     print(`Images    newer for ${outdated.length === 1 ? outdated[0] : `${outdated.length} tasks`}; see ${OUTDATED}`);
   print(`Data      ${describeData(data)}\n`);
-  for (const { kind, name, problem, next } of problems.slice(0, MAX_PROBLEMS)) {
+  const shown = problemsShown(problems);
+  for (const { kind, name, problem, next } of shown) {
     print(cutToWidth(escapeLine(`${kind === 'data' ? 'data of' : kind}${name && ` ${name}`}: ${problem}`), width));
     print(`  next: ${escapeLine(next)}`);
   }
-  if (problems.length > MAX_PROBLEMS)
-    print(`and ${problems.length - MAX_PROBLEMS} more: task-org status --format json`);
+  if (problems.length > shown.length)
+    print(`and ${problems.length - shown.length} more: task-org status --format json`);
   if (problems.length > 0) return;
   if (machines.alive === 1) print('One machine cannot fail over. To join another: task-org token');
   else if (list(tasks) === '') print('To start a task: task-org run IMAGE, or task-org up for a Compose project');

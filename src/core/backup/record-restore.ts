@@ -1,5 +1,6 @@
 import { addEvent, decided, putTask, withSlot } from '../state/change.ts';
 import { defineCommand } from '../state/descriptors.ts';
+import { peerName } from '../state/peer-name.ts';
 import { OK, refused } from '../state/results.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -26,7 +27,7 @@ export const recordRestore = defineCommand({
     if (known?.source === restore.source && known.backup?.root === restore.backup?.root)
       return refused('stale', 'the restore is already recorded');
 
-    const nameOf = (id: NodeId): string => change.state.peers.get(id)?.name ?? id;
+    const nameOf = (id: NodeId): string => peerName(change.state, id);
     const node = change.by;
     const reason = describeRestore(restore, nameOf(restore.previousNode), restore.previousNode === node);
     const draft = { slot: index, what: 'restored', generation: slot.generation, node, reason, evidence: [] } as const;

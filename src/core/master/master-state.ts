@@ -6,6 +6,7 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { createWakeQueue } from '../lease/wake-queue.ts';
 import type { PlaceOptions } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest, Rejection } from '../scheduling/types.ts';
+import { peerName } from '../state/peer-name.ts';
 import { hasLost } from '../state/provisional.ts';
 import type { TaskSlot } from '../state/types.ts';
 import { createAvoidance } from './avoidance.ts';
@@ -180,7 +181,7 @@ export interface Pass {
   readonly out: Command[];
 }
 
-export const nameOf = (ctx: MasterContext, id: NodeId): string => ctx.state.peers.get(id)?.name || id;
+export const nameOf = (ctx: MasterContext, id: NodeId): string => peerName(ctx.state, id);
 
 export function landed(flight: InFlightDecision, slot: SlotRecord): boolean {
   if (flight.dropped !== undefined) return hasLost(slot, flight.dropped);

@@ -1,5 +1,6 @@
 import { dataSetOf } from '../../model/backups.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import { slotText } from '../lease/keys.ts';
 import { type PlaceOptions, place } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
@@ -7,6 +8,7 @@ import { dataSetLocation } from '../state/data-location.ts';
 import { withHostPins } from '../state/host-pins.ts';
 import { peerName } from '../state/peer-name.ts';
 import type { ClusterState } from '../state/types.ts';
+import type { ClusterView } from './cluster-view.ts';
 import { createFleet, type Fleet } from './fleet.ts';
 import { withGroups } from './groups.ts';
 import { withHostPaths } from './host-paths.ts';
@@ -46,6 +48,17 @@ export function placeable(ctx: Pick<MasterContext, 'state' | 'facts'>, on: Scope
     else imagesElsewhere.push(...(facts?.images ?? []));
   }
   return { candidates, imagesElsewhere };
+}
+
+/** Why a task would not fit even if the machines were empty. Ignores host paths, which machines examine only afterwards. */
+export function whyNeverPlaced(
+  view: Pick<ClusterView, 'state' | 'facts' | 'isAlive'>,
+  spec: TaskSpec,
+): string | undefined {
+  if (spec.replicas === 0 || spec.group !== undefined) return undefined;
+  const { candidates, imagesElsewhere } = placeable(view, { fleet: createFleet(), isReachable: view.isAlive });
+  const [one] = place([{ taskId: spec.name, slot: 0, spec, avoid: new Map() }], candidates, { imagesElsewhere });
+  return one?.ok === false ? `no machine can run it (${one.reason}); it waits for the cluster to change` : undefined;
 }
 
 /** Unreserved resources. Negative on a machine that has shrunk or is overcommitted. */

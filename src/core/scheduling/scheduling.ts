@@ -188,6 +188,8 @@ interface Score {
   readonly slowDisk: number;
   readonly ofTask: number;
   readonly data: DataScore;
+  /** It has an in-sync copy of a replicated volume, so no backup is restored. Only for the explanation. */
+  readonly isInSync: boolean;
   readonly standbyPercent: number;
   readonly imageMissing: number;
   readonly share: number;
@@ -215,6 +217,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate, images }: Mach
     slowDisk: hasSlowDisk(request, candidate) ? 1 : 0,
     ofTask: candidate.replicasOf.get(request.taskId) ?? 0,
     data: dataScore(request, candidate.id),
+    isInSync: request.inSync !== undefined,
     standbyPercent: candidate.standbys ? standbyPercent(candidate, dataSetOf(spec.name, request.slot)) : 0,
     imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, candidate)) ? 1 : 0,
     share: Math.floor(share / SHARE_STEP + 1e-9),
@@ -246,14 +249,17 @@ function compareScore(a: Score, b: Score): number {
 
 const percent = (steps: number, step: number): string => `${Math.round(steps * step * 100)} %`;
 
+const dataWords = ({ data, isInSync }: Score): string =>
+  isInSync ? ', has an in-sync copy of its volumes' : DATA_WORDS[data];
+
 function describeScore(score: Score): string {
   const image = score.imageMissing === 0 ? 'image present' : 'its image has to come from others';
-  return `${score.ofTask} replicas of this task${DATA_WORDS[score.data]}, ${image}, about ${percent(score.share, SHARE_STEP)} reserved, about ${percent(score.load, LOAD_STEP)} load, ${score.replicas} replicas`;
+  return `${score.ofTask} replicas of this task${dataWords(score)}, ${image}, about ${percent(score.share, SHARE_STEP)} reserved, about ${percent(score.load, LOAD_STEP)} load, ${score.replicas} replicas`;
 }
 
 function reasonFor(fits: number, score: Score): string {
-  const image = score.imageMissing === 0 ? '' : '; its image is fetched from another machine';
-  const data = `${score.data === 'elsewhere' ? '' : DATA_WORDS[score.data]}${image}${score.emulated ? '; it runs under emulation' : ''}${score.lowDisk ? '; its disk is nearly full' : ''}${score.slowDisk ? '; its disk is slow' : ''}`;
+  const image = score.imageMissing === 0 ? '' : '; its image has to be fetched';
+  const data = `${score.data === 'elsewhere' && !score.isInSync ? '' : dataWords(score)}${image}${score.emulated ? '; it runs under emulation' : ''}${score.lowDisk ? '; its disk is nearly full' : ''}${score.slowDisk ? '; its disk is slow' : ''}`;
   if (fits === 1) return `the only machine that fits${data}`;
   return `${score.ofTask > 0 ? 'least crowded' : 'best'} of ${fits} machines that fit${data}`;
 }

@@ -3,6 +3,7 @@ import { MOUNT_KINDS } from '../../model/mount-kinds.ts';
 import { Closed, NodeIdSchema, Str, TaskIdSchema, WallSchema } from '../../model/record-schemas.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { defineRecord } from './descriptors.ts';
+import { peerName } from './peer-name.ts';
 import type { ClusterState } from './types.ts';
 
 // Stacks that were, or are being, moved from Docker or back to it. See src/features/adopt/README.md.
@@ -75,5 +76,5 @@ export function whyNotRunnable(state: ClusterState, stack: string | undefined): 
   const { phase, node } = (stack !== undefined && adoptions.get(state, stack)) || {};
   if (node === undefined || phase === undefined || phase === 'starting' || phase === 'adopted') return undefined;
   const next = `There, task-org adopt ${stack} moves it in; task-org compose -p ${stack} down -v deletes the cluster's copy`;
-  return `stack ${stack} ${NOT_RUNNABLE[phase]}, and Docker on ${state.peers.get(node)?.name ?? node} has its present data. ${next}`;
+  return `stack ${stack} ${NOT_RUNNABLE[phase]}, and Docker on ${peerName(state, node)} has its present data. ${next}`;
 }

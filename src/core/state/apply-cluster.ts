@@ -3,6 +3,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { InvitationRecord, PeerRecord, TaskRecord } from '../../model/records.ts';
 import { addEvent, type DecisionDraft, decided, deletePeer, putPeer, putTask, withSlot } from './change.ts';
 import { CLUSTER_KEY, invitationKey, settingKey, VERSION_KEY } from './keys.ts';
+import { rememberName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
 import type { Change, ClusterState, CommandOf } from './types.ts';
 import { clusterVersion, VERSION_SETTING } from '../../model/cluster-version.ts';
@@ -118,6 +119,7 @@ export function peerRemove(change: Change, { nodeId }: CommandOf<'peer.remove'>)
     putTask(change, before, decided(change, after, ...drafts));
   }
   deletePeer(change, known);
+  rememberName(change, known);
   addEvent(change, 'peer.removed', known.name, reason);
   return OK;
 }

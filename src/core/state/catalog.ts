@@ -5,6 +5,7 @@ import { type Checked, Closed, Str } from '../../model/record-schemas.ts';
 import { RECORD_SCHEMAS } from '../../model/records.ts';
 import { defineCommand, defineRecord, type StateExtension, tableOf } from './descriptors.ts';
 import { CLUSTER_KEY, splitKey } from './keys.ts';
+import { formerNames } from './peer-name.ts';
 import { beginRestartLease, endRestartLease, restartLeases } from './restart-leases.ts';
 import { OK, refused } from './results.ts';
 import type { Catalog, StatePut } from './types.ts';
@@ -45,7 +46,11 @@ function indexBy<T>(items: readonly T[], keyOf: (item: T) => string): Map<string
 }
 
 export function createCatalog(features: readonly StateExtension[]): Catalog {
-  const all = [KERNEL, { records: [restartLeases], commands: [beginRestartLease, endRestartLease] }, ...features];
+  const all = [
+    KERNEL,
+    { records: [restartLeases, formerNames], commands: [beginRestartLease, endRestartLease] },
+    ...features,
+  ];
   return {
     records: indexBy(
       all.flatMap((one) => one.records ?? []),

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { Type } from 'typebox';
+import { whyNeverPlaced } from '../../core/master/place-on-cluster.ts';
 import { blockedHere } from '../../core/master/slots.ts';
 import { sameValue } from '../../core/state/stable.ts';
 import { taskNamed } from '../../core/state/task-named.ts';
@@ -12,6 +13,7 @@ import type { Submission, TaskRecord } from '../../model/records.ts';
 import { withoutExplicitSignal } from '../../model/stop-signal.ts';
 import { submissionId } from '../../model/submission-id.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
+import { memoryWarnings } from '../../model/task-document-warnings.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow, untilApplied } from './context.ts';
 import { withDefaultReplication } from './default-replication.ts';
@@ -294,7 +296,8 @@ function submitRoutes(app: Routes, ctx: ApiContext): void {
         ...reusedVolumeWarnings(peer.state().tasks.values(), submission.spec),
         ...ofReplication,
         ...socketWarnings(submission.spec),
-      ];
+        ...memoryWarnings(submission.spec).map(({ path, message }) => `${path}: ${message}`),
+      ].concat(whyNeverPlaced(ctx.driver.clusterView(), submission.spec) ?? []);
       return {
         id: submission.id,
         name: submission.spec.name,

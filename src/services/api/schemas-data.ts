@@ -202,6 +202,8 @@ export const LossView = Type.Object({
     description:
       'none | ready | held (there already) | elsewhere (fetched first) | only-there (on the lost machine alone) | in-sync (another in-sync copy has every write) | backup-only (no in-sync copy would be left) | shared (on shared storage alone)',
   }),
+  hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on the lost machine, and in no backup' })),
+  dataOwner: Type.Optional(Type.String({ description: 'the task with which the loss of its volumes is reported' })),
   recoveryPointAt: Nullable(Type.Number()),
   expectedMs: Nullable(Type.Number()),
   replacement: Type.Optional(

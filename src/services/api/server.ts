@@ -1,6 +1,7 @@
 import { chmod, rm } from 'node:fs/promises';
 import swagger from '@fastify/swagger';
 import Fastify from 'fastify';
+import { withNames } from '../../core/state/peer-name.ts';
 import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ApiContext } from './context.ts';
@@ -77,7 +78,7 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
       error: {
         code: error.code,
         kind: error.kind,
-        message: error.message,
+        message: withNames(ctx.driver.peer.state(), error.message),
         ...(error.hint ? { hint: error.hint } : {}),
         details: error.details,
       },

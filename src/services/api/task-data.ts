@@ -9,12 +9,13 @@ import {
 import type { WhatIfView } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { dataSetLocation } from '../../core/state/data-location.ts';
+import { withNames } from '../../core/state/peer-name.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
-import { standbyPercent } from '../../model/facts.ts';
+import { type ReplicaFact, standbyPercent } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
-import type { TaskRecord } from '../../model/records.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { LastBackup } from '../../ports/task-backups.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
@@ -84,14 +85,26 @@ export function viewSlotData(
     drilledError: known?.drilled?.error ?? '',
     recoveryMs: recoveryMsOf(peer, set, known, task, look),
     branches: known?.branches.length ?? 0,
-    error: look?.error ?? '',
+    error: withNames(peer.state(), look?.error ?? ''),
   };
 }
 
-/** Of all its slots the worst; null for a task without backup. */
+/** Whether the slot is known to have no data: it never had a machine, or has neither started nor been backed up. */
+export function hasNoDataYet(peer: Sight, task: TaskRecord, slot: SlotRecord, replica?: ReplicaFact): boolean {
+  const set = dataSetOf(task.spec.name, slot.slot);
+  if (peer.state().dataSets.has(set) || dataSetLocation(peer.state(), set).kind === 'replicated') return false;
+  if (slot.state.kind === 'pending') return slot.generation.g === 0 || slot.state.neverHeld === true;
+  // Only the lack of a backup tells a first start from a later one, so the policy must have applied from the beginning.
+  const isFirstStart = task.spec.backup !== undefined && task.specVersion === 1 && slot.restore === undefined;
+  if (task.decisions.some(({ what, cause }) => what === 'closed' && cause?.kind !== 'cannot-run')) return false;
+  return isFirstStart && replica?.startedAt === null && replica.exitCode === null && replica.restarts === 0;
+}
+
+/** Of all its slots that have data the worst; null for a task without backup. */
 export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): TaskDataView | null {
   if (task.spec.backup === undefined || task.slots.length === 0) return null;
-  const views = task.slots.map((s) => {
+  const withData = task.slots.filter((slot) => !hasNoDataYet(peer, task, slot));
+  const views = (withData.length > 0 ? withData : task.slots).map((s) => {
     const set = dataSetOf(task.spec.name, s.slot);
     return viewSlotData(peer, looks, set, peer.state().dataSets.get(set), task);
   });

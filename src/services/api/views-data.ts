@@ -1,7 +1,9 @@
 import { copiesHeld, DEFAULT_COPIES, runsOn } from '../../core/backup/recovery-estimate.ts';
-import type { WhatIf } from '../../core/master/what-if.ts';
+import { pinnedData, type WhatIf } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { dataSetsOf } from '../../core/state/apply-data.ts';
+import { lastHolder } from '../../core/state/apply-slots.ts';
+import { dataLocation } from '../../core/state/data-location.ts';
 import {
   type BackupRecord,
   type BranchRecord,
@@ -21,7 +23,7 @@ import type { FeatureViews } from './feature-views.ts';
 import { isPartOf } from './find-task.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
-import { findTask, named, nodeName } from './views.ts';
+import { dataOwner, findTask, named, nodeName } from './views.ts';
 
 // Backups, branches and data sets as people and programs see them, and found by what they type.
 
@@ -166,6 +168,17 @@ export const viewDrill = (peer: Peer, set: DataSetId, { root, by, error, ...rest
   error: named(peer, error),
 });
 
+/** The slots that ran last on the named machine, have stopped, and left data there that has no backup. */
+function idleWithoutBackup(peer: Peer, node: string): DataSetId[] {
+  const state = peer.state();
+  const id = state.peerNames.get(node);
+  return [...state.tasks.values()].flatMap((task) => {
+    if (id === undefined || dataLocation(state, task).leftBehind.length + pinnedData(task.spec).length === 0) return [];
+    const idle = task.slots.filter((slot) => task.desired === 'stopped' || slot.state.kind !== 'assigned');
+    return idle.filter((slot) => lastHolder(task, slot) === id).map(({ slot }) => dataSetOf(task.spec.name, slot));
+  });
+}
+
 export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: WhatIf): WhatIfView {
   return {
     node,
@@ -173,6 +186,8 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
     items: found.losses.map((l) => {
       const id = dataSetOf(l.task.spec.name, l.slot);
       const isPerMachine = l.task.spec.managed && l.task.spec.mode === 'global' && l.to === null;
+      const hostPaths = pinnedData(l.task.spec);
+      const owner = l.data === 'none' && l.task.spec.group !== undefined ? dataOwner(peer, l.task) : undefined;
       return {
         task: l.task.spec.name,
         slot: l.slot,
@@ -180,6 +195,8 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
         reason: isPerMachine ? 'needs no replacement: each machine runs its own' : named(peer, l.reason),
         rejections: isPerMachine ? [] : l.rejections.map((r) => named(peer, r.reason)),
         data: l.data,
+        ...(hostPaths.length > 0 && { hostPaths }),
+        ...(owner && { dataOwner: owner.spec.name }),
         recoveryPointAt: viewSlotData(peer, looks, id, peer.state().dataSets.get(id), l.task).recoveryPointAt,
         expectedMs: l.expectedMs,
         ...(l.replacement !== undefined && { replacement: l.replacement }),
@@ -200,6 +217,6 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
         replicas: replicas.map(({ task: _task, node, ...one }) => ({ ...one, node: node && nodeName(peer, node) })),
       })),
     }),
-    onlyThere: [...found.onlyThere],
+    onlyThere: [...new Set([...found.onlyThere, ...idleWithoutBackup(peer, node)])],
   };
 }

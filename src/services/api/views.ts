@@ -1,5 +1,6 @@
 import { adoptionPhase } from '../../core/state/adoptions.ts';
 import { groupOwner } from '../../core/state/groups.ts';
+import { knownName, PEER_ID } from '../../core/state/peer-name.ts';
 import { isReproducible } from '../../model/task-mounts.ts';
 import { owesHandOver } from '../../core/backup/hand-over.ts';
 import { describeFailoverWait } from '../../core/master/trial-wait.ts';
@@ -24,7 +25,7 @@ import { isCutOff, quorumOf } from './quorum.ts';
 import { FeatureViews, type TaskFields } from './feature-views.ts';
 import { restoreField } from './restore-view.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
-import { isThere, type LastLooks, viewTaskData } from './task-data.ts';
+import { hasNoDataYet, isThere, type LastLooks, viewTaskData } from './task-data.ts';
 import { activeFault, faultsOf, viewFault } from './fault-view.ts';
 import { isPartOf } from './find-task.ts';
 
@@ -74,10 +75,9 @@ export function look(
 type Names = Pick<Peer, 'state' | 'facts'>;
 
 export const nodeName = (peer: Names, id: NodeId): string =>
-  peer.state().peers.get(id)?.name ?? peer.facts().get(id)?.name ?? id.slice(-8);
+  knownName(peer.state(), id) ?? peer.facts().get(id)?.name ?? id.slice(-8);
 
 /** Peer ids in recorded words give way to the names people know; ids of peers long gone stay, shortened. */
-const PEER_ID = /12D3KooW[1-9A-HJ-NP-Za-km-z]{44}/g;
 export const named = (peer: Names, text: string): string => text.replace(PEER_ID, (id) => nodeName(peer, id as NodeId));
 
 function nodeRole(peer: Peer, id: NodeId): string {
@@ -165,13 +165,14 @@ function slotState(
     case 'assigned': {
       const member = slot.state.node === peer.self ? 'alive' : peer.members().get(slot.state.node)?.status;
       const isRestarting = peer.state().peers.get(slot.state.node)?.maintenance === 'restart';
-      const absence = isRestarting ? 'stopped its peer; waiting for it to restart' : `is ${member}`;
+      const gone = member === 'left' ? 'has left' : 'is dead';
+      const absence = isRestarting ? 'stopped its peer; waiting for it to restart' : gone;
       if (member === 'dead' || member === 'left')
         return {
           state: 'lost',
           error: named(peer, l.waiting.get(task.id)?.reason ?? `${nodeName(peer, slot.state.node)} ${absence}`),
         };
-      return replica ? { state: replica.state, error: replica.error } : { state: 'assigned', error: '' };
+      return replica ? { state: replica.state, error: named(peer, replica.error) } : { state: 'assigned', error: '' };
     }
     default:
       return assertNever(slot.state);
@@ -189,7 +190,7 @@ function viewPort(
 }
 
 /** The task whose restores decide what this one finds in its volumes: its group's owner, if it has one. */
-const dataOwner = (peer: Pick<Peer, 'state'>, task: TaskRecord): TaskRecord | undefined =>
+export const dataOwner = (peer: Pick<Peer, 'state'>, task: TaskRecord): TaskRecord | undefined =>
   task.imageVolumes !== undefined || !task.spec.volumes.every(isReproducible)
     ? groupOwner(peer.state(), task.spec)
     : undefined;
@@ -255,6 +256,9 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
   const wanted = wantedSlots({ managed: task.spec.managed, slots });
   const faulty = slots.find(({ fault }) => fault);
   const state = taskState(task, slots);
+  const [data, unprotected] = [viewTaskData(l.peer, l.looks, task), dataLocation(l.peer.state(), task).leftBehind];
+  const isEmpty = (slot: SlotRecord): boolean =>
+    hasNoDataYet(l.peer, task, slot, placedReplica(l.peer, task, slot, l.replicaOf, l.provisional)?.fact);
   return {
     id: task.id,
     name: task.spec.name,
@@ -283,9 +287,13 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     job: task.spec.job ?? '',
     labels: { ...task.spec.labels },
     slots,
-    data: viewTaskData(l.peer, l.looks, task),
+    data,
+    ...((data !== null || unprotected.length > 0) &&
+      started.length === 0 &&
+      !data?.error &&
+      task.slots.every(isEmpty) && { noDataYet: true }),
     imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
-    unprotected: [...dataLocation(l.peer.state(), task).leftBehind],
+    unprotected: [...unprotected],
     ...l.taskFields?.(task),
   };
 }

@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { defaultKeepFreeBytes } from '../../model/disk-space.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { formatBytes } from '../../model/human-units.ts';
 import type { ChunkUsage } from '../../ports/chunk-store.ts';
 import { type Layout, shardsOf } from './layout.ts';
 
@@ -85,13 +86,12 @@ export class Quota {
 }
 
 function full(usage: ChunkUsage): TaskOrgError {
-  const gib = (bytes: number): string => `${(bytes / 1024 ** 3).toFixed(2)} GiB`;
   const byBallast = usage.freeBytes - usage.ballastBytes < usage.quotaBytes - usage.usedBytes;
   return new TaskOrgError(
     'disk_full',
     byBallast
-      ? `no new data is stored: ${gib(usage.freeBytes)} of the disk are free, ${gib(usage.ballastBytes)} are kept free`
-      : `no new data is stored: the store uses ${gib(usage.usedBytes)} of its quota of ${gib(usage.quotaBytes)}`,
+      ? `no new data is stored: ${formatBytes(usage.freeBytes)} of the disk are free, ${formatBytes(usage.ballastBytes)} are kept free`
+      : `no new data is stored: the store uses ${formatBytes(usage.usedBytes)} of its quota of ${formatBytes(usage.quotaBytes)}`,
     {
       kind: byBallast ? undefined : 'over_quota',
       retryable: true,

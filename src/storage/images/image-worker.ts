@@ -5,6 +5,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { ChunkId } from '../../model/backups.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { GrowingList } from '../../model/growing-list.ts';
+import { formatBytes } from '../../model/human-units.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 import type { ArrivedChunk, DirectKey, WantedChunks } from '../../ports/direct-chunks.ts';
 import type { Handover } from '../../ports/fast-route.ts';
@@ -388,7 +389,7 @@ function checkFreeSpace(dir: string, neededBytes: number): void {
   if (freeBytes < neededBytes)
     throw new TaskOrgError(
       'disk_full',
-      `the image needs ${Math.ceil(neededBytes / 1024 ** 2)} MiB on the engine's disk, ${Math.floor(freeBytes / 1024 ** 2)} MiB are free`,
+      `the image needs ${formatBytes(neededBytes)} on the engine's disk, ${formatBytes(freeBytes)} are free`,
       { hint: 'remove unused images: docker image prune' },
     );
 }

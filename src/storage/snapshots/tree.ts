@@ -14,6 +14,7 @@ import {
   type Xattr,
   xattrsOf,
 } from './system-calls.ts';
+import { formatBytes } from '../../model/human-units.ts';
 import { childPath, pathOf, TreeNode } from './tree-node.ts';
 
 // The scan that updates the recorded state of a directory tree from the disk.
@@ -150,7 +151,7 @@ export function checkLayerSize(layer: TreeNode, maxBytes: number): void {
   if (bytes > maxBytes)
     throw new TaskOrgError(
       'too_large',
-      `the container has ${Math.round(bytes / 1e6)} MB in its writable layer, of which ${Math.round(maxBytes / 1e6)} MB are backed up at most`,
+      `the container has ${formatBytes(bytes)} in its writable layer, of which ${formatBytes(maxBytes)} are backed up at most`,
       { hint: 'write to a volume instead, delete unneeded files, or leave `layer` out of backup.what' },
     );
 }

@@ -13,6 +13,7 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   const { data, unprotected = [], group, state } = task;
   const replication = worstReplication(task);
   if (task.shareProblems?.[0]) return { tone: 'bad', text: task.shareProblems[0] };
+  if (task.noDataYet) return { tone: 'plain', text: 'nothing: it has never run' };
   if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };
   if (taskLosesNothing(task)) {
     const problem = task.slots.flatMap((slot) => (slot.replication ? replicationProblems(slot.replication) : []))[0];
@@ -27,7 +28,7 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   // The confirmation may be seconds old, and the task may have started since.
   if (data.final && ['stopped', 'finished', 'failed'].includes(state)) return { tone: 'good', text: 'nothing' };
   // Its final backup failed, or the machine that could tell does not answer.
-  if (state === 'stopped' || state === 'finished' || state === 'lost')
+  if (['stopping', 'stopped', 'finished', 'lost'].includes(state))
     return { tone: 'warn', text: `any writes after its backup of ${age(data.recoveryPointAt)} ago` };
   const text = `last ${age(data.recoveryPointAt)} of writes`;
   if (replication) return { tone: 'warn', text: `${text}: no second copy is in sync` };
@@ -86,6 +87,7 @@ export function WhatIf({ node }: { node: string }) {
               'Would lose': (loss) => {
                 if (loss.data === 'only-there')
                   return <span class="tinted bad">everything: its data is only there</span>;
+                if (loss.hostPaths) return <span class="tinted bad">all of {loss.hostPaths.join(', ')}</span>;
                 if (loss.data === 'in-sync') return <span class="tinted good">nothing</span>;
                 const task = tasks.find(({ name }) => name === loss.task);
                 return task && <Exposure task={task} />;

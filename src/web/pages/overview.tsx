@@ -193,7 +193,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
   const exposed = tasks.filter((task) => exposureOf(task).tone === 'bad').length;
   const unreplicated = active.filter((task) => !taskLosesNothing(task));
   const whyNone = unreplicated.length < active.length ? 'every volume in use is replicated' : 'no volume is in use';
-  const oldest = Math.min(...unreplicated.map(({ data }) => data?.recoveryPointAt ?? Infinity));
+  const oldest = Math.min(...unreplicated.map(({ data }) => (data?.final ? null : data?.recoveryPointAt) ?? Infinity));
   const master = nodes.find(({ role }) => role === 'master');
   return (
     <div class="stats">

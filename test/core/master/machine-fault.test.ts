@@ -53,7 +53,8 @@ test('a hand-over that never comes does not keep it down for good', () => {
 test('a machine that cannot start a task shows it, and hands its data over', () => {
   const h = runningOnC({ backup: POLICY });
   expect(nodeCondition(h.facts.get(C), 'alive')).toBe('ok');
-  h.replica(C, 0, 2, { state: 'failed', startedAt: null, error: 'port 80 is in use' });
+  const cause = { kind: 'port-in-use' as const, ports: ['80'] };
+  h.replica(C, 0, 2, { state: 'failed', startedAt: null, error: 'port 80 is in use', cause });
   expect(nodeCondition(h.facts.get(C), 'alive')).toBe('cannot start 1 replica: port 80 is in use');
   expect(h.settle()).toEqual(['close t.0 g2']);
   h.handOver();

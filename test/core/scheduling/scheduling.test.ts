@@ -204,7 +204,7 @@ describe('filters', () => {
     const machines = (): Candidate[] => [machine('a'), machine('b', { images: ['redis:latest'], load: 1 })];
     expect(nodeOf(place([redis], machines())[0])).toBe('b');
     const [fetched] = place([{ ...redis, avoid: new Map([[nodeId('id-b'), 'is full']]) }], machines());
-    expect(fetched).toMatchObject({ node: 'id-a', reason: expect.stringContaining('fetched from another machine') });
+    expect(fetched).toMatchObject({ node: 'id-a', reason: expect.stringContaining('its image has to be fetched') });
     // A machine that is being drained takes no tasks, and gives what it has.
     expect(nodeOf(place([redis], [machine('a')], { imagesElsewhere: ['redis'] })[0])).toBe('a');
   });

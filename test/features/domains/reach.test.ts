@@ -85,7 +85,10 @@ function cluster(settings: DomainSettings = { hook: 'dns' }) {
     exit();
     return environment?.TASKORG_ADDRESSES;
   }
-  const problems = () => reachProblems({ state: () => state, facts } as never, new Map(), START + now).join('\n');
+  const problems = (leader: string | null = 'n1') => {
+    const peer = { state: () => state, facts, leader: () => leader, consensus: () => ({ membership: { voters: [] } }) };
+    return reachProblems(peer as never, new Map(), START + now).join('\n');
+  };
 
   for (const draft of [init, admit('n2'), admit('n3')]) run(draft);
   run({ type: 'setting.set', key: VERSION_SETTING, value: '10' });
@@ -278,6 +281,7 @@ describe('the floating address', () => {
     c.wait(1);
     expect(c.task(ADDRESS_TASK).spec).toMatchObject({ address, onPartition: 'stop', replicas: 1 });
     expect(c.problems()).toContain('no proxy has the address');
+    expect(c.problems(null)).toContain('needs a majority');
     expect(() => checkReach(c.state, { address })).not.toThrow();
     c.run(remove('shop'));
     c.wait(1);

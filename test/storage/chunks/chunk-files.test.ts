@@ -239,6 +239,7 @@ describe('chunk files', () => {
       for (let i = 0; i < 50; i++) kept.push(files.store(randomBytes(50_000)).id);
     };
     expect(fill).toThrow(expect.objectContaining({ code: 'disk_full', hint: expect.stringContaining('quota') }));
+    expect(fill).toThrow('of its quota of 976.56 KiB');
     expect(kept.length).toBeGreaterThan(17);
     expect(kept.length).toBeLessThan(21);
     files.flush();

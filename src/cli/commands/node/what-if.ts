@@ -34,9 +34,9 @@ function asOf({ data, recoveryPointAt }: LossView): string {
   return data === 'in-sync' || data === 'shared' ? 'now' : age(recoveryPointAt) || 'never backed up';
 }
 
-function wouldLose({ data }: LossView): string {
+function wouldLose({ data, hostPaths }: LossView): string {
   if (data === 'none') return '-';
-  if (data === 'in-sync' || data === 'shared') return 'nothing';
+  if (data === 'in-sync' || data === 'shared') return hostPaths ? 'its host paths' : 'nothing';
   return data === 'only-there' ? 'everything' : 'writes since the backup';
 }
 
@@ -98,7 +98,7 @@ export function whatIfCommand(program: Command): void {
   });
 }
 
-function printLosses(found: WhatIfView, { format, stack }: Options): void {
+export function printLosses(found: WhatIfView, { format, stack }: Options): void {
   if (format === 'json') return print(JSON.stringify(found));
   if (found.items.length === 0) print(`${found.node} runs nothing${stack === undefined ? '' : ` of stack ${stack}`}`);
   else
@@ -107,7 +107,11 @@ function printLosses(found: WhatIfView, { format, stack }: Options): void {
         { title: 'TASK', value: name },
         { title: 'WOULD RUN ON', priority: 'high', value: (l) => l.runsOn ?? 'nowhere' },
         { title: 'AFTER', value: (l) => (l.expectedMs === null ? '-' : `${(l.expectedMs / 1000).toFixed(0)} s`) },
-        { title: 'ITS DATA', priority: 'high', value: (l) => DATA[l.data] ?? l.data },
+        {
+          title: 'ITS DATA',
+          priority: 'high',
+          value: (l) => (l.dataOwner ? `see ${l.dataOwner}` : (DATA[l.data] ?? l.data)),
+        },
         { title: 'AS OF', priority: 'high', value: asOf },
         ...(found.items.some(isReplicated)
           ? [{ title: 'WOULD LOSE', priority: 'high' as const, value: wouldLose }]
@@ -117,6 +121,9 @@ function printLosses(found: WhatIfView, { format, stack }: Options): void {
       found.items,
     );
   for (const l of found.items) for (const r of l.rejections) print(`  ${name(l)}: ${r}`);
+  for (const l of found.items)
+    if (l.hostPaths)
+      print(`  ${name(l)}: only ${found.node} has ${l.hostPaths.join(', ')}; host paths are not backed up`);
   for (const y of found.yields ?? []) {
     const then = y.runsOn === null ? `wait: ${y.reason}` : `run on ${y.runsOn}`;
     print(`${name(y)} on ${y.node} would yield to ${y.yieldsTo}, and ${then}`);

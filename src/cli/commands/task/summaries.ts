@@ -17,26 +17,31 @@ export interface DataRisk {
   readonly problem: string;
   /** A command that mends or explains it. */
   readonly next: string;
+  /** It needs attention, but no write is in danger. */
+  readonly isSafe: boolean;
 }
 
 /** The API calls a frozen replica running, because its processes exist. */
 export const briefState = ({ state, slots }: TaskView): string =>
   state === 'running' && slots.some((slot) => replicaCauseOf(slot)?.kind === 'frozen') ? 'frozen' : state;
 
-export const hasData = ({ data, unprotected = [], slots, shares }: TaskView): boolean =>
-  data !== null || shares !== undefined || unprotected.length > 0 || slots.some(({ replication }) => replication);
+export const hasData = ({ data, unprotected = [], slots, shares, noDataYet }: TaskView): boolean =>
+  shares !== undefined ||
+  (!noDataYet && (data !== null || unprotected.length > 0 || slots.some(({ replication }) => replication)));
 
 /** The most urgent risk, if there is any. */
 export function dataRiskOf(task: TaskView): DataRisk | undefined {
   const { data, unprotected = [] } = task;
   if (task.state === 'copying') return undefined;
   const name = task.group ?? task.name;
-  const risk = (label: string, problem: string, next: string): DataRisk => ({
+  const risk = (label: string, problem: string, next: string, isSafe = false): DataRisk => ({
     label,
     problem,
     next: `task-org ${next}`,
+    isSafe,
   });
   if (task.shareProblems?.[0]) return risk('SHARE DOWN', task.shareProblems[0], `why ${task.name}`);
+  if (task.noDataYet) return undefined;
   if (unprotected.length > 0) {
     const next = data === null ? `backup policy ${name} --every 10s` : `inspect ${task.name}`;
     return risk('UNPROTECTED', `no backup of ${unprotected.join(', ')}`, next);
@@ -50,24 +55,35 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
       return risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`);
   }
   if (data === null) return undefined;
+  // From here on, a replicated volume is in sync, and does not depend on its backup.
+  const isReplicated = worst !== undefined;
+  const ofBackup = (label: string, problem: string, next: string): DataRisk => risk(label, problem, next, isReplicated);
   const failedCheck = data.verifiedError || data.comparedError;
   const copies = describeCopies(data.copies, data.copiesWanted, '/');
-  if (failedCheck) return risk('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `backup verify ${name}`);
-  if (data.error) return risk('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`);
-  if (data.recoveryPointAt === null && worst === undefined)
-    return risk('NO BACKUP YET', 'no other machine has a backup yet', `backup ls ${name}`);
+  if (failedCheck)
+    return ofBackup('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `backup verify ${name}`);
+  if (data.error) return ofBackup('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`);
+  if (data.recoveryPointAt === null)
+    return isReplicated ? undefined : risk('NO BACKUP YET', 'no other machine has a backup yet', `backup ls ${name}`);
   if (data.held?.[0]) return risk('BACKUP HELD', `a backup is held: ${data.held[0].reason}`, `backup ls ${name}`);
-  if (data.drilledError) return risk('DRILL FAILED', `its last drill failed: ${data.drilledError}`, `drill ${name}`);
+  if (data.drilledError)
+    return ofBackup('DRILL FAILED', `its last drill failed: ${data.drilledError}`, `drill ${name}`);
   if (data.copies < data.copiesWanted)
-    return risk(`${copies} backup copies`, `its backup has ${copies} copies in reach`, `backup ls ${name}`);
+    return ofBackup(`${copies} backup copies`, `its backup has ${copies} copies in reach`, `backup ls ${name}`);
   if (data.branches > 0)
-    return risk('WRITES SET ASIDE', 'writes were set aside as a branch', `volume branches ${name}`);
+    return risk(
+      'WRITES SET ASIDE',
+      'other data is kept as a branch until you discard it',
+      `volume branches ${name}`,
+      true,
+    );
   return undefined;
 }
 
 export function summarizeData(task: TaskView): string {
   const risk = dataRiskOf(task);
   if (risk !== undefined) return risk.label;
+  if (task.noDataYet) return 'none yet';
   const worst = worstReplication(task);
   const backup = task.data && `backup ${age(task.data.recoveryPointAt).replace(/ (\w)\w+ ago/, '$1 ago')}`;
   return [worst ? summarizeReplication(worst) : backup, task.shares && 'shared'].filter(Boolean).join(', ') || '-';

@@ -55,7 +55,8 @@ export async function down(
 async function noteOutdatedCopies(client: ApiClient, options: LoadOptions): Promise<void> {
   const loaded = unlessInvalid(() => loadProject(options));
   if (loaded === undefined) return;
-  const chosen = withChoices(loaded, (await fetchAdoption(client, loaded.name))?.choices);
+  const adoption = await fetchAdoption(client, loaded.name);
+  const chosen = withChoices(loaded, adoption?.choices);
   const project = await withImportedBinds(client, chosen);
   const holdings = unlessInvalid(() => planMounts(project, serviceMounts(project)).holdings) ?? [];
   const places = holdings
@@ -63,7 +64,8 @@ async function noteOutdatedCopies(client: ApiClient, options: LoadOptions): Prom
     .map(({ path, importedFrom, adoptedFrom }) => path ?? importedFrom ?? adoptedFrom ?? "Docker's volumes");
   if (places.length === 0) return;
   note(escapeLine(`the present data is in the cluster, and not in ${[...new Set(places)].join(', ')}`));
-  note('to go back to Docker with it, run sudo task-org eject');
+  if (adoption !== undefined || holdings.some(({ importedFrom }) => importedFrom !== undefined))
+    note('to go back to Docker with it, run sudo task-org eject');
 }
 
 /** Docker's `down -v` leaves binds and external volumes alone. Here they share their backups with the other volumes. */

@@ -6,6 +6,7 @@ import type { ClusterState } from '../../../core/state/types.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { type NodeId, taskId } from '../../../model/ids.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
+import { quorumOf } from '../../../services/api/quorum.ts';
 import { findHook, hookInputs, hookStatus } from '../core/hook.ts';
 import { addressDocument, managedSpec } from '../core/managed-tasks.ts';
 import { PUBLIC_LABEL, publicMachines } from '../core/public-addresses.ts';
@@ -40,7 +41,9 @@ export function reachProblems(peer: Peer, reports: ReadonlyMap<NodeId, ProxyRepo
   const problems: string[] = [];
   if (address !== undefined && ![...reports.values()].some(({ hasAddress }) => hasAddress))
     problems.push(
-      `no proxy has the address ${address}; it must be free and on a machine's LAN; task-org network status has each machine's reason`,
+      quorumOf(peer).ok
+        ? `no proxy has the address ${address}; it must be free and on a machine's LAN; task-org network status has each machine's reason`
+        : `no proxy in reach has the address ${address}, which needs a majority of the voters; see task-org cluster status`,
     );
   if (hook === undefined) return problems;
   const status = hookStatus(state);

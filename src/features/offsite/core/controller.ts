@@ -1,9 +1,10 @@
 import type { ControllerContext, LeaderController } from '../../../core/peer/controllers.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { Command } from '../../../model/commands.ts';
 import { type MonoMs, monoMs } from '../../../model/ids.ts';
 import { DELETE_TIMEOUT_MS, OFFSITE_LIMITS, type Run, type Target, targets } from '../model.ts';
 import { abandonRun, assignRun, endAttempt, reportStale, requestRun } from './commands.ts';
-import { candidates, nameOf } from './machines.ts';
+import { candidates } from './machines.ts';
 import { backupDueAt, verifyDueAt } from './schedule.ts';
 import { isStale, staleAt } from './status.ts';
 
@@ -41,7 +42,7 @@ function assign(ctx: ControllerContext, { name, settings }: Target, { id, unable
   }
   const error = unable?.error ?? {
     code: 'unreachable',
-    message: `its machine ${nameOf(ctx.state, settings.node ?? ctx.self)} was down or removed when the run was due`,
+    message: `its machine ${peerName(ctx.state, settings.node ?? ctx.self)} was down or removed when the run was due`,
     hint: `start that machine, or choose another: task-org offsite update ${name} --node NAME`,
   };
   return { command: abandonRun.create(meta, { name, id, error }) };
@@ -55,9 +56,9 @@ function stepTarget(ctx: ControllerContext, target: Target, prunerWaitMs: number
   if (run === undefined) return queueDue(ctx, target);
   if (run.attempt === undefined) return prunerWaitMs > 0 ? { sleepMs: prunerWaitMs } : assign(ctx, target, run);
   const { node, epoch } = run.attempt;
-  const { kind } = ctx.condition(node);
-  if (kind !== 'lost') return { sleepMs: kind === 'ok' ? MAX_SLEEP_MS : RECHECK_MS };
-  const error = { code: 'unreachable', message: `its machine ${nameOf(ctx.state, node)} was lost` };
+  const condition = ctx.condition(node);
+  if (condition.kind !== 'lost') return { sleepMs: condition.kind === 'ok' ? MAX_SLEEP_MS : RECHECK_MS };
+  const error = { code: 'unreachable', message: `its machine ${peerName(ctx.state, node)} ${condition.why}` };
   return { command: endAttempt.create(meta, { name, epoch, outcome: { kind: 'interrupted', error } }) };
 }
 

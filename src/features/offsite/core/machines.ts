@@ -1,10 +1,9 @@
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { Failure, TargetSettings } from '../model.ts';
 
 const MAX_MESSAGE_LENGTH = 1024;
-
-export const nameOf = (state: ClusterState, node: NodeId): string => state.peers.get(node)?.name ?? node;
 
 /** The machines that may run a target, in the order in which they are tried. */
 export function candidates(state: ClusterState, { node }: TargetSettings, first: readonly NodeId[]): NodeId[] {
@@ -15,6 +14,6 @@ export function candidates(state: ClusterState, { node }: TargetSettings, first:
 /** Adds why one more machine is unable, unless an earlier one gave the same reason. */
 export function withReason(state: ClusterState, before: Failure | undefined, node: NodeId, reason: Failure): Failure {
   if (before?.message.includes(reason.message)) return before;
-  const message = `${before ? `${before.message}; ` : ''}on ${nameOf(state, node)}: ${reason.message}`;
+  const message = `${before ? `${before.message}; ` : ''}on ${peerName(state, node)}: ${reason.message}`;
   return { ...reason, ...before, message: message.slice(0, MAX_MESSAGE_LENGTH).toWellFormed() };
 }

@@ -1,3 +1,4 @@
+import { withNames } from '../../../core/state/peer-name.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import type { OffsiteProblemView } from '../../../model/offsite-views.ts';
@@ -48,4 +49,5 @@ function problemsOfTarget(target: Target, wall: number): OffsiteProblemView[] {
 export const offsiteProblems = (state: ClusterState, wall: number): OffsiteProblemView[] =>
   [...targets.all(state).values()]
     .sort((a, b) => (a.name < b.name ? -1 : 1))
-    .flatMap((target) => problemsOfTarget(target, wall));
+    .flatMap((target) => problemsOfTarget(target, wall))
+    .map((problem) => ({ ...problem, cause: withNames(state, problem.cause) }));

@@ -1,11 +1,12 @@
 import { type Static, Type } from 'typebox';
+import { peerName } from '../../../core/state/peer-name.ts';
 import { encodeCbor, readMessage } from '../../../model/cbor.ts';
 import { type ErrorCode, TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { type Checked, Closed, checker, Null, Whole } from '../../../model/record-schemas.ts';
 import type { RpcHandler } from '../../../services/feature-service.ts';
 import type { FeatureContext } from '../../context.ts';
-import { candidates, nameOf, withReason } from '../core/machines.ts';
+import { candidates, withReason } from '../core/machines.ts';
 import { type Attempt, Failure, OFFSITE_LIMITS, Sealed, TargetName, TargetSettings } from '../model.ts';
 import { failureOf, type Tested } from '../runner/protocol.ts';
 import { Progress } from '../schemas.ts';
@@ -94,7 +95,7 @@ export function createRpc(ctx: FeatureContext, attempts: Attempts): OffsiteRpc {
       const answer = await ask(node, METHOD_TEST, request, Math.max(1, Math.ceil(deadline - clock.mono())))
         .then((bytes) => decode(bytes, checkTestAnswer))
         .catch((error: unknown) => ({ kind: 'unable' as const, error: failureOf(error) }));
-      if (answer.kind === 'tested') return { ...answer, testedOn: nameOf(state, node) };
+      if (answer.kind === 'tested') return { ...answer, testedOn: peerName(state, node) };
       if (clock.mono() >= deadline) {
         failure ??= {
           code: 'timeout',

@@ -23,6 +23,7 @@ import { LIMITS } from '../../../model/limits.ts';
 import { ChunkIdSchema, Closed, Null, Str, Whole } from '../../../model/record-schemas.ts';
 import { REPLICATION_VERSION as since } from '../../../model/task-replication.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
+import { MACHINE_AWAY } from './members.ts';
 
 // The commands that change a volume's record. Each names the id and the revision or term that it expects.
 
@@ -99,7 +100,8 @@ export const openVolume = defineCommand({
     if ((assignedTo(state, set) ?? (continues ? by : undefined)) !== by) return notHere(set);
     if (volume.epochId !== epochIdIn(state)) return changed(set);
     const inSync = volume.inSync.filter((node) => node === by || !drop.includes(node));
-    putMembers(c, set, { ...volume, term: volume.term + 1, primary: by, mountId }, inSync, 'its machine was lost');
+    const reason = clusterSupports(state, 11) ? MACHINE_AWAY : 'its machine was lost';
+    putMembers(c, set, { ...volume, term: volume.term + 1, primary: by, mountId }, inSync, reason);
     return OK;
   },
 });

@@ -5,11 +5,14 @@ import type { Link, PrimaryState, Step } from './primary-state.ts';
 
 export const PROPOSE_AGAIN_MS = 500;
 
+/** The primary cannot tell a failure from an orderly shutdown or a partition. */
+export const MACHINE_AWAY = 'its machine is off or unreachable';
+
 export const downAt = ({ config }: PrimaryState, link: Link): number =>
   link.phase === 'down' || link.phase === 'connecting' ? link.since + config.downMs : Number.POSITIVE_INFINITY;
 
 function faultOf({ state, now }: Step, link: Link): string | undefined {
-  if (state.plan.lost.includes(link.node)) return 'its machine was lost';
+  if (state.plan.lost.includes(link.node)) return MACHINE_AWAY;
   if (now < Math.min(stalledAt(state, link), downAt(state, link))) return undefined;
   if (link.phase === 'resyncing') return 'it has to catch up';
   return link.error || 'it did not answer in time';

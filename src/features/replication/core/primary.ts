@@ -12,7 +12,7 @@ import {
   stalledAt,
   watchLink,
 } from './links.ts';
-import { downAt, proposeChanges } from './members.ts';
+import { downAt, proposeChanges, MACHINE_AWAY } from './members.ts';
 import { type CopyReport, firstPeriodOf, PERIODS_PER_TERM } from './messages.ts';
 import type { CopyPlan, Link, PrimaryEffect, PrimaryEvent, PrimaryState, Step } from './primary-state.ts';
 import { advanceRecovery, advanceRepairs, onChecked, onFetched } from './repair.ts';
@@ -163,7 +163,7 @@ function changePlan(step: Step, plan: CopyPlan): void {
   for (const link of state.links.values()) {
     const [was, is] = [state.plan.lost.includes(link.node), plan.lost.includes(link.node)];
     // A power cut closes no connection.
-    if (is && !was) disconnect(step, link, 'its machine was lost');
+    if (is && !was) disconnect(step, link, MACHINE_AWAY);
     if (was && !is) link.retryAt = now;
   }
   state.plan = plan;

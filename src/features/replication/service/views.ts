@@ -1,7 +1,7 @@
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { Rejection } from '../../../core/scheduling/types.ts';
 import { groupOwner } from '../../../core/state/groups.ts';
-import { peerName } from '../../../core/state/peer-name.ts';
+import { peerName, withNames } from '../../../core/state/peer-name.ts';
 import { activeVolume, replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
 import { type ReplicationSources, replicationHealth } from '../core/health.ts';
 import { dataSetOf } from '../../../model/backups.ts';
@@ -80,10 +80,11 @@ function replicationField(
   return {
     replication: {
       ...rest,
+      reason: withNames(sources.state, rest.reason),
       primary: primary === null ? null : name(primary),
       inSync: inSync.map(name),
       catchingUp: catchingUp.map(({ node, percent }) => ({ node: name(node), percent })),
-      connecting: connecting.map(({ node, error }) => ({ node: name(node), error })),
+      connecting: connecting.map(({ node, error }) => ({ node: name(node), error: withNames(sources.state, error) })),
       ...(status && {
         stalledMs: status.stalledMs,
         error: status.error,
@@ -122,7 +123,9 @@ function explainReplication(
       );
     const events = state.events.filter(({ type, subject }) => subject === set && EXPLAINING_EVENTS.has(type));
     for (const { at, message } of events.slice(-EXPLAINED_EVENTS))
-      lines.push(`${new Date(at).toISOString().replace(/\.\d+/, '')} ${message.replace(`${set}: `, '')}`);
+      lines.push(
+        `${new Date(at).toISOString().replace(/\.\d+/, '')} ${withNames(state, message).replace(`${set}: `, '')}`,
+      );
     return lines.map((line) => `volume ${set}: ${line}`);
   });
 }

@@ -91,7 +91,7 @@ describe('members', () => {
     const { post, plan } = openPrimary();
     expect(post({ type: 'plan', plan: { ...plan, lost: [REPLICA] } })).toMatchObject([
       { type: 'disconnect', node: REPLICA },
-      { type: 'propose', proposal: { inSync: [SELF], reason: 'its machine was lost' } },
+      { type: 'propose', proposal: { inSync: [SELF], reason: 'its machine is off or unreachable' } },
     ]);
   });
 });
