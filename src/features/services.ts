@@ -30,6 +30,7 @@ import { createJobService } from './jobs/service.ts';
 import { createKeyService } from './keys/service.ts';
 import { createLiveFolderService } from './live-folders/service.ts';
 import { createLogService } from './logs/service.ts';
+import { createDiagnosticsService } from './diagnostics/service.ts';
 import { createMachineService } from './machine/service.ts';
 import { createNetworkService, createReachabilityService } from './network/service.ts';
 import { createLiveRestoreService, createOffsiteService } from './offsite/service.ts';
@@ -131,6 +132,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createKeyService(),
     createWebService(ownersOf),
     machine,
+    createDiagnosticsService(ctx),
     createCodeService(ctx, blobs, images),
   ];
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);

@@ -1,10 +1,11 @@
+import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { killTarget } from '../../adapters/process/kill-target.ts';
 import { findRclone, INSTALL_HINT, inspectRclone } from '../../adapters/rclone/process.ts';
 import { loadSettings } from '../../agent/settings.ts';
 import { selfTest } from '../../boot/self-test.ts';
-import { ApiClient } from '../../client/api-client.ts';
+import { ApiClient, resolveTarget } from '../../client/api-client.ts';
 import { defaultDataDir, installedService, isRoot, supervisorPid } from '../../client/local-peer.ts';
 import { pollUntil } from '../../driver/retry.ts';
 import { checkSandbox } from '../../features/code/client.ts';
@@ -30,6 +31,7 @@ import {
 } from '../../features/install/model.ts';
 import type { Reachability } from '../../features/network/schemas.ts';
 import { missingForReplication } from '../../features/replication/client.ts';
+import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeResources } from '../../model/facts.ts';
 import type { ClusterView, FaultView, NodeView } from '../../services/api/schemas.ts';
 import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
@@ -38,6 +40,11 @@ import { describeFault } from '../../model/machine-faults.ts';
 import { judgeReachability } from './doctor-reachability.ts';
 
 const SETTLING = { everyMs: 250, timeoutMs: 10_000 };
+/** A peer that hangs still accepts connections. */
+const ANSWER_TIMEOUT_MS = 10_000;
+
+const ask = <T>(client: ApiClient, path: string): Promise<T> =>
+  client.get<T>(path, AbortSignal.timeout(ANSWER_TIMEOUT_MS));
 
 /** A peer that has just started or joined has yet to get its records, and to hear from the others. */
 const isSettled = ({ self, peers }: ClusterView): boolean =>
@@ -59,10 +66,10 @@ const checkReachability = (client: ApiClient): Promise<Finding[]> =>
 async function checkPeer(dataDir: string): Promise<Finding[]> {
   const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
   try {
-    const read = () => client.get<ClusterView>('/v1/cluster');
+    const read = () => ask<ClusterView>(client, '/v1/cluster');
     await pollUntil(() => read().then(isSettled), SETTLING);
     const { self, quorum, peers, offsiteProblems = [] } = await read();
-    const { name, problems, faults = [] } = await client.get<NodeView>(`/v1/nodes/${self}`);
+    const { name, problems, faults = [] } = await ask<NodeView>(client, `/v1/nodes/${self}`);
     const away = peers.filter(({ status }) => status !== 'alive').map((peer) => peer.name);
     return [
       away.length === 0
@@ -78,7 +85,14 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
       ...offsiteProblems.map(({ cause, remedy }) => warning('off-site', cause, remedy)),
     ];
   } catch (cause) {
-    return [error('peer', (cause as Error).message, 'wait for it to start, or read its log')];
+    const { name, message } = cause as Error;
+    return [
+      error(
+        'peer',
+        name === 'TimeoutError' ? 'the peer does not answer in time' : message,
+        'wait for it to start, or read its log',
+      ),
+    ];
   }
 }
 
@@ -86,8 +100,8 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
 async function checkReplication(dataDir: string, isRunning: boolean, needsEngine: boolean): Promise<Finding> {
   const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
   const askPeer = async (): Promise<boolean> => {
-    const { self } = await client.get<ClusterView>('/v1/cluster');
-    const { resources } = await client.get<NodeView>(`/v1/nodes/${self}`);
+    const { self } = await ask<ClusterView>(client, '/v1/cluster');
+    const { resources } = await ask<NodeView>(client, `/v1/nodes/${self}`);
     return (resources as NodeResources | null)?.canReplicate === true;
   };
   const missing = missingForReplication();
@@ -103,11 +117,20 @@ export function doctorCommand(program: Command): void {
     .command('doctor [peer-options...]')
     .description('check this machine and suggest remedies; options for task-org-peer follow --')
     .addOption(formatOption('table, or json (one object a line)'))
-    .addHelpText('after', examples('task-org doctor', 'task-org doctor -- --config peer.yaml'));
-  command.action(async (args: string[], { format }: { format: string }) => {
+    .option('--bundle [file]', 'also write a .tar.gz for a bug report, from all reachable machines, without secrets')
+    .addHelpText(
+      'after',
+      examples('task-org doctor', 'task-org doctor --bundle', 'task-org doctor -- --config peer.yaml'),
+    );
+  command.action(async (args: string[], { format, bundle }: { format: string; bundle?: string | true }) => {
+    const file =
+      bundle === true ? `task-org-bundle-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}.tar.gz` : bundle;
+    if (file !== undefined && existsSync(file))
+      throw new TaskOrgError('already_exists', `--bundle: ${file} exists`, { hint: 'name a new file' });
+    const globals = command.optsWithGlobals<GlobalOptions>();
     const service = args.length > 0 ? undefined : installedService();
     const { settings } = loadSettings(service?.command.slice(2) ?? args, { ...service?.env, ...process.env });
-    const dataDir = resolve(command.optsWithGlobals<GlobalOptions>().dataDir || settings.dataDir || defaultDataDir());
+    const dataDir = resolve(globals.dataDir || settings.dataDir || defaultDataDir());
     const pid = supervisorPid(dataDir);
     const needsEngine = !settings.witness && !['process', 'none'].includes(settings.runtime);
     const rclone = findRclone();
@@ -130,6 +153,9 @@ export function doctorCommand(program: Command): void {
       else
         print(`${status.padEnd(9)}${check.padEnd(10)}${detail}${remedy ? `\n${' '.repeat(19)}remedy: ${remedy}` : ''}`);
     }
-    if (findings.some(({ status }) => status === 'error')) process.exitCode = 1;
+    if (file !== undefined) {
+      const { writeBundle } = await import('./doctor-bundle.ts');
+      await writeBundle(file, new ApiClient(resolveTarget({ ...globals, dataDir })), dataDir, findings);
+    } else if (findings.some(({ status }) => status === 'error')) process.exitCode = 1;
   });
 }

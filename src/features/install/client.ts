@@ -144,10 +144,23 @@ export async function launch({
   return nameProcess(child.pid as number);
 }
 
-const logCommand = ({ manager, dataDir }: InstalledService): string[] =>
+const logCommand = ({ manager, dataDir }: Pick<InstalledService, 'manager' | 'dataDir'>): string[] =>
   manager === 'systemd'
     ? ['journalctl', isRoot() ? '--unit' : '--user-unit', UNIT, '-o', 'cat']
     : ['tail', logFile(dataDir)];
+
+const LOG_TAIL = { lines: 1000, bytes: 256 * 1024, timeoutMs: 5000 };
+
+/** The last whole lines of the log of the peer in `dataDir`, or the reason why there are none. */
+export async function logTail(dataDir: string): Promise<string> {
+  const service = [installedService(), installedService(true)].find((one) => one?.dataDir === dataDir);
+  const [program = '', ...args] = logCommand(service ?? { manager: 'none', dataDir });
+  const options = { encoding: 'buffer', maxBuffer: 16 * 1024 * 1024, timeout: LOG_TAIL.timeoutMs } as const;
+  const { stdout } = (await run(program, ['-n', `${LOG_TAIL.lines}`, ...args], options).catch(() => undefined)) ?? {};
+  if (stdout === undefined) return 'the log cannot be read; a peer in the foreground keeps none\n';
+  const start = stdout.length > LOG_TAIL.bytes ? stdout.indexOf('\n', -LOG_TAIL.bytes) + 1 : 0;
+  return stdout.subarray(start).subarray(-LOG_TAIL.bytes).toString();
+}
 
 /** The last error in a peer's output, its own or Node's. */
 export const failureIn = (output: string): string | undefined =>
