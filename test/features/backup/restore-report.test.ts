@@ -16,7 +16,7 @@ const [OLD, NEW, MASTER] = ['old', 'new', 'master'].map(nodeId) as [NodeId, Node
 const settle = () => new Promise((resolve) => setImmediate(resolve));
 
 /** Three machines whose clocks are hours apart. The task runs on OLD. */
-function scene(version = 9) {
+function scene(version = 9, onPartition: 'stop' | 'keep' = 'stop') {
   const records = new Records([MASTER, OLD, NEW], 2, () => 0);
   records.commit({ type: 'setting.set', key: VERSION_SETTING, value: String(version) });
   const time = { now: 0, oldHeardAt: 0 };
@@ -47,7 +47,15 @@ function scene(version = 9) {
     const { id: taskId, spec } = records.task;
     const { generation, state } = slot();
     const base = state.kind === 'assigned' && state.base ? { base: state.base } : {};
-    return { taskId, slot: 0, generation, specVersion: 1, spec, exclusive: true, ...base };
+    return {
+      taskId,
+      slot: 0,
+      generation,
+      specVersion: 1,
+      spec: { ...spec, onPartition },
+      exclusive: onPartition === 'stop',
+      ...base,
+    };
   }
   records.assign(slot(), OLD);
   const first = replica();
@@ -87,6 +95,8 @@ function scene(version = 9) {
       coverages.delete(OLD);
       records.close(slot());
     },
+    isFinal: async () =>
+      (await coverages.get(NEW)?.collect(dataSetOf('db', 0), OLD, []))?.some((o) => o.coverage?.isFinal),
     message: () => records.latest.events.at(-1)?.message,
   };
 }
@@ -143,6 +153,18 @@ test('a hand-over and a clean shutdown lose nothing', async () => {
   await shutDown.announce(10_000, true);
   shutDown.die(13_000);
   expect((await shutDown.start(NEW, 'backup'))?.missingMs).toBe(0);
+});
+
+test.each(['stop', 'keep'] as const)("a stopped task's last backup is final with onPartition: %s", async (mode) => {
+  const s = scene(9, mode);
+  s.commit(10_000);
+  await s.announce(10_000, true);
+  expect(await s.isFinal()).toBe(false);
+  s.records.commit({ type: 'task.desire', taskId: s.records.task.id, desired: 'stopped', restart: false });
+  await s.announce(11_000);
+  expect(await s.isFinal()).toBe(false);
+  await s.announce(12_000, true);
+  expect(await s.isFinal()).toBe(true);
 });
 
 test('a replica that was stopped only to restart may have written again', async () => {

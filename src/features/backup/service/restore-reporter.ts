@@ -57,13 +57,16 @@ export function createRestoreReporter(
     }
   }
 
-  /** An exclusive generation that was released or stopped never runs again. The members of a group may outlast its owner. */
+  /**
+   * The generation of a stopped task never runs again, nor does an exclusive one that was released. The members of a group may outlast
+   * its owner.
+   */
   function isReleased(replica: DesiredReplica): boolean {
     const { spec } = replica;
-    if (!isExclusive(spec)) return false;
     const isShuttingDown = peer.state().peers.get(peer.self)?.maintenance === 'shutdown';
     const kind = slotOf(replica)?.state.kind;
     const isStopped = kind === 'pending' && membersOf(peer.state(), spec.name).length === 0;
+    if (!isExclusive(spec)) return isStopped && peer.state().tasks.get(replica.taskId)?.desired === 'stopped';
     return kind === 'closed' || isStopped || (isShuttingDown && spec.onNodeLoss !== 'wait');
   }
 
