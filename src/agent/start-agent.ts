@@ -72,7 +72,7 @@ export async function startAgent(
     exits,
     notices,
     log,
-    data: () => features?.mounts.dataHooks,
+    data: () => features?.dataHooks,
     preStart: async (desired, start) => {
       let replica = desired;
       for (const { preStart } of (await created.promise).all) if (preStart) replica = await preStart(replica, start);

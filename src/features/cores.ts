@@ -10,6 +10,7 @@ import { keysCore } from './keys/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
 import { offsiteCore } from './offsite/core.ts';
+import { outagesCore } from './outages/core.ts';
 import { powerCore } from './power/core.ts';
 import { replicationCore } from './replication/core.ts';
 import { rolloutCore } from './rollout/core.ts';
@@ -54,4 +55,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   powerCore,
   keysCore,
   stackUpdatesCore,
+  outagesCore,
 ];

@@ -1,4 +1,5 @@
 import type { KeptLogs } from '../ports/kept-logs.ts';
+import type { DataHooks } from '../ports/replica-hooks.ts';
 import type { FeatureService } from '../services/feature-service.ts';
 import { openBlobs } from '../storage/blobs/open-blobs.ts';
 import { createAccessService, isLocalRequest } from './access/service.ts';
@@ -15,7 +16,7 @@ import { createExportService } from './export/service.ts';
 import { createImageService, type ImageService } from './images/service.ts';
 import { SidecarService } from './sidecar/service.ts';
 import { seedPrefix } from './mounts/document.ts';
-import { createMountService, type MountService } from './mounts/service.ts';
+import { createMountService } from './mounts/service.ts';
 import { createReplicationService, openMountedVolumes, type ReplicationService } from './replication/service.ts';
 import { createRolloutService } from './rollout/service.ts';
 import { dataOwnersOf, isStackData, movedVolumes, stacks } from './compose/model.ts';
@@ -34,6 +35,7 @@ import { createDiagnosticsService } from './diagnostics/service.ts';
 import { createMachineService } from './machine/service.ts';
 import { createNetworkService, createReachabilityService } from './network/service.ts';
 import { createLiveRestoreService, createOffsiteService } from './offsite/service.ts';
+import { createOutageService } from './outages/service.ts';
 import { createWebService } from './web/service.ts';
 import { createPairingService } from './pairing/service.ts';
 import { createPowerService } from './power/service.ts';
@@ -48,7 +50,7 @@ export interface FeatureServices {
   readonly images: ImageService;
   readonly backup: BackupService;
   readonly replication: ReplicationService;
-  readonly mounts: MountService;
+  readonly dataHooks: DataHooks;
   readonly hostAccess: HostAccessService;
   readonly logs: KeptLogs;
   /** In start order, which is also the order of their pre-start hooks. */
@@ -89,6 +91,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     replication.withActiveRoot,
   );
   const network = await createNetworkService(ctx);
+  const outages = createOutageService(ctx, network.isRouted);
   const logs = createLogService(ctx);
   const jobFiles = createJobFilesService(ctx, blobs, replication.withActiveRoot);
   const telemetry = createTelemetryService(ctx);
@@ -106,7 +109,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     telemetry,
     logs,
     createWebhookService(ctx),
-    images,
+    outages,
+    outages.timed('image', images),
     blobs,
     backup,
     replication,
@@ -146,5 +150,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     }),
   );
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
-  return { images, hostAccess, backup, replication, mounts, logs: logs.kept, all: [hostAccess, ...all, secrets] };
+  const ordered = [outages.timed('mount', hostAccess), ...all, secrets];
+  const dataHooks = outages.timedData(mounts.dataHooks);
+  return { images, hostAccess, backup, replication, dataHooks, logs: logs.kept, all: ordered };
 }

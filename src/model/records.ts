@@ -2,6 +2,7 @@ import { Type } from 'typebox';
 import { HoldSchema, LiveCheckSchema } from './backup-checks.ts';
 import { EndCause, IdleCause, MoveCause } from './cause.ts';
 import type { IncidentKind } from './incidents.ts';
+import { OutageReportSchema } from './outage.ts';
 import {
   Addresses,
   Availability,
@@ -220,7 +221,8 @@ type DecisionKind =
   | 'stopped'
   | 'updated'
   | 'restarted'
-  | 'restored';
+  | 'restored'
+  | 'recovered';
 
 /** One recorded decision with its evidence: what `task-org why` prints. */
 const Decision = Type.Object({
@@ -239,6 +241,8 @@ const Decision = Type.Object({
   evidence: Type.Array(Type.String()),
   /** Of `restored`. Since version 9. */
   restore,
+  /** Of `recovered`. Since version 11. */
+  outage: Type.Optional(OutageReportSchema),
 });
 export type Decision = TypeOf<typeof Decision>;
 

@@ -1,4 +1,5 @@
 import { benchAdopt } from './adopt.ts';
+import { benchApplication } from './application.ts';
 import { benchBackup } from './backup.ts';
 import { BIG_VOLUME_PARTS, benchBigVolume } from './big-volume.ts';
 import { benchChain } from './chain.ts';
@@ -181,6 +182,15 @@ export const BENCHES: ReadonlyMap<
       about: 'the example application: up, unchanged up and a power cut (against docker-compose)',
       run: benchCompose,
       trials: 3,
+    },
+  ],
+  [
+    'application',
+    {
+      about:
+        "the same over HTTPS: power cuts of the database's host, by phase (against the lease and a plain engine's start)",
+      run: benchApplication,
+      trials: 10,
     },
   ],
   ['adopt', { about: 'the first copy of adopt (against rsync -a), and its downtime', run: benchAdopt, trials: 3 }],

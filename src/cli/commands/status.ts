@@ -2,6 +2,7 @@ import type { Command } from 'commander';
 import { ADDRESS_OFFER, ADDRESS_TASK, readClusterAddress } from '../../features/domains/client.ts';
 import { describeFault } from '../../model/machine-faults.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
+import { describeRecovery } from '../../services/api/outage-text.ts';
 import type { ClusterView, NodeView, SlotView, TaskList, TaskView } from '../../services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import { type Listing, print } from '../../terminal/output.ts';
@@ -84,6 +85,8 @@ function taskProblems({ name, state, error, update, managed, stack, slots }: Tas
     ];
   if (state !== 'running' || error)
     return [{ ...about, problem: state === 'running' ? error : `${state}${error && `: ${error}`}` }];
+  const recovery = describeRecovery({ state, slots });
+  if (recovery) return [{ ...about, problem: `recovering: ${recovery}` }];
   if (update?.status !== 'failed' && update?.status !== 'paused') return [];
   return [{ ...about, problem: `update ${update.status}: ${update.message}`, next: `task-org history ${name}` }];
 }

@@ -4,6 +4,7 @@ import { SAFE_ROLLBACK_VERSION } from '../../model/first-check.ts';
 import type { Generation } from '../../model/generation.ts';
 import type { Incarnation, MonoMs, NodeId, TaskId, WallMs } from '../../model/ids.ts';
 import { BACKUP_INCIDENT_VERSION } from '../../model/incidents.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import type { Orders } from '../caretaker/types.ts';
 import { createLeaseHolder, type HolderEffect } from '../lease/holder.ts';
@@ -89,6 +90,10 @@ export interface LocalReplicasOptions {
     readonly shortLeaseMs?: number | undefined;
   }[];
 }
+
+/** An assignment has a cause only if the slot had to leave a machine. */
+const isSuccessor = ({ decisions }: TaskRecord, { slot }: SlotRecord): boolean =>
+  decisions.findLast((one) => one.slot === slot && one.what === 'assigned')?.cause !== undefined;
 
 export function createLocalReplicas(options: LocalReplicasOptions): LocalReplicas {
   const { self } = options;
@@ -202,6 +207,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         ...(record.state.adopted === undefined ? {} : { runsAs: record.state.adopted }),
         ...(record.state.base === undefined ? {} : { base: record.state.base }),
         ...(record.state.evicts && { evicts: true }),
+        ...(isSuccessor(task, record) && { isSuccessor: true }),
       });
     }
     return replicas;

@@ -123,6 +123,7 @@ export function createProvisional(self: NodeId): Provisional {
             specVersion: task.specVersion,
             spec: task.spec,
             exclusive: false,
+            isSuccessor: true,
             ...(clusterSupports(state, 8) ? {} : { ignoreImageHealth: true }),
             ...(base === undefined ? {} : { base }),
           });

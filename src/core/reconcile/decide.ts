@@ -319,7 +319,7 @@ function watchHealth(ctx: ReconcileState, replica: Replica): void {
   const health = healthCheckOf(replica);
   if (health === undefined || replica.health !== 'none') return;
   replica.health = 'starting';
-  ctx.timers.set(`h${replica.id}`, ctx.now + nextCheckMs(health, true));
+  ctx.timers.set(`h${replica.id}`, ctx.now + nextCheckMs(health, replica, ctx.now));
 }
 
 /** Handles the result of a health check. A check that timed out has `ok: false`. */
@@ -327,7 +327,7 @@ export function checked(ctx: ReconcileState, replica: Replica, ok: boolean, outp
   const health = healthCheckOf(replica);
   replica.healthOut = false;
   if (health === undefined || replica.phase !== 'running') return;
-  ctx.timers.set(`h${replica.id}`, ctx.now + nextCheckMs(health, !ok && replica.health === 'starting'));
+  ctx.timers.set(`h${replica.id}`, ctx.now + (ok ? health.intervalMs : nextCheckMs(health, replica, ctx.now)));
   const before = replica.health;
   if (ok) {
     replica.healthFailures = 0;

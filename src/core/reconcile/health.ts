@@ -22,12 +22,23 @@ export function retryAfterPause(ctx: ReconcileState, replica: Replica, event: Ev
   return true;
 }
 
-export const nextCheckMs = ({ intervalMs, startIntervalMs = intervalMs }: HealthCheck, isStarting: boolean): number =>
-  isStarting ? Math.min(intervalMs, startIntervalMs) : intervalMs;
+/** Clients wait for a successor's first passed check. So it is checked early, at pauses that grow with the time since its start. */
+const SUCCESSOR_CHECKS = { firstMs: 200, shareOfAge: 0.1 } as const;
 
-/** Failures in the start period do not count, nor do those of the extra checks that `startInterval` adds. */
+const isSuccessor = (replica: Replica): boolean => replica.desired?.isSuccessor === true && !replica.hasServed;
+
+export function nextCheckMs(health: HealthCheck, replica: Replica, now: number): number {
+  const { intervalMs, startIntervalMs = intervalMs } = health;
+  if (replica.health !== 'starting') return intervalMs;
+  const { firstMs, shareOfAge } = SUCCESSOR_CHECKS;
+  const earlyMs = Math.max(firstMs, Math.round((now - (replica.startedMono ?? now)) * shareOfAge));
+  return Math.min(intervalMs, startIntervalMs, isSuccessor(replica) ? earlyMs : intervalMs);
+}
+
+/** Failures in the start period do not count, nor do those of the extra checks that `startInterval` adds or a successor gets. */
 export function isFailureExcused(health: HealthCheck, replica: Replica, now: number): boolean {
   if (replica.health !== 'starting' || replica.startedMono === undefined) return false;
-  const extraMs = health.startIntervalMs === undefined ? 0 : (replica.healthFailures + 1) * health.intervalMs;
+  const hasExtraChecks = health.startIntervalMs !== undefined || isSuccessor(replica);
+  const extraMs = hasExtraChecks ? (replica.healthFailures + 1) * health.intervalMs : 0;
   return now - replica.startedMono < health.startPeriodMs + extraMs;
 }

@@ -25,6 +25,8 @@ export interface DesiredReplica extends LeaseKey {
   readonly ignoreImageHealth?: true;
   /** Another task waits for it to complete. Set only where the restart policy is `no`. */
   readonly isAwaited?: true;
+  /** It takes over from a replica that was lost or moved. */
+  readonly isSuccessor?: true;
   /** Other replicas were evicted to make room for this one. */
   readonly evicts?: true;
   /** Directories of its group's volumes on this machine, by name. Set just before the start. */

@@ -130,7 +130,7 @@ function unindexSlot(state: ClusterState, id: TaskId, slot: SlotRecord | undefin
 
 export type DecisionDraft = Pick<
   Decision,
-  'slot' | 'what' | 'generation' | 'node' | 'reason' | 'cause' | 'evidence' | 'restore'
+  'slot' | 'what' | 'generation' | 'node' | 'reason' | 'cause' | 'evidence' | 'restore' | 'outage'
 >;
 /** `slot` of a decision about the task as a whole. */
 export const WHOLE_TASK = -1;

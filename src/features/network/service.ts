@@ -1,3 +1,4 @@
+import type { SlotKey } from '../../core/lease/types.ts';
 import { encodeCbor, readMessage } from '../../model/cbor.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { PeerSettings } from '../../model/config-schema.ts';
@@ -37,6 +38,8 @@ const ADDRESS_TIMEOUT_MS = 5000;
 export interface NetworkService extends FeatureService {
   /** Where every task can be reached now. */
   directory(): Service[];
+  /** Whether this machine's rules and addresses lead to its own replica of the slot, as far as that needs any. */
+  isRouted(slot: SlotKey): boolean;
   /** The ingress ports of the service network that this machine cannot open. */
   closedPorts(): Promise<readonly ClosedPort[]>;
 }
@@ -107,6 +110,7 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
 
   return {
     directory,
+    isRouted: (slot) => reconciler?.isRouted(slot) ?? true,
     views: {
       slotFields: (task, slot) => addressFault(peer, task, slot),
       warnings: (spec, others) => [

@@ -22,6 +22,7 @@ import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '.
 import { ChangeView, SubmitView, TaskDetail, TaskList, type TaskView, VerdictView, WhyView } from './schemas.ts';
 import { checkFinalBackups, stopInOrder, untilGone } from './stop-task.ts';
 import { explainNoMajority } from './views-relays.ts';
+import { describeRecovery } from './outage-text.ts';
 import { isThere } from './task-data.ts';
 import { findTask, type Look, listing, look, viewDecisions, viewTask, viewWaiting } from './views.ts';
 import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts';
@@ -239,11 +240,12 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
         ),
       );
       const failoverWaits = view.slots.flatMap(({ failoverWait }) => failoverWait ?? []);
+      const recovery = describeRecovery(view);
       const noMajority = explainNoMajority(peer, task.spec);
       return {
         id: task.id,
         name: task.spec.name,
-        now: cause ? `${view.state}: ${cause}` : view.state,
+        now: cause ? `${view.state}: ${cause}` : recovery ? `recovering: ${recovery}` : view.state,
         rejections: (viewWaiting(l, task)?.rejections ?? []).map((r) => r.reason),
         ...(failoverWaits.length > 0 && { failoverWaits }),
         ...(noMajority !== undefined && { noMajority }),

@@ -2,6 +2,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import type { EndCause, MoveCause, ReplicaCause } from '../../model/cause.ts';
 import { LastOutput } from '../../model/last-output.ts';
 import { OffsiteCopyView, OffsiteProblems } from '../../model/offsite-views.ts';
+import { OUTAGE_PHASES } from '../../model/outage.ts';
 import { CertificateProblem } from '../../model/task-domains.ts';
 import { Nullable, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
 
@@ -58,6 +59,11 @@ const FailoverWaitView = Type.Object(
   { description: 'the slot waits for its silent machine, and fails over at the deadline' },
 );
 
+const OUTAGE_FIELDS = {
+  kind: Type.String({ description: 'failover | move' }),
+  previousNode: Type.String(),
+};
+
 export const SlotView = Type.Object({
   slot: Type.Number(),
   node: Nullable(Type.String()),
@@ -75,6 +81,12 @@ export const SlotView = Type.Object({
   handle: Type.String(),
   fault: Type.Optional(FaultView),
   failoverWait: Type.Optional(FailoverWaitView),
+  outage: Type.Optional(
+    Type.Object(
+      { ...OUTAGE_FIELDS, seconds: Type.Number({ description: 'so far' }) },
+      { description: 'from the loss of its replica until a successor is healthy, as this peer has seen it' },
+    ),
+  ),
   restore: Type.Optional(RestoreReportView),
   replication: Type.Optional(ReplicationView),
   ports: Type.Array(
@@ -271,6 +283,17 @@ export const DecisionView = Type.Object({
   cause: CauseView<MoveCause>('why the slot left a machine, such as lost, fault, drain or operator'),
   evidence: Type.Array(Type.String()),
   restore: Type.Optional(RestoreReportView),
+  outage: Type.Optional(
+    Type.Object(
+      {
+        ...OUTAGE_FIELDS,
+        phases: Type.Array(
+          Type.Object({ phase: Type.String({ description: OUTAGE_PHASES.join(' | ') }), ms: Type.Number() }),
+        ),
+      },
+      { description: 'of `recovered`: how long the replica was away' },
+    ),
+  ),
 });
 export type DecisionView = Static<typeof DecisionView>;
 

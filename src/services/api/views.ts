@@ -330,6 +330,9 @@ export function viewDecisions(peer: Peer, task: TaskRecord): DecisionView[] {
     ...(d.cause && { cause: d.cause }),
     evidence: d.evidence.map((e) => named(peer, e)),
     ...restoreField(d.restore, (id) => nodeName(peer, id)),
+    ...(d.outage && {
+      outage: { ...d.outage, previousNode: nodeName(peer, d.outage.previousNode), phases: [...d.outage.phases] },
+    }),
   }));
   return [...committed, ...viewProvisional(peer, task)];
 }

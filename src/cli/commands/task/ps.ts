@@ -2,6 +2,7 @@ import type { Command } from 'commander';
 import { summarizeReplication, taskLosesNothing, worstReplication } from '../../../features/replication/text.ts';
 import { describeCopies, wantedSlots } from '../../../services/api/copies-text.ts';
 import { describeOffsiteCopy } from '../../../features/offsite/text.ts';
+import { describeRecovery } from '../../../services/api/outage-text.ts';
 import type { TaskList, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import { age, applyFilters, type Column, type ListOptions, printList, shortId } from '../../../terminal/output.ts';
@@ -77,7 +78,7 @@ const SHARED: Column<TaskView> = {
 function stateOf(task: TaskView): string {
   const { state } = task;
   const slots = wantedSlots(task);
-  if (process.stdout.isTTY && briefState(task) !== state) return briefState(task);
+  if (briefState(task) !== state && (process.stdout.isTTY || describeRecovery(task))) return briefState(task);
   return slots.length > 1 ? `${state} ${slots.filter((s) => s.state === 'running').length}/${slots.length}` : state;
 }
 
@@ -131,7 +132,8 @@ export function psCommand(program: Command): void {
         { title: 'PORTS', priority: 'high', value: ports, width: listing.items.some((t) => t.domains) ? 60 : 30 },
         {
           title: 'ERROR',
-          value: (t) => t.error || t.shareProblems?.[0] || (t.data?.error ? `backup: ${t.data.error}` : ''),
+          value: (t) =>
+            t.error || describeRecovery(t) || t.shareProblems?.[0] || (t.data?.error ? `backup: ${t.data.error}` : ''),
           width: 48,
         },
       ],

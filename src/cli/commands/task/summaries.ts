@@ -5,6 +5,7 @@ import {
   worstReplication,
 } from '../../../features/replication/text.ts';
 import { describeCopies } from '../../../services/api/copies-text.ts';
+import { describeRecovery } from '../../../services/api/outage-text.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { age } from '../../../terminal/output.ts';
 import { replicaCauseOf } from '../../../model/released/causes.ts';
@@ -21,9 +22,12 @@ export interface DataRisk {
   readonly isSafe: boolean;
 }
 
-/** The API calls a frozen replica running, because its processes exist. */
-export const briefState = ({ state, slots }: TaskView): string =>
-  state === 'running' && slots.some((slot) => replicaCauseOf(slot)?.kind === 'frozen') ? 'frozen' : state;
+/** The API calls a frozen or recovering replica running, because its processes exist. */
+export function briefState(task: TaskView): string {
+  const { state, slots } = task;
+  if (state === 'running' && slots.some((slot) => replicaCauseOf(slot)?.kind === 'frozen')) return 'frozen';
+  return describeRecovery(task) ? 'recovering' : state;
+}
 
 export const hasData = ({ data, unprotected = [], slots, shares, noDataYet }: TaskView): boolean =>
   shares !== undefined ||

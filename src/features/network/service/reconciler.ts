@@ -1,6 +1,7 @@
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { within } from '../../../adapters/docker/waiting.ts';
+import type { SlotKey } from '../../../core/lease/types.ts';
 import type { PeerNotice } from '../../../core/peer/types.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
@@ -152,6 +153,16 @@ export class Reconciler {
   /** The private networks that this machine uses or routes. */
   ownNetworks(): Promise<string[]> {
     return ownNetworks(this.#link.names);
+  }
+
+  isRouted({ taskId, slot }: SlotKey): boolean {
+    const { driver, transport } = this.#ctx;
+    const replica = this.#replicas.find(
+      (one) => one.node === transport.self && one.taskId === taskId && one.slot === slot,
+    );
+    const floating = driver.peer.state().tasks.get(taskId)?.spec.address;
+    if (floating !== undefined && !this.#floating.claimed().has(floating)) return false;
+    return replica !== undefined && (replica.address === undefined || this.#routed.ready.has(replica.address));
   }
 
   isConnected(): boolean {

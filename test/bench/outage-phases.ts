@@ -1,0 +1,32 @@
+import { until } from '../../src/chaos/scenario/until.ts';
+import { OUTAGE_PHASES } from '../../src/model/outage.ts';
+import type { WhyView } from '../../src/services/api/schemas.ts';
+import type { Series } from './report.ts';
+
+export interface RecordedOutage {
+  readonly task: string;
+  readonly totalMs: number;
+  readonly phases: readonly { readonly phase: string; readonly ms: number }[];
+}
+
+/** Waits for the outage that `why` shows for a task after `sinceMs`. */
+export function recordedOutage(why: () => Promise<WhyView>, sinceMs: number): Promise<RecordedOutage> {
+  const find = async (): Promise<RecordedOutage | undefined> => {
+    const { name, decisions } = await why();
+    const phases = decisions.findLast(({ at, outage }) => outage && at > sinceMs)?.outage?.phases;
+    return phases && { task: name, phases, totalMs: phases.reduce((sum, { ms }) => sum + ms, 0) };
+  };
+  return until('the outage is recorded', 30_000, find, 500);
+}
+
+export const describePhases = ({ task, totalMs, phases }: RecordedOutage): string =>
+  `${task} ${totalMs} ms: ${phases.map(({ phase, ms }) => `${phase} ${ms}`).join(', ')}`;
+
+/** One series for each phase that occurred. */
+export const phaseSeries = (outages: readonly RecordedOutage[], of = ''): Series[] =>
+  OUTAGE_PHASES.map((phase) => ({
+    subject: 'task-org',
+    metric: `  ${of}${phase}`,
+    unit: 'ms',
+    samples: outages.map(({ phases }) => phases.find((one) => one.phase === phase)?.ms ?? 0),
+  })).filter(({ samples }) => samples.some((ms) => ms > 0));
