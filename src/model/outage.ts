@@ -1,5 +1,6 @@
-import { type Static, Type } from 'typebox';
+import { Type } from 'typebox';
 import { Closed, NodeIdSchema, Whole } from './record-schemas.ts';
+import type { TypeOf } from './schema-type.ts';
 
 // How long a replica was away in a failover or a move, by phase, as its new machine measured it.
 
@@ -29,9 +30,20 @@ export const OutageReportSchema = Closed({
   /** Only those that occurred. `healthy` is absent for a task without a health check. */
   phases: Type.Array(Closed({ phase: Type.Enum(OUTAGE_PHASES), ms: Whole() }), { maxItems: 32 }),
 });
-export type OutageReport = Static<typeof OutageReportSchema>;
+export type OutageReport = TypeOf<typeof OutageReportSchema>;
 
 export const outageMs = (
   { phases }: Pick<OutageReport, 'phases'>,
   of: readonly OutagePhase[] = OUTAGE_PHASES,
 ): number => phases.reduce((sum, { phase, ms }) => sum + (of.includes(phase) ? ms : 0), 0);
+
+const formatPhaseTime = (ms: number): string => `${(ms / 1000).toFixed(ms < 10_000 ? 2 : 1)} s`;
+
+/** One sentence without a subject. */
+export function describeOutage({ kind, phases }: Pick<OutageReport, 'kind' | 'phases'>, previous: string): string {
+  const total = formatPhaseTime(outageMs({ phases }));
+  const since = kind === 'failover' ? `${previous} was last heard` : `it was taken from ${previous}`;
+  const state = phases.some(({ phase }) => phase === 'healthy') ? 'healthy' : 'running';
+  const parts = phases.map(({ phase, ms }) => `${phase} ${formatPhaseTime(ms)}`).join(', ');
+  return `${state} again ${total} after ${since}: ${parts}`;
+}

@@ -6,10 +6,12 @@ import {
   partsOfDataSet,
 } from '../../model/backups.ts';
 import type { DurationMs, NodeId } from '../../model/ids.ts';
+import { outageMs } from '../../model/outage.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { termsOf } from '../lease/terms.ts';
 import { dataLocation } from '../state/data-location.ts';
+import { membersOf } from '../state/groups.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Estimates what the loss of a slot's machine would mean: how many copies remain, and how long recovery takes.
@@ -37,6 +39,22 @@ export function leaseWaitMs(state: ClusterState, task: TaskRecord, slot: number)
   return shortMs ?? termsOf(state.cluster).leaseMs;
 }
 
+/** From a replica's assignment until it was healthy and routed, apart from fetching its image and its data. */
+export interface StartUp {
+  readonly at: number;
+  readonly ms: number;
+}
+
+/** As in the slot's last failover or move. A group is back when its slowest task is. */
+export function lastStartUp(state: ClusterState, task: TaskRecord, slot: number): StartUp | undefined {
+  return [task, ...membersOf(state, task.spec.name)]
+    .flatMap(({ decisions }) => decisions.findLast((one) => one.slot === slot && one.outage) ?? [])
+    .flatMap(({ at, outage }) =>
+      outage ? { at, ms: outageMs(outage, ['mount', 'container', 'healthy', 'routed']) } : [],
+    )
+    .sort((a, b) => b.ms - a.ms)[0];
+}
+
 /** From a machine's death to the start elsewhere, without a lease or data: detection, decision and start. */
 const FAILOVER_MS = 1_000;
 /** A restore begins so long after the death, and overlaps with the rest of the lease. */
@@ -53,7 +71,7 @@ export const MEASURABLE_BYTES = 16 * 1024 * 1024;
 /** The data as the target machine sees it: none, already restored, chunks stored locally, or chunks remote. */
 export type DataDistance = 'none' | 'ready' | 'held' | 'elsewhere';
 
-export type Measured = Pick<DataSetRecord, 'verified' | 'drilled'>;
+export type Measured = Pick<DataSetRecord, 'verified' | 'drilled'> & { readonly startUp?: StartUp | undefined };
 
 /** Whether a trial or drill restored enough of the data, as it is now, to predict its restore. */
 export const isRepresentative = (restoredBytes: number, sizeBytes: number): boolean =>
@@ -93,7 +111,7 @@ export const standbyRestMs = (done: number, elapsedMs: number, cores: number): n
   (elapsedMs * (1 - done)) / done / Math.sqrt(Math.min(cores, USEFUL_CORES));
 
 /**
- * Time until the replica runs elsewhere. Includes the task's own start-up time only if a drill has measured it. `standbyMs` is
+ * Time until the replica runs elsewhere. Includes the task's own start-up time only if a failover, move or drill has measured it. `standbyMs` is
  * what the target machine reports, if it has a standby.
  */
 export function recoveryMs(
@@ -106,17 +124,21 @@ export function recoveryMs(
     standbyMs,
   }: { readonly files?: number | undefined; readonly standbyMs?: number | null | undefined } = {},
 ): DurationMs {
-  const start = measured.drilled?.error === '' ? measured.drilled.startMs : 0;
+  const { startUp, drilled } = measured;
+  const drill = drilled?.error === '' ? drilled : undefined;
   const fetchMs = distance === 'elsewhere' ? sizeBytes / NETWORK_BYTES_PER_MS : 0;
   const data =
     distance === 'none' || distance === 'ready' ? 0 : fetchMs + (standbyMs ?? restoreMs(sizeBytes, files, measured));
-  const waitMs = leaseMs === 0 ? data : Math.max(leaseMs, DETECTION_MS + data);
-  return Math.round(FAILOVER_MS + waitMs + start) as DurationMs;
+  const untilStart = Math.max(leaseMs, DETECTION_MS + data);
+  // A drill has neither a replicated volume nor a network, so it counts only where it found a slower start since.
+  const drilledMs = drill !== undefined && drill.at > (startUp?.at ?? 0) ? drill.startMs : 0;
+  if (startUp !== undefined) return Math.round(untilStart + Math.max(startUp.ms, drilledMs)) as DurationMs;
+  return Math.round(FAILOVER_MS + (leaseMs === 0 ? data : untilStart) + drilledMs) as DurationMs;
 }
 
 /** Assumes that one of the holders that placement prefers takes over: the slowest of those with the most complete standby. */
 export function expectedRecoveryMs(
-  set: DataSetRecord | undefined,
+  set: (DataSetRecord & Measured) | undefined,
   leaseMs: number,
   standbys: ReadonlyMap<NodeId, number | null> = new Map(),
   percentOn: (node: NodeId) => number = () => 0,

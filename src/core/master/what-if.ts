@@ -3,7 +3,7 @@ import { writtenHostPaths } from '../../model/host-access.ts';
 import type { DurationMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
-import { type DataDistance, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
+import { type DataDistance, lastStartUp, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { Placement, Rejection } from '../scheduling/types.ts';
 import { dataLocation, dataSetLocation } from '../state/data-location.ts';
@@ -154,7 +154,8 @@ function describePlan(
     const data = v.data.kind === 'elsewhere' && newest?.holders.includes(placement.node) ? 'held' : v.data.kind;
     const distance = data === 'held' || data === 'elsewhere' ? data : 'none';
     const target = { files: newest?.files, standbyMs: set && standbyMs?.(set.id, placement.node) };
-    const decided = recoveryMs(leaseWaitMs(state, task, slot.slot), distance, newest?.sizeBytes ?? 0, set, target);
+    const measured = { ...set, startUp: lastStartUp(state, task, slot.slot) };
+    const decided = recoveryMs(leaseWaitMs(state, task, slot.slot), distance, newest?.sizeBytes ?? 0, measured, target);
     const expectedMs = (decided + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
     return { ...of, to: placement.node, reason: placement.reason, rejections: [], data, expectedMs };
   });

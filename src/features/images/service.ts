@@ -17,6 +17,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { imageFor, isPinnedReference } from '../../model/image-pin.ts';
 import { formerImageName, isTag } from '../../model/image-reference.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
 import type { ImageCatalog } from '../../ports/image-catalog.ts';
 import type { ImageStore } from '../../ports/images.ts';
 import { startRounds } from '../../services/rounds.ts';
@@ -24,7 +25,7 @@ import { TaskImages } from './service/task-images.ts';
 import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import { createImageFetcher, type ImageFetcher } from './service/image-fetcher.ts';
 import { createImageOperations } from './service/image-operations.ts';
-import { imagesAtRisk, startImageReplication } from './service/image-replication.ts';
+import { imageGaps, imagesAtRisk, startImageReplication } from './service/image-replication.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { type ImageApiContext, imageRoutes } from './routes.ts';
@@ -120,6 +121,10 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const jobs = [(signal: AbortSignal) => tasks.pinRunning(signal)];
   const stopCleanup = startCleanup({ ...common, fetched, keepUnusedMs });
   const maintenance = startImageReplication({ ...common, jobs, operations: remote });
+  const unsubscribe = deps.notices.subscribe((notice) => {
+    const keys = notice.type === 'records-changed' && notice.keys !== 'all' ? notice.keys : [];
+    if (keys.some((key) => key.startsWith(replicatedVolumes.prefix))) maintenance.copyNow();
+  });
   const engineInfo = (signal: AbortSignal) => dockerClient(new EngineApi(), { signal }).info();
   const updates = createUpdateChecks({ ...common, login, engineInfo });
   const scheduled = startRounds(
@@ -147,7 +152,8 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
       taskFields: () => (task) => {
         const newerImage =
           imageChecks.all(peer.state()).size > 0 && isChecked(task) && viewUpdate(peer.state(), task).digest;
-        return newerImage ? { newerImage } : {};
+        const imageMissingOn = [...new Set(imageGaps(peer, task).map(({ to }) => peerName(peer.state(), to.nodeId)))];
+        return { ...(newerImage && { newerImage }), ...(imageMissingOn.length > 0 && { imageMissingOn }) };
       },
     },
     giveToUser: async (wanted, signal) => {
@@ -184,6 +190,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
         ? pulls.serve(payload, stream, signal)
         : remote.onStream(method, payload, stream, signal)),
     stop: async () => {
+      unsubscribe();
       await Promise.all([maintenance.stop(), stopCleanup(), scheduled.stop()]);
       await fetcher.stop();
     },

@@ -5,9 +5,8 @@ import { peerName } from '../../core/state/peer-name.ts';
 import { slotLabel } from '../../core/state/preemption.ts';
 import { OK, refused } from '../../core/state/results.ts';
 import { sameGeneration } from '../../model/generation.ts';
-import { OUTAGE_VERSION, OutageReportSchema } from '../../model/outage.ts';
+import { describeOutage, OUTAGE_VERSION, OutageReportSchema } from '../../model/outage.ts';
 import { Closed, GenerationSchema, SlotNumber, TaskIdSchema } from '../../model/record-schemas.ts';
-import { describeOutage } from './text.ts';
 
 /** Adds an outage to the task's history and to the events. No decision depends on it, so a late report is accepted too. */
 export const recordOutage = defineCommand({

@@ -1,5 +1,4 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { Type } from 'typebox';
 import type { SlotKey } from '../../core/lease/types.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { dataSetLocation } from '../../core/state/data-location.ts';

@@ -146,7 +146,7 @@ export class MemberHistory {
       const task = peer.state().tasks.get(taskId as TaskId);
       const record = task?.slots[slot];
       if (task?.desired !== 'running' || record === undefined) return undefined;
-      const { node, nodeId, state } = viewSlot(context, task, record);
+      const { node, nodeId, state, health } = viewSlot(context, task, record);
       // The surplus slots of a global task.
       if (state === 'finished' && task.spec.mode === 'global') return undefined;
       const decisions = task.decisions
@@ -159,7 +159,7 @@ export class MemberHistory {
         hasSiblings: task.slots.length > 1,
         decisions,
         node,
-        state: isStale ? 'lost' : state,
+        state: isStale ? 'lost' : state === 'running' && health === 'starting' ? health : state,
       };
     };
     this.#trace = advanceTrace(this.#trace, { slotOf, events: this.#ownerEvents.splice(0) }, clock.wall());

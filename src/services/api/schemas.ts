@@ -118,6 +118,11 @@ export const TaskView = Type.Object({
   newerImage: Type.Optional(
     Type.String({ description: 'the digest of a newer image that a check found under its tag' }),
   ),
+  imageMissingOn: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'machines with a copy of its replicated volumes that are yet to get its image',
+    }),
+  ),
   command: Type.Array(Type.String()),
   runtime: Type.String(),
   node: Type.String({ description: 'node of slot 0, or of all slots, comma-separated' }),

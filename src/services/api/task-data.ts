@@ -2,6 +2,7 @@ import {
   copiesHeld,
   DEFAULT_COPIES,
   expectedRecoveryMs,
+  lastStartUp,
   leaseWaitMs,
   recoveryMs,
   runsOn,
@@ -51,10 +52,13 @@ function recoveryMsOf(
   look: LastBackup | undefined,
 ): number | null {
   const data = dataSetLocation(peer.state(), set);
-  const leaseMs = task === undefined ? 0 : leaseWaitMs(peer.state(), task, partsOfDataSet(set).slot);
+  const { slot } = partsOfDataSet(set);
+  const leaseMs = task === undefined ? 0 : leaseWaitMs(peer.state(), task, slot);
+  const startUp = task && lastStartUp(peer.state(), task, slot);
   const percentOn = (node: NodeId): number => standbyPercent(peer.facts().get(node), set);
-  if (data.kind === 'backup') return expectedRecoveryMs(known, leaseMs, look?.standbys, percentOn);
-  return data.intact.filter(isThere(peer)).length < 2 ? null : recoveryMs(leaseMs, 'ready', 0, known);
+  if (data.kind === 'backup')
+    return expectedRecoveryMs(known && { ...known, startUp }, leaseMs, look?.standbys, percentOn);
+  return data.intact.filter(isThere(peer)).length < 2 ? null : recoveryMs(leaseMs, 'ready', 0, { ...known, startUp });
 }
 
 /** `task` undefined: it was removed. */

@@ -26,8 +26,9 @@ function Chips({ replicas, more }: { replicas: readonly Replica[]; more: string 
   const troubledFirst = replicas.toSorted((a, b) => Number(a.state === 'running') - Number(b.state === 'running'));
   return (
     <div class="chips">
-      {troubledFirst.slice(0, MAX_CHIPS).map(({ task, slot, state, health, error, fault }) => {
-        const running = health === 'unhealthy' ? health : fault ? 'degraded' : state;
+      {troubledFirst.slice(0, MAX_CHIPS).map(({ task, slot, state, health, error, fault, outage }) => {
+        const isRecovering = outage !== undefined && health === 'starting';
+        const running = health === 'unhealthy' ? health : fault ? 'degraded' : isRecovering ? 'recovering' : state;
         const shown = state === 'running' ? running : state;
         return (
           <a

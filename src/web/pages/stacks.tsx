@@ -4,7 +4,8 @@ import { Edit, EditLink, StackRevisions } from '../components/edit-link.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action } from '../components/forms.tsx';
 import { TaskImage } from '../components/image-updates.tsx';
-import { Card, Heading, Link, NotFound, Notice, PrimaryLink, StateWithReason } from '../components/layout.tsx';
+import { Card, Heading, Link, NotFound, Notice, PrimaryLink } from '../components/layout.tsx';
+import { TaskState } from '../components/outage.tsx';
 import { Logs } from '../components/logs.tsx';
 import { StackUpdates } from '../components/stack-updates.tsx';
 import { LoadedTable, Table } from '../components/table.tsx';
@@ -100,7 +101,7 @@ function StackPage({ name, rest: [selected, tab = 'summary'] }: Props) {
                 {one.name}
               </a>
             ),
-            State: (one) => <StateWithReason state={one.state} reason={one.error} />,
+            State: (one) => <TaskState task={one} />,
             Image: (one) => (one.image ? <TaskImage task={one} /> : one.runtime),
             Machines: (one) => one.node || NONE,
             Published: (one) => addresses(one) ?? NONE,

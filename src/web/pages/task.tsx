@@ -1,3 +1,4 @@
+import { describeRecovery } from '../../services/api/outage-text.ts';
 import type { SlotView, TaskDetail, TaskView, WhyView } from '../../services/api/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
 import { Edit, EditLink } from '../components/edit-link.tsx';
@@ -7,6 +8,7 @@ import { TaskImage } from '../components/image-updates.tsx';
 import { Badge, Card, Facts, Heading, Link, Loaded, NotFound, Notice, Tabs } from '../components/layout.tsx';
 import { lazy } from '../components/lazy.tsx';
 import { OffsiteCopy } from '../components/offsite.tsx';
+import { OutagePhases } from '../components/outage.tsx';
 import { Table } from '../components/table.tsx';
 import { ago, dateTime, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
@@ -123,6 +125,7 @@ function Why({ task }: Props) {
                       {one.slot >= 0 && `replica ${one.slot}, `}by {one.by}
                     </small>
                     <p>{one.reason}</p>
+                    {one.outage && <OutagePhases {...one.outage} />}
                     {one.evidence.map((line) => (
                       <p key={line}>
                         <small>{line}</small>
@@ -177,7 +180,7 @@ export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] 
   const path = v1`/tasks/${task.id}`;
   return (
     <>
-      <Heading title={task.name} state={task.state}>
+      <Heading title={task.name} state={describeRecovery(task) ? 'recovering' : task.state}>
         {!task.job && !task.managed && <EditLink to={task.stack ? 'stacks' : 'tasks'} name={task.stack || task.name} />}
         {task.desired === 'stopped' ? (
           <Action key="start" label="Start" done="Task starting" run={() => call('POST', `${path}/start`)} />

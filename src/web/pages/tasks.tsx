@@ -5,7 +5,8 @@ import type { TaskView } from '../../services/api/schemas.ts';
 import { useAddresses } from '../components/addresses.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Choice, Search } from '../components/forms.tsx';
-import { Card, Heading, Link, PrimaryLink, StateWithReason } from '../components/layout.tsx';
+import { Card, Heading, Link, PrimaryLink } from '../components/layout.tsx';
+import { TaskState } from '../components/outage.tsx';
 import { ReplicationBadge } from '../components/replication.tsx';
 import { Table } from '../components/table.tsx';
 import { ago, bytes, count, matches, NONE } from '../format.ts';
@@ -44,7 +45,7 @@ export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
         empty={tasks.length > 0 ? 'No task matches.' : 'No tasks yet.'}
         columns={{
           Name: (task) => <Link to="tasks" name={task.name} />,
-          State: (task) => <StateWithReason state={task.state} reason={task.error} />,
+          State: (task) => <TaskState task={task} />,
           Image: (task) => task.image || task.runtime,
           Published: (task) => addresses(task) ?? NONE,
           Replicas: (task) =>

@@ -252,6 +252,10 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
       .getByText(new RegExp(`${node} .*(dead|lease)`))
       .first()
       .waitFor();
+    await page
+      .getByRole('figure', { name: 'Phases of the outage' })
+      .getByText(/^detection\d+\.\d+ s$/)
+      .waitFor();
     await checkView('why');
     await follow('Logs');
     await see(/note=first.*moved to node\d.*note=second/s);

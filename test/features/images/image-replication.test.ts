@@ -1,6 +1,7 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import {
+  imageGaps,
   imagesAtRisk,
   imagesOnlyHere,
   secondHolder,
@@ -9,6 +10,7 @@ import {
 import { TaskOrgError } from '../../../src/model/errors.ts';
 import { type ImagePin, pinnedReference } from '../../../src/model/image-pin.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
+import { N1, N2, N3, replicatedCluster } from '../../fixtures/replicated-cluster.ts';
 import { pinned } from '../../fixtures/image-versions.ts';
 
 const GIB = 1024 ** 3;
@@ -25,7 +27,7 @@ function seenBy(self: string, machines: Readonly<Record<string, Machine>>, image
   const each = <T>(value: (machine: Machine, id: string) => T): Map<string, T> =>
     new Map(Object.entries(machines).map(([id, machine]) => [id, value(machine, id)]));
   const task = {
-    spec: { name: 'web', runtime: 'docker', image: 'shop', imagePins },
+    spec: { name: 'web', runtime: 'docker', image: 'shop', imagePins, volumes: [] },
     slots: [{ state: { kind: 'assigned' } }],
   };
   return {
@@ -103,5 +105,47 @@ describe('an image of a running task', () => {
     onTestFinished(replication.stop);
     await vi.waitFor(() => expect(copied).toContain(second));
     expect(replication.problems()).toEqual([expect.stringMatching(`${first} cannot be copied.*a layer is missing`)]);
+  });
+});
+
+describe('the image of a task with a replicated volume', () => {
+  const image = pinnedReference('shop', pinned(1));
+
+  /** `db` runs on n1, and its other copy is on n2. */
+  function withImageOn(holders: readonly string[], dead: readonly (typeof N1)[] = []) {
+    const cluster = replicatedCluster({ dead, spec: { runtime: 'docker', image: 'shop', imagePins: [pinned(1)] } });
+    for (const [id, facts] of cluster.facts) {
+      const resources = { ...facts.resources, diskBytes: 100 * GIB };
+      cluster.facts.set(id, {
+        ...facts,
+        resources,
+        arch: 'x64',
+        runtimes: ['docker'],
+        images: holders.includes(id) ? [image] : [],
+      });
+    }
+    const peer = { ...cluster.driver.peer, self: N1 };
+    return { peer, missingOn: imageGaps(peer, cluster.task('db')).map(({ to }) => to.nodeId) };
+  }
+
+  it('is missing only on a living machine with a copy', () => {
+    expect(withImageOn([N1, N3]).missingOn).toEqual([N2]);
+    expect([withImageOn([N1, N2]).missingOn, withImageOn([N1], [N2]).missingOn]).toEqual([[], []]);
+  });
+
+  it.each([[[N1]], [[N1, N3]]])('goes there at once, and nowhere else, if %j have it', async (holders) => {
+    const targets: string[] = [];
+    const replication = startImageReplication({
+      peer: withImageOn(holders).peer,
+      imageStore: { list: async () => [{ sizeBytes: 1, references: [image] }] } as never,
+      catalog: { identify: async () => pinned(1) },
+      jobs: [],
+      operations: { bring: async (_, to) => void targets.push(to) },
+      clock: { mono: () => 0, at: () => () => {} } as never,
+      log: SILENT_LOG,
+    });
+    onTestFinished(replication.stop);
+    replication.copyNow();
+    await vi.waitFor(() => expect(targets).toEqual([N2]));
   });
 });

@@ -12,6 +12,8 @@ import { canRedraw, statusLines } from './status-lines.ts';
 const POLL_MS = 100;
 /** How long a service may be without a machine, or keep crashing, before the command gives up. */
 const STUCK_MS = 60_000;
+/** How long `--wait` waits for images to reach the machines that would take over. */
+const IMAGE_COPY_MS = 60_000;
 const STUCK_STATES = ['pending', 'backoff', 'failed', 'lost'];
 
 export const stateWithHealth = ({ state, health }: ServiceView['slots'][number]): string =>
@@ -88,6 +90,7 @@ export async function waitForStack(
   { healthy = false, mayExit = false, quietPull, sharesTerminal, timeoutMs, steps = [] }: WaitOptions = {},
 ): Promise<void> {
   const stuckSince = new Map<string, number>();
+  let healthySince: number | undefined;
   const hostPorts = new HostPortWatch(client, steps);
   const redraw = !sharesTerminal && canRedraw() ? statusLines() : undefined;
   const isMuted = ({ slots }: ServiceView) =>
@@ -98,7 +101,7 @@ export async function waitForStack(
     redraw?.(
       tasks.map((task) => ({
         name: task.service || task.name,
-        text: describe(isMuted(task) ? { ...task, error: '' } : task),
+        text: `${describe(isMuted(task) ? { ...task, error: '' } : task)}${task.imageMissingOn ? `; copying its image to ${task.imageMissingOn.join(', ')}` : ''}`,
         isDone: task.progress === 'ready',
       })),
     );
@@ -116,6 +119,15 @@ export async function waitForStack(
     const hasExited = ({ progress }: ServiceView): boolean => progress === 'failed' || progress === 'stopped';
     const first = open.find((task) => !mayExit || !hasExited(task));
     if (first === undefined) {
+      const copying = tasks.flatMap(({ name, service, imageMissingOn }) =>
+        healthy && imageMissingOn ? `the image of ${service || name} is not on ${imageMissingOn.join(', ')} yet` : [],
+      );
+      healthySince ??= now;
+      if (copying.length > 0 && now - healthySince < IMAGE_COPY_MS && !poll.isOverdue) {
+        if (!redraw) for (const text of copying) if (poll.isNew(text, text)) note(escapeLine(text));
+        continue;
+      }
+      printWarnings(copying.map((text) => `${text}, so a failover would take longer; see task-org node inspect`));
       printWarnings(unhealthy.map(({ name, service }) => `${service || name} is unhealthy. ${UNHEALTHY_NOTE}`));
       return checkIngressPorts(client, tasks);
     }

@@ -66,7 +66,8 @@ function readRoutes(app: Routes, api: ApiContext): void {
         slots.some(({ state }) => state.kind === 'pending' || state.kind === 'closed'),
       );
       const [waiting, views] = await Promise.all([isWaiting ? api.waiting(null) : new Map(), api.views.ask()]);
-      return viewStack(look(peer, waiting, new Map(), views), name, findStack(api, name));
+      const now = { ...look(peer, waiting, new Map(), views), taskFields: views.taskFields() };
+      return viewStack(now, name, findStack(api, name));
     },
   );
   app.get(

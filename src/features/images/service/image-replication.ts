@@ -1,12 +1,15 @@
 import { toTaskOrgError } from '../../../model/errors.ts';
-import { currentPins, pinnedReference } from '../../../model/image-pin.ts';
+import { currentPins, pinFor, pinnedReference } from '../../../model/image-pin.ts';
 import { canRun, lacksVariant } from '../../../model/platform.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
 import { type SoleImage, soleImages } from '../../../core/state/sole-images.ts';
+import { dataLocation } from '../../../core/state/data-location.ts';
+import { coalesce } from '../../../driver/coalesce.ts';
 import type { NodeFacts } from '../../../model/facts.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
+import type { TaskRecord } from '../../../model/records.ts';
 import { hashText, rendezvousScore } from '../../../model/rendezvous.ts';
 import type { Clock } from '../../../ports/clock.ts';
 import type { ImageStore } from '../../../ports/images.ts';
@@ -15,7 +18,8 @@ import { startRounds } from '../../../services/rounds.ts';
 import type { ImageOperations } from './image-operations.ts';
 
 // A task cannot fail over if its image exists only on the machine that died. So the sole holder of a running task's
-// image copies it to a second machine. Exactly one machine is responsible for each image, with no need for agreement.
+// image copies it to a second machine. A task with a replicated volume can fail over only to a copy of that, so its machine
+// copies the image there too. Exactly one machine is responsible for each copy, with no need for agreement.
 
 /** Short, because a task cannot fail over while its pinned image is on its own machine only. */
 const ROUND_MS = 5_000;
@@ -84,6 +88,22 @@ function mayTake(view: Pick<Peer, 'state'>, facts: NodeFacts, sizeBytes: number)
   );
 }
 
+/** The machines that would take over a task's replicated volume and lack its image. `from` runs the task. */
+export function imageGaps(view: View, task: TaskRecord): { image: string; from: NodeId; to: NodeFacts }[] {
+  const { spec, slots } = task;
+  return (spec.imagePins === undefined ? [] : slots).flatMap((slot) => {
+    const data = dataLocation(view.state(), task, slot);
+    if (data.kind !== 'replicated' || slot.state.kind !== 'assigned') return [];
+    const from = slot.state.node;
+    const copies = healthy(view).filter((one) => one.nodeId !== from && data.intact.includes(one.nodeId));
+    return copies.flatMap((to) => {
+      const pin = pinFor(spec, to.arch, to.emulates);
+      const image = pin && !lacksVariant(to, pin) && pinnedReference(spec.image, pin);
+      return image && !to.images.includes(image) && mayTake(view, to, 0) ? { image, from, to } : [];
+    });
+  });
+}
+
 /** The images of running tasks that would be lost with one machine. None while there is no other machine to copy them to. */
 export function imagesAtRisk(view: View): SoleImage[] {
   const { peers, tasks } = view.state();
@@ -101,45 +121,61 @@ export function startImageReplication(deps: {
   readonly operations: Pick<ImageOperations, 'bring'>;
   readonly clock: Clock;
   readonly log: Log;
-}): { problems(): string[]; stop(): Promise<void> } {
+}): { problems(): string[]; copyNow(): void; stop(): Promise<void> } {
   const { peer, imageStore, operations, clock, log } = deps;
-  /** The last failed copy of each image that is still only here. */
+  /** The last failed copy of each image that still needs one. */
   const failures = new Map<string, { readonly problem: string; readonly retryAt: number }>();
-  const { signal, stop } = startRounds({ clock, pauseMs: ROUND_MS, retryMs: RETRY_MS }, round, (error) =>
-    log.warn({ error: String(error) }, 'looking for images without a second copy failed'),
-  );
+  const onError = (error: unknown): void =>
+    log.warn({ error: String(error) }, 'looking for images without a second copy failed');
+  const { signal, stop } = startRounds({ clock, pauseMs: ROUND_MS, retryMs: RETRY_MS }, round, onError);
 
   async function round(): Promise<void> {
     if (!peer.facts().get(peer.self)?.runtimes.includes('docker')) return;
     for (const job of deps.jobs)
       await job(signal).catch((error: unknown) => log.warn({ error: String(error) }, 'image maintenance failed'));
-    const onlyHere = imagesOnlyHere(peer);
-    for (const image of failures.keys()) if (!onlyHere.includes(image)) failures.delete(image);
-    const unreplicated = onlyHere.filter((image) => (failures.get(image)?.retryAt ?? 0) <= clock.mono());
-    if (
-      unreplicated.length === 0 ||
-      !healthy(peer).some((facts) => facts.nodeId !== peer.self && mayTake(peer, facts, 0))
-    )
+    await copyImages();
+  }
+
+  const copyImages = coalesce(async () => {
+    const gaps = [...peer.state().tasks.values()]
+      .flatMap((task) => imageGaps(peer, task))
+      .filter(({ from }) => from === peer.self);
+    const wanted = new Set([...gaps.map(({ image }) => image), ...imagesOnlyHere(peer)]);
+    for (const image of failures.keys()) if (!wanted.has(image)) failures.delete(image);
+    const due = [...wanted].filter((image) => (failures.get(image)?.retryAt ?? 0) <= clock.mono());
+    if (due.length === 0 || !healthy(peer).some((facts) => facts.nodeId !== peer.self && mayTake(peer, facts, 0)))
       return;
     const here = await imageStore.list(signal);
-    for (const image of unreplicated) {
+    for (const image of due) {
       const found = here.find(({ references }) => references.some((one) => normalizeImage(one) === image));
       const version = await deps.catalog.identify(image, signal);
-      const to = found && version && secondHolder(peer, image, found.sizeBytes, version.platform, version.variant);
-      if (to === undefined) continue;
-      try {
-        await operations.bring(image, to, () => {}, AbortSignal.any([signal, AbortSignal.timeout(BRING_MS)]));
-        failures.delete(image);
-        log.info({ image, to }, 'image copied to a second machine');
-      } catch (error) {
-        signal.throwIfAborted();
-        const { message, hint } = toTaskOrgError(error);
-        const problem = `the image ${image} cannot be copied to a second machine: ${message}${hint ? `; ${hint}` : ''}`;
-        failures.set(image, { problem: problem.slice(0, MAX_PROBLEM_CHARS), retryAt: clock.mono() + RETRY_MS });
-        log.warn({ image, to, error: message }, 'copying an image to a second machine failed');
-      }
+      const sizeBytes = found?.sizeBytes ?? 0;
+      const copies = gaps.flatMap((gap) =>
+        gap.image === image && mayTake(peer, gap.to, sizeBytes) ? gap.to.nodeId : [],
+      );
+      const needsSecond = found && version && copies.length === 0 && imagesOnlyHere(peer).includes(image);
+      const second = needsSecond ? secondHolder(peer, image, sizeBytes, version.platform, version.variant) : undefined;
+      for (const to of new Set(second ? [second] : copies)) await copy(image, to);
+    }
+  });
+
+  async function copy(image: string, to: NodeId): Promise<void> {
+    try {
+      await operations.bring(image, to, () => {}, AbortSignal.any([signal, AbortSignal.timeout(BRING_MS)]));
+      failures.delete(image);
+      log.info({ image, to }, 'image copied to a second machine');
+    } catch (error) {
+      signal.throwIfAborted();
+      const { message, hint } = toTaskOrgError(error);
+      const problem = `the image ${image} cannot be copied to a second machine: ${message}${hint ? `; ${hint}` : ''}`;
+      failures.set(image, { problem: problem.slice(0, MAX_PROBLEM_CHARS), retryAt: clock.mono() + RETRY_MS });
+      log.warn({ image, to, error: message }, 'copying an image to a second machine failed');
     }
   }
 
-  return { problems: () => [...failures.values()].slice(0, MAX_PROBLEMS).map(({ problem }) => problem), stop };
+  return {
+    problems: () => [...failures.values()].slice(0, MAX_PROBLEMS).map(({ problem }) => problem),
+    copyNow: () => void copyImages().catch((error: unknown) => signal.aborted || onError(error)),
+    stop,
+  };
 }
