@@ -1,6 +1,5 @@
-import { Type } from 'typebox';
+import { type Static, Type } from 'typebox';
 import { Closed, NodeIdSchema, Whole } from './record-schemas.ts';
-import type { TypeOf } from './schema-type.ts';
 
 // How long a replica was away in a failover or a move, by phase, as its new machine measured it.
 
@@ -30,12 +29,12 @@ export const OutageReportSchema = Closed({
   /** Only those that occurred. `healthy` is absent for a task without a health check. */
   phases: Type.Array(Closed({ phase: Type.Enum(OUTAGE_PHASES), ms: Whole() }), { maxItems: 32 }),
 });
-export type OutageReport = TypeOf<typeof OutageReportSchema>;
+export type OutageReport = Static<typeof OutageReportSchema>;
 
-export const outageMs = (
-  { phases }: Pick<OutageReport, 'phases'>,
-  of: readonly OutagePhase[] = OUTAGE_PHASES,
-): number => phases.reduce((sum, { phase, ms }) => sum + (of.includes(phase) ? ms : 0), 0);
+type Phases = { readonly phases: Readonly<OutageReport['phases']> };
+
+export const outageMs = ({ phases }: Phases, of: readonly OutagePhase[] = OUTAGE_PHASES): number =>
+  phases.reduce((sum, { phase, ms }) => sum + (of.includes(phase) ? ms : 0), 0);
 
 const formatPhaseTime = (ms: number): string => `${(ms / 1000).toFixed(ms < 10_000 ? 2 : 1)} s`;
 
