@@ -164,7 +164,7 @@ describe.skipIf(lacks(...NEEDS))('eject', { timeout: 900_000 }, () => {
       'self',
       `task-org up --wait; task-org compose exec -T app sh -c 'echo new >/app/page'; task-org down`,
     );
-    expect(said).toContain('task-org eject');
+    expect(said).toContain('the present data is in the cluster');
     report(
       await sh(
         TARGET,

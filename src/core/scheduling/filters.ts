@@ -66,7 +66,7 @@ const avoid: Filter = {
   name: 'avoid',
   passes: (slot, { candidate }) => !slot.request.avoid.has(candidate.id),
   reason: (slot, { candidate }) => slot.request.avoid.get(candidate.id) ?? 'not to be used',
-  summary: (_slot, one) => `${verb(one, 'is', 'are')} excluded for now`,
+  summary: () => 'tried to run it and failed',
 };
 
 export const isTarget = ({ target }: PlacementRequest, node: NodeId): boolean =>

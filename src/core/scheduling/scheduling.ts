@@ -126,7 +126,10 @@ function placeOne(prepared: Prepared, machines: readonly Machine[], filters: rea
   const { request } = prepared;
   if (best === undefined) return explain(prepared, machines, filters);
   const { candidate } = best.machine;
-  const evidence = [`${fits} of ${machines.length} machines fit`, `${candidate.name}: ${describeScore(best.score)}`];
+  const evidence = [
+    `${fits} of ${machines.length} machines fit`,
+    `${candidate.name}: ${describeScore(best.score, request)}`,
+  ];
   reserve(candidate, request);
   return { ok: true, request, node: candidate.id, reason: reasonFor(fits, best.score), evidence };
 }
@@ -252,9 +255,10 @@ const percent = (steps: number, step: number): string => `${Math.round(steps * s
 const dataWords = ({ data, isInSync }: Score): string =>
   isInSync ? ', has an in-sync copy of its volumes' : DATA_WORDS[data];
 
-function describeScore(score: Score): string {
-  const image = score.imageMissing === 0 ? 'image present' : 'its image has to come from others';
-  return `${score.ofTask} replicas of this task${dataWords(score)}, ${image}, about ${percent(score.share, SHARE_STEP)} reserved, about ${percent(score.load, LOAD_STEP)} load, ${score.replicas} replicas`;
+function describeScore(score: Score, { spec }: PlacementRequest): string {
+  const present = spec.runtime === 'docker' ? ', image present' : '';
+  const image = score.imageMissing === 0 ? present : ', its image has to be fetched';
+  return `${score.ofTask} replicas of this task${dataWords(score)}${image}, about ${percent(score.share, SHARE_STEP)} reserved, about ${percent(score.load, LOAD_STEP)} load, ${score.replicas} replicas`;
 }
 
 function reasonFor(fits: number, score: Score): string {

@@ -21,7 +21,7 @@ import type { BindPreview, PreviewRequest } from './preview.ts';
 import type { ConflictView, Missing } from './routes.ts';
 import { type Progress, upload } from './upload.ts';
 
-export { type EngineFindings, type FoundVolume, inspectEngine } from './engine-findings.ts';
+export { type EngineFindings, type FoundVolume, inspectEngine, locate } from './engine-findings.ts';
 export { checkImportable, expectUnused, hasChangedSince, isLiveFolder } from './host-files.ts';
 export { Shipment } from './shipment.ts';
 export { expectCopyable, expectImportable, hasImportRoute, importVolumes } from './volume-import.ts';

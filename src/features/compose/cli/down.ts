@@ -4,7 +4,7 @@ import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
 import { mountedHere, unmountCommand, unmountFolder } from '../../live-folders/client.ts';
-import { projectVolumes, removeProjectFiles } from '../../mounts/client.ts';
+import { locate, projectVolumes, removeProjectFiles } from '../../mounts/client.ts';
 import { isBindVolume, planMounts } from '../../mounts/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { StackChange } from '../schemas.ts';
@@ -64,8 +64,11 @@ async function noteOutdatedCopies(client: ApiClient, options: LoadOptions): Prom
     .map(({ path, importedFrom, adoptedFrom }) => path ?? importedFrom ?? adoptedFrom ?? "Docker's volumes");
   if (places.length === 0) return;
   note(escapeLine(`the present data is in the cluster, and not in ${[...new Set(places)].join(', ')}`));
-  if (adoption !== undefined || holdings.some(({ importedFrom }) => importedFrom !== undefined))
-    note('to go back to Docker with it, run sudo task-org eject');
+  const targets = holdings.map(({ task, volume }) => ({ task, slot: 0, volume }));
+  const stored = await locate(client, targets, loaded.name).catch(() => []);
+  // An `importedAt` of 0 says that the data started empty in the cluster.
+  const isImported = stored.some(({ importedAt }) => importedAt !== 0) || holdings.some((one) => one.importedFrom);
+  if (adoption !== undefined || isImported) note('to go back to Docker with it, run sudo task-org eject');
 }
 
 /** Docker's `down -v` leaves binds and external volumes alone. Here they share their backups with the other volumes. */
