@@ -57,7 +57,8 @@ export function whyNeverPlaced(
 ): string | undefined {
   if (spec.replicas === 0 || spec.group !== undefined) return undefined;
   const { candidates, imagesElsewhere } = placeable(view, { fleet: createFleet(), isReachable: view.isAlive });
-  const [one] = place([{ taskId: spec.name, slot: 0, spec, avoid: new Map() }], candidates, { imagesElsewhere });
+  const request = { taskId: spec.name, slot: 0, spec, avoid: new Map(), pathProblems: new Map() };
+  const [one] = place([request], candidates, { imagesElsewhere });
   return one?.ok === false ? `no machine can run it (${one.reason}); it waits for the cluster to change` : undefined;
 }
 
