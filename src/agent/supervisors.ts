@@ -23,6 +23,7 @@ const BARRIER_ID = 'deadline-barrier';
 const NO_BOOT: SupervisorLink = {
   register: async () => {},
   deadline: () => {},
+  onDeadlines: () => {},
   forget: () => {},
   onKilled: () => {},
   registered: () => new Map(),

@@ -202,6 +202,8 @@ const SlotRecord = Type.Object({
   grewFrom: Type.Optional(GenerationSchema),
   /** The length of this generation's lease, if it is shorter than the cluster's. It never changes. Since version 9. */
   shortLeaseMs: Type.Optional(Whole(1)),
+  /** How long this generation's floating address may outlast its short lease. It never changes. Since version 11. */
+  addressExtensionMs: Type.Optional(Whole()),
   /** This generation has stopped, and all its writes are backed up. Only with `onNodeLoss: wait`. Since version 11. */
   saved: Type.Optional(Type.Literal(true)),
   /** What this generation started from, after a failover or a move. Since version 9. */

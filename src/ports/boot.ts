@@ -13,6 +13,8 @@ export interface SupervisorLink {
   ): Promise<void>;
   /** `undefined`: kill now. `stopAllowanceMs` replaces the machine's setting for a short lease. */
   deadline(replicaId: ReplicaId, deadline: MonoMs | undefined, stopAllowanceMs?: number): void;
+  /** Reports that deadlines have changed. */
+  onDeadlines(callback: () => void): void;
   forget(replicaId: ReplicaId): void;
   /** Reports replicas whose processes the supervisor has all reaped, including while the agent was down. */
   onKilled(callback: (replicaId: ReplicaId) => void): void;

@@ -1,11 +1,11 @@
-import { cpSync, mkdirSync, rmSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { constants, setPriority, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { type Fleet, fleetOnHosts } from '../fixtures/fleet.ts';
 import { injectHostFault } from '../../src/chaos/scenario/hosts/host-faults.ts';
-import { createHostLab } from '../fixtures/host-lab.ts';
+import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { number, oneOf } from './options.ts';
@@ -17,6 +17,7 @@ import { TickFiles, tickCommand, uptimeMs } from './witness.ts';
 
 const KINDS = ['cpu', 'loss', 'disk-slow', 'disk-stall'] as const;
 const LOSSY = { delayMs: 30, jitterMs: 30, loss: 0.05 };
+const SAMPLE_MS = 50;
 const START_MS = 180_000;
 const WRITE = 'while sleep 1; do date | dd of=/data/date conv=fsync 2>/dev/null; done &';
 
@@ -45,8 +46,33 @@ interface Options {
   readonly dir: string;
 }
 
-/** As many tasks on replicated volumes as there are hosts, and one on a plain volume. Returns their names. */
-async function startTasks(fleet: Fleet, hosts: number): Promise<string[]> {
+/** Samples which host's kernel has the address. The result ends the sampling. */
+async function watchAddress(lab: HostLab, hosts: readonly number[], address: string) {
+  const holder = (): number | undefined =>
+    hosts.find((host) => readFileSync(`/proc/${lab.initPid(host)}/net/fib_trie`, 'utf8').includes(`${address}\n`));
+  let last = await until(`a host has ${address}`, START_MS, holder);
+  let [failovers, longestPauseMs] = [0, 0];
+  let missingSince: number | undefined;
+  const timer = setInterval(() => {
+    const host = holder();
+    if (host !== undefined && host !== last) failovers++;
+    last = host ?? last;
+    missingSince = host === undefined ? (missingSince ?? uptimeMs()) : undefined;
+    if (missingSince !== undefined) longestPauseMs = Math.max(longestPauseMs, uptimeMs() - missingSince + SAMPLE_MS);
+  }, SAMPLE_MS).unref();
+  return () => {
+    clearInterval(timer);
+    return {
+      task: address,
+      failovers,
+      longestPauseMs,
+      isPassed: failovers === 0 && longestPauseMs <= LONGEST_FREEZE_MS,
+    };
+  };
+}
+
+/** As many tasks on replicated volumes as there are hosts, the first at `address`, and one on a plain volume. Returns their names. */
+async function startTasks(fleet: Fleet, hosts: number, address: string): Promise<string[]> {
   const names = [...Array.from({ length: hosts }, (_, i) => `replicated-${i + 1}`), 'plain'];
   for (const name of names) {
     const [shell = '', flag = '', ticks] = tickCommand('container', name);
@@ -56,6 +82,7 @@ async function startTasks(fleet: Fleet, hosts: number): Promise<string[]> {
       command: [shell, flag, `${WRITE}\n${ticks}`],
       volumes: [`${name}:/data`],
       replication: name === 'plain' ? 'none' : 'sync',
+      ...(name === names[0] && { address, ports: [80] }),
     });
   }
   await until(
@@ -104,12 +131,15 @@ async function run(
     await lab.up();
     await Promise.all(all.map((host) => lab.loadImage(host, busyboxImage())));
     await fleet.form({ peers: hosts, joining: 0, witnesses: 0, runtime: 'docker', seed });
-    const tasks = await startTasks(fleet, hosts);
+    const [own = '', shared = ''] = ['50', '51'].map((last) => lab.address(1).replace(/\d+$/, last));
+    const tasks = await startTasks(fleet, hosts, own);
+    await fleet.request('PUT', '/v1/address', { address: shared });
     await until(
       'every task ticks',
       START_MS,
       () => new Set(ticks.lives().map(({ task }) => task)).size === tasks.length,
     );
+    const watches = await Promise.all([own, shared].map((address) => watchAddress(lab, all, address)));
     log(`${kind} for ${seconds} s`);
     const fromMs = uptimeMs();
     if (kind === 'cpu') for (const host of all) await injectHostFault(lab, host, 'cpu-saturate');
@@ -119,13 +149,14 @@ async function run(
     setPriority(constants.priority.PRIORITY_NORMAL);
     const span = { fromMs, toMs: uptimeMs() };
     const lives = ticks.lives({ everything: true });
-    const results = tasks.map((task) => ({
+    const ofTasks = tasks.map((task) => ({
       task,
       ...disruptionOf(
         lives.filter((life) => life.task === task),
         span,
       ),
     }));
+    const results = [...ofTasks, ...watches.map((end) => end())];
     for (const { task, failovers, longestPauseMs } of results)
       out(`${kind}, ${seconds} s, ${task}: ${failovers} failovers or restarts, longest pause ${longestPauseMs} ms`);
     if (results.every(({ isPassed }) => isPassed)) return true;

@@ -37,6 +37,7 @@ test('a read asked while there is no master is answered as soon as there is one,
       boot: {
         register: async () => {},
         deadline: nothing,
+        onDeadlines: nothing,
         forget: nothing,
         onKilled: nothing,
         registered: () => new Map(),

@@ -68,6 +68,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   readonly #channel: IpcChannel;
   readonly #registered = new Map<ReplicaId, MonoMs | undefined>();
   readonly #killed = new Set<ReplicaId>();
+  readonly #deadlineCallbacks: (() => void)[] = [];
   readonly #killedCallbacks: ((replicaId: ReplicaId) => void)[] = [];
   readonly #waiting = new Map<number, Waiting>();
   readonly #deadlines = new Map<ReplicaId, number | null>();
@@ -182,6 +183,11 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
     this.#deadlines.clear();
     this.#allowances.clear();
     this.#send({ type: 'deadline', deadlines, ...(allowances.length > 0 && { allowances }) });
+    for (const callback of this.#deadlineCallbacks) callback();
+  }
+
+  onDeadlines(callback: () => void): void {
+    this.#deadlineCallbacks.push(callback);
   }
 
   forget(replicaId: ReplicaId): void {

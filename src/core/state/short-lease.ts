@@ -1,3 +1,4 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { groupOwner } from './groups.ts';
 import type { ClusterState } from './types.ts';
@@ -7,16 +8,26 @@ import type { ClusterState } from './types.ts';
 /** Part of how `slot.assign` is applied, so another value needs another records version. */
 export const SHORT_LEASE_MS = 2000;
 
-/** For the record of a slot's next generation. Replication, and so this field, exists since records version 9. */
+/** Likewise. ../../features/network/README.md derives it. */
+const ADDRESS_EXTENSION_MS = 1300;
+
+/** Whether the task only holds the cluster's address. It has no state, so any machine can take over without loss. */
+export const isAddressHolder = ({ spec }: TaskRecord): boolean => spec.managed === true && spec.address !== undefined;
+
+/** For the record of a slot's next generation. Replication, and so `shortLeaseMs`, exists since records version 9. */
 export function shortLeaseFor(
   state: ClusterState,
   task: TaskRecord,
   slot: SlotRecord,
-): Pick<SlotRecord, 'shortLeaseMs'> {
+): Pick<SlotRecord, 'shortLeaseMs' | 'addressExtensionMs'> {
   const { replication, onNodeLoss } = (groupOwner(state, task.spec) ?? task).spec;
+  const isCurrent = clusterSupports(state, 11);
+  const losesNothing = replication !== undefined || (isCurrent && isAddressHolder(task));
   // A length that the user has configured holds for every task.
-  const isShort = replication !== undefined && onNodeLoss !== 'wait' && state.cluster?.lease === undefined;
+  const isShort = losesNothing && onNodeLoss !== 'wait' && state.cluster?.lease === undefined;
+  const hasAddress = task.spec.address !== undefined;
   // A floating address outlives a short lease, and only a successor with a short lease waits for that.
-  const staysShort = slot.shortLeaseMs !== undefined && task.spec.address !== undefined;
-  return isShort || staysShort ? { shortLeaseMs: SHORT_LEASE_MS } : {};
+  const staysShort = slot.shortLeaseMs !== undefined && hasAddress;
+  if (!isShort && !staysShort) return {};
+  return { shortLeaseMs: SHORT_LEASE_MS, ...(hasAddress && isCurrent && { addressExtensionMs: ADDRESS_EXTENSION_MS }) };
 }

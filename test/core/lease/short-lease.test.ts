@@ -44,6 +44,19 @@ describe('who gets a short lease', () => {
   test('a floating address stays with short leases, since only those wait for the one before', () => {
     expect(leaseOf({ address: '10.0.0.9' }, { shortLeaseMs: 2000 })).toBe(2000);
   });
+
+  test.each([
+    [10, { ...REPLICATED }, { shortLeaseMs: 2000 }],
+    [11, { ...REPLICATED }, { shortLeaseMs: 2000, addressExtensionMs: 1300 }],
+    [10, { managed: true }, {}],
+    [11, { managed: true }, { shortLeaseMs: 2000, addressExtensionMs: 1300 }],
+    [11, {}, {}],
+  ] as const)('at records version %i, a task with an address and %j gets %j', (version, patch, expected) => {
+    const record = task('t', spec({ ...patch, address: '10.0.0.9' }), [{ g: 1, state: on(A) }]);
+    const state = clusterState([record]);
+    state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version };
+    expect(shortLeaseFor(state, record, record.slots[0] as SlotRecord)).toEqual(expected);
+  });
 });
 
 describe('the master', () => {

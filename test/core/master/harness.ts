@@ -1,5 +1,6 @@
 import type { ConsensusView } from '../../../src/core/consensus/types.ts';
 import { createLeaseGranter } from '../../../src/core/lease/granter.ts';
+import { shortLeaseMsOf } from '../../../src/core/lease/keys.ts';
 import { DEFAULT_LEASE_CONFIG, type LeaseKey } from '../../../src/core/lease/types.ts';
 import type { MasterConfig } from '../../../src/core/master/config.ts';
 import { createMaster } from '../../../src/core/master/master.ts';
@@ -68,6 +69,7 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
   const granter = createLeaseGranter(DEFAULT_LEASE_CONFIG, {
     leading: () => (leads === null ? null : term(leads)),
     pendingAssign: () => false,
+    shortLeaseMs: (key) => shortLeaseMsOf(state, key),
   });
   const master = createMaster(config, self, {});
   const match = new Map<NodeId, LogIndex>(nodes.map((id) => [id, 0 as LogIndex]));

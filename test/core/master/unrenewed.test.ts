@@ -37,3 +37,22 @@ test('a slot whose live machine stops renewing its lease goes to the other in-sy
 test.each([[[C]], [undefined]])('it stays where a move would lose writes: in sync %j', (inSync) => {
   expect(runningOnC(inSync)(60, false)).toEqual([]);
 });
+
+test.each([
+  [10, 4040],
+  [11, 2020],
+])("at records version %i, the cluster's address leaves a dead machine %i ms after its last renewal", (version, ms) => {
+  const h = harness([A, B, C]);
+  h.state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version };
+  for (const id of [A, B, C]) h.fact(id, { wireVersion: version, runtimes: id === C ? ['process'] : [] });
+  h.submit({ managed: true, address: '10.0.0.9', onPartition: 'stop' });
+  h.settle();
+  h.fact(B, { runtimes: ['process'] });
+  h.replica(C, 0, 1, {});
+  h.at(200_000);
+  const leases = [{ taskId: taskId('t'), slot: 0, generation: { epoch: 0, g: 1 } }];
+  h.granter.onRenew(C, { type: 'lease-renew', seq: 1, leases, released: [] }, monoMs(h.now));
+  h.status(C, 'dead');
+  expect(h.at(200_000 + ms - 1)).toEqual([]);
+  expect(h.at(200_000 + ms)).toEqual(['close t.0 g1', 'assign t.0 g2 B']);
+});

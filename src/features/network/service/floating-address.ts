@@ -7,7 +7,10 @@ import { coalesce } from '../../../driver/coalesce.ts';
 import { lanAddresses, readDevices } from './host.ts';
 import { attempt, messageOf, requirePrograms, run } from './programs.ts';
 
-const RENEW_MS = 400;
+const CHECK_MS = 100;
+const RETRY_MS = 400;
+/** A lifetime is renewed if that adds this much. */
+const MIN_GAIN_MS = 300;
 const ANNOUNCE_MS = 5000;
 const MAX_LABEL = 15;
 
@@ -52,12 +55,18 @@ export async function probeAddress(device: string, address: string): Promise<str
   return holder;
 }
 
+/** False also if this machine cannot tell. */
+export const isFree = async (address: string): Promise<boolean> => (await reportAddress(address)).kind === 'free';
+
 interface Dependencies {
   now(): number;
   /** End of the lease of the local replica that owns the address; undefined if there is none. */
   deadline(): number | undefined;
   /** Until when an earlier replica's machine may still have it. */
   notBefore(): number;
+  hasShortLease(): boolean;
+  /** Whether a probe that began with the assignment went unanswered. */
+  wasFree(): Promise<boolean>;
   onChange(): void;
 }
 
@@ -68,7 +77,8 @@ export class FloatingAddress {
   problem: string | undefined;
   readonly #address: string;
   readonly #deps: Dependencies;
-  readonly #timer = setInterval(() => void this.sync(), RENEW_MS);
+  readonly #timer = setInterval(() => this.renew(), CHECK_MS);
+  #retryAt = 0;
   #device: string | undefined;
   /** When the kernel's lifetime ends. Infinite while that of the previous agent applies. */
   #expiresAt: number;
@@ -93,9 +103,14 @@ export class FloatingAddress {
       this.problem = undefined;
     } catch (error) {
       this.problem = addressProblemPrefix(this.#address) + messageOf(error);
+      this.#retryAt = Math.max(this.#retryAt, this.#deps.now() + RETRY_MS);
     }
     if (wasClaimed !== this.isClaimed || device !== this.#device || problem !== this.problem) this.#deps.onChange();
   });
+
+  renew(): void {
+    if (this.#deps.now() >= this.#retryAt) void this.sync();
+  }
 
   /** A lease becomes shorter when a restart of the peer is over. */
   outlastsLease(): boolean {
@@ -111,23 +126,29 @@ export class FloatingAddress {
   /** The address stays until it expires, so that the next agent can renew it. */
   stop(): void {
     clearInterval(this.#timer);
+    this.#retryAt = Number.POSITIVE_INFINITY;
   }
 
   async #hold(): Promise<void> {
-    const { now, deadline, notBefore } = this.#deps;
+    const { now, deadline, notBefore, hasShortLease } = this.#deps;
     this.#device ??= await this.#claim();
     const device = this.#device;
     const startedAt = now();
-    const seconds = startedAt < notBefore() ? 0 : addressLifetime(deadline() ?? 0, startedAt);
+    const seconds = startedAt < notBefore() ? 0 : addressLifetime(deadline() ?? 0, startedAt, hasShortLease());
     const isTooLong = this.outlastsLease();
     if (seconds === 0) return isTooLong ? this.#delete() : undefined;
-    if (!isTooLong && startedAt + seconds * 1000 < this.#expiresAt + RENEW_MS / 2) return;
+    if (!isTooLong && startedAt + seconds * 1000 < this.#expiresAt + MIN_GAIN_MS) return;
     const name = `${device}${FLOATING_LABEL}`;
     const label = name.length > MAX_LABEL ? [] : ['label', name];
     const lifetime = ['valid_lft', String(seconds), 'preferred_lft', String(seconds)];
     await run('ip', ['address', 'replace', `${this.#address}/32`, 'dev', device, ...label, ...lifetime]);
     // The lifetime counts from whenever `ip` got to run.
-    if (now() + seconds * 1000 + KERNEL_DELAY_MS > (deadline() ?? 0)) return this.#delete();
+    const latestExpiry = now() + seconds * 1000;
+    if (latestExpiry + KERNEL_DELAY_MS > (deadline() ?? 0)) {
+      this.#expiresAt = latestExpiry;
+      this.announceSoon();
+      return this.#hold();
+    }
     if (startedAt > Math.min(this.#expiresAt, this.#announceAt)) {
       this.#announceAt = startedAt + ANNOUNCE_MS;
       void attempt('arping', ['-U', '-c', '1', '-I', device, this.#address]);
@@ -139,7 +160,7 @@ export class FloatingAddress {
     const { device, isPresent } = await deviceFor(this.#address);
     if (this.isClaimed) return device;
     if (isPresent) throw new Error('it is in use on this machine; choose a free one');
-    const holder = await probeAddress(device, this.#address);
+    const holder = (await this.#deps.wasFree()) ? undefined : await probeAddress(device, this.#address);
     if (holder !== undefined) throw new Error(`it is taken by the host ${holder}; choose a free one`);
     const { now, notBefore } = this.#deps;
     while (now() < notBefore()) await delay(notBefore() - now());

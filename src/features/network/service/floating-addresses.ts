@@ -1,11 +1,28 @@
 import { leaseText, shortLeaseMsOf } from '../../../core/lease/keys.ts';
 import { longestLeaseMs, termsOf } from '../../../core/lease/terms.ts';
 import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
+import { nextGeneration } from '../../../core/state/apply-slots.ts';
+import { sameGeneration } from '../../../model/generation.ts';
 import type { TaskId } from '../../../model/ids.ts';
+import type { SlotRecord } from '../../../model/records.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { Service } from '../core/directory.ts';
-import { SHORT_LEASE_EXTENSION_MS, successorWaitMs } from '../core/floating.ts';
-import { FloatingAddress } from './floating-address.ts';
+import { extensionMsOf, successorWaitMs } from '../core/floating.ts';
+import { FloatingAddress, isFree } from './floating-address.ts';
+
+/** A replica that takes longer to start probes again. */
+const PROBE_VALID_MS = 30_000;
+
+/** The latest generation of the task that has an address. */
+interface Assignment {
+  readonly taskId: TaskId;
+  readonly lease: string;
+  readonly slot: SlotRecord;
+  /** When the addresses of its predecessors are gone. */
+  readonly notBefore: number;
+  /** Only on its own machine, until the address is claimed. */
+  probe?: { readonly at: number; readonly isFree: Promise<boolean> } | undefined;
+}
 
 /** Decides which floating addresses this machine holds. */
 export class FloatingAddresses {
@@ -14,8 +31,8 @@ export class FloatingAddresses {
   readonly #held = new Map<string, FloatingAddress>();
   /** The task that has, or last had, each address. `notBefore`: when an earlier owner's lease has ended. */
   readonly #owners = new Map<string, { task: TaskId | undefined; notBefore: number }>();
-  /** By address: the short lease that is assigned to this machine, and when its predecessors' addresses are gone. */
-  #successions = new Map<string, { lease: string; notBefore: number }>();
+  /** By address. */
+  #assignments = new Map<string, Assignment>();
   #inherited: readonly string[];
   #wanted = new Set<string>();
 
@@ -23,6 +40,10 @@ export class FloatingAddresses {
     this.#ctx = ctx;
     this.#inherited = inherited;
     this.#onChange = onChange;
+    // A short lease has room for a lifetime of 2 s only just after a renewal.
+    ctx.supervisor.onDeadlines(() => {
+      for (const held of this.#held.values()) held.renew();
+    });
   }
 
   /** With their devices. That of an inherited address is unknown for a moment. */
@@ -49,7 +70,9 @@ export class FloatingAddresses {
       const held = new FloatingAddress(address, this.#inherited.includes(address), {
         now: () => clock.mono(),
         deadline: () => this.#deadline(address),
-        notBefore: () => this.#successions.get(address)?.notBefore ?? 0,
+        notBefore: () => this.#assignments.get(address)?.notBefore ?? 0,
+        hasShortLease: () => this.#assignments.get(address)?.slot.addressExtensionMs !== undefined,
+        wasFree: () => this.#takeProbe(address),
         onChange: this.#onChange,
       });
       this.#held.set(address, held);
@@ -95,25 +118,38 @@ export class FloatingAddresses {
   }
 
   #followAssignments(services: readonly Service[]): void {
-    const { clock, driver, supervisor, transport } = this.#ctx;
-    const { tasks, cluster } = driver.peer.state();
-    const before = this.#successions;
-    this.#successions = new Map();
+    const { tasks } = this.#ctx.driver.peer.state();
+    const before = this.#assignments;
+    this.#assignments = new Map();
     for (const { id, spec } of services) {
       const { address } = spec;
       const slot = tasks.get(id)?.slots[0];
-      if (address === undefined || slot?.shortLeaseMs === undefined) continue;
-      const lease = leaseText({ taskId: id, ...slot });
+      if (address === undefined || slot === undefined) continue;
       const known = before.get(address);
-      if (known?.lease === lease) this.#successions.set(address, known);
-      else if ('node' in slot.state && slot.state.node === transport.self) {
-        // The previous agent has waited already.
-        const isRunning = [...supervisor.registered().keys()].some((replicaId) => replicaId.startsWith(`${lease}.`));
-        const hasWaited = isRunning && this.#inherited.includes(address);
-        const waitMs = hasWaited ? 0 : successorWaitMs(termsOf(cluster).clockRateError);
-        this.#successions.set(address, { lease, notBefore: clock.mono() + waitMs });
-      }
+      const isKnown = known?.lease === leaseText({ taskId: id, ...slot });
+      this.#assignments.set(address, isKnown ? known : this.#newAssignment(address, id, slot, known));
     }
+  }
+
+  #newAssignment(address: string, taskId: TaskId, slot: SlotRecord, known: Assignment | undefined): Assignment {
+    const { clock, driver, supervisor, transport } = this.#ctx;
+    const [state, now, lease] = [driver.peer.state(), clock.mono(), leaseText({ taskId, ...slot })];
+    const isRunning = [...supervisor.registered().keys()].some((replicaId) => replicaId.startsWith(`${lease}.`));
+    // The previous agent has waited already.
+    if (isRunning && this.#inherited.includes(address)) return { taskId, lease, slot, notBefore: 0 };
+    const followsKnown = known?.taskId === taskId && sameGeneration(slot.generation, nextGeneration(state, known.slot));
+    const waitMs = successorWaitMs(followsKnown ? known.slot : undefined, termsOf(state.cluster).clockRateError);
+    const notBefore = slot.shortLeaseMs === undefined ? 0 : Math.max(known?.notBefore ?? 0, now + waitMs);
+    const isLocal = slot.state.kind === 'assigned' && slot.state.node === transport.self;
+    return { taskId, lease, slot, notBefore, probe: isLocal ? { at: now, isFree: isFree(address) } : undefined };
+  }
+
+  async #takeProbe(address: string): Promise<boolean> {
+    const assignment = this.#assignments.get(address);
+    if (assignment?.probe === undefined) return false;
+    const { probe } = assignment;
+    assignment.probe = undefined;
+    return this.#ctx.clock.mono() - probe.at < PROBE_VALID_MS && (await probe.isFree);
   }
 
   #deadline(address: string): number | undefined {
@@ -124,7 +160,8 @@ export class FloatingAddresses {
       if (deadline === undefined || replica === undefined || replica.taskId !== owner.task || replica.slot !== 0)
         return [];
       if (shortLeaseMsOf(this.#ctx.driver.peer.state(), replica) === undefined) return deadline;
-      return this.#successions.get(address)?.lease === leaseText(replica) ? deadline + SHORT_LEASE_EXTENSION_MS : [];
+      const known = this.#assignments.get(address);
+      return known?.lease === leaseText(replica) ? deadline + extensionMsOf(known.slot) : [];
     });
     return deadlines.length === 0 ? undefined : Math.max(...deadlines);
   }
