@@ -18,6 +18,7 @@ import type {
 import { cheapestEvictions } from './victims.ts';
 import { reservedGpus } from '../../model/devices.ts';
 import { takesHostPort } from '../../model/task-network.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import { reserved } from '../../model/reservations.ts';
 
 // Chooses a machine for each slot (one instance of a task): filters, then scores, as in swarmkit's scheduler
@@ -143,8 +144,11 @@ export function reserve(
   used.gpus += reservedGpus(spec);
   used.replicas += 1;
   for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));
-  replicasOf.set(taskId, (replicasOf.get(taskId) ?? 0) + 1);
+  for (const key of [taskId, stackKey(spec)]) if (key) replicasOf.set(key, (replicasOf.get(key) ?? 0) + 1);
 }
+
+/** The replicated volumes of a stack are counted together, since those on one machine slow down each other's failover. */
+const stackKey = ({ stack, replication }: TaskSpec): string | undefined => stack && replication && `/${stack}`;
 
 // ---- scores ----------------------------------------------------------------------------------------------------------
 
@@ -194,6 +198,7 @@ interface Score {
   /** It has an in-sync copy of a replicated volume, so no backup is restored. Only for the explanation. */
   readonly isInSync: boolean;
   readonly standbyPercent: number;
+  readonly ofStack: number;
   readonly imageMissing: number;
   readonly share: number;
   readonly load: number;
@@ -222,6 +227,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate, images }: Mach
     data: dataScore(request, candidate.id),
     isInSync: request.inSync !== undefined,
     standbyPercent: candidate.standbys ? standbyPercent(candidate, dataSetOf(spec.name, request.slot)) : 0,
+    ofStack: candidate.replicasOf.get(stackKey(spec) ?? '') ?? 0,
     imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, candidate)) ? 1 : 0,
     share: Math.floor(share / SHARE_STEP + 1e-9),
     load: Math.floor(candidate.load / LOAD_STEP),
@@ -242,6 +248,7 @@ function compareScore(a: Score, b: Score): number {
     a.slowDisk - b.slowDisk ||
     DATA_ORDER[a.data] - DATA_ORDER[b.data] ||
     b.standbyPercent - a.standbyPercent ||
+    a.ofStack - b.ofStack ||
     a.imageMissing - b.imageMissing ||
     a.share - b.share ||
     a.load - b.load ||

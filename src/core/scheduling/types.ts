@@ -33,7 +33,7 @@ export interface Candidate {
   readonly faults?: { readonly list: readonly MachineFault[]; readonly candidates: readonly Candidate[] };
   /** Reserved by current assignments, including those made so far in this batch. */
   readonly used: { cpus: number; memoryBytes: number; gpus: number; replicas: number; hostPorts: Set<string> };
-  /** Replicas of each task already here. */
+  /** Replicas of each task already here; and under `/STACK`, those of a stack that have replicated volumes. */
   readonly replicasOf: Map<string, number>;
   /** 0..1, from its newest load fact; 0 when unknown. */
   readonly load: number;

@@ -5,7 +5,7 @@
 const NAME_FIELDS = new Set(
   `id name node nodeId self master masterName leader voters seenBy peer member by primary inSync clusterId epochId task stack group
   job set copyId image address addresses version release nodejs kernel arch runtime runtimes state status role kind type what
-  check code signal health desired generation availability condition onPartition protocol time msg from to via method`.split(
+  check code signal health desired generation availability condition onPartition protocol time msg from to via method phase previousNode`.split(
     /\s+/,
   ),
 );

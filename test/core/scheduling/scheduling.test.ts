@@ -380,3 +380,19 @@ describe('groups', () => {
     expect(nodeOf(place(group(true, 3, 3), [machine('a'), machine('b')])[0])).toContain('does not fit as a whole');
   });
 });
+
+describe("a stack's replicated volumes", () => {
+  const placed = (...specs: Partial<TaskSpec>[]): string[] =>
+    place(
+      specs.map((spec, i) => want(`t${i}`, { image: 'nginx:1.27', ...spec })),
+      [machine('a'), machine('b', { images: [] }), machine('c', { images: [] })],
+    ).map(nodeOf);
+  const replicated = { stack: 'shop', replication: { copies: 2, minCopies: 1 } };
+
+  it('are spread, even if only one machine has the images', () => {
+    expect(placed(replicated, replicated, replicated)).toEqual(['a', 'b', 'c']);
+  });
+  it('push away no other task', () => {
+    expect(placed(replicated, { stack: 'shop' }, { ...replicated, stack: 'blog' })).toEqual(['a', 'a', 'a']);
+  });
+});

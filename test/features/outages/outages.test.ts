@@ -157,8 +157,10 @@ describe('the phases of an outage', () => {
     ]);
     w.dies(10_800);
     for (const task of ['db', 'app']) w.closes(14_000, 'lost', 1, task);
-    for (const task of ['db', 'app']) w.assigns(14_000, 2, 'n2', task);
+    w.assigns(14_000);
     w.step(14_000, 'mount');
+    w.elects(14_010);
+    w.assigns(14_020, 2, 'n2', 'app');
     w.step(14_400, 'container');
     w.step(14_500, 'container', 2, 'app');
     w.reportReplica(15_000, N2, 2, {}, 'app');

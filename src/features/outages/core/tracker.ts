@@ -3,7 +3,7 @@ import { slotText } from '../../../core/lease/keys.ts';
 import type { SlotKey } from '../../../core/lease/types.ts';
 import type { MemberChange } from '../../../core/membership/types.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
-import { membersOf } from '../../../core/state/groups.ts';
+import { groupOwner, membersOf } from '../../../core/state/groups.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { type Generation, sameBase, sameGeneration } from '../../../model/generation.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
@@ -172,6 +172,8 @@ export class OutageTracker {
 
   /** Before a successor starts on this machine. */
   #wait(outage: Outage, task: TaskRecord, slot: SlotRecord, now: number): void {
+    const owner = groupOwner(this.#view.state(), task.spec);
+    if (owner !== undefined && this.of({ taskId: owner.id, slot: 0 })?.startedAs !== undefined) return;
     const isOld = sameGeneration(slot.generation, outage.generation);
     if (!outage.isClosed && !(isOld && slot.state.kind === 'assigned')) {
       outage.isClosed = true;

@@ -16,6 +16,8 @@ export interface PlanInput {
   readonly moveTo: NodeId | undefined;
   /** Machines that hold the copies of a task with which this one has to fail over. */
   readonly shared?: readonly NodeId[];
+  /** The other replicated volumes of its stack. */
+  readonly siblings?: readonly VolumeRecord[];
   /** The targets so far. */
   readonly current: readonly NodeId[];
   /** Machines that have failed to follow this volume of late. */
@@ -28,6 +30,18 @@ export interface PlanInput {
   /** Whether the task could take over there. Expensive. */
   canRun(node: NodeId): boolean;
 }
+
+/** A copy of a larger volume is not moved only to spread a stack. */
+const MOVABLE_BYTES = 1024 ** 3;
+
+/**
+ * How many of its stack's other volumes a machine would serve once it had taken over from this primary. Of those with the same
+ * primary, only lower ids count, so that they choose in turn and come to rest.
+ */
+const crowdOn = (node: NodeId, { volume, siblings = [] }: PlanInput): number =>
+  siblings.filter(({ id, primary, inSync }) =>
+    primary === volume.primary ? id < volume.id && inSync.includes(node) : primary === node,
+  ).length;
 
 export function planCopies(input: PlanInput): CopyPlan {
   const { view, volume, policy, moveTo, current } = input;
@@ -47,6 +61,9 @@ export function planCopies(input: PlanInput): CopyPlan {
     return facts !== undefined && facts.resources.diskBytes - facts.load.diskUsedBytes > input.usedBytes;
   };
   const zones = new Set([zoneOf(volume.primary)]);
+  const isMovable = input.usedBytes > 0 && input.usedBytes <= MOVABLE_BYTES;
+  const mayAttract = (node: NodeId): boolean =>
+    isMember(node) || (hasSpace(node) && (zoneOf(node) === undefined || !zones.has(zoneOf(node))));
   // Most important first.
   const rankOf = (node: NodeId): number[] =>
     [
@@ -54,11 +71,14 @@ export function planCopies(input: PlanInput): CopyPlan {
       view.state.peers.get(node)?.availability === 'active',
       !input.failing.includes(node),
       input.shared?.includes(node) === true,
+      !isMovable || !input.siblings?.length || mayAttract(node),
+      isMovable ? -crowdOn(node, input) : 0,
       isMember(node),
       volume.stale.includes(node),
       current.includes(node),
       hasSpace(node),
       !zones.has(zoneOf(node)),
+      -crowdOn(node, input),
       rendezvousScore(hashText(node), hashText(volume.id)),
     ].map(Number);
   const byRank = (a: { rank: number[] }, b: { rank: number[] }): number =>

@@ -1,7 +1,8 @@
 import { sharedCopyMachines } from '../../../core/state/followers.ts';
 import { couldGoOn } from '../../../core/master/what-if.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { isSmallMachine } from '../../../model/facts.ts';
@@ -28,6 +29,15 @@ interface Memory {
   readonly avoidedUntil: Map<NodeId, number>;
   /** When the task could last have run on each machine. */
   readonly fittedAt: Map<NodeId, number>;
+}
+
+function siblingsOf(state: ClusterState, set: DataSetId): VolumeRecord[] {
+  const stackOf = (id: string): string | undefined => ownerOf(state, id as DataSetId)?.task.spec.stack;
+  const stack = stackOf(set);
+  if (stack === undefined) return [];
+  return [...replicatedVolumes.all(state)].flatMap(([id, volume]) =>
+    id !== set && stackOf(id) === stack ? volume : [],
+  );
 }
 
 /** Works out the settings of this machine's mounts, and remembers what the choice of copies needs over time. */
@@ -88,6 +98,7 @@ export class Planner {
       policy: memory.policy,
       moveTo: (held && 'move' in held && held.move?.to) || undefined,
       shared: owner ? sharedCopyMachines(view.state, owner.task) : [],
+      siblings: siblingsOf(view.state, set),
       current: memory.targets,
       failing: [...memory.avoidedUntil.keys()],
       // With too few copies the application waits, so such a volume never does.

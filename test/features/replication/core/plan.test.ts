@@ -10,6 +10,7 @@ interface Machines {
   inSync?: string;
   stale?: string;
   full?: string;
+  diskBytes?: number;
 }
 
 /** Machines are the letters a to e, and a is the primary. */
@@ -23,7 +24,7 @@ function plan(machines: Machines, more: object = {}) {
     facts: each((id) => ({
       labels: {},
       faults: machines.full?.includes(id) ? [{ affects: ['storage'] }] : [],
-      resources: { canReplicate: !unable.includes(id), diskBytes: 9 },
+      resources: { canReplicate: !unable.includes(id), diskBytes: machines.diskBytes ?? 9 },
       load: { diskUsedBytes: 0 },
     })),
     isAlive: (id: string) => !lost.includes(id),
@@ -68,4 +69,24 @@ test.each<[string, Machines, object, string]>([
 test('names the members that are lost, and as many targets as there are copies to make', () => {
   const { targets, lost } = plan({ inSync: 'abc', lost: 'b', unable: 'e' }, { policy: { copies: 3, minCopies: 2 } });
   expect([targets, lost]).toEqual([['c', 'd'], ['b']]);
+});
+
+const sibling = (id: string, inSync: string) => ({ id, primary: inSync[0], inSync: [...inSync] });
+const THREE = { unable: 'de', inSync: 'ab' };
+const BUSY_B = { siblings: [sibling('w', 'ba')], usedBytes: 1 };
+
+test.each<[string, Machines, object, string]>([
+  ['a small copy leaves a machine that serves another', THREE, BUSY_B, 'c'],
+  ['not for one that is as busy', THREE, { ...BUSY_B, siblings: [sibling('w', 'ba'), sibling('x', 'ca')] }, 'b'],
+  ['nor for one without space', THREE, { ...BUSY_B, usedBytes: 10 }, 'b'],
+  ["nor into the primary's zone", { ...THREE, zones: { a: 'x', b: 'y', c: 'x' } }, BUSY_B, 'b'],
+  ['nor away from a task that it runs with', THREE, { ...BUSY_B, shared: ['b'] }, 'b'],
+  ['nor before its size is known', THREE, { ...BUSY_B, usedBytes: 0 }, 'b'],
+  ['a large copy stays', { ...THREE, diskBytes: 1e12 }, { ...BUSY_B, usedBytes: 2e9 }, 'b'],
+  ['but a new one avoids b', { unable: 'de' }, { siblings: [sibling('w', 'ba')] }, 'c'],
+  ['or c', { unable: 'de' }, { siblings: [sibling('w', 'ca')] }, 'b'],
+  ['of two on one primary, the later gives way', THREE, { ...BUSY_B, siblings: [sibling('u', 'ab')] }, 'c'],
+  ['and the earlier stays', THREE, { ...BUSY_B, siblings: [sibling('w', 'ab')] }, 'b'],
+])('among the volumes of a stack, %s', (_, machines, more, target) => {
+  expect(plan(machines, more).targets).toEqual([target]);
 });
