@@ -23,10 +23,10 @@ export const describePhases = ({ task, totalMs, phases }: RecordedOutage): strin
   `${task} ${totalMs} ms: ${phases.map(({ phase, ms }) => `${phase} ${ms}`).join(', ')}`;
 
 /** One series for each phase that occurred. */
-export const phaseSeries = (outages: readonly RecordedOutage[], of = ''): Series[] =>
+export const phaseSeries = (outages: readonly RecordedOutage[]): Series[] =>
   OUTAGE_PHASES.map((phase) => ({
     subject: 'task-org',
-    metric: `  ${of}${phase}`,
+    metric: `  ${phase}`,
     unit: 'ms',
     samples: outages.map(({ phases }) => phases.find((one) => one.phase === phase)?.ms ?? 0),
   })).filter(({ samples }) => samples.some((ms) => ms > 0));

@@ -2,6 +2,7 @@ import { until } from '../../src/chaos/scenario/until.ts';
 import type { HostLab } from '../fixtures/host-lab.ts';
 import { loadPostgresImage, PGDATA, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
 import { OurCluster } from './ours.ts';
+import { phaseSeries } from './outage-phases.ts';
 import { CLIENT, Database, PEERS } from './postgres.ts';
 import { type BenchReport, compare, limitTotal, type Series } from './report.ts';
 import { type BenchContext, onHosts, repeat } from './rig.ts';
@@ -72,6 +73,7 @@ async function afterPowerCut(database: Database): Promise<{ outageMs: number; re
   const cutAt = await lab.kill(primary);
   const { atMs, address } = await database.nextCommit(cutAt, (host) => host !== primary);
   await database.checkRows(address);
+  await database.collectPhases(address, cutAt);
   const successor = PEERS.find((host) => lab.address(host) === address) ?? 0;
   const result = { outageMs: atMs - cutAt, recoveryMs: await recoveryMs(lab, successor, `ancestor=${POSTGRES_IMAGE}`) };
   await peers.restore(primary);
@@ -81,6 +83,7 @@ async function afterPowerCut(database: Database): Promise<{ outageMs: number; re
 export async function benchPostgresRecovery(context: BenchContext): Promise<BenchReport> {
   const [ours, plain, outages]: [number[], number[], number[]] = [[], [], []];
   let lostRows = 0;
+  let phases: Series[] = [];
   await onHosts(context, CLIENT, true, async (lab) => {
     await loadPostgresImage(lab, PEERS);
     if (context.sides.has('reference'))
@@ -98,6 +101,7 @@ export async function benchPostgresRecovery(context: BenchContext): Promise<Benc
         return recoveryMs;
       });
       lostRows = database.lostRows.size;
+      phases = phaseSeries(database.outages);
     } finally {
       peers.close();
     }
@@ -115,7 +119,7 @@ export async function benchPostgresRecovery(context: BenchContext): Promise<Benc
       '3 hosts and one for the clients, default settings, a replicated volume with two copies',
       `after a checkpoint, pgbench creates its tables at scale ${BRANCHES} and runs ${TRANSACTIONS} transactions`,
     ],
-    series: [series('task-org', 'power cut -> next commit', outages), replicated, reference].filter(
+    series: [series('task-org', 'power cut -> next commit', outages), ...phases, replicated, reference].filter(
       ({ samples }) => samples.length > 0,
     ),
     comparisons: [

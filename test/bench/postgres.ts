@@ -1,10 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
+import { ExampleApp } from '../fixtures/example-app.ts';
 import type { HostLab } from '../fixtures/host-lab.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { loadPostgresImage, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
 import { OurCluster } from './ours.ts';
+import { phaseSeries, type RecordedOutage, recordedOutage } from './outage-phases.ts';
 import { type Commit, PostgresClient } from './postgres-client.ts';
 import { type BenchReport, limit, limitTotal } from './report.ts';
 import { type BenchContext, onHosts, repeat } from './rig.ts';
@@ -25,6 +27,7 @@ export class Database {
   readonly lab: HostLab;
   readonly peers: OurCluster;
   readonly lostRows = new Set<number>();
+  readonly outages: RecordedOutage[] = [];
   #client: PostgresClient | undefined;
 
   constructor(lab: HostLab, peers: OurCluster) {
@@ -83,6 +86,13 @@ export class Database {
     }
   }
 
+  /** Adds the phases that the cluster records to `outages`. The task has no health check, so they end with the container's start. */
+  async collectPhases(address: string, sinceMs: number): Promise<void> {
+    const host = PEERS.find((one) => this.lab.address(one) === address) ?? 0;
+    const why = () => new ExampleApp(this.lab).taskOrg(host, 'why', TASK, '--format', 'json').then(JSON.parse);
+    this.outages.push(await recordedOutage(why, sinceMs));
+  }
+
   /** Adds acknowledged rows that the database lacks to `lostRows`. */
   async checkRows(address: string): Promise<void> {
     const host = PEERS.find((one) => this.lab.address(one) === address) ?? 0;
@@ -123,6 +133,7 @@ async function timePowerCut(database: Database, isMaster: boolean): Promise<numb
     if (cutAt === undefined) continue;
     const { atMs, address } = await database.nextCommit(cutAt, (host) => host !== primary);
     await database.checkRows(address);
+    await database.collectPhases(address, cutAt);
     await peers.restore(primary);
     return atMs - cutAt;
   }
@@ -132,12 +143,14 @@ async function timePowerCut(database: Database, isMaster: boolean): Promise<numb
 async function timeMove(database: Database): Promise<number> {
   const { peers } = database;
   const primary = await database.untilInSync();
+  const begunAt = Date.now();
   const first = await database.underLoad(primary, async () => {
     const since = Date.now();
     await peers.fleet.client(primary).moveTask(TASK);
     return await database.nextCommit(since, (host) => host !== primary);
   });
   await database.checkRows(first.address);
+  await database.collectPhases(first.address, begunAt);
   return database.gapBefore(first);
 }
 
@@ -172,6 +185,7 @@ export async function benchPostgres(context: BenchContext): Promise<BenchReport>
             metric,
             limitMs,
             samples: await repeat(context, metric, context.trials, () => trial(database)),
+            outages: database.outages.splice(0),
           });
       return {
         name: 'postgres',
@@ -179,7 +193,10 @@ export async function benchPostgres(context: BenchContext): Promise<BenchReport>
           '3 hosts and one for the clients, default settings, a replicated volume with two copies',
           `pgbench at scale ${BRANCHES} with ${PGBENCH_CLIENTS} clients for ${LOAD_MS / 1000} s before each trial`,
         ],
-        series: measured.map(({ metric, samples }) => ({ subject: 'task-org', metric, unit: 'ms', samples })),
+        series: measured.flatMap(({ metric, samples, outages }) => [
+          { subject: 'task-org', metric, unit: 'ms', samples },
+          ...phaseSeries(outages),
+        ]),
         comparisons: [
           ...measured.map(({ metric, samples, limitMs }) => limit(metric, samples, limitMs)),
           limitTotal('acknowledged commits that were lost', database.lostRows.size, 0),

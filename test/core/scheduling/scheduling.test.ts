@@ -385,7 +385,7 @@ describe("a stack's replicated volumes", () => {
   const placed = (...specs: Partial<TaskSpec>[]): string[] =>
     place(
       specs.map((spec, i) => want(`t${i}`, { image: 'nginx:1.27', ...spec })),
-      [machine('a'), machine('b', { images: [] }), machine('c', { images: [] })],
+      ['a', 'b', 'c'].map((name) => machine(name, { canReplicate: true, ...(name !== 'a' && { images: [] }) })),
     ).map(nodeOf);
   const replicated = { stack: 'shop', replication: { copies: 2, minCopies: 1 } };
 
