@@ -384,7 +384,7 @@ describe('groups', () => {
 describe("a stack's replicated volumes", () => {
   const placed = (...specs: Partial<TaskSpec>[]): string[] =>
     place(
-      specs.map((spec, i) => want(`t${i}`, { image: 'nginx:1.27', ...spec })),
+      specs.map((spec, i) => want(`t${i}`, { runtime: 'docker', image: 'nginx:1.27', ...spec })),
       ['a', 'b', 'c'].map((name) => machine(name, { canReplicate: true, ...(name !== 'a' && { images: [] }) })),
     ).map(nodeOf);
   const replicated = { stack: 'shop', replication: { copies: 2, minCopies: 1 } };
