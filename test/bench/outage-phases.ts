@@ -6,6 +6,7 @@ import type { Series } from './report.ts';
 export interface RecordedOutage {
   readonly task: string;
   readonly totalMs: number;
+  readonly endedAt: number;
   readonly phases: readonly { readonly phase: string; readonly ms: number }[];
 }
 
@@ -13,8 +14,9 @@ export interface RecordedOutage {
 export function recordedOutage(why: () => Promise<WhyView>, sinceMs: number): Promise<RecordedOutage> {
   const find = async (): Promise<RecordedOutage | undefined> => {
     const { name, decisions } = await why();
-    const phases = decisions.findLast(({ at, outage }) => outage && at > sinceMs)?.outage?.phases;
-    return phases && { task: name, phases, totalMs: phases.reduce((sum, { ms }) => sum + ms, 0) };
+    const { at = 0, outage } = decisions.findLast((one) => one.outage && one.at > sinceMs) ?? {};
+    const phases = outage?.phases;
+    return phases && { task: name, phases, endedAt: at, totalMs: phases.reduce((sum, { ms }) => sum + ms, 0) };
   };
   return until('the outage is recorded', 30_000, find, 500);
 }

@@ -1,5 +1,6 @@
 import { afterAll, describe, expect, it } from 'vitest';
 import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
+import { describePhases, recordedOutage } from '../../bench/outage-phases.ts';
 import { EXAMPLE_NEEDS } from '../../fixtures/example-app.ts';
 import { expectUploads, HOSTS, report, useExampleCluster } from '../../fixtures/example-cluster.ts';
 import { ExampleSite, OUTSIDE } from '../../fixtures/example-site.ts';
@@ -17,6 +18,8 @@ const WAIT = { timeout: 90_000, interval: 500 };
 const SERVICES = ['app', 'db', 'nginx', 'redis', 'worker'];
 const FLOATING = '10.146.0.50';
 const CLUSTER_ADDRESS = '10.146.0.60';
+/** A host's processes do not all end in the instant of its power cut. */
+const KILL_MS = 500;
 const VICTIMS = lacks('soak') ? ['db'] : ['db', 'app'];
 
 describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'program:docker-compose'))(
@@ -68,6 +71,23 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'prog
       await expect.poll(async () => (await lab.exec(OUTSIDE, curl)).stdout, WAIT).toBe(`content of ${name}`);
     }
 
+    /** Every survivor has the phases. They begin before the cut, and end after the engine has started the container. */
+    async function expectOutage(task: string, victim: number, cutAt: number): Promise<void> {
+      for (const host of HOSTS.filter((one) => one !== victim)) {
+        const outage = await recordedOutage(
+          () => app.taskOrg(host, 'why', task, '--format', 'json').then(JSON.parse),
+          cutAt,
+        );
+        report(describePhases(outage));
+        expect(outage.phases.map(({ phase }) => phase)).toEqual(
+          expect.arrayContaining(['detection', 'mount', 'container']),
+        );
+        const { startedAt } = (await app.tasks(host)).find(({ name }) => name === task) ?? {};
+        expect(outage.endedAt).toBeGreaterThan(startedAt ?? Number.NaN);
+        expect(outage.endedAt - outage.totalMs).toBeLessThan(cutAt + KILL_MS);
+      }
+    }
+
     it('is adopted while it takes writes, and is served over HTTPS with one more line', async () => {
       [site] = await Promise.all([ExampleSite.start(lab, app, HOSTS), cluster.form()]);
       await app.taskOrg(1, 'domain', 'configure', ...site.ca.configureFlags);
@@ -100,6 +120,7 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'prog
       const cutAt = await lab.kill(victim);
       await client.more(5);
       report(`back after ${client.outageMs(cutAt)} ms, with ${client.acknowledged.length} uploads`);
+      await expectOutage(`uploads-${service}`, victim, cutAt);
       await expect.poll(runningServices, WAIT).toEqual(SERVICES);
       await expectEveryUpload();
       await expectHttps();
