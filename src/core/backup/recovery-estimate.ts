@@ -12,6 +12,7 @@ import { isExclusive } from '../../model/task-spec.ts';
 import { termsOf } from '../lease/terms.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { membersOf } from '../state/groups.ts';
+import { isAddressHolder } from '../state/short-lease.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Estimates what the loss of a slot's machine would mean: how many copies remain, and how long recovery takes.
@@ -35,7 +36,8 @@ export const copiesHeld = (
 export function leaseWaitMs(state: ClusterState, task: TaskRecord, slot: number): number {
   if (!isExclusive(task.spec)) return 0;
   const record = task.slots[slot];
-  const shortMs = dataLocation(state, task, record).kind === 'replicated' ? record?.shortLeaseMs : undefined;
+  const isLossless = isAddressHolder(task) || dataLocation(state, task, record).kind === 'replicated';
+  const shortMs = isLossless ? record?.shortLeaseMs : undefined;
   return shortMs ?? termsOf(state.cluster).leaseMs;
 }
 

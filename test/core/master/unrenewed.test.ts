@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { leaseWaitMs } from '../../../src/core/backup/recovery-estimate.ts';
 import { replicatedVolumes } from '../../../src/core/state/replicated-volumes.ts';
 import { clusterId, monoMs, type NodeId, taskId } from '../../../src/model/ids.ts';
 import { A, B, C } from '../lease/fixtures.ts';
@@ -52,6 +53,7 @@ test.each([
   h.at(200_000);
   const leases = [{ taskId: taskId('t'), slot: 0, generation: { epoch: 0, g: 1 } }];
   h.granter.onRenew(C, { type: 'lease-renew', seq: 1, leases, released: [] }, monoMs(h.now));
+  expect([...h.state.tasks.values()].map((task) => Math.round(1.01 * leaseWaitMs(h.state, task, 0)))).toEqual([ms]);
   h.status(C, 'dead');
   expect(h.at(200_000 + ms - 1)).toEqual([]);
   expect(h.at(200_000 + ms)).toEqual(['close t.0 g1', 'assign t.0 g2 B']);
