@@ -7,7 +7,7 @@ const reported = new Set<string>();
 export function requireInternals<T>(
   library: string,
   target: unknown,
-  members: Readonly<Record<string, 'function' | 'number'>>,
+  members: Readonly<Record<string, 'function' | 'number' | 'string'>>,
 ): T {
   for (const [path, type] of Object.entries(members)) {
     const member = path

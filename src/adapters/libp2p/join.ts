@@ -66,7 +66,7 @@ export async function joinCluster(
   const port = options.mdnsPort === undefined ? {} : { port: options.mdnsPort };
   const mdns = options.mdns
     ? new Mdns(
-        { clusterId, self, addresses: () => listenAddresses(node, self), announce: false, ...port },
+        { clusterId, self, addresses: () => listenAddresses(node, self), announce: false, isSearching: () => candidates.haveFailed, ...port },
         (peer, addresses) => candidates.add(addresses.map((a) => `${a}/p2p/${peer}`)),
         new Counters(),
         log,
@@ -145,6 +145,7 @@ async function untilGranted(
     }
     // An invitation one member has not heard of may be known to another, so all of them must say no.
     if (tried > 0 && refusals.length === tried && refusals[0]) throw refusals[0];
+    candidates.haveFailed = true;
     await candidates.pause(ROUND_PAUSE_MS, signal);
   }
   throw refusal ?? nobodyAnswered(attempts);
@@ -199,6 +200,8 @@ async function ask(
 
 /** Peers that may be asked, by PeerId; addresses without one stand alone. Bounded. */
 class Candidates {
+  /** A round over all of them has brought no grant. */
+  haveFailed = false;
   readonly #byPeer = new Map<string, Set<string>>();
   readonly #self: string;
   #wake: (() => void) | null = null;

@@ -13,6 +13,8 @@ import { quietLogger } from './node.ts';
 const MAX_MEMBERSHIPS = 20;
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
+type Library = { readonly mdns: MulticastDNS & { update(): void }; serviceTag: string };
+
 /**
  * The address that @libp2p/mdns can serve, if any. It announces only private addresses, and leaves the outgoing interface to
  * the kernel. That choice is certain only with a default route and a single network: a VPN's rules may divert multicast.
@@ -29,21 +31,21 @@ export function libraryAddress(): string | undefined {
 }
 
 /**
- * Starts @libp2p/mdns, which opens the socket and reads the answers. Its own answers are turned off and its queries end after the
- * first, because it has neither a rate limit nor back-off.
+ * Starts @libp2p/mdns, which opens the socket and reads the answers. Its own answers and queries are turned off, because it has neither
+ * a rate limit nor back-off. It always sends one query as it starts, so it gets the service tag only afterwards.
  */
 export function openLibrarySocket(
   init: { readonly serviceTag: string; readonly peerName: string; readonly port?: number },
   onPeer: (peer: PeerInfo) => void,
 ): MdnsSocket {
   const components = { logger: quietLogger, addressManager: { getAddresses: (): unknown[] => [] } };
-  const options = { ...init, broadcast: false, interval: LONGEST_TIMER_MS };
+  const options = { ...init, serviceTag: `_none.${init.serviceTag}`, broadcast: false, interval: LONGEST_TIMER_MS };
   const discovery = mdns(options)(components as MulticastDNSComponents) as PeerDiscovery & Startable;
   discovery.addEventListener('peer', ({ detail }) => onPeer(detail));
   void discovery.start();
-  const socket = requireInternals<{ mdns: MulticastDNS & { update(): void } }>('@libp2p/mdns', discovery, {
-    'mdns.update': 'function',
-  }).mdns;
+  const library = requireInternals<Library>('@libp2p/mdns', discovery, { 'mdns.update': 'function', serviceTag: 'string' });
+  library.serviceTag = init.serviceTag;
+  const socket = library.mdns;
   // Join the group once. Joining on each new container network blocks the event loop on the kernel's network lock.
   const join = socket.update;
   socket.update = () => {

@@ -41,6 +41,8 @@ export interface MdnsOptions {
   readonly addresses: () => readonly string[];
   /** False: it only asks (not a member yet). */
   readonly announce: boolean;
+  /** Whether a query is needed now. Every member answers one, and every member reads each answer. */
+  readonly isSearching: () => boolean;
   /** Test only: another port than 5353. */
   readonly port?: number;
 }
@@ -116,7 +118,7 @@ export class Mdns {
     );
   }
 
-  /** Sockets follow the interfaces: new ones ask and announce at once, those gone or broken are closed. */
+  /** Sockets follow the interfaces: new ones announce at once, those gone or broken are closed. */
   #scan(): void {
     const served = libraryAddress();
     if (served !== this.#libraryAddress) {
@@ -157,6 +159,7 @@ export class Mdns {
   }
 
   #query(addresses: string[]): void {
+    if (!this.#options.isSearching()) return;
     this.#counters.add('mdns_queries_out', addresses.length);
     // The known answer (RFC 6762, 7.1): it asks for others than itself.
     this.#service.query([this.#pointer], addresses);

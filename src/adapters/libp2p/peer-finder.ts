@@ -83,6 +83,7 @@ export class PeerFinder {
         self: this.#self,
         addresses: () => this.#hooks.ownAddresses(),
         announce: true,
+        isSearching: () => this.#redial.isFailing(),
         ...(port === undefined ? {} : { port }),
       },
       (peer, addresses) => {
