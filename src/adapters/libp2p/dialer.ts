@@ -19,8 +19,14 @@ export type DialOutcome =
   | { readonly ok: false; readonly failures: readonly DialFailure[] };
 
 export interface AddressDialer {
-  dial(address: ReturnType<typeof multiaddr>, options: { signal: AbortSignal }): Promise<Connection>;
+  dial(
+    address: ReturnType<typeof multiaddr>,
+    options: { signal: AbortSignal; onProgress?: (event: { readonly type: string }) => void },
+  ): Promise<Connection>;
 }
+
+/** libp2p's progress event when TCP has connected and the key exchange begins. */
+export const HANDSHAKE_BEGINS = 'upgrader:encrypt-outbound-connection';
 
 /**
  * Dials the addresses of one peer, best first, each a little after the one before or as soon as that failed (RFC 8305's

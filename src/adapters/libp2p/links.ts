@@ -85,6 +85,12 @@ export class PeerLinks {
     return this.#pairs.get(peer)?.link?.hello;
   }
 
+  /** Whether it has an admitted connection, but no framed stream yet. */
+  isOpening(peer: NodeId): boolean {
+    const pair = this.#pairs.get(peer);
+    return pair?.link === null && pair.connections.size > 0;
+  }
+
   up(): NodeId[] {
     return [...this.#pairs.values()].filter(({ link }) => link).map(({ peer }) => peer);
   }

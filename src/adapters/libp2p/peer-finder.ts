@@ -6,10 +6,10 @@ import type { KnownPeer } from '../../core/peer/topology.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
 import type { Log } from '../../ports/log.ts';
-import { type AddressBook, ipOf } from './address-book.ts';
+import { type AddressBook, ipOf, withoutPeerId } from './address-book.ts';
 import { isDirect, remoteHostOf } from './connection-path.ts';
 import type { Counters } from './counters.ts';
-import { type AddressDialer, type DialFailure, type DialOutcome, race } from './dialer.ts';
+import { type AddressDialer, type DialFailure, type DialOutcome, HANDSHAKE_BEGINS, race } from './dialer.ts';
 import type { PeerLinks } from './links.ts';
 import { Mdns } from './mdns.ts';
 import { Redialer } from './redial.ts';
@@ -22,6 +22,8 @@ import type { Relays } from './relays.ts';
 const UP_MS = 3_000;
 /** The head start of a direct connection, from either end, over a relayed one. */
 const RELAY_AFTER_MS = 800;
+/** A dial waits this long for a connection that the peer is opening from its end. */
+const INBOUND_WAIT = { everyMs: 50, times: 20 } as const;
 /** While a peer is relayed, its addresses are dialled again at these intervals. */
 const DIRECT_RETRY = { firstMs: 1_000, mostMs: 20_000 } as const;
 /** A peer that finds no relay connects to this many members with public addresses. */
@@ -35,6 +37,8 @@ export interface FinderHooks {
   readonly relays: Relays;
   ownAddresses(): readonly string[];
   heldOff(peer: NodeId): boolean;
+  /** Whether a connection from this IP address is not admitted yet. */
+  isPendingFrom(ip: string): boolean;
   /** `refused`: nobody listens where the peer was, so its process is gone. */
   onDialFailed(peer: NodeId, refused: boolean): void;
 }
@@ -50,6 +54,8 @@ export class PeerFinder {
   readonly #redial: Redialer;
   /** Peers whose latest link was relayed, with the timer of the next direct attempt. */
   readonly #relayed = new Map<NodeId, NodeJS.Timeout>();
+  /** Direct dials that have a TCP connection. Other dials share them, since more handshakes would slow a busy peer further. */
+  readonly #handshakes = new Map<NodeId, Promise<DialOutcome>>();
   #publicTurn = 0;
   #mdns: Mdns | null = null;
 
@@ -98,14 +104,15 @@ export class PeerFinder {
 
   /** Resolves once the peer's framed stream is open. */
   async dial(to: NodeId, signal: AbortSignal): Promise<void> {
+    for (let i = 0; i < INBOUND_WAIT.times && this.#isArriving(to) && !signal.aborted; i++)
+      await delay(INBOUND_WAIT.everyMs);
     if (this.#links.get(to)) return;
     const dialer = this.#hooks.dialer();
     if (!dialer) throw new TaskOrgError('unreachable', 'the transport is not running');
     if (!this.#book.isKnown(to)) throw new TaskOrgError('not_admitted', `${to} is not in the allow-list`);
     if (this.#hooks.heldOff(to))
       throw new TaskOrgError('unreachable', `${to} is held off for what it sent`, { retryable: true });
-    this.#counters.add('dials');
-    const direct = race(dialer, to, this.#book.addresses(to), signal);
+    const direct = this.#handshakes.get(to) ?? this.#race(dialer, to, signal);
     const relayed = this.#dialRelayed(to, direct, signal);
     const outcome = await Promise.race([direct, relayed.then((isOpen) => (isOpen ? undefined : direct))]);
     // A refusal is reported at once, because it shortens a failover. The relay is still tried, in case a firewall has refused.
@@ -147,6 +154,7 @@ export class PeerFinder {
   /** A link is up. While it is relayed, both ends keep trying for a direct one. */
   found(peer: NodeId, connection: Connection): void {
     this.#relayed.delete(peer);
+    this.#handshakes.delete(peer);
     if (isDirect(connection)) return;
     const schedule = (retries: number): void => {
       if (this.#links.connection(peer) !== connection) return;
@@ -172,7 +180,39 @@ export class PeerFinder {
 
   async #dialDirectly(peer: NodeId): Promise<void> {
     const dialer = this.#hooks.dialer();
-    if (dialer) await race(dialer, peer, this.#book.addresses(peer), AbortSignal.timeout(UP_MS * 2));
+    if (dialer) await this.#race(dialer, peer, AbortSignal.timeout(UP_MS * 2));
+  }
+
+  #isArriving(peer: NodeId): boolean {
+    if (this.#links.get(peer)) return false;
+    const isPending = (address: string): boolean => this.#hooks.isPendingFrom(ipOf(address) ?? '');
+    return this.#links.isOpening(peer) || this.#book.addresses(peer).some(isPending);
+  }
+
+  #race(dialer: AddressDialer, to: NodeId, signal: AbortSignal): Promise<DialOutcome> {
+    this.#counters.add('dials');
+    const own = this.#hooks.ownAddresses().map(withoutPeerId);
+    const forget = (): void => void (this.#handshakes.get(to) === outcome && this.#handshakes.delete(to));
+    const dial: AddressDialer['dial'] = async (address, options) => {
+      // Every peer advertises loopback, and most a container bridge, with the same port.
+      if (own.includes(withoutPeerId(address.toString()))) throw new Error('this peer listens there itself');
+      let hasBegun = false;
+      const onProgress = ({ type }: { readonly type: string }): void => {
+        if (type !== HANDSHAKE_BEGINS) return;
+        hasBegun = true;
+        this.#handshakes.set(to, outcome);
+      };
+      try {
+        const connection = await dialer.dial(address, { ...options, onProgress });
+        connection.addEventListener('close', forget, { once: true });
+        return connection;
+      } catch (cause) {
+        if (hasBegun) forget();
+        throw cause;
+      }
+    };
+    const outcome = race({ dial }, to, this.#book.addresses(to), signal);
+    return outcome;
   }
 
   /** True if it has opened a connection. Never rejects. */
@@ -182,7 +222,11 @@ export class PeerFinder {
       isNeeded = !outcome.ok;
     });
     const goesOn = (): boolean => isNeeded && !signal.aborted && !this.#links.get(to);
-    if (!this.#relayed.has(to)) await delay(RELAY_AFTER_MS, undefined, { ref: false });
+    if (!this.#relayed.has(to)) {
+      await delay(RELAY_AFTER_MS, undefined, { ref: false });
+      // A peer that accepts the connection is slow, not out of reach.
+      if (this.#handshakes.get(to) === direct) await direct;
+    }
     if (!goesOn()) return false;
     const relay = await this.#hooks.relays.find(to);
     if (!goesOn()) return false;

@@ -85,6 +85,10 @@ export class PreAuthLimits {
     raw.addEventListener('close', forget);
   }
 
+  isPendingFrom(ip: string): boolean {
+    return [...this.#guests.keys()].some((address) => address.includes(`/${ip}/tcp/`));
+  }
+
   /** The connection is encrypted and negotiated, so it gets the byte allowance for admission. */
   opened(connection: Connection): void {
     const guest = this.#guests.get(addressOf(connection));

@@ -147,6 +147,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
         relays: this.#paths.relays,
         ownAddresses: () => this.#listening(),
         heldOff: (peer) => this.#conduct.heldOff(peer),
+        isPendingFrom: (ip) => this.#allowance.isPendingFrom(ip),
         onDialFailed: (peer, refused) => this.#onDialFailed(peer, refused),
       },
       this.#book,

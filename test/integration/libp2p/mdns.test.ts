@@ -33,6 +33,18 @@ describe('mDNS', () => {
     expect(stranger.transport.counters().mdns_answers_in).toBeUndefined();
   });
 
+  test('a peer sends queries only while it cannot reach a wanted one', async () => {
+    const mdnsPort = await freePort();
+    const [a, b] = [await rig.peer({ mdns: true, mdnsPort }), await rig.peer({ mdns: true, mdnsPort })];
+    const counter = (name: string): number => a.transport.counters()[name] ?? 0;
+    await expect.poll(() => counter('mdns_answers_in'), { timeout: 30_000 }).toBeGreaterThan(0);
+    expect(counter('mdns_queries_out') + counter('mdns_queries_in')).toBe(0);
+    const { id } = await rig.raw();
+    b.transport.setPeers([{ id, addresses: [] }]);
+    b.transport.setWanted([id]);
+    await expect.poll(() => counter('mdns_queries_in'), { timeout: 30_000 }).toBeGreaterThan(0);
+  });
+
   test('a peer that asks only is not announced, and gets its answer', async () => {
     const port = await freePort();
     const member = await rig.peer({ mdns: true, mdnsPort: port });
@@ -40,7 +52,7 @@ describe('mDNS', () => {
     const found = Promise.withResolvers<[NodeId, readonly string[]]>();
     const self = (await rig.raw()).id;
     const asker = new Mdns(
-      { clusterId: CLUSTER, self, addresses: () => ['/ip4/127.0.0.1/tcp/1'], announce: false, port },
+      { clusterId: CLUSTER, self, addresses: () => ['/ip4/127.0.0.1/tcp/1'], announce: false, isSearching: () => true, port },
       (peer, addresses) => found.resolve([peer, addresses]),
       counters,
       SILENT_LOG,
