@@ -117,8 +117,10 @@ export interface Context {
   ignored: number;
 }
 
-/** Grace before the first probe of a member, from its admission or this peer's start. */
+/** Grace before the first probe of a member that has not connected, from this peer's start. */
 export const FIRST_CONTACT_MS = 2000;
+/** The same from its admission. It is starting, and connects to all its monitors at once: inquiries would slow it down. */
+export const NEWCOMER_MS = 15_000;
 /** A member that others report as returned has this long to connect before it is probed. */
 export const RETURN_GRACE_MS = 500;
 /** For this long after a dead member returns, its accusations are distrusted. */
@@ -145,7 +147,7 @@ export const MAX_BOOT_TEST_PAUSE_MS = 60_000;
 /** A silent agent whose supervisor cannot be probed may only be stalled: it has this long to answer again. */
 export const UNPROBED_SILENCE_MS = 2000;
 
-export function newMember(ctx: Context, id: NodeId): Member {
+export function newMember(ctx: Context, id: NodeId, graceMs: number): Member {
   return {
     id,
     view: {
@@ -162,7 +164,7 @@ export function newMember(ctx: Context, id: NodeId): Member {
     known: false,
     monitored: false,
     slackMs: ctx.self < id ? 0 : Math.ceil(ctx.config.probeIntervalMs / 10),
-    nextProbeAt: ctx.now + FIRST_CONTACT_MS + ctx.rng.int(0, ctx.config.probeIntervalMs),
+    nextProbeAt: ctx.now + graceMs + ctx.rng.int(0, ctx.config.probeIntervalMs),
     isPinged: false,
     observedDelayMs: 0,
     expectedAt: undefined,

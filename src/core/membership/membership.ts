@@ -6,7 +6,9 @@ import {
   bootTimeoutMs,
   type Context,
   FIRST_BOOT_TEST,
+  FIRST_CONTACT_MS,
   type Member,
+  NEWCOMER_MS,
   SYNC_EVERY_MS,
   SYNC_PER_PEER_MS,
   send,
@@ -155,8 +157,9 @@ class SwimMembership implements Membership {
         return;
       case 'peers': {
         if (event.peers === this.#admitted) return;
+        const graceMs = this.#admitted === undefined ? FIRST_CONTACT_MS : NEWCOMER_MS;
         this.#admitted = event.peers;
-        for (const id of setPeers(ctx, event)) if (ctx.connected.has(id)) this.#connected(id);
+        for (const id of setPeers(ctx, event, graceMs)) if (ctx.connected.has(id)) this.#connected(id);
         if (this.#syncAt === Number.POSITIVE_INFINITY) this.#scheduleSync();
         return;
       }

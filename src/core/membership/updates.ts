@@ -179,7 +179,7 @@ function declareDead(ctx: Context, member: Member, verdict: Verdict): void {
 }
 
 /** Replaces the admitted set and returns the new ids. Removed members are forgotten, with their claims. */
-export function setPeers(ctx: Context, event: Extract<MembershipEvent, { type: 'peers' }>): NodeId[] {
+export function setPeers(ctx: Context, event: Extract<MembershipEvent, { type: 'peers' }>, graceMs: number): NodeId[] {
   const admitted = new Set(event.peers);
   admitted.delete(ctx.self);
   for (const member of [...ctx.members.values()]) {
@@ -195,7 +195,7 @@ export function setPeers(ctx: Context, event: Extract<MembershipEvent, { type: '
   const added: NodeId[] = [];
   for (const id of admitted) {
     if (ctx.members.has(id)) continue;
-    const member = newMember(ctx, id);
+    const member = newMember(ctx, id, graceMs);
     ctx.members.set(id, member);
     ctx.views.set(id, member.view);
     added.push(id);

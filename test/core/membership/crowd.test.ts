@@ -18,3 +18,40 @@ it('forty peers short of CPU: once it is over, every one is alive for every one 
   }
   expect(stuck).toEqual([]);
 });
+
+/** Eight members, and a ninth that they admit now and whose agent is not up yet. */
+function withNewcomer() {
+  const net = new Network({ seed: 1, peers: 9, connect: false });
+  const newcomer = net.at(8).id;
+  const members = net.ids.slice(0, 8);
+  net.kill(newcomer);
+  for (const id of members) net.tell(id, { type: 'peers', peers: members, voters: [] });
+  net.heal();
+  net.run(5000);
+  for (const id of members) net.tell(id, { type: 'peers', peers: net.ids, voters: [] });
+  const isDead = (): boolean => members.every((id) => net.status(id, newcomer) === 'dead');
+  return { net, newcomer, isDead };
+}
+
+it('a new member that takes 10 s to start is neither accused nor dialled meanwhile', () => {
+  const { net, newcomer } = withNewcomer();
+  const { dial } = net.sent;
+  net.run(10_000);
+  net.restart(newcomer);
+  net.run(10_000);
+  expect(net.observed.filter(({ change }) => change.to !== 'alive')).toEqual([]);
+  expect(net.sent.dial).toBe(dial);
+});
+
+it('a new member that never starts is declared dead', () => {
+  const { net, isDead } = withNewcomer();
+  expect(net.until(isDead, 25_000)).toBeDefined();
+});
+
+it('a new member that has connected loses its grace', () => {
+  const { net, newcomer, isDead } = withNewcomer();
+  net.restart(newcomer);
+  net.run(1000);
+  net.powerOff(newcomer);
+  expect(net.until(isDead, 2000)).toBeDefined();
+});
