@@ -35,7 +35,6 @@ function rpcBytes(kind: RpcKind, topic: Topic, size: number): number {
     message: () => ({ messages: [{ ...signed, data: bytes(size) }] }),
     ihave: () => ({ control: { ...none, ihave: [{ topicID, ...ids() }] } }),
     iwant: () => ({ control: { ...none, iwant: [ids()] } }),
-    idontwant: () => ({ control: { ...none, idontwant: [ids()] } }),
     graft: () => ({ control: { ...none, graft: [{ topicID }] } }),
     prune: () => ({ control: { ...none, prune: [{ topicID, peers: [], backoff: 60 }] } }),
   }[kind]();

@@ -86,6 +86,9 @@ export class GossipService {
       doPX: false,
       tagMeshPeers: false,
       floodPublish: true,
+      // Every RPC wakes its receiver, which costs more than a small duplicate: no IDONTWANT, and one IHAVE instead of three.
+      idontwantMinDataSize: Number.POSITIVE_INFINITY,
+      mcacheGossip: 1,
       // Duplicates are known by (signer, sequence number) before their signature is verified, which is what costs.
       fastMsgIdFn: (message) =>
         `${Buffer.from(message.from ?? []).toString('latin1')}|${Buffer.from(message.seqno ?? []).toString('latin1')}`,

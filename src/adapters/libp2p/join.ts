@@ -66,7 +66,14 @@ export async function joinCluster(
   const port = options.mdnsPort === undefined ? {} : { port: options.mdnsPort };
   const mdns = options.mdns
     ? new Mdns(
-        { clusterId, self, addresses: () => listenAddresses(node, self), announce: false, isSearching: () => candidates.haveFailed, ...port },
+        {
+          clusterId,
+          self,
+          addresses: () => listenAddresses(node, self),
+          announce: false,
+          isSearching: () => candidates.haveFailed,
+          ...port,
+        },
         (peer, addresses) => candidates.add(addresses.map((a) => `${a}/p2p/${peer}`)),
         new Counters(),
         log,

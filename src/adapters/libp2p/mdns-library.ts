@@ -43,7 +43,10 @@ export function openLibrarySocket(
   const discovery = mdns(options)(components as MulticastDNSComponents) as PeerDiscovery & Startable;
   discovery.addEventListener('peer', ({ detail }) => onPeer(detail));
   void discovery.start();
-  const library = requireInternals<Library>('@libp2p/mdns', discovery, { 'mdns.update': 'function', serviceTag: 'string' });
+  const library = requireInternals<Library>('@libp2p/mdns', discovery, {
+    'mdns.update': 'function',
+    serviceTag: 'string',
+  });
   library.serviceTag = init.serviceTag;
   const socket = library.mdns;
   // Join the group once. Joining on each new container network blocks the event loop on the kernel's network lock.

@@ -65,9 +65,9 @@ export class Redialer {
     return this.#targets.has(peer);
   }
 
-  /** Whether a wanted peer was dialled in vain, and is still not connected. */
+  /** Whether a wanted peer was dialled twice in vain, and is still not connected. */
   isFailing(): boolean {
-    return [...this.#targets].some(([peer, { retries }]) => retries > 0 && !this.#hooks.connected(peer));
+    return [...this.#targets].some(([peer, { retries }]) => retries > 1 && !this.#hooks.connected(peer));
   }
 
   /** The connection was lost: try soon, from the shortest delay. */

@@ -5,10 +5,10 @@ import { type Topic, WIRE_TOPICS } from '../../model/wire.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 
-// gossipsub v1.2 (Vyzovitis et al. 2020) as adapters/libp2p/gossip.ts configures it: flood publishing, a mesh per topic, IHAVE, IWANT
-// and IDONTWANT. Not modelled: scores (all zero there), rate limits, and control messages that share an RPC.
+// gossipsub v1.2 (Vyzovitis et al. 2020) as adapters/libp2p/gossip.ts configures it: flood publishing, a mesh per topic, IHAVE and
+// IWANT. Not modelled: scores (all zero there), rate limits, and control messages that share an RPC.
 
-/** The library's defaults, under its option names. A test compares them. */
+/** The library's defaults but for `mcacheGossip`, under its option names. A test compares them. */
 export const GOSSIPSUB = {
   D: 6,
   Dlo: 4,
@@ -17,14 +17,13 @@ export const GOSSIPSUB = {
   Dlazy: 6,
   gossipFactor: 0.25,
   heartbeatInterval: 1000,
-  mcacheGossip: 3,
+  mcacheGossip: 1,
   pruneBackoff: 60_000,
-  idontwantMinDataSize: 512,
 } as const;
 /** Verifying a signature, before a message is delivered and forwarded. */
 const VERIFY_MS = 0.8;
 
-export type RpcKind = 'message' | 'ihave' | 'iwant' | 'idontwant' | 'graft' | 'prune';
+export type RpcKind = 'message' | 'ihave' | 'iwant' | 'graft' | 'prune';
 
 interface Published {
   readonly event: PeerEvent;
@@ -127,15 +126,7 @@ export class GossipMesh {
   #receive(router: Router, source: Router, message: Published): void {
     if (message.seenAt.has(router)) return;
     this.#remember(router, message);
-    const isLarge = message.sizeBytes >= GOSSIPSUB.idontwantMinDataSize;
-    for (const peer of router.topics[message.topic].mesh) {
-      if (peer === source) continue;
-      if (isLarge) this.send(router, peer, 'idontwant', message.topic, 1);
-      // The peer sent its own IDONTWANT when it got the message, which may have arrived by now.
-      const seenAt = isLarge ? message.seenAt.get(peer) : undefined;
-      if (seenAt === undefined || seenAt + this.#wires.delayMs() > this.#world.now)
-        this.#sendMessage(router, peer, message);
-    }
+    for (const peer of router.topics[message.topic].mesh) if (peer !== source) this.#sendMessage(router, peer, message);
     router.machine.post(message.event);
   }
 

@@ -15,6 +15,8 @@ import type { HostFacts } from './types.ts';
 
 /** Without a full mesh, new connections cause a whole digest at most this often: the answer may be all peers' facts. */
 const GREETING_DIGEST_MS = 1000;
+/** An agent's facts change several times as it starts, before digests have brought the first version to most peers. */
+const STARTING_MS = 15_000;
 
 export interface FactsSync {
   readonly all: ReturnType<typeof createFactsStore>['all'];
@@ -79,7 +81,8 @@ export function createFactsSync(
   const heard = new Map<NodeId, MonoMs>();
   let replicasAt: MonoMs | undefined;
   let nextHeadAt = 0;
-  let urgent = false;
+  let hasRefuted = false;
+  let startingUntil: number | undefined;
   let compareAt: MonoMs | undefined;
   /** A new connection whose whole digest had to wait, and the earliest time for the next one. */
   let compareWith: NodeId | undefined;
@@ -94,9 +97,9 @@ export function createFactsSync(
     return false;
   }
 
-  function spread(deltas: readonly FactsDelta[], isChange: boolean): void {
+  function spread(deltas: readonly FactsDelta[], isChange: boolean, isDirect = false): void {
     if (deltas.length === 0) return;
-    const isPartial = lacksFullMesh();
+    const isPartial = !isDirect && lacksFullMesh();
     const leader = ctx.leader();
     const to = isPartial ? (leader === null || leader === ctx.self ? [] : [leader]) : deps.neighbours();
     for (const delta of deltas) {
@@ -148,14 +151,16 @@ export function createFactsSync(
     const links = deps.links();
     const head = { ...hostFacts, ...(epoch && { epoch }), ...(links && { links }) };
     // The store changes only when a delta is sent: a peer that misses a version has to fetch all of these facts.
-    if (!sameMachine(store.own(), head)) urgent = true;
     const isFirst = store.own() === undefined;
-    const isChange = urgent || isFirst;
+    const isChange = hasRefuted || !sameMachine(store.own(), head);
     if (!isChange && ctx.now() < nextHeadAt) return;
-    urgent = false;
+    startingUntil ??= ctx.now() + STARTING_MS;
+    // No peer can apply a delta of an incarnation that it does not know, so gossip would cost all and inform none.
+    const isForNeighbours = isChange && isLarge() && (hasRefuted || ctx.now() < startingUntil);
+    hasRefuted = false;
     nextHeadAt = ctx.now() + Math.max(ctx.config.factsHeadMs, ctx.peerCount() * ctx.config.factsPerPeerMs);
-    // A large cluster gets no gossip of this agent's first delta: no peer has its base, and few could fetch the rest.
-    spread(store.updateOwn({ head, quiet: !isChange }), isChange && !(isFirst && isLarge()));
+    const deltas = store.updateOwn({ head, quiet: !isChange || (isForNeighbours && !isFirst) });
+    spread(deltas, isChange, isForNeighbours);
     // Replicas that this agent found running enter the facts only now, and their backups start from this notice.
     if (isFirst && store.own()?.copies.length) ctx.emit({ type: 'notify', notice: { type: 'replicas-changed' } });
   };
@@ -165,7 +170,7 @@ export function createFactsSync(
     heardAt: (id) => heard.get(id),
     setIncarnation: (n) => {
       store.setIncarnation(n);
-      urgent = true;
+      hasRefuted = true;
     },
     head: publishHead,
     restate: () => {

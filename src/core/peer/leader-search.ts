@@ -10,6 +10,8 @@ import { type PeerContext, later } from './context.ts';
 const ELECTION_WAIT_MS = 4_000;
 const BATCH_INTERVAL_MS = 2_000;
 const BATCH_SIZE = 8;
+/** A new peer's first batch is the voters. If they are slow to admit it, more handshakes would only add to the load. */
+const NEWCOMER_WAIT_MS = 15_000;
 
 export interface LeaderSearch {
   /** The peers among `ids` to connect to now; empty while there is a master. */
@@ -40,7 +42,8 @@ export function createLeaderSearch(ctx: PeerContext, startedAt: MonoMs): LeaderS
     },
     nextWake: () => nextAt,
     tick: () => {
-      offset = offset === undefined ? 0 : offset + BATCH_SIZE;
+      const isNew = !ctx.state().peers.has(ctx.self) && ctx.now() < startedAt + NEWCOMER_WAIT_MS;
+      offset = offset === undefined || isNew ? 0 : offset + BATCH_SIZE;
       nextAt = later(ctx, BATCH_INTERVAL_MS);
     },
   };

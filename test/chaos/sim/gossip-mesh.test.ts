@@ -7,7 +7,7 @@ import type { Machine } from '../../simulate/world/machine.ts';
 import { MeteredMesh } from '../../simulate/world/network.ts';
 
 it('has the parameters of the installed gossipsub', () => {
-  expect(gossipsub()({ logger: quietLogger } as never)).toMatchObject({ opts: GOSSIPSUB });
+  expect(gossipsub({ mcacheGossip: 1 })({ logger: quietLogger } as never)).toMatchObject({ opts: GOSSIPSUB });
 });
 
 /** Routers without agents. The last machine publishes once, after the meshes have formed. */

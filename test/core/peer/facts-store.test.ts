@@ -183,3 +183,23 @@ it('replicas that are adopted before the first head enter the facts, with the no
   expect(sync.all.get(A)?.copies).toEqual([replica(1)]);
   expect(emitted).toContainEqual({ type: 'notify', notice: { type: 'replicas-changed' } });
 });
+
+it('a large cluster gets no gossip of deltas that few peers could apply: while an agent starts, and after it refutes', () => {
+  let now = 0;
+  const emitted: { type: string }[] = [];
+  const config = { factsHeadMs: 60_000, factsPerPeerMs: 1, membership: { fullMeshPeers: 20 } };
+  const emit = emitted.push.bind(emitted);
+  const ctx = { self: A, config, now: () => now, peerCount: () => 50, leader: () => B, emit };
+  const members = () => new Map([[nodeId('C'), { status: 'alive', connected: false }]]);
+  const deps = { epoch: () => undefined, links: () => undefined, neighbours: () => [B], members, firstVersion: 0 };
+  const sync = createFactsSync(ctx as never, incarnation(1), deps as never);
+  const effectsOf = (name: string): string[] => {
+    sync.head({ ...head(0), name });
+    return emitted.splice(0).map(({ type }) => type);
+  };
+  expect(['a', 'b'].map(effectsOf)).toEqual([['send'], ['send']]);
+  now = 20_000;
+  expect(effectsOf('c')).toEqual(['send', 'publish']);
+  sync.setIncarnation(incarnation(2));
+  expect(effectsOf('c')).toEqual(['send']);
+});

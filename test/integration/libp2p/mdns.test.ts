@@ -52,7 +52,14 @@ describe('mDNS', () => {
     const found = Promise.withResolvers<[NodeId, readonly string[]]>();
     const self = (await rig.raw()).id;
     const asker = new Mdns(
-      { clusterId: CLUSTER, self, addresses: () => ['/ip4/127.0.0.1/tcp/1'], announce: false, isSearching: () => true, port },
+      {
+        clusterId: CLUSTER,
+        self,
+        addresses: () => ['/ip4/127.0.0.1/tcp/1'],
+        announce: false,
+        isSearching: () => true,
+        port,
+      },
       (peer, addresses) => found.resolve([peer, addresses]),
       counters,
       SILENT_LOG,
