@@ -1,5 +1,8 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
-import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import type { DataSetId } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { isAffected } from '../../../model/machine-faults.ts';
 import { hashText, rendezvousScore } from '../../../model/rendezvous.ts';
@@ -17,7 +20,7 @@ export interface PlanInput {
   /** Machines that hold the copies of a task with which this one has to fail over. */
   readonly shared?: readonly NodeId[];
   /** The other replicated volumes of its stack. */
-  readonly siblings?: readonly VolumeRecord[];
+  readonly siblings?: readonly (VolumeRecord & { readonly choosesFirst: boolean })[];
   /** The targets so far. */
   readonly current: readonly NodeId[];
   /** Machines that have failed to follow this volume of late. */
@@ -34,13 +37,24 @@ export interface PlanInput {
 /** A copy of a larger volume is not moved only to spread a stack. */
 const MOVABLE_BYTES = 1024 ** 3;
 
-/**
- * How many of its stack's other volumes a machine would serve once it had taken over from this primary. Of those with the same
- * primary, only lower ids count, so that they choose in turn and come to rest.
- */
+/** They choose in a fixed order, so that their copies come to rest. A service whose health others wait for is first: it starts slowest. */
+export function siblingsOf(state: ClusterState, set: DataSetId): NonNullable<PlanInput['siblings']> {
+  const specOf = (id: string) => ownerOf(state, id as DataSetId)?.task.spec;
+  const stack = specOf(set)?.stack;
+  const others = [...replicatedVolumes.all(state)].filter(
+    ([id]) => id !== set && stack !== undefined && specOf(id)?.stack === stack,
+  );
+  if (others.length === 0) return [];
+  const dependencies = [...state.tasks.values()].flatMap(({ spec }) => (spec.stack === stack && spec.dependsOn) || []);
+  const orderOf = (id: string): string =>
+    `${dependencies.some(({ task, condition }) => condition === 'healthy' && task === specOf(id)?.name) ? 0 : 1} ${id}`;
+  return others.map(([id, volume]) => ({ ...volume, choosesFirst: orderOf(id) < orderOf(set) }));
+}
+
+/** How many of its stack's other volumes a machine would serve once it had taken over from this primary. */
 const crowdOn = (node: NodeId, { volume, siblings = [] }: PlanInput): number =>
-  siblings.filter(({ id, primary, inSync }) =>
-    primary === volume.primary ? id < volume.id && inSync.includes(node) : primary === node,
+  siblings.filter(({ primary, inSync, choosesFirst }) =>
+    primary === volume.primary ? choosesFirst && inSync.includes(node) : primary === node,
   ).length;
 
 export function planCopies(input: PlanInput): CopyPlan {

@@ -1,15 +1,14 @@
 import { sharedCopyMachines } from '../../../core/state/followers.ts';
 import { couldGoOn } from '../../../core/master/what-if.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import { replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
+import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { isSmallMachine } from '../../../model/facts.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { DEFAULT_REPLICATION, type ReplicationPolicy } from '../../../model/task-replication.ts';
 import type { Clock } from '../../../ports/clock.ts';
-import { planCopies } from '../core/plan.ts';
+import { planCopies, siblingsOf } from '../core/plan.ts';
 import type { MountSettings, MountView } from '../server/control.ts';
 import type { Recoveries } from './recoveries.ts';
 
@@ -29,15 +28,6 @@ interface Memory {
   readonly avoidedUntil: Map<NodeId, number>;
   /** When the task could last have run on each machine. */
   readonly fittedAt: Map<NodeId, number>;
-}
-
-function siblingsOf(state: ClusterState, set: DataSetId): VolumeRecord[] {
-  const stackOf = (id: string): string | undefined => ownerOf(state, id as DataSetId)?.task.spec.stack;
-  const stack = stackOf(set);
-  if (stack === undefined) return [];
-  return [...replicatedVolumes.all(state)].flatMap(([id, volume]) =>
-    id !== set && stackOf(id) === stack ? volume : [],
-  );
 }
 
 /** Works out the settings of this machine's mounts, and remembers what the choice of copies needs over time. */

@@ -1,5 +1,8 @@
 import { expect, test } from 'vitest';
-import { type PlanInput, planCopies } from '../../../../src/features/replication/core/plan.ts';
+import { replicatedVolumes } from '../../../../src/core/state/replicated-volumes.ts';
+import { type PlanInput, planCopies, siblingsOf } from '../../../../src/features/replication/core/plan.ts';
+import { dataSetOf } from '../../../../src/model/backups.ts';
+import { init, POLICY, story, submit } from '../../../core/state/fixtures.ts';
 
 interface Machines {
   lost?: string;
@@ -71,7 +74,7 @@ test('names the members that are lost, and as many targets as there are copies t
   expect([targets, lost]).toEqual([['c', 'd'], ['b']]);
 });
 
-const sibling = (id: string, inSync: string) => ({ id, primary: inSync[0], inSync: [...inSync] });
+const sibling = (id: string, inSync: string) => ({ primary: inSync[0], inSync: [...inSync], choosesFirst: id < 'v' });
 const THREE = { unable: 'de', inSync: 'ab' };
 const BUSY_B = { siblings: [sibling('w', 'ba')], usedBytes: 1 };
 
@@ -89,4 +92,21 @@ test.each<[string, Machines, object, string]>([
   ['and the earlier stays', THREE, { ...BUSY_B, siblings: [sibling('w', 'ab')] }, 'b'],
 ])('among the volumes of a stack, %s', (_, machines, more, target) => {
   expect(plan(machines, more).targets).toEqual([target]);
+});
+
+test('the volume of a service whose health is awaited chooses first, and other stacks do not count', () => {
+  const [shop, dependsOn] = [{ stack: 'shop', backup: POLICY }, [{ task: 'db', condition: 'healthy' as const }]];
+  const { state } = story(
+    init,
+    submit('db', shop),
+    submit('cache', shop),
+    submit('app', { ...shop, dependsOn }),
+    submit('wiki', { backup: POLICY }),
+  );
+  for (const id of ['db', 'cache', 'app', 'wiki'])
+    replicatedVolumes.put({ state, puts: new Map() } as never, `${id}.0`, { id } as never);
+  const earlier = (name: string) =>
+    siblingsOf(state, dataSetOf(name, 0)).flatMap(({ id, choosesFirst }) => (choosesFirst ? id : []));
+  expect(['db', 'app', 'cache'].map(earlier)).toEqual([[], ['db'], ['db', 'app']]);
+  expect(siblingsOf(state, dataSetOf('wiki', 0))).toEqual([]);
 });
