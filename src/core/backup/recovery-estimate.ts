@@ -64,8 +64,8 @@ const DETECTION_MS = 1_000;
 /** Defaults for when nothing has been measured: two cores with an SSD, and a gigabit network. */
 const RESTORE = { bytesPerMs: 200_000, filesPerMs: 10 } as const;
 const NETWORK_BYTES_PER_MS = 50_000;
-/** The check of a standby, per core: against its chunks, or against the hashes that a scrub has cached. */
-const COMPARE = { bytesPerMs: 400_000, hashedBytesPerMs: 1_500_000, filesPerMs: 10 } as const;
+/** The check of a standby, per core, and the disk's pace until a scrub has measured it. */
+const COMPARE = { bytesPerMs: 1_500_000, filesPerMs: 10, diskBytesPerMs: 1_000_000 } as const;
 const USEFUL_CORES = 4;
 /** A smaller restore is dominated by fixed costs and says nothing about throughput. */
 export const MEASURABLE_BYTES = 16 * 1024 * 1024;
@@ -98,11 +98,12 @@ export interface Scrub {
 
 /** The check of a standby before its use, which reads all of it. */
 export function standbyCheckMs({ sizeBytes, files }: DataSize, scrub: Scrub | undefined, cores: number): number {
-  const onAllCores = (bytesMs: number): number =>
-    (bytesMs + files / COMPARE.filesPerMs) / Math.min(cores, USEFUL_CORES);
-  if (scrub === undefined) return onAllCores(sizeBytes / COMPARE.bytesPerMs);
-  const growth = sizeBytes / Math.max(1, scrub.sizeBytes);
-  return growth * scrub.readMs + onAllCores((growth * scrub.readBytes) / COMPARE.hashedBytesPerMs);
+  const growth = sizeBytes / Math.max(1, scrub?.sizeBytes ?? sizeBytes);
+  const diskMs = growth * (scrub?.readMs ?? sizeBytes / COMPARE.diskBytesPerMs);
+  const hashMs = (growth * (scrub?.readBytes ?? sizeBytes)) / COMPARE.bytesPerMs;
+  const threads = Math.min(cores, USEFUL_CORES);
+  // One thread hashes while another waits for the disk. Small files need the disk too, and are not part of `readMs`.
+  return Math.max(diskMs, (diskMs + hashMs) / threads) + files / COMPARE.filesPerMs / threads;
 }
 
 /**

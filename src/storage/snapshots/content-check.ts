@@ -5,6 +5,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { FileRows } from './comparing.ts';
 import { digestOf, PACKED_BYTES } from './contents.ts';
+import { DirectReader, RANGE_BYTES } from './direct-reader.ts';
 import { LoadedChunks, type Piece, piecesOf } from './index-reader.ts';
 import { readerOf } from './read-at.ts';
 import { dataAfter, dropCache, openFile, readAhead } from './system-calls.ts';
@@ -44,6 +45,7 @@ export class ContentCheck {
   readonly #counts: ContentCounts;
   readonly #guard: () => void;
   readonly #buffer = Buffer.allocUnsafeSlow(Math.max(LIMITS.chunkBytes, ZEROS.length));
+  readonly #direct = new DirectReader();
 
   constructor(chunks: ChunkFiles, skipLostChunks: boolean, counts: ContentCounts, guard: () => void) {
     this.#chunks = chunks;
@@ -62,19 +64,12 @@ export class ContentCheck {
       const whole = size <= PACKED_BYTES ? this.#read(fd, 0, size) : undefined;
       if (whole !== undefined && Buffer.compare(digestOf(whole), digest) === 0) return;
       const hasWrongDigest = whole !== undefined && digest.length > 0;
-      let end = 0;
-      for (const { chunk, from, length } of rows.flatMap((row) => [...piecesOf(row)])) {
-        const offset = end;
-        end += length;
-        if (!isMine(offset)) continue;
-        this.#guard();
+      for (const { piece, offset, actual } of this.#readPieces(rows, fd, isMine)) {
+        const { chunk, from, length } = piece;
         if (chunk === undefined) {
           if (!this.#isZero(fd, offset, length)) yield { offset, length, bytes: undefined };
           continue;
         }
-        const begun = performance.now();
-        const actual = this.#read(fd, offset, length);
-        this.#counts.readMs += performance.now() - begun;
         const isIntact = actual !== undefined && this.#chunks.matchesPiece(chunk, from, actual);
         if (isIntact) continue;
         const bytes = this.#expected(chunk, { from, length });
@@ -85,6 +80,33 @@ export class ContentCheck {
     } finally {
       this.#counts.uncheckedFiles += Number(isUnchecked);
     }
+  }
+
+  /** `actual` is valid until the next piece, and undefined for a hole and for what the disk cannot read. */
+  *#readPieces(rows: FileRows['rows'], fd: number, isMine: (offset: number) => boolean) {
+    for (const range of rangesOf(rows, isMine)) {
+      this.#guard();
+      const all = range.isHole ? undefined : this.#timed(() => this.#direct.read(fd, range.offset, range.length));
+      this.#counts.bytes += all?.length ?? 0;
+      let offset = range.offset;
+      for (const piece of range.pieces) {
+        const read = () => this.#timed(() => this.#read(fd, offset, piece.length));
+        const start = offset - range.offset;
+        yield {
+          piece,
+          offset,
+          actual: range.isHole ? undefined : (all?.subarray(start, start + piece.length) ?? read()),
+        };
+        offset += piece.length;
+      }
+    }
+  }
+
+  #timed<T>(read: () => T): T {
+    const begun = performance.now();
+    const result = read();
+    this.#counts.readMs += performance.now() - begun;
+    return result;
   }
 
   /** Undefined for a lost chunk. */
@@ -121,6 +143,30 @@ export class ContentCheck {
       throw error;
     }
   }
+}
+
+interface Range {
+  readonly offset: number;
+  length: number;
+  readonly isHole: boolean;
+  readonly pieces: Piece[];
+}
+
+/** The selected pieces of a file, with neighbours joined so that they take one read. */
+function rangesOf(rows: FileRows['rows'], isMine: (offset: number) => boolean): Range[] {
+  const ranges: Range[] = [];
+  let end = 0;
+  for (const piece of rows.flatMap((row) => [...piecesOf(row)])) {
+    const [offset, { length }, isHole] = [end, piece, piece.chunk === undefined];
+    end += length;
+    if (!isMine(offset)) continue;
+    const last = ranges.at(-1);
+    if (last?.isHole === isHole && last.offset + last.length === offset && last.length + length <= RANGE_BYTES) {
+      last.length += length;
+      last.pieces.push(piece);
+    } else ranges.push({ offset, length, isHole, pieces: [piece] });
+  }
+  return ranges;
 }
 
 const beyondRepair = (path: string): TaskOrgError =>

@@ -6,6 +6,7 @@ import type { DataTrees, RestoreOptions, RestoreResult } from '../../ports/data-
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture-run.ts';
 import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
+import type { IntegrityJob } from './integrity.ts';
 import { type RestoreJob, restoreCost } from './restore.ts';
 import { Pause } from './pause.ts';
 import { IDLE_MS, newThread, type Thread, Threads } from './threads.ts';
@@ -29,12 +30,16 @@ const PREWARMED_THREADS = 2;
 const STANDBY_THREADS = 6;
 /** Below this size, one thread finishes before a second one has started. */
 const SMALL = { files: 256, bytes: 8 * 1024 * 1024 } as const;
+/** The check of many files waits for the CPUs, and that of much content for the disk. With both, they run side by side. */
+const MIXED = { files: 2048, bytes: 128 * 1024 * 1024 } as const;
 
 export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: DirectoryTreesOptions): DataTrees {
   const captures = new Threads(chunks, limits.captures);
   const restores = new Threads(chunks, restorers);
   /** For the one restore that runs during its download, and so blocks on the network. */
   const downloadRestores = new Threads(chunks, restorers);
+  /** For the large files of a check, while `restores` has the small ones. */
+  const largeChecks = new Threads(chunks, restorers);
   /** For standbys, which must neither delay a backup or a restore, nor wait for one when a failover needs them. */
   const standbys = new Threads(chunks, STANDBY_THREADS);
   /** For comparisons with live volumes, which must not delay captures: one in the background and one on request. */
@@ -145,9 +150,15 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
     const { files, sizeBytes } = await threads.run(signal, (thread) => thread.call('sizeOf', root, signal));
     const worthwhile = 1 + Math.floor(files / SMALL.files + sizeBytes / SMALL.bytes);
     const shares = background ? 1 : Math.min(worthwhile, restorers);
-    const found = await inShares(threads, shares, signal, (thread, share) =>
-      thread.call('inspect', { job, ...share }, NEVER),
-    );
+    const inspect = (pool: Threads, part: IntegrityJob) =>
+      inShares(pool, shares, signal, (thread, share) => thread.call('inspect', { job: part, ...share }, NEVER));
+    const isMixed = !background && files >= MIXED.files && sizeBytes >= MIXED.bytes;
+    const running = isMixed
+      ? [inspect(threads, { ...job, only: 'small' }), inspect(largeChecks, { ...job, only: 'large' })]
+      : [inspect(threads, job)];
+    // No thread may outlast a failure.
+    await Promise.allSettled(running);
+    const found = (await Promise.all(running)).flat();
     const damaged = found.flatMap((one) => one.damaged);
     const repairDamaged = (flag: Flag) =>
       threads.run(signal, (thread) => thread.call('repair', { job, damaged, flag }, NEVER));
@@ -192,7 +203,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       ),
     close: async () => {
       await Promise.all(
-        [captures, restores, downloadRestores, standbys, comparisons, reader].map((one) => one.close()),
+        [captures, restores, downloadRestores, largeChecks, standbys, comparisons, reader].map((one) => one.close()),
       );
     },
   };

@@ -6,6 +6,7 @@ import { codeOf } from '../chunks/layout.ts';
 import { closing } from './closing.ts';
 import { type FileRows, fileRowsOf } from './comparing.ts';
 import { ContentCheck, type ContentCounts, openUncached } from './content-check.ts';
+import { PACKED_BYTES } from './contents.ts';
 import { Directories } from './directories.ts';
 import { type Entry, firstPathOf, readRoot, splitPath, targetOf } from './index-reader.ts';
 import { applyMetadata, costOf, type RestoreJob, writeAll } from './restore.ts';
@@ -42,6 +43,8 @@ export interface IntegrityJob extends Pick<RestoreJob, 'root' | 'parts'> {
   readonly background: boolean;
   readonly skipLostChunks: boolean;
   readonly end: number;
+  /** Limits the comparison to the files that are too large for a pack, or to all other entries. */
+  readonly only?: 'large' | 'small';
 }
 
 export interface Findings extends ContentCounts {
@@ -136,7 +139,8 @@ class PartCheck {
       if (this.#open.at(-1)?.path !== entry.directory) return;
       this.#open.at(-1)?.unseen.delete(entry.name);
     }
-    if (entry.kind !== 'directory' && entry.size <= STRIPE_BYTES && !isMine(0)) return;
+    const isWanted = this.#job.only !== (entry.size > PACKED_BYTES ? 'small' : 'large');
+    if (entry.kind !== 'directory' && (!isWanted || (entry.size <= STRIPE_BYTES && !isMine(0)))) return;
     try {
       this.#compare(file, isMine);
     } catch (error) {
@@ -203,7 +207,7 @@ class PartCheck {
     const fd = entry.kind === 'file' && !isDamaged ? openUncached(directory, file) : undefined;
     if (fd !== undefined) this.#opened.push({ file, fd, isMine });
     if (entry.kind !== 'directory') return;
-    const unseen = new Set(keepEdits ? [] : namesIn(this.#at.fd(entry.path)));
+    const unseen = new Set(keepEdits || this.#job.only === 'large' ? [] : namesIn(this.#at.fd(entry.path)));
     this.#open.push({ path: entry.path, unseen, device: stat.device, isEdited });
   }
 

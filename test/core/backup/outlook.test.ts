@@ -70,6 +70,12 @@ describe('the expected time to be back', () => {
     expect(standbyCheckMs(size, { ...scrub, readMs: 0 }, 2)).toBeGreaterThan(3000);
     expect(standbyCheckMs(size, { ...scrub, readBytes: 0, readMs: 0 }, 2)).toBeLessThan(1);
   });
+  it('adds no time for hashing where the disk is slower, except on a single core', () => {
+    const size = { sizeBytes: 3 * GIB, files: 0 };
+    const scrub = { sizeBytes: 3 * GIB, readBytes: 3 * GIB, readMs: 30_000 };
+    expect(standbyCheckMs(size, scrub, 2)).toBe(30_000);
+    expect(standbyCheckMs(size, scrub, 1)).toBeGreaterThan(32_000);
+  });
   it('is not known without a backup', () => expect(expectedRecoveryMs(undefined, LEASE_MS)).toBeNull());
 });
 

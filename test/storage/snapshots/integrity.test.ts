@@ -68,6 +68,25 @@ it.each([false, true])('repairs content, holes, sizes and attributes (background
   expect(describeTree(copy)).toEqual(describeTree(source));
 });
 
+it('finds damage of every kind when small and large files are checked on separate threads', async () => {
+  const { source, copy, repair, at } = await restored((path) => {
+    sample(path);
+    for (let i = 0; i < 2048; i++) fs.writeFileSync(join(path, `dir/${i}`), `${i}`);
+    for (const name of ['large', 'mode']) fs.writeFileSync(join(path, name), bytesOf(17 * MIB + 1, 2));
+    fs.truncateSync(join(path, 'large'), 128 * MIB);
+  });
+  expect(await repair()).toMatchObject({ repaired: [], mismatch: '' });
+  const names = ['dir/0', 'dir/1', 'large', 'medium'];
+  for (const name of names) rot(at(name), name === 'large' ? 17 * MIB : 0);
+  fs.chmodSync(at('mode'), 0o777);
+  expect((await repair()).repaired).toEqual([...names, 'mode'].map((name) => `work/${name}`));
+  expect(describeTree(copy)).toEqual(describeTree(source));
+  unnoticed(copy, () => fs.rmSync(at('large')));
+  expect((await repair()).mismatch).toBe('work/large is missing');
+  unnoticed(copy, () => fs.writeFileSync(at('extra'), bytesOf(MIB, 3)));
+  expect((await repair()).mismatch).toBe('work/extra is not in the backup');
+});
+
 it.each<[string, (at: (name: string) => string) => void]>([
   ['dir/small is missing', (at) => fs.rmSync(at('dir/small'))],
   ['dir is missing', (at) => fs.rmSync(at('dir'), { recursive: true })],

@@ -151,6 +151,9 @@ async function check(
   if (uncheckedFiles > 0)
     log.warn({ set, root, files: uncheckedFiles }, 'files are used unchecked: they or their chunks cannot be read');
   const ms = Math.round(clock.mono() - begun);
-  log[options.background ? 'debug' : 'info']({ set, bytes, ms }, 'local data compared with its backup');
+  log[options.background ? 'debug' : 'info'](
+    { set, bytes, ms, readMs: Math.round(readMs) },
+    'local data compared with its backup',
+  );
   return result;
 }
