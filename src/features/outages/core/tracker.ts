@@ -50,6 +50,8 @@ export class OutageTracker {
   /** The latest of each machine. */
   readonly deaths = new Map<NodeId, Death>();
   readonly #open = new Map<string, Outage>();
+  /** A machine may lose hundreds of replicas, and each change of facts looks at all their outages. */
+  readonly #bySlot = new WeakMap<readonly ReplicaFact[], ReadonlyMap<string, readonly ReplicaFact[]>>();
   readonly #view: View;
   #seenIndex: number;
 
@@ -143,8 +145,11 @@ export class OutageTracker {
     });
   }
 
-  #replicasOn(node: NodeId, { taskId, slot }: SlotKey): ReplicaFact[] {
-    return (this.#view.facts().get(node)?.copies ?? []).filter((one) => one.taskId === taskId && one.slot === slot);
+  #replicasOn(node: NodeId, key: SlotKey): readonly ReplicaFact[] {
+    const copies = this.#view.facts().get(node)?.copies ?? [];
+    const bySlot = this.#bySlot.get(copies) ?? Map.groupBy(copies, slotText);
+    this.#bySlot.set(copies, bySlot);
+    return bySlot.get(slotText(key)) ?? [];
   }
 
   /** The machine that is to run the slot now, and its replica. That may be the old one, if its machine has returned. */
