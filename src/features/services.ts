@@ -110,7 +110,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     logs,
     createWebhookService(ctx),
     outages,
-    outages.timed('image', images),
+    outages.timed('image', images, ({ runtime }) => runtime === 'docker'),
     blobs,
     backup,
     replication,
@@ -150,7 +150,11 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     }),
   );
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
-  const ordered = [outages.timed('mount', hostAccess), ...all, secrets];
+  const ordered = [
+    outages.timed('mount', hostAccess, ({ binds, shares }) => (binds ?? shares) !== undefined),
+    ...all,
+    secrets,
+  ];
   const dataHooks = outages.timedData(mounts.dataHooks);
   return { images, hostAccess, backup, replication, dataHooks, logs: logs.kept, all: ordered };
 }

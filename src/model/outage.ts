@@ -43,6 +43,9 @@ export function describeOutage({ kind, phases }: Pick<OutageReport, 'kind' | 'ph
   const total = formatPhaseTime(outageMs({ phases }));
   const since = kind === 'failover' ? `${previous} was last heard` : `it was taken from ${previous}`;
   const state = phases.some(({ phase }) => phase === 'healthy') ? 'healthy' : 'running';
-  const parts = phases.map(({ phase, ms }) => `${phase} ${formatPhaseTime(ms)}`).join(', ');
+  const parts = phases
+    .filter(({ ms }) => ms >= 5)
+    .map(({ phase, ms }) => `${phase} ${formatPhaseTime(ms)}`)
+    .join(', ');
   return `${state} again ${total} after ${since}: ${parts}`;
 }

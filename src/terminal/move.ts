@@ -93,7 +93,10 @@ export async function move(
         });
       // If the memory could not be restored, `error` says why.
       const how = !memory ? '' : now.error === '' ? ', with its memory' : `; ${now.error}`;
-      return print(`${nameOf(task, slot)}: ${before?.node} -> ${now.node}, ${down}${how}`);
+      print(`${nameOf(task, slot)}: ${before?.node} -> ${now.node}, ${down}${how}`);
+      if (now.health === 'starting')
+        note(`${task.name} is not healthy yet; task-org why ${task.name} will show the whole outage`);
+      return;
     }
     if (now?.state !== 'running') downSince ??= Date.now();
     if (now === undefined || task.desired === 'stopped' || hasEnded(now))

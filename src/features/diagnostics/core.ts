@@ -9,6 +9,8 @@ const NAME_FIELDS = new Set(
     /\s+/,
   ),
 );
+/** The program composes these from names and measurements alone. */
+const OWN_TEXT_FIELDS = new Set(['os', 'evidence']);
 const DROPPED_FIELDS = new Set(['command', 'labels', 'lastOutput']);
 /** Settings and sections whose values hold no secret. */
 const SHOWN_SETTINGS = new Set(
@@ -18,8 +20,8 @@ const SHOWN_SETTINGS = new Set(
 const OMITTED = '[omitted]';
 /** One word, without the `USER:PASSWORD@` of a URL. */
 const NAME = /^[\w.:/+[\]-]+(@sha256:\w+)?$/;
-/** A count, a duration, a version or an IPv4 address. A longer number could be a PIN. */
-const NUMBER = /^\d{1,3}(\.\d{1,3})*(ms|s|%)?$|^(\d{1,3}\.){3}\d{1,3}:\d+$/;
+/** A count, a ratio, a duration, a version, a time or an IPv4 address. A longer number could be a PIN. */
+const NUMBER = /^\d{1,3}(\.\d{1,3})*(ms|s|%)?$|^(\d{1,3}\.){3}\d{1,3}:\d+$|^\d\/\d$|^[\d-]{10}T[\d:.]{8,12}Z$/;
 const STACK_FRAME = /^file:.*\/dist\/[\w-]+\.js:\d+:\d+$/;
 
 /** Words are at the even indexes, with their separators between them. */
@@ -31,7 +33,8 @@ export const shownSetting = (key: string, value: string): string =>
   SHOWN_SETTINGS.has(key.split('.')[0] ?? '') ? value : OMITTED;
 
 function mapStrings(value: unknown, map: (text: string, isName: boolean) => string, key = ''): unknown {
-  if (typeof value === 'string') return map(value, key === 'os' || (NAME_FIELDS.has(key) && NAME.test(value)));
+  if (typeof value === 'string')
+    return map(value, OWN_TEXT_FIELDS.has(key) || (NAME_FIELDS.has(key) && NAME.test(value)));
   if (Array.isArray(value)) return value.map((item) => mapStrings(item, map, key));
   if (typeof value !== 'object' || value === null) return value;
   const fields = Object.entries(value).filter(([name]) => !DROPPED_FIELDS.has(name));

@@ -101,7 +101,7 @@ export class LogReader implements KeptLogs {
     if (lines.at(-1) === '') lines.pop();
     if (lines.length === 0) return undefined;
     const { machine, slot, updatedAt, ending } = run.info;
-    const text = ending?.text ?? 'was last heard from';
+    const text = ending?.text ?? 'last had its log copied';
     return { node: machine, slot, at: updatedAt, ending: text, lines: lines.slice(-QUOTED_LINES) };
   }
 

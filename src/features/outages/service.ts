@@ -8,25 +8,33 @@ import { dataSetOf } from '../../model/backups.ts';
 import { encodeCbor, readMessage } from '../../model/cbor.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { NodeId } from '../../model/ids.ts';
-import { OUTAGE_VERSION, type OutagePhase } from '../../model/outage.ts';
-import { checker, NodeIdSchema, Null, Whole } from '../../model/record-schemas.ts';
+import {
+  OUTAGE_VERSION,
+  type OutagePhase,
+  type OutageReport,
+  OutageReportSchema,
+  outageMs,
+} from '../../model/outage.ts';
+import { Closed, checker, Null, SlotNumber, TaskIdSchema } from '../../model/record-schemas.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import { tryAsk } from '../../services/remote/ask-peer.ts';
 import type { FeatureContext } from '../context.ts';
 import { recordOutage } from './core.ts';
-import { type Outage, OutageTracker, reportOf } from './core/tracker.ts';
+import { adoptBeginning, type Outage, OutageTracker, reportOf } from './core/tracker.ts';
 
-/** Asks how many milliseconds ago a peer last heard a machine before its latest death. */
-const METHOD_SILENCE = 'outages.silence';
-const ASK = { peers: 3, timeoutMs: 1000 } as const;
+/** Asks for a slot's outage so far. */
+const METHOD_SO_FAR = 'outages.so-far';
+const Question = Closed({ taskId: TaskIdSchema, slot: SlotNumber });
+const ASK = { voters: 4, timeoutMs: 1000 } as const;
 /** A successor that is still not routed then gets no report. */
 const ROUTED = { everyMs: 20, timeoutMs: 60_000 } as const;
 const RETRY_MS = 1000;
 
 export interface OutageService extends FeatureService {
-  /** The same service, whose pre-start hook counts as `phase`. */
-  timed(phase: OutagePhase, service: FeatureService): FeatureService;
+  /** The same service, whose pre-start hook counts as `phase` for a task that `isNeeded` accepts. */
+  timed(phase: OutagePhase, service: FeatureService, isNeeded?: (spec: TaskSpec) => boolean): FeatureService;
   timedData(hooks: DataHooks): DataHooks;
 }
 
@@ -39,24 +47,29 @@ export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKe
   const { signal } = closing;
   let unsubscribe = (): void => {};
 
-  /** The latest that this peer, the master or an accuser knows of: each hears a machine only a few times a second. */
-  async function lastHeard({ previousNode, noticedAt }: Outage): Promise<number | undefined> {
-    const own = tracker.deaths.get(previousNode);
-    const others = new Set([peer.leader() ?? peer.self, ...(own?.accusers ?? [])].filter((id) => id !== peer.self));
-    const options = { payload: encodeCbor(previousNode), timeoutMs: ASK.timeoutMs };
-    const askedAt = clock.mono();
-    const ask = (id: NodeId) => tryAsk(transport, id, METHOD_SILENCE, checker(Null(Whole())), options);
-    const ages = await Promise.all([...others].slice(0, ASK.peers).map(ask));
-    const times = [own?.heardAt, ...ages.map((ms) => (typeof ms === 'number' ? askedAt - ms : undefined))];
-    const before = times.filter((at): at is number => at !== undefined && at <= noticedAt);
-    return before.length === 0 ? undefined : Math.max(...before);
+  const comparisons = new WeakMap<Outage, Promise<void>>();
+
+  /** The voters are connected to every machine, and the master hears each lease's renewals. */
+  async function compareWithOthers(outage: Outage): Promise<void> {
+    const own = reportOf(outage, clock.mono());
+    const voters = new Set([peer.leader() ?? peer.self, ...peer.consensus().membership.voters]);
+    const others = [...voters].filter((id) => peer.members().get(id)?.status === 'alive' && id !== peer.self);
+    const options = { payload: encodeCbor({ taskId: outage.taskId, slot: outage.slot }), timeoutMs: ASK.timeoutMs };
+    const ask = (id: NodeId) => tryAsk(transport, id, METHOD_SO_FAR, checker(Null(OutageReportSchema)), options);
+    const answers = await Promise.all(others.slice(0, ASK.voters).map(ask));
+    adoptBeginning(
+      outage,
+      own,
+      answers.flatMap((one) => one ?? []),
+    );
   }
 
   async function report(ended: Outage): Promise<void> {
     const { taskId, slot, startedAs: generation } = ended;
     if (!(await pollUntil(() => isRouted(ended), { ...ROUTED, clock, signal }))) return;
     const [routedAt, at] = [clock.mono(), clock.wall()];
-    const outage = reportOf(ended, ended.kind === 'failover' ? await lastHeard(ended) : undefined, routedAt);
+    await comparisons.get(ended);
+    const outage = reportOf(ended, routedAt);
     if (outage === undefined || generation === undefined || !clusterSupports(peer.state(), OUTAGE_VERSION)) return;
     const command = recordOutage.create({ by: peer.self, at }, { taskId, slot, generation, outage });
     while (!(await driver.propose(command)).ok) await delay(RETRY_MS, undefined, { signal });
@@ -69,49 +82,58 @@ export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKe
       );
   }
 
+  function soFar(slot: SlotKey): OutageReport | undefined {
+    const outage = tracker.of(slot);
+    return outage && reportOf(outage, clock.mono());
+  }
+
   /** A step that fails keeps its phase until the next attempt. */
   async function during<T>(replica: DesiredReplica, phase: OutagePhase, step: () => Promise<T>): Promise<T> {
-    tracker.starting(replica, phase, clock.mono());
+    const begun = tracker.starting(replica, phase, clock.mono());
+    if (begun && clusterSupports(peer.state(), OUTAGE_VERSION)) comparisons.set(begun, compareWithOthers(begun));
     const result = await step();
     tracker.starting(replica, 'container', clock.mono());
     return result;
   }
 
   return {
-    timed: (phase, service) => {
-      const { preStart } = service;
-      return preStart
-        ? { ...service, preStart: (replica, start) => during(replica, phase, () => preStart(replica, start)) }
-        : service;
-    },
+    timed: (phase, service, isNeeded = () => true) => ({
+      ...service,
+      preStart: (replica, start) =>
+        during(
+          replica,
+          isNeeded(replica.spec) ? phase : 'container',
+          async () => (await service.preStart?.(replica, start)) ?? replica,
+        ),
+    }),
     timedData: (hooks) => ({
       ...hooks,
       beforeStart: (replica, ...rest) => {
         const { kind } = dataSetLocation(peer.state(), dataSetOf(replica.spec.name, replica.slot));
-        return during(replica, kind === 'replicated' ? 'mount' : 'data', () => hooks.beforeStart(replica, ...rest));
+        const hasData = replica.spec.backup !== undefined || replica.spec.volumes.length > 0;
+        return during(replica, kind === 'replicated' ? 'mount' : hasData ? 'data' : 'container', () =>
+          hooks.beforeStart(replica, ...rest),
+        );
       },
     }),
     views: {
       slotFields: (task, slot) => {
-        const outage = tracker.of({ taskId: task.id, slot });
+        const outage = soFar({ taskId: task.id, slot });
         if (outage === undefined) return {};
-        const { kind, previousNode, noticedAt } = outage;
-        const heardAt = kind === 'failover' ? tracker.deaths.get(previousNode)?.heardAt : undefined;
         // Whole seconds, so that the page is not sent the task again with every update.
-        const seconds = Math.floor((clock.mono() - Math.min(heardAt ?? noticedAt, noticedAt)) / 1000);
-        return { outage: { kind, previousNode: peerName(peer.state(), previousNode), seconds } };
+        const seconds = Math.floor(outageMs(outage) / 1000);
+        return { outage: { kind: outage.kind, previousNode: peerName(peer.state(), outage.previousNode), seconds } };
       },
       metrics: async () => (await import('./service/metrics.ts')).outageMetrics(peer.state()),
     },
     onRequest: (method, payload) => {
-      if (method !== METHOD_SILENCE) return undefined;
-      const heardAt = tracker.deaths.get(readMessage(payload, checker(NodeIdSchema), method))?.heardAt;
-      return Promise.resolve(encodeCbor(heardAt === undefined ? null : Math.round(clock.mono() - heardAt)));
+      if (method !== METHOD_SO_FAR) return undefined;
+      return Promise.resolve(encodeCbor(soFar(readMessage(payload, checker(Question), method)) ?? null));
     },
     start: () => {
       unsubscribe = ctx.notices.subscribe((notice) => {
         if (notice.type === 'member' && notice.change.to === 'dead') tracker.memberDied(notice.change, clock.mono());
-        if (notice.type === 'tasks-changed') tracker.tasksChanged(notice.tasks, clock.mono());
+        if (notice.type === 'tasks-changed') tracker.tasksChanged(notice.tasks, clock.mono(), clock.wall());
         if (['member', 'role', 'tasks-changed', 'replicas-changed', 'remote-replicas-changed'].includes(notice.type))
           advance();
       });

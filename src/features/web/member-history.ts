@@ -24,6 +24,8 @@ const LOSS_SHOWN_MS = 3_600_000;
 const ELECTION_MS = 10_000;
 /** The master may react to a loss this long before this peer suspects it. */
 const MASTER_LEAD_MS = 2000;
+/** An older sign of life has nothing to do with the death. */
+const SILENCE_MS = 15_000;
 const MIN_PAUSE_MS = 20;
 /** The pause after an observation is this many times its cost, which bounds the share of the event loop. */
 const PAUSE_FACTOR = 20;
@@ -111,6 +113,11 @@ export class MemberHistory {
       .slice(this.events.indexOf(first))
       .filter((event) => event === first || event === death || event.type === 'role')
       .map(({ at, message }) => ({ at, text: message }));
+    // As in the phases of `why`, the failover begins with the last sign of life, if this peer was listening.
+    const { clock, driver } = this.#api;
+    const heardAt = clock.wall() - (clock.mono() - (driver.peer.members().get(node)?.lastHeardAt ?? -Infinity));
+    if (heardAt < first.at && first.at - heardAt < SILENCE_MS)
+      causes.unshift({ at: Math.round(heardAt), text: `${death.subject} is last heard` });
     this.#death = death;
     this.#lastReport = this.#api.driver.peer.facts().get(node) ?? null;
     this.#trace = startTrace(death.subject, causes, this.#replicasOf(node));

@@ -204,7 +204,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
       if (!ended(view) && !hasExited && request.query.force !== true) {
         throw new TaskOrgError(
           'refused',
-          `task ${task.spec.name} is ${view.state === 'pending' ? 'pending' : 'running'}`,
+          `task ${task.spec.name} is ${view.state === 'pending' ? 'pending' : ['failed', 'backoff'].includes(view.state) ? 'still being retried' : 'running'}`,
           {
             hint: `task-org stop ${task.spec.name} first, or task-org rm -f ${task.spec.name}`,
           },

@@ -324,7 +324,7 @@ export function viewDecisions(peer: Peer, task: TaskRecord): DecisionView[] {
     slot: d.slot,
     by: nodeName(peer, d.by),
     what: d.what,
-    generation: d.generation ? formatGeneration(d.generation) : null,
+    generation: d.generation ? named(peer, formatGeneration(d.generation)) : null,
     node: d.node ? nodeName(peer, d.node) : null,
     reason: named(peer, d.reason),
     ...(d.cause && { cause: d.cause }),

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { lastStartUp, recoveryMs } from '../../../src/core/backup/recovery-estimate.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { outagesCore, recordOutage } from '../../../src/features/outages/core.ts';
-import { OutageTracker, reportOf } from '../../../src/features/outages/core/tracker.ts';
+import { adoptBeginning, OutageTracker, reportOf } from '../../../src/features/outages/core/tracker.ts';
 import { outageMetrics } from '../../../src/features/outages/service/metrics.ts';
 import type { MoveCause } from '../../../src/model/cause.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
@@ -11,7 +11,7 @@ import { type NodeId, nodeId, taskId } from '../../../src/model/ids.ts';
 import { type OutagePhase, type OutageReport, outageMs } from '../../../src/model/outage.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { createRng } from '../../../src/model/random.ts';
-import { admit, assign, close, type Draft, desire, init, story, submit } from '../../core/state/fixtures.ts';
+import { admit, assign, close, type Draft, desire, init, START, story, submit } from '../../core/state/fixtures.ts';
 
 const [N1, N2, N3] = ['n1', 'n2', 'n3'].map(nodeId) as [NodeId, NodeId, NodeId];
 const slotOf = (task: string) => ({ taskId: taskId(task), slot: 0 });
@@ -40,13 +40,14 @@ function watch(spec: Partial<TaskSpec> = {}, leader: NodeId | null = N3, more: r
     leader: () => leader,
   };
   const tracker = new OutageTracker(view as never);
+  let lagMs = 0;
   const reports: (OutageReport | undefined)[] = [];
   const advance = (now: number): void => {
-    for (const one of tracker.advance(now)) reports.push(reportOf(one, tracker.deaths.get(N1)?.heardAt, now + 30));
+    for (const one of tracker.advance(now)) reports.push(reportOf(one, now + 30));
   };
   const record = (now: number, task: string, draft: Draft): void => {
     expect(records.run(draft).result).toEqual({ ok: true });
-    tracker.tasksChanged([taskId(task)], now);
+    tracker.tasksChanged([taskId(task)], now, START + lagMs);
     advance(now);
   };
   const reportReplica = (now: number, node: NodeId, g: number, fields: Partial<ReplicaFact>, task = 'db'): void => {
@@ -70,9 +71,12 @@ function watch(spec: Partial<TaskSpec> = {}, leader: NodeId | null = N3, more: r
     record,
     reportReplica,
     phases: (i = 0) => Object.fromEntries(reports[i]?.phases.map(({ phase, ms }) => [phase, ms]) ?? []),
-    dies: (now: number): void => {
-      Object.assign(members.get(N1) ?? {}, { status: 'dead' });
-      tracker.memberDied({ id: N1, accusers: [N2] }, now);
+    lags: (ms: number): void => {
+      lagMs = ms;
+    },
+    dies: (now: number, id = N1): void => {
+      Object.assign(members.get(id) ?? {}, { status: 'dead' });
+      tracker.memberDied({ id, accusers: [N2] }, now);
       advance(now);
     },
     elects: (now: number): void => {
@@ -83,7 +87,7 @@ function watch(spec: Partial<TaskSpec> = {}, leader: NodeId | null = N3, more: r
       record(now, task, { ...close(task, 0, g), cause: { kind } } as Draft),
     assigns: (now: number, g = 2, node = 'n2', task = 'db') => record(now, task, assign(task, 0, g, node)),
     step: (now: number, phase: OutagePhase, g = 2, task = 'db') =>
-      tracker.starting({ ...slotOf(task), generation: { epoch: 1, g } }, phase, now),
+      tracker.starting({ ...slotOf(task), generation: { epoch: 1, g }, isSuccessor: true }, phase, now),
   };
 }
 
@@ -136,6 +140,65 @@ describe('the phases of an outage', () => {
     w.step(11_100, 'container', 3);
     w.reportReplica(11_500, N2, 3, {});
     expect(w.phases()).toEqual({ detection: 800, placement: 300, container: 400, routed: 30 });
+  });
+
+  it('continue when the successor is lost too', () => {
+    const w = watch({}, N2);
+    w.dies(10_800);
+    w.closes(14_000);
+    w.assigns(14_000, 2, 'n3');
+    w.reportReplica(14_500, N3, 2, { health: 'starting' });
+    Object.assign(w.members.get(N3) ?? {}, { lastHeardAt: 20_000 });
+    w.dies(20_700, N3);
+    w.closes(24_000, 'lost', 2);
+    w.assigns(24_000, 3);
+    w.step(24_000, 'container', 3);
+    w.reportReplica(24_400, N2, 3, { health: 'starting' });
+    w.reportReplica(44_400, N2, 3, { health: 'healthy' });
+    expect(w.reports).toMatchObject([{ kind: 'failover', previousNode: N1 }]);
+    expect(w.phases()).toEqual({
+      detection: 1500,
+      lease: 6500,
+      placement: 500,
+      container: 400,
+      healthy: 25_500,
+      routed: 30,
+    });
+  });
+
+  const failover = (phases: Record<string, number>) =>
+    ({
+      kind: 'failover',
+      previousNode: N1,
+      phases: Object.entries(phases).map(([phase, ms]) => ({ phase, ms })),
+    }) as OutageReport;
+
+  it.each([0, 30_000])('begin as another peer saw them, on a machine that was away and is %i ms behind', (lagMs) => {
+    const w = watch();
+    w.lags(lagMs);
+    w.closes(50_000);
+    w.assigns(50_100);
+    const outage = w.step(50_200, 'container') ?? expect.unreachable();
+    const own = reportOf(outage, 50_200);
+    w.reportReplica(50_600, N2, 2, { health: 'starting' });
+    adoptBeginning(outage, own, [
+      failover({ detection: 700, election: 5000 }),
+      failover({ detection: 1200, election: 33_000 }),
+    ]);
+    w.reportReplica(51_600, N2, 2, { health: 'healthy' });
+    expect(w.reports).toMatchObject([{ kind: 'failover', previousNode: N1 }]);
+    expect(w.phases()).toEqual({ detection: 1200, election: 33_000, container: 400, healthy: 1000, routed: 30 });
+  });
+
+  it('begin when any peer last heard the machine', () => {
+    const w = watch();
+    w.dies(10_800);
+    w.closes(14_000);
+    w.assigns(14_000);
+    const outage = w.step(14_000, 'container') ?? expect.unreachable();
+    adoptBeginning(outage, reportOf(outage, 14_000), [failover({ lease: 3700 }), failover({ lease: 4100 })]);
+    w.reportReplica(14_400, N2, 2, {});
+    expect(w.phases()).toEqual({ detection: 500, lease: 3200, container: 400, routed: 30 });
   });
 
   it('of a move begin with its stop', () => {
@@ -212,6 +275,15 @@ describe('an outage ends without a report', () => {
     w.step(15_000, 'container');
     w.reportReplica(15_500, N2, 2, {});
     expect(w.reports).toEqual([undefined]);
+  });
+
+  it("and none begins when the master closes a slot that a caretaker's replica serves", () => {
+    const w = watch({ onPartition: 'keep' }, null);
+    w.dies(10_800);
+    w.reportReplica(13_000, N3, 1, { generation: { epoch: 1, g: 1, provisional: { caretaker: N3, n: 1 } } });
+    w.elects(40_000);
+    w.closes(40_000);
+    expect(w.tracker.of(DB)).toBeUndefined();
   });
 
   it('and none begins for a first start that is tried elsewhere', () => {

@@ -78,7 +78,7 @@ const SHARED: Column<TaskView> = {
 function stateOf(task: TaskView): string {
   const { state } = task;
   const slots = wantedSlots(task);
-  if (briefState(task) !== state && (process.stdout.isTTY || describeRecovery(task))) return briefState(task);
+  if (briefState(task) !== state) return briefState(task);
   return slots.length > 1 ? `${state} ${slots.filter((s) => s.state === 'running').length}/${slots.length}` : state;
 }
 

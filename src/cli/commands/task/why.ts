@@ -51,7 +51,7 @@ export function whyCommand(program: Command): void {
     const isOfJob = job?.taskIds.includes(why.id) === true;
     const out = new Explanation();
     if (job && isOfJob) printJobWhy(task, job, out);
-    const view = out.isBrief ? await ifFound(client.get<TaskDetail>(`/v1/tasks/${why.id}`)) : undefined;
+    const view = await ifFound(client.get<TaskDetail>(`/v1/tasks/${why.id}`));
     const now = view && briefState(view) === 'frozen' ? 'frozen: it resumes when the master renews its lease' : why.now;
     if (!(out.isBrief && isOfJob && job?.now === why.now))
       out.headline(`${isOfJob ? 'task ' : ''}${why.name}`, now, view?.node);

@@ -3,36 +3,36 @@ import { slotText } from '../../../core/lease/keys.ts';
 import type { SlotKey } from '../../../core/lease/types.ts';
 import type { MemberChange } from '../../../core/membership/types.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { groupOwner, membersOf } from '../../../core/state/groups.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { type Generation, sameBase, sameGeneration } from '../../../model/generation.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
-import { OUTAGE_PHASES, type OutagePhase, type OutageReport } from '../../../model/outage.ts';
+import { OUTAGE_PHASES, type OutagePhase, type OutageReport, outageMs } from '../../../model/outage.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 
-// Follows each slot from the loss of its replica until a successor is ready. Every peer does, since any may get the successor.
-// All times are of this peer's monotonic clock, so the phases add up whatever other clocks say.
+// Follows each slot from the loss of its replica until a successor is ready. Every peer does, since any may get the successor, and
+// one that was away takes the beginning from another. Only durations pass between peers, so their clocks need not agree.
 
 /** Only a peer that probes a machine is sure to have heard it lately. Another's last sign of life counts if it is this recent. */
 const RECENT_MS = 5000;
+/** A decision that is older when it is applied is being caught up on. */
+const LIVE_MS = 2000;
+/** Peers whose totals differ by less have seen the same beginning. */
+const SAME_MS = 1000;
 
-export interface Outage extends SlotKey, Pick<OutageReport, 'kind' | 'previousNode'> {
-  /** Of the replica that was lost. */
-  readonly generation: Generation;
-  readonly noticedAt: number;
+type Origin = Pick<OutageReport, 'kind' | 'previousNode'>;
+
+export interface Outage extends SlotKey {
+  /** Undefined while this peer does not know how it began. */
+  origin: Origin | undefined;
   readonly spentMs: Map<OutagePhase, number>;
   phase: OutagePhase;
   phaseSince: number;
-  /** The earliest end of the old lease, until the slot is closed. */
-  leaseEndsAt: number;
-  isClosed: boolean;
+  /** The replica that was lost last. `leaseEndsAt` is the earliest end, until the slot is closed. */
+  lost?: { readonly generation: Generation; leaseEndsAt: number; isClosed: boolean };
   /** The successor's generation, once its start has begun on this machine. */
-  startedAs?: Generation;
-}
-
-export interface Death {
-  readonly heardAt: number | undefined;
-  readonly accusers: readonly NodeId[];
+  startedAs?: Generation | undefined;
 }
 
 type View = Pick<Peer, 'self' | 'state' | 'facts' | 'members' | 'leader'>;
@@ -40,15 +40,52 @@ type View = Pick<Peer, 'self' | 'state' | 'facts' | 'members' | 'leader'>;
 const isReady = ({ state, health }: ReplicaFact): boolean =>
   state === 'running' && (health === 'healthy' || health === 'none');
 
+function add({ spentMs }: Outage, phase: OutagePhase, ms: number): void {
+  spentMs.set(phase, (spentMs.get(phase) ?? 0) + ms);
+}
+
 function enter(outage: Outage, phase: OutagePhase, now: number): void {
-  outage.spentMs.set(outage.phase, (outage.spentMs.get(outage.phase) ?? 0) + now - outage.phaseSince);
+  add(outage, outage.phase, now - outage.phaseSince);
   outage.phase = phase;
   outage.phaseSince = now;
 }
 
+/** The outage until now, if its beginning is known. */
+export function reportOf(
+  { origin, spentMs, phase: current, phaseSince }: Outage,
+  now: number,
+): OutageReport | undefined {
+  const phases = OUTAGE_PHASES.map((phase) => ({
+    phase,
+    ms: Math.max(0, Math.round((spentMs.get(phase) ?? 0) + (phase === current ? now - phaseSince : 0))),
+  }));
+  return (
+    origin && {
+      ...origin,
+      phases: phases.filter(({ phase, ms }) => ms > 0 || (phase === 'healthy' && spentMs.has(phase))),
+    }
+  );
+}
+
+/**
+ * Corrects the time until `own` by what other peers had at that moment. The longest has missed nothing. Of those that have seen the
+ * same beginning, the shortest has heard the lost machine last.
+ */
+export function adoptBeginning(outage: Outage, own: OutageReport | undefined, others: readonly OutageReport[]): void {
+  const all = [...(own ? [own] : []), ...others].sort((a, b) => outageMs(b) - outageMs(a));
+  const same = all.filter((one) => outageMs(all[0] ?? one) - outageMs(one) < SAME_MS && one.kind === all[0]?.kind);
+  const best = same.at(-1);
+  if (best === undefined) return;
+  if (own !== undefined && same.includes(own)) {
+    if (own.kind === 'failover') add(outage, 'detection', outageMs(best) - outageMs(own));
+    return;
+  }
+  for (const { phase, ms } of own?.phases ?? []) add(outage, phase, -ms);
+  for (const { phase, ms } of best.phases) add(outage, phase, ms);
+  outage.origin = { kind: best.kind, previousNode: best.previousNode };
+}
+
 export class OutageTracker {
-  /** The latest of each machine. */
-  readonly deaths = new Map<NodeId, Death>();
   readonly #open = new Map<string, Outage>();
   /** A machine may lose hundreds of replicas, and each change of facts looks at all their outages. */
   readonly #bySlot = new WeakMap<readonly ReplicaFact[], ReadonlyMap<string, readonly ReplicaFact[]>>();
@@ -67,42 +104,52 @@ export class OutageTracker {
   memberDied({ id, accusers }: Pick<MemberChange, 'id' | 'accusers'>, now: number): void {
     const state = this.#view.state();
     const heardAt = this.#view.members().get(id)?.lastHeardAt;
-    const isWitness = heardAt !== undefined && (accusers.includes(this.#view.self) || now - heardAt < RECENT_MS);
-    this.deaths.set(id, { heardAt: isWitness ? heardAt : undefined, accusers });
+    if (heardAt === undefined || (!accusers.includes(this.#view.self) && now - heardAt > RECENT_MS)) return;
     for (const { taskId, slot } of state.assignments.get(id)?.values() ?? []) {
       const task = state.tasks.get(taskId);
       const generation = task?.slots[slot]?.generation;
-      if (task && generation) this.#begin(task, { slot, generation, kind: 'failover', previousNode: id }, now);
+      if (task && generation)
+        this.#lose(task, { slot, generation }, { kind: 'failover', previousNode: id }, heardAt, now);
     }
   }
 
-  tasksChanged(ids: readonly TaskId[], now: number): void {
+  tasksChanged(ids: readonly TaskId[], now: number, wall: number): void {
     const state = this.#view.state();
     for (const task of ids.flatMap((id) => state.tasks.get(id) ?? []))
-      for (const { index, what, slot, node, generation, cause } of task.decisions) {
+      for (const { index, at, what, slot, node, generation, cause } of task.decisions) {
         if (index <= this.#seenIndex || what !== 'closed' || !cause || !node || !generation) continue;
-        const status = this.#view.members().get(node)?.status;
+        const key = { taskId: task.id, slot };
+        const { status, lastHeardAt } = this.#view.members().get(node) ?? {};
+        const hasRun = this.#replicasOn(node, key).every(({ startedAt }) => startedAt !== null);
+        if (this.of(key) || !hasRun || status === 'dead' || Math.abs(wall - at) > LIVE_MS) continue;
         // The master may act before this peer's own verdict.
-        const isLost = cause.kind === 'lost' && (status === 'suspect' || status === 'dead');
-        if (isLost && status === 'suspect') this.memberDied({ id: node, accusers: [] }, now);
-        const hasRun = this.#replicasOn(node, { taskId: task.id, slot }).every(({ startedAt }) => startedAt !== null);
-        if (hasRun)
-          this.#begin(task, { slot, generation, kind: isLost ? 'failover' : 'move', previousNode: node }, now);
+        const isLost = cause.kind === 'lost' && status === 'suspect';
+        const beganAt = isLost ? (lastHeardAt ?? Number.NEGATIVE_INFINITY) : now;
+        const origin = { kind: isLost ? 'failover' : 'move', previousNode: node } as const;
+        if (now - beganAt < RECENT_MS) this.#lose(task, { slot, generation }, origin, beganAt, now);
       }
     this.#seenIndex = state.applied;
   }
 
-  /** A step of a start on this machine. The members of a group wait for their owner's steps. */
-  starting(replica: SlotKey & { readonly generation: Generation }, phase: OutagePhase, now: number): void {
-    const outage = this.of(replica);
-    if (outage === undefined) return;
+  /** A step of a start on this machine. Returns the outage if this is its successor's first step. */
+  starting(
+    replica: Pick<DesiredReplica, 'taskId' | 'slot' | 'generation' | 'isSuccessor'>,
+    phase: OutagePhase,
+    now: number,
+  ): Outage | undefined {
+    const state = this.#view.state();
+    const task = state.tasks.get(replica.taskId);
+    const outage = this.of(replica) ?? (replica.isSuccessor && task && this.#begin(task, replica.slot, undefined, now));
+    if (!outage) return undefined;
+    const isFirst = outage.startedAs === undefined;
     outage.startedAs = replica.generation;
     enter(outage, phase, now);
-    const state = this.#view.state();
-    for (const { id } of membersOf(state, state.tasks.get(replica.taskId)?.spec.name ?? '')) {
+    // The members of a group wait for their owner's steps.
+    for (const { id } of membersOf(state, task?.spec.name ?? '')) {
       const member = this.of({ taskId: id, slot: 0 });
       if (member !== undefined && member.startedAs === undefined) enter(member, phase, now);
     }
+    return isFirst ? outage : undefined;
   }
 
   /** Follows the records and facts. Returns the outages whose successor has just become ready on this machine. */
@@ -121,28 +168,37 @@ export class OutageTracker {
         if (successor.fact?.health === 'healthy') enter(outage, 'healthy', now);
         enter(outage, 'routed', now);
         ready.push(outage);
-      } else if (isHere && successor.fact?.state === 'running') enter(outage, 'healthy', now);
-      else if (!isHere || outage.phase === 'lease' || outage.phase === 'stop' || outage.phase === 'election')
-        this.#wait(outage, task, slot, now);
+      } else if (successor?.fact?.state === 'running') enter(outage, 'healthy', now);
+      else if (!isHere || outage.startedAs === undefined) this.#wait(outage, task, slot, now);
     }
     return ready;
   }
 
-  #begin(task: TaskRecord, of: Pick<Outage, 'slot' | 'generation' | 'kind' | 'previousNode'>, now: number): void {
-    const key = { taskId: task.id, slot: of.slot };
-    if (this.of(key) || task.spec.job !== undefined || task.spec.mode === 'global') return;
-    const leaseMs = leaseWaitMs(this.#view.state(), task, of.slot);
-    this.#open.set(slotText(key), {
-      ...key,
-      ...of,
-      noticedAt: now,
-      spentMs: new Map(),
-      phase: 'placement',
-      phaseSince: now,
-      leaseEndsAt:
-        leaseMs === 0 ? Number.NEGATIVE_INFINITY : (this.deaths.get(of.previousNode)?.heardAt ?? now) + leaseMs,
+  #begin({ id, spec }: TaskRecord, slot: number, origin: Origin | undefined, now: number): Outage | undefined {
+    if (spec.job !== undefined || spec.mode === 'global') return undefined;
+    const outage: Outage = { taskId: id, slot, origin, spentMs: new Map(), phase: 'placement', phaseSince: now };
+    this.#open.set(slotText(outage), outage);
+    return outage;
+  }
+
+  /** The loss of a successor continues the outage. */
+  #lose(
+    task: TaskRecord,
+    { slot, generation }: Pick<SlotRecord, 'slot' | 'generation'>,
+    origin: Origin,
+    beganAt: number,
+    now: number,
+  ): void {
+    const outage = this.of({ taskId: task.id, slot }) ?? this.#begin(task, slot, origin, beganAt);
+    if (outage === undefined) return;
+    enter(outage, 'detection', Math.max(beganAt, outage.phaseSince));
+    enter(outage, 'placement', now);
+    const leaseMs = task.spec.onNodeLoss === 'wait' ? 0 : leaseWaitMs(this.#view.state(), task, slot);
+    outage.lost = {
+      generation,
+      leaseEndsAt: leaseMs === 0 ? Number.NEGATIVE_INFINITY : beganAt + leaseMs,
       isClosed: false,
-    });
+    };
   }
 
   #replicasOn(node: NodeId, key: SlotKey): readonly ReplicaFact[] {
@@ -163,7 +219,7 @@ export class OutageTracker {
       const fact = this.#replicasOn(node, outage).find(
         (one) => one.generation.provisional && sameBase(one.generation, generation),
       );
-      if (fact !== undefined && node !== outage.previousNode) return { node, fact };
+      if (fact !== undefined && node !== outage.origin?.previousNode) return { node, fact };
     }
     if (state.kind !== 'assigned') return undefined;
     const { node } = state;
@@ -177,35 +233,22 @@ export class OutageTracker {
 
   /** Before a successor starts on this machine. */
   #wait(outage: Outage, task: TaskRecord, slot: SlotRecord, now: number): void {
+    const { lost } = outage;
     const owner = groupOwner(this.#view.state(), task.spec);
-    if (owner !== undefined && this.of({ taskId: owner.id, slot: 0 })?.startedAs !== undefined) return;
-    const isOld = sameGeneration(slot.generation, outage.generation);
-    if (!outage.isClosed && !(isOld && slot.state.kind === 'assigned')) {
-      outage.isClosed = true;
-      if (outage.phase === 'lease') outage.leaseEndsAt = Math.max(outage.leaseEndsAt, now);
+    if (lost === undefined || (owner !== undefined && this.of({ taskId: owner.id, slot: 0 })?.startedAs)) return;
+    const isOld = sameGeneration(slot.generation, lost.generation);
+    if (!lost.isClosed && !(isOld && slot.state.kind === 'assigned')) {
+      lost.isClosed = true;
+      if (outage.phase === 'lease') lost.leaseEndsAt = Math.max(lost.leaseEndsAt, now);
     }
     // No event marks the end of a lease, so the time after it is corrected here.
-    if (outage.isClosed && outage.phase === 'lease' && now > outage.leaseEndsAt)
-      enter(outage, 'placement', Math.max(outage.phaseSince, outage.leaseEndsAt));
-    const hasLease = Number.isFinite(outage.leaseEndsAt) && task.spec.onNodeLoss !== 'wait';
+    if (lost.isClosed && outage.phase === 'lease' && now > lost.leaseEndsAt)
+      enter(outage, 'placement', Math.max(outage.phaseSince, lost.leaseEndsAt));
+    const hasLease = Number.isFinite(lost.leaseEndsAt) && (!lost.isClosed || now < lost.leaseEndsAt);
     const leader = this.#view.leader();
     if (!isOld || (slot.state.kind === 'closed' && slot.state.released)) enter(outage, 'placement', now);
     else if (leader === null || this.#view.members().get(leader)?.status === 'dead') enter(outage, 'election', now);
-    else if (outage.kind === 'move') enter(outage, 'stop', now);
-    else enter(outage, hasLease && (!outage.isClosed || now < outage.leaseEndsAt) ? 'lease' : 'placement', now);
+    else if (outage.origin?.kind === 'move') enter(outage, 'stop', now);
+    else enter(outage, hasLease ? 'lease' : 'placement', now);
   }
-}
-
-/** `heardAt`: the last sign of life of a lost machine. Undefined if a failover's beginning is unknown. */
-export function reportOf(outage: Outage, heardAt: number | undefined, now: number): OutageReport | undefined {
-  const { kind, previousNode, spentMs, noticedAt } = outage;
-  if (kind === 'failover' && heardAt === undefined) return undefined;
-  enter(outage, 'routed', now);
-  if (kind === 'failover') spentMs.set('detection', Math.max(0, noticedAt - (heardAt ?? noticedAt)));
-  const phases = OUTAGE_PHASES.map((phase) => ({ phase, ms: Math.round(spentMs.get(phase) ?? 0) }));
-  return {
-    kind,
-    previousNode,
-    phases: phases.filter(({ phase, ms }) => ms > 0 || (phase === 'healthy' && spentMs.has(phase))),
-  };
 }
