@@ -70,3 +70,16 @@ test('a move is cancelled when the resync makes no progress, or the target does 
   expect(await moveReplicated(() => 5)).toMatchObject({ error: { code: 'timeout' }, isCancelled: true });
   expect(await moveReplicated(Math.floor, 'memory')).toMatchObject({ error: { code: 'refused' }, isCancelled: true });
 });
+
+test.each([
+  ['starting', ['db is not healthy yet; task-org why db will show the whole outage']],
+  ['healthy', []],
+])('a move that ends with a %s replica says whether the outage goes on', async (health, notes) => {
+  const slot = { slot: 0, state: 'running', error: '', health };
+  const get = vi.fn().mockResolvedValue({ name: 'db', slots: [{ ...slot, node: 'n2', generation: '1.2' }] });
+  get.mockResolvedValueOnce({ name: 'db', slots: [{ ...slot, node: 'n1', generation: '1.1' }] });
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  vi.spyOn(process.stdout, 'write').mockReturnValue(true);
+  await move({ get, json: async () => ({}) } as unknown as ApiClient, 'db', 0, { timeout: 30 });
+  expect(stderr.mock.calls.map(([line]) => String(line).trim())).toEqual(notes);
+});

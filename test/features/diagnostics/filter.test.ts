@@ -27,3 +27,9 @@ test('a field or setting that nobody listed is omitted', () => {
     '[omitted]',
   ]);
 });
+
+test("a failover's evidence and phases are kept whole", () => {
+  const outage = { kind: 'failover', previousNode: 'node1', phases: [{ phase: 'detection', ms: 1183 }] };
+  const decision = { evidence: ['no answer for 1183 ms', '2 of 2 peers agree: node1, node3'], outage };
+  expect(filter(decision)).toEqual(decision);
+});

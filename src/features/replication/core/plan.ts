@@ -20,7 +20,7 @@ export interface PlanInput {
   /** Machines that hold the copies of a task with which this one has to fail over. */
   readonly shared?: readonly NodeId[];
   /** The other replicated volumes of its stack. */
-  readonly siblings?: readonly (VolumeRecord & { readonly choosesFirst: boolean })[];
+  readonly siblings?: readonly (VolumeRecord & { readonly choosesFirst: boolean; readonly isAwaited: boolean })[];
   /** The targets so far. */
   readonly current: readonly NodeId[];
   /** Machines that have failed to follow this volume of late. */
@@ -46,16 +46,23 @@ export function siblingsOf(state: ClusterState, set: DataSetId): NonNullable<Pla
   );
   if (others.length === 0) return [];
   const dependencies = [...state.tasks.values()].flatMap(({ spec }) => (spec.stack === stack && spec.dependsOn) || []);
-  const orderOf = (id: string): string =>
-    `${dependencies.some(({ task, condition }) => condition === 'healthy' && task === specOf(id)?.name) ? 0 : 1} ${id}`;
-  return others.map(([id, volume]) => ({ ...volume, choosesFirst: orderOf(id) < orderOf(set) }));
+  const isAwaited = (id: string): boolean =>
+    dependencies.some(({ task, condition }) => condition === 'healthy' && task === specOf(id)?.name);
+  const orderOf = (id: string): string => `${isAwaited(id) ? 0 : 1} ${id}`;
+  return others.map(([id, volume]) => ({
+    ...volume,
+    choosesFirst: orderOf(id) < orderOf(set),
+    isAwaited: isAwaited(id),
+  }));
 }
 
-/** How many of its stack's other volumes a machine would serve once it had taken over from this primary. */
+/** How many of its stack's other volumes a machine would serve once it had taken over from this primary. An awaited one counts double. */
 const crowdOn = (node: NodeId, { volume, siblings = [] }: PlanInput): number =>
-  siblings.filter(({ primary, inSync, choosesFirst }) =>
-    primary === volume.primary ? choosesFirst && inSync.includes(node) : primary === node,
-  ).length;
+  siblings
+    .filter(({ primary, inSync, choosesFirst }) =>
+      primary === volume.primary ? choosesFirst && inSync.includes(node) : primary === node,
+    )
+    .reduce((sum, { isAwaited }) => sum + (isAwaited ? 2 : 1), 0);
 
 export function planCopies(input: PlanInput): CopyPlan {
   const { view, volume, policy, moveTo, current } = input;

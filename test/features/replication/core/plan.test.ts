@@ -81,7 +81,13 @@ const BUSY_B = { siblings: [sibling('w', 'ba')], usedBytes: 1 };
 test.each<[string, Machines, object, string]>([
   ['a small copy leaves a machine that serves another', THREE, BUSY_B, 'c'],
   ['not for one that is as busy', THREE, { ...BUSY_B, siblings: [sibling('w', 'ba'), sibling('x', 'ca')] }, 'b'],
-  ['nor for one without space', THREE, { ...BUSY_B, usedBytes: 10 }, 'b'],
+  [
+    'unless it leaves the database alone',
+    THREE,
+    { ...BUSY_B, siblings: [{ ...sibling('u', 'ab'), isAwaited: true }, sibling('x', 'ca')] },
+    'c',
+  ],
+  ['it does not leave for one without space', THREE, { ...BUSY_B, usedBytes: 10 }, 'b'],
   ["nor into the primary's zone", { ...THREE, zones: { a: 'x', b: 'y', c: 'x' } }, BUSY_B, 'b'],
   ['nor away from a task that it runs with', THREE, { ...BUSY_B, shared: ['b'] }, 'b'],
   ['nor before its size is known', THREE, { ...BUSY_B, usedBytes: 0 }, 'b'],
