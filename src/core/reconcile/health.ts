@@ -23,7 +23,7 @@ export function retryAfterPause(ctx: ReconcileState, replica: Replica, event: Ev
 }
 
 /** Clients wait for a successor's first passed check. So it is checked early, at pauses that grow with the time since its start. */
-const SUCCESSOR_CHECKS = { firstMs: 200, shareOfAge: 0.1 } as const;
+const SUCCESSOR_CHECKS = { firstMs: 100, shareOfAge: 0.1 } as const;
 
 const isSuccessor = (replica: Replica): boolean => replica.desired?.isSuccessor === true && !replica.hasServed;
 

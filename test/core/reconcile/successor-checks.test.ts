@@ -36,7 +36,7 @@ function checksOf(isSuccessor: boolean, readyMs: number) {
 describe('the health checks of a replica that takes over', () => {
   it.each([0, 700, 5000, 20_000])('see it ready within a tenth of %i ms, and then keep their interval', (readyMs) => {
     const [first = Infinity, second] = checksOf(true, readyMs).checks.filter((at) => at >= readyMs);
-    expect(first - readyMs).toBeLessThanOrEqual(Math.max(200, readyMs / 10));
+    expect(first - readyMs).toBeLessThanOrEqual(Math.max(100, readyMs / 10));
     expect(second).toBe(first + 30_000);
   });
 
@@ -45,6 +45,6 @@ describe('the health checks of a replica that takes over', () => {
     expect(usual).toEqual({ checks: [30_000, 60_000, 90_000], stoppedAt: 90_000 });
     expect(successor.stoppedAt).toBeGreaterThanOrEqual(90_000);
     expect(successor.stoppedAt).toBeLessThan(100_000);
-    expect(successor.checks.length).toBeLessThan(60);
+    expect(successor.checks.length).toBeLessThan(70);
   });
 });
