@@ -10,7 +10,9 @@ import { formatBytes } from '../../src/model/human-units.ts';
 import type { WhatIfView } from '../../src/services/api/schemas-data.ts';
 import { MIDDLE_FILE, requireFiles, writeFiles } from './big-volume-files.ts';
 import { measureRunning } from './big-volume-running.ts';
+import type { WhyView } from '../../src/services/api/schemas.ts';
 import { OurCluster } from './ours.ts';
+import { describePhases, recordedOutage } from './outage-phases.ts';
 import { type BenchReport, type Comparison, compare, limit, type Series } from './report.ts';
 import { type BenchContext, onHosts } from './rig.ts';
 
@@ -23,7 +25,7 @@ const FILES = 50_000;
 const TASK = 'big';
 const ALLOWED_MS = 6_000;
 const EARLY_MS = 70_000;
-const ESTIMATE_FACTOR = 1.5;
+const ESTIMATE_FACTOR = 1.3;
 const TIMEOUT_MS = 3_600_000;
 /** The other hosts have finished their restores and checks when they stay below QUIET_CORES for longer than a refresh interval. */
 const QUIET_CORES = 0.25;
@@ -127,11 +129,13 @@ async function measure(scene: Scene, part: Part, rounds: number, sizeBytes: numb
     if (part === 'early') await sleep(EARLY_MS * context.scale);
     else if (part === 'building') await untilHalfRestored(scene, host, dir);
     else await untilOthersAreIdle(scene, host);
-    const victim = host;
+    const [victim, begunAt] = [host, Date.now()];
     const trial = { ...(await estimates(scene, victim)), real: await cluster.timeRecovery(victim, TASK) };
     context.log(`${part}: ${JSON.stringify(trial)}`);
     trials.push(trial);
     ({ host, dir } = await findVolume(scene));
+    const why = () => cluster.fleet.client(host).request<WhyView>('GET', `/v1/tasks/${TASK}/why`);
+    context.log(describePhases(await recordedOutage(why, begunAt)));
     await requireFiles(dir, written, ['log']);
     if (!readFileSync(join(dir, 'log'), 'utf8').startsWith(lines)) throw new Error('backed-up lines were lost');
     if (round < rounds) await cluster.restore(victim);

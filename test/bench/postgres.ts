@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
-import { ExampleApp } from '../fixtures/example-app.ts';
+import type { WhyView } from '../../src/services/api/schemas.ts';
 import type { HostLab } from '../fixtures/host-lab.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { loadPostgresImage, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
@@ -89,7 +89,7 @@ export class Database {
   /** Adds the phases that the cluster records to `outages`. The task has no health check, so they end with the container's start. */
   async collectPhases(address: string, sinceMs: number): Promise<void> {
     const host = PEERS.find((one) => this.lab.address(one) === address) ?? 0;
-    const why = () => new ExampleApp(this.lab).taskOrg(host, 'why', TASK, '--format', 'json').then(JSON.parse);
+    const why = () => this.peers.fleet.client(host).request<WhyView>('GET', `/v1/tasks/${TASK}/why`);
     this.outages.push(await recordedOutage(why, sinceMs));
   }
 
