@@ -19,6 +19,7 @@ export interface Neighbour extends Announcement {
 
 /** Records that an unused peer has too. Every other kind counts as the user's data. */
 const BOOKKEEPING = new Set([
+  'former-name',
   'version',
   'network-config',
   'network-machine',
