@@ -1,4 +1,5 @@
 import { EventEmitter } from 'node:events';
+import { accessSync } from 'node:fs';
 import { Agent } from 'node:http';
 import type { Duplex, Readable, Writable } from 'node:stream';
 import Docker from 'dockerode';
@@ -68,6 +69,7 @@ interface Dial {
 }
 interface Modem {
   readonly protocol?: string;
+  getSocketPath(): Promise<string> | undefined;
   dial(options: Dial, callback: (error: unknown, result: unknown) => void): void;
 }
 
@@ -138,19 +140,25 @@ export class EngineApi {
       signal.addEventListener('abort', onAbort, { once: true });
       const isSeparate = call.newConnection === true && this.#modem.protocol === 'http';
       const modem: Modem = isSeparate ? Object.create(this.#modem, { agent: { value: new Agent() } }) : this.#modem;
-      modem.dial(
-        {
-          path: `${call.path}?`,
-          method: call.method,
-          options: { _query: call.query ?? {}, _body: call.body ?? {} },
-          abortSignal: signal,
-          statusCodes: SUCCESS,
-          authconfig: call.registryAuth,
-          ...how,
-        },
-        done,
-      );
+      const request: Dial = {
+        path: `${call.path}?`,
+        method: call.method,
+        options: { _query: call.query ?? {}, _body: call.body ?? {} },
+        abortSignal: signal,
+        statusCodes: SUCCESS,
+        authconfig: call.registryAuth,
+        ...how,
+      };
+      this.#checkSocket()
+        .then(() => modem.dial(request, done))
+        .catch((error: unknown) => done(error, undefined));
     });
+  }
+
+  /** A machine without an engine asks for it for ever, and an HTTP request that fails costs many times as much as this. */
+  async #checkSocket(): Promise<void> {
+    const path = await this.#modem.getSocketPath();
+    if (path !== undefined) accessSync(path);
   }
 }
 

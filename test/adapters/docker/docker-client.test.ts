@@ -1,8 +1,9 @@
+import http from 'node:http';
 import { Readable } from 'node:stream';
-import { expect, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { demultiplex } from '../../../src/adapters/docker/demux.ts';
 import { dockerClient } from '../../../src/adapters/docker/docker-client.ts';
-import type { EngineApi } from '../../../src/adapters/docker/engine-api.ts';
+import { EngineApi } from '../../../src/adapters/docker/engine-api.ts';
 
 test('each option is sent once, in the query or the body, and credentials in neither', async () => {
   const call = vi.fn().mockResolvedValue({ Id: 'c' });
@@ -18,6 +19,18 @@ test('each option is sent once, in the query or the body, and credentials in nei
       { method: 'GET', path: '/distribution/i/json', query: {}, body: {}, registryAuth: authconfig },
     ].map((request) => ({ ...request, timeoutMs: 5 })),
   );
+});
+
+test('a socket that does not exist is reported as no engine, without an HTTP request', async () => {
+  const request = vi.spyOn(http, 'request');
+  onTestFinished(() => request.mockRestore());
+  await expect(dockerClient(new EngineApi('/nonexistent/docker.sock')).ping()).rejects.toMatchObject({
+    code: 'no_runtime',
+    message: expect.stringContaining('ENOENT'),
+  });
+  expect(request).not.toHaveBeenCalled();
+  await expect(dockerClient(new EngineApi('/dev/null')).ping()).rejects.toMatchObject({ code: 'no_runtime' });
+  expect(request).toHaveBeenCalled();
 });
 
 test('many short frames in one read are split, up to a bad header', async () => {
