@@ -35,6 +35,8 @@ export const STREAMS_PER_PROTOCOL = 64;
 const MAX_CONNECTIONS = LIMITS.peers * 3;
 /** Well within the 30 s after which some NAT routers forget an idle connection. */
 const TCP_KEEPALIVE_MS = 15_000;
+/** Only keeps a quiet connection from its inactivity timeout. Unlike TCP's keepalive, it wakes both agents. */
+const MUXER_KEEPALIVE_MS = 4 * 60_000;
 
 export async function createNode(options: {
   readonly privateKey: PrivateKey;
@@ -59,6 +61,7 @@ export async function createNode(options: {
     // A window of 1 MiB bounds what one stream may have under way; a reader 4 MiB behind would be cut off.
     streamMuxers: [
       yamux({
+        keepAliveInterval: MUXER_KEEPALIVE_MS,
         streamOptions: { maxStreamWindowSize: 1 << 20, initialStreamWindowSize: 1 << 18 },
         maxInboundStreams: 4 * STREAMS_PER_PROTOCOL,
         maxOutboundStreams: 4 * STREAMS_PER_PROTOCOL,

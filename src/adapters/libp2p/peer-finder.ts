@@ -26,6 +26,8 @@ const RELAY_AFTER_MS = 800;
 const INBOUND_WAIT = { everyMs: 50, times: 20 } as const;
 /** While a peer is relayed, its addresses are dialled again at these intervals. */
 const DIRECT_RETRY = { firstMs: 1_000, mostMs: 20_000 } as const;
+/** Failed dials before an mDNS query. A connected peer gets new addresses from the other members, so it seldom needs one. */
+const QUERY_AFTER_DIALS = { alone: 2, connected: 8 } as const;
 /** A peer that finds no relay connects to this many members with public addresses. */
 const PUBLIC_MEMBERS = 3;
 
@@ -89,7 +91,8 @@ export class PeerFinder {
         self: this.#self,
         addresses: () => this.#hooks.ownAddresses(),
         announce: true,
-        isSearching: () => this.#redial.isFailing(),
+        isSearching: () =>
+          this.#redial.hasFailed(QUERY_AFTER_DIALS[this.#links.up().length > 0 ? 'connected' : 'alone']),
         ...(port === undefined ? {} : { port }),
       },
       (peer, addresses) => {

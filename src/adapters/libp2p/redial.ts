@@ -65,9 +65,9 @@ export class Redialer {
     return this.#targets.has(peer);
   }
 
-  /** Whether a wanted peer was dialled twice in vain, and is still not connected. */
-  isFailing(): boolean {
-    return [...this.#targets].some(([peer, { retries }]) => retries > 1 && !this.#hooks.connected(peer));
+  /** Whether a wanted peer was dialled that often in vain, and is still not connected. */
+  hasFailed(times: number): boolean {
+    return [...this.#targets].some(([peer, { retries }]) => retries >= times && !this.#hooks.connected(peer));
   }
 
   /** The connection was lost: try soon, from the shortest delay. */

@@ -45,6 +45,18 @@ describe('mDNS', () => {
     await expect.poll(() => counter('mdns_queries_in'), { timeout: 30_000 }).toBeGreaterThan(0);
   });
 
+  test('a peer that has a connection dials a missing one many times before it sends a query', async () => {
+    const mdnsPort = await freePort();
+    const [a, b] = [await rig.peer({ mdns: true, mdnsPort }), await rig.peer({ mdns: true, mdnsPort })];
+    const known = [a, b].map(({ transport }) => ({ id: transport.self, addresses: transport.addresses() }));
+    const missing = { id: (await rig.raw()).id, addresses: [`/ip4/127.0.0.1/tcp/${await freePort()}`] };
+    for (const { transport } of [a, b]) transport.setPeers([...known, missing]);
+    await a.transport.dial(b.transport.self, AbortSignal.timeout(30_000));
+    a.transport.setWanted([missing.id]);
+    await expect.poll(() => a.transport.counters().mdns_queries_out, { timeout: 50_000 }).toBeGreaterThan(0);
+    expect(a.transport.counters().dials_refused).toBeGreaterThanOrEqual(8);
+  }, 60_000);
+
   test('a peer that asks only is not announced, and gets its answer', async () => {
     const port = await freePort();
     const member = await rig.peer({ mdns: true, mdnsPort: port });
