@@ -144,10 +144,13 @@ export function createFactsStore(self: NodeId, startIncarnation: Incarnation, fi
     switch (message.type) {
       case 'facts-full': {
         const doc = message.facts;
-        if (doc.nodeId !== self && allowed(doc.nodeId) && newer(doc.incarnation, doc.version, all.get(doc.nodeId))) {
-          all.set(doc.nodeId, doc);
-          changed.push(doc.nodeId);
-        }
+        const known = all.get(doc.nodeId);
+        if (doc.nodeId === self || !allowed(doc.nodeId) || !newer(doc.incarnation, doc.version, known)) break;
+        // Mostly the load alone has changed. Readers rebuild their routes when `copies` is another array.
+        const isSame =
+          known?.incarnation === doc.incarnation && JSON.stringify(known.copies) === JSON.stringify(doc.copies);
+        all.set(doc.nodeId, isSame ? { ...doc, copies: known.copies } : doc);
+        changed.push(doc.nodeId);
         break;
       }
       case 'facts-delta': {

@@ -140,6 +140,12 @@ export function createFactsSync(
     return store.digestOf(peer);
   }
 
+  /** The stored replicas of the peer that the message describes. */
+  function copiesOf(message: FactsMessage): readonly ReplicaFact[] | undefined {
+    if (message.type === 'facts-full') return store.all.get(message.facts.nodeId)?.copies;
+    return message.type === 'facts-delta' ? store.all.get(message.delta.nodeId)?.copies : undefined;
+  }
+
   const tellLeader = (leader: NodeId): void => {
     const own = store.own();
     if (own && leader !== ctx.self) factsTo(ctx, leader, { type: 'facts-full', facts: own });
@@ -185,12 +191,11 @@ export function createFactsSync(
     },
     tellLeader,
     receive: (from, message, canReply) => {
+      const before = copiesOf(message);
       const { changed, replies } = store.receive(message, deps.allowed);
       for (const reply of canReply ? replies : []) factsTo(ctx, from, reply);
       for (const id of changed) heard.set(id, ctx.now());
-      const isHeadOnly =
-        message.type === 'facts-delta' && message.delta.changedCopies.length + message.delta.removedCopies.length === 0;
-      if (changed.length > 0 && !isHeadOnly) ctx.emit({ type: 'notify', notice: { type: 'remote-replicas-changed' } });
+      if (copiesOf(message) !== before) ctx.emit({ type: 'notify', notice: { type: 'remote-replicas-changed' } });
       return changed;
     },
     forget: () => {

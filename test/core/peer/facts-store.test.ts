@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { createFactsStore } from '../../../src/core/peer/facts-store.ts';
 import { createFactsSync } from '../../../src/core/peer/facts-sync.ts';
 import type { HostFacts } from '../../../src/core/peer/types.ts';
@@ -202,4 +202,24 @@ it('a large cluster gets no gossip of deltas that few peers could apply: while a
   expect(effectsOf('c')).toEqual(['send', 'publish']);
   sync.setIncarnation(incarnation(2));
   expect(effectsOf('c')).toEqual(['send']);
+});
+
+it("another peer's whole document counts as a change of replicas only if they differ, or it has restarted", () => {
+  const emit = vi.fn();
+  const deps = { allowed: () => true, firstVersion: 0 };
+  const sync = createFactsSync({ self: A, now: () => 0, emit } as never, incarnation(1), deps as never);
+  let version = 0;
+  const isChange = (copies: ReplicaFact[], run = 1): boolean => {
+    const before = sync.all.get(B)?.copies;
+    const facts = { ...head(++version), nodeId: B, incarnation: incarnation(run), version, copies };
+    emit.mockClear();
+    sync.receive(B, { type: 'facts-full', facts }, false);
+    expect(sync.all.get(B)).toEqual(facts);
+    expect(emit).toHaveBeenCalledTimes(sync.all.get(B)?.copies === before ? 0 : 1);
+    return emit.mock.calls.length > 0;
+  };
+  expect(isChange([replica(1)])).toBe(true);
+  expect(isChange([replica(1)])).toBe(false);
+  expect(isChange([replica(1, 'stopping')])).toBe(true);
+  expect(isChange([replica(1, 'stopping')], 2)).toBe(true);
 });
