@@ -8,6 +8,7 @@ import { type ClusterView, createClusterView } from '../master/cluster-view.ts';
 import { shortLeaseMsOf } from '../lease/keys.ts';
 import { majorityDelayMs } from '../membership/delay.ts';
 import { createMembership } from '../membership/membership.ts';
+import { isGone } from '../membership/context.ts';
 import type { MemberChange, MembershipEvent, MemberView } from '../membership/types.ts';
 import { createCatalog } from '../state/catalog.ts';
 import { restoreState } from '../state/snapshot.ts';
@@ -312,7 +313,11 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   function memberChanged(change: MemberChange): void {
     controllers.invalidate();
     caretaking.mark();
-    if (change.id === leader && change.to !== 'alive') stepConsensus({ type: 'leader-lost' });
+    // In a large cluster a learner hears from the leader only every few seconds. If it gave the leader up for an
+    // accusation that is then refuted, it would search for one meanwhile. A new leader contacts it at once.
+    const isPatient = ctx.peerCount() > ctx.config.membership.fullMeshPeers && !memberSync.voting().includes(self);
+    if (change.id === leader && (isPatient ? isGone(change.to) : change.to !== 'alive'))
+      stepConsensus({ type: 'leader-lost' });
     if (change.to === 'suspect') links.suspected(change.id);
     memberSync.tellHealth();
   }

@@ -83,3 +83,21 @@ test('five minutes after an overload, a failover is as quick as before it', () =
   world.run(world.now + 360_000);
   expect(failoverMs()).toBeLessThan(quietMs + 400);
 });
+
+test('in a large cluster, a learner keeps a master that is only accused, and follows the next when it dies', () => {
+  const world = makeWorld('learners', 30, { traced: false });
+  formCluster(world);
+  world.run(world.now + 30_000);
+  const master = world.leader() as Machine;
+  const heardAt = (m: Machine) => m.peer?.members().get(master.id)?.lastHeardAt ?? Number.POSITIVE_INFINITY;
+  const silentFor = (m: Machine) => m.now() - heardAt(m);
+  const [learner, accuser] = world.machines.toSorted((a, b) => silentFor(b) - silentFor(a)) as [Machine, Machine];
+  const view = learner.peer?.members().get(master.id);
+  const updates = [{ id: master.id, status: 'agent-down', incarnation: view?.incarnation, accusers: [accuser.id] }];
+  learner.post({ type: 'gossip', from: accuser.id, topic: 'members', message: { type: 'updates', updates } } as never);
+  expect([view?.status, learner.peer?.leader()]).toEqual(['agent-down', master.id]);
+  master.powerOff();
+  world.run(world.now + 5000);
+  expect(world.leader()).toBeDefined();
+  expect(learner.peer?.leader()).toBe(world.leader()?.id);
+});
