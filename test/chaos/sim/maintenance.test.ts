@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { RESTART_WAIT_MS } from '../../../src/core/master/fleet.ts';
+import { type DirectoryInput, isReachable } from '../../../src/features/network/core/directory.ts';
 import { durationMs, taskId } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { makeSpec } from '../../simulate/campaign.ts';
@@ -139,6 +140,18 @@ describe('a clean stop', () => {
     }
     expect([starts.length, ends.length]).toEqual([machines, 0]);
     expect([...(first.peer?.state().peers.values() ?? [])].filter((p) => p.maintenance !== undefined)).toEqual([]);
+  });
+
+  test('keeps the machine in the routes of a member that it reconnects to late', () => {
+    const { world, wait } = started(3);
+    const [restarted, late] = world.machines.filter((m) => m !== world.leader()) as [Machine, Machine];
+    const view = () => ({ state: late.peer?.state(), members: late.peer?.members() }) as DirectoryInput;
+    stopCleanly(restarted, 'restart', 3000);
+    wait(2000);
+    expect(view().members.get(restarted.id)?.status).toBe('left');
+    world.network.block(restarted, late);
+    while (view().state.peers.get(restarted.id)?.maintenance === 'restart') wait(1);
+    expect(isReachable(view(), restarted.id)).toBe(true);
   });
 
   test('of a peer that stays away ends in failover', () => {
