@@ -1,5 +1,6 @@
 import type { Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';
+import { ownDelayMs } from './delay.ts';
 import { neighboursOf, type Ring } from './monitors.ts';
 import type { Spread } from './spread.ts';
 import type { MemberStatus, MembershipConfig, MembershipEffect, MembershipMessage, MemberView } from './types.ts';
@@ -97,6 +98,8 @@ export interface Context {
   fullMesh: boolean;
   /** Beyond the full mesh: this peer and all members in hash order. */
   ring: Ring;
+  /** Every peer stays connected to them. */
+  voters: readonly NodeId[];
   /** The members that this peer probes. A new array when it changes. */
   monitored: readonly NodeId[];
   /** The master, if it publishes deaths on behalf of the monitors. */
@@ -125,6 +128,8 @@ export const NEWCOMER_MS = 15_000;
 export const RETURN_GRACE_MS = 500;
 /** For this long after a dead member returns, its accusations are distrusted. */
 export const RETURN_DOUBT_MS = 2000;
+/** The most probe intervals that a peer short of CPU adds between two pings. */
+const MAX_PROBE_BACKOFF = 4;
 /** Intervals between dials, and between indirect probes, during an inquiry. */
 export const DIAL_EVERY_MS = 400;
 export const INDIRECT_EVERY_MS = 1000;
@@ -183,6 +188,16 @@ export function newMember(ctx: Context, id: NodeId, graceMs: number): Member {
     waitersUntil: 0,
     gossipAt: undefined,
   };
+}
+
+/**
+ * The pause before the member's next ping. Beyond the full mesh, a peer short of CPU pings less often (Lifeguard IV-A), since
+ * many peers may share that CPU. The extra time is less than the delay that it allows every member anyway.
+ */
+export function probePauseMs(ctx: Context, member: Member): number {
+  const isSteady = ctx.fullMesh || ctx.accused.size > 0;
+  const backoffMs = isSteady ? 0 : Math.min(ownDelayMs(ctx.meanLateMs), MAX_PROBE_BACKOFF * ctx.probeIntervalMs);
+  return ctx.probeIntervalMs + member.slackMs + backoffMs;
 }
 
 /** Lifeguard LHA-Probe (section IV-A): an unhealthy peer gives the others more time. */

@@ -104,6 +104,7 @@ class SwimMembership implements Membership {
       incarnation: options.incarnation,
       fullMesh: true,
       ring: [],
+      voters: [],
       monitored: [],
       relay: options.relay ?? (() => null),
       unpublished: new Set(),
@@ -156,6 +157,7 @@ class SwimMembership implements Membership {
         this.#tick();
         return;
       case 'peers': {
+        ctx.voters = event.voters;
         if (event.peers === this.#admitted) return;
         const graceMs = this.#admitted === undefined ? FIRST_CONTACT_MS : NEWCOMER_MS;
         this.#admitted = event.peers;

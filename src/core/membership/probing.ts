@@ -15,6 +15,8 @@ import {
   MAX_WAITERS,
   type Member,
   markKnown,
+  monitorsOf,
+  probePauseMs,
   send,
   setHealth,
   setStatus,
@@ -37,12 +39,12 @@ export function hear(ctx: Context, member: Member): void {
   const lateMs = isMeasured && member.expectedAt !== undefined ? ctx.now - member.expectedAt : 0;
   member.observedDelayMs = nextDelayMs(member.observedDelayMs, ctx.now - (member.view.lastHeardAt ?? 0), lateMs);
   member.view.delayMs = Math.max(member.observedDelayMs, ownDelayMs(ctx.meanLateMs));
-  member.expectedAt = isMeasured ? ctx.now + ctx.probeIntervalMs + member.slackMs + ctx.config.lateTickMs : undefined;
+  member.nextProbeAt = ctx.now + probePauseMs(ctx, member);
+  member.expectedAt = isMeasured ? member.nextProbeAt + ctx.config.lateTickMs : undefined;
   member.view.lastHeardAt = ctx.now as MonoMs;
   markKnown(ctx, member, 'first contact');
   member.pingDeadline = undefined;
   member.isPinged = false;
-  member.nextProbeAt = ctx.now + ctx.probeIntervalMs + member.slackMs;
   if (member.view.connected) member.view.hint = 'none';
   answerWaiters(ctx, member, true);
   testBootProbe(ctx, member);
@@ -180,7 +182,12 @@ function reachOut(ctx: Context, member: Member, check: Check): void {
     const peer = ctx.members.get(id);
     if (peer !== undefined && peer !== member && peer.view.status === 'alive' && !agentGone(ctx, peer)) able.push(id);
   }
-  const helpers = ctx.rng.shuffle(able).slice(0, ctx.config.indirectProbes);
+  // These are connected to it. Any other would have to dial it, and handshakes slow a busy member further.
+  const near = ctx.fullMesh ? [] : [...monitorsOf(ctx, member.id), ...ctx.voters];
+  const helpers = ctx.rng
+    .shuffle(able)
+    .sort((a, b) => Number(near.includes(b)) - Number(near.includes(a)))
+    .slice(0, ctx.config.indirectProbes);
   for (const to of helpers) {
     ctx.seq += 1;
     send(ctx, to, { type: 'ping-req', seq: ctx.seq, target: member.id });

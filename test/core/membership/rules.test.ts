@@ -48,12 +48,12 @@ class Bench {
     return this.from(from, { type: 'ack', seq: 0, incarnation: incarnation(0), updates: [] });
   }
   /** Ticks when asked, for `ms`; `alive` answer every ping, `boots` every boot probe. */
-  pass(ms: number, alive: readonly NodeId[], supervisors: readonly NodeId[] = alive): MembershipEffect[] {
+  pass(ms: number, alive: readonly NodeId[], supervisors: readonly NodeId[] = alive, lateMs = 0): MembershipEffect[] {
     const all: MembershipEffect[] = [];
     const end = this.now + ms;
     for (let wake = this.core.nextWake(); wake !== undefined && wake <= end; wake = this.core.nextWake()) {
       this.now = Math.max(this.now, wake);
-      const effects = this.step({ type: 'tick', lateMs: durationMs(0) });
+      const effects = this.step({ type: 'tick', lateMs: durationMs(lateMs) });
       all.push(...effects);
       for (const e of effects) {
         if (e.type === 'send' && e.message.type === 'ping' && alive.includes(e.to)) all.push(...this.ack(e.to));
@@ -459,6 +459,28 @@ describe('beyond the full mesh', () => {
     const claim = of(stranger, 'suspect', 0, master);
     expect(told(bench.said(master, claim))).toEqual([stranger, ...neighboursOf(stranger, ring, config.monitors)]);
     expect(told(bench.said(master, claim))).toEqual([]);
+  });
+  it('an inquiry asks members that are connected to the silent one, so that none has to dial it', () => {
+    const bench = new Bench([A, ...peers]);
+    bench.step({ type: 'peers', peers: [A, ...peers], voters: [master] });
+    const others = peers.filter((p) => p !== silent);
+    const asked = sends(bench.pass(5000, others, peers), 'ping-req').map((e) => e.type === 'send' && e.to);
+    expect(asked.length).toBeGreaterThan(config.indirectProbes);
+    expect([master, ...neighboursOf(silent, ring, config.monitors)]).toEqual(expect.arrayContaining(asked));
+  });
+  it.each([
+    [60, 'a fifth of', 0.2],
+    [4, 'all', 1],
+  ])('with %i others, a peer whose timers are late sends %s its pings, until they are on time', (size, _, share) => {
+    const others = peers.slice(0, size);
+    const bench = new Bench([A, ...others]);
+    const pings = (lateMs: number): number => {
+      bench.pass(60_000, others, others, lateMs);
+      return sends(bench.pass(60_000, others, others, lateMs), 'ping').length;
+    };
+    const usual = pings(0);
+    expect(pings(30) / usual).toBeCloseTo(share, 1);
+    expect(pings(0) / usual).toBeCloseTo(1, 1);
   });
   it('a distant death leaves the monitored list as it is, and a near one closes the ring', () => {
     const bench = start(master);
