@@ -145,7 +145,7 @@ describe('a clean stop', () => {
   test('keeps the machine in the routes of a member that it reconnects to late', () => {
     const { world, wait } = started(3);
     const [restarted, late] = world.machines.filter((m) => m !== world.leader()) as [Machine, Machine];
-    const view = () => ({ state: late.peer?.state(), members: late.peer?.members() }) as DirectoryInput;
+    const view = () => ({ state: late.peer?.state(), members: late.peer?.members() }) as unknown as DirectoryInput;
     stopCleanly(restarted, 'restart', 3000);
     wait(2000);
     expect(view().members.get(restarted.id)?.status).toBe('left');
