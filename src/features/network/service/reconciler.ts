@@ -6,12 +6,12 @@ import type { PeerNotice } from '../../../core/peer/types.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import type { TaskId } from '../../../model/ids.ts';
+import type { ReplicaFact } from '../../../model/facts.ts';
 import { isOnEveryMachine, networkMode } from '../../../model/task-network.ts';
 import type { MachineCheck } from '../../../ports/machine-check.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { FeatureContext } from '../../context.ts';
-import { CONTAINERS_PER_MACHINE, containerAt, contains, nextFree } from '../core/addresses.ts';
+import { CONTAINERS_PER_MACHINE, contains } from '../core/addresses.ts';
 import { type Service, type ServiceReplica, serviceDirectory } from '../core/directory.ts';
 import { dockerContainers } from '../core/docker-networks.ts';
 import { hostnamesOf } from '../core/hostnames.ts';
@@ -24,6 +24,7 @@ import type { ClosedPort } from '../schemas.ts';
 import { networkChecks } from './checks.ts';
 import { coalesce } from '../../../driver/coalesce.ts';
 import { forgetUntranslatedUdp, rebalanceUdp, resetConnections } from './connections.ts';
+import { ContainerAddresses } from './container-addresses.ts';
 import { DnsRedirect } from './dns-redirect.ts';
 import { DockerNetworks } from './docker-networks.ts';
 import { EngineResolver } from './engine-resolver.ts';
@@ -42,8 +43,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 const RETRY_MS = 5000;
 /** Changes within this time share one update. */
 const DEBOUNCE_MS = 10;
-/** A starting replica shows in the facts well within this time. */
-const RESERVATION_MS = 5000;
 const JOIN_TIMEOUT_MS = 20_000;
 const JOIN_RETRY_MS = 500;
 /** How long a start waits for the names of Docker's containers. */
@@ -71,14 +70,11 @@ export class Reconciler {
   readonly #dnsRedirect = new DnsRedirect(() => this.#changed());
   readonly #engineResolver: EngineResolver;
   readonly #dockerNetworks: DockerNetworks;
-  /** Addresses given to containers that are not in the facts yet, by slot. */
-  readonly #starting = new Map<string, { taskId: TaskId; address: string; at: number }>();
+  readonly #addresses = new ContainerAddresses();
   #replicas: readonly ServiceReplica[];
   /** Replica addresses in the rules, and those of them in rotation. */
   #routed: { all: ReadonlySet<string>; ready: ReadonlySet<string> };
   #resets: Promise<void> = Promise.resolve();
-  /** Addresses are handed out in turn, so that one is not reused while other machines may still route to it. */
-  #cursor = Math.floor(Math.random() * CONTAINERS_PER_MACHINE);
   #saved = '';
   #floatingRules = '';
   /** The local addresses that have no way out. */
@@ -175,7 +171,7 @@ export class Reconciler {
     signal: AbortSignal,
     beforeRun?: (step: () => Promise<void>) => void,
   ): Promise<DesiredReplica> {
-    const { spec, taskId, slot } = replica;
+    const { spec, taskId } = replica;
     if (spec.address !== undefined && !isWithheld(this.#ctx.driver.peer.state(), spec.address))
       await deviceFor(spec.address).catch((error: unknown) => {
         throw cannotStart(`address ${spec.address}: ${messageOf(error)}`);
@@ -191,7 +187,7 @@ export class Reconciler {
     const topology = this.#topology();
     if (topology !== undefined && bridge !== undefined) {
       const address = this.#allocate(topology.subnet, [...bridge.containers.keys()]);
-      this.#starting.set(`${taskId}/${slot}`, { taskId, address, at: this.#ctx.clock.mono() });
+      this.#addresses.reserve(replica, address, this.#ctx.clock.mono());
       const applied = this.#syncRules().then(() => (spec.hostname === undefined ? undefined : this.#syncHostnames()));
       // While rules can be applied, the container is created meanwhile.
       if (beforeRun === undefined || !this.#hasAppliedRules || this.#rulesError !== undefined) await applied;
@@ -288,17 +284,10 @@ export class Reconciler {
   }
 
   #allocate(subnet: string, attached: readonly string[]): string {
-    const taken = new Set([
-      ...attached,
-      ...this.#dockerNetworks.addresses(),
-      ...addressesOf(this.#replicas),
-      ...Array.from(this.#starting.values(), (one) => one.address),
-    ]);
-    const index = nextFree(this.#cursor, CONTAINERS_PER_MACHINE, (i) => taken.has(containerAt(subnet, i)));
-    if (index === undefined)
-      throw cannotStart(`all ${CONTAINERS_PER_MACHINE} addresses of ${subnet} are in use; add a machine`);
-    this.#cursor = index + 1;
-    return containerAt(subnet, index);
+    const inUse = [...attached, ...this.#dockerNetworks.addresses(), ...addressesOf(this.#replicas)];
+    const address = this.#addresses.next(subnet, inUse);
+    if (address !== undefined) return address;
+    throw cannotStart(`all ${CONTAINERS_PER_MACHINE} addresses of ${subnet} are in use; add a machine`);
   }
 
   #changed(): void {
@@ -321,7 +310,7 @@ export class Reconciler {
     try {
       const services = this.directory();
       this.#replicas = services.flatMap(({ replicas }) => replicas);
-      this.#releaseReservations();
+      this.#addresses.release(this.#localReplicas(), addressesOf(this.#replicas), this.#ctx.clock.mono());
       await this.#floating.sync(services);
       const topology = this.#topology();
       if (topology !== undefined) await this.#applyRules(topology, services);
@@ -341,7 +330,7 @@ export class Reconciler {
     const { driver, transport } = this.#ctx;
     const { tasks } = driver.peer.state();
     const running = this.#replicas.filter(({ node, address }) => node === transport.self && address);
-    const local = [...running, ...this.#starting.values()].flatMap(({ taskId }) => tasks.get(taskId) ?? []);
+    const local = [...running, ...this.#addresses.reserved()].flatMap(({ taskId }) => tasks.get(taskId) ?? []);
     await this.#engineResolver.sync(hostnamesOf(local), addressesOf(running), topology.gateway);
     this.#reportProblems();
   });
@@ -355,18 +344,6 @@ export class Reconciler {
     this.#saved = json;
   });
 
-  #releaseReservations(): void {
-    const { driver, transport, clock } = this.#ctx;
-    const replicas = driver.peer.facts().get(transport.self)?.copies ?? [];
-    const underWay = new Set(
-      replicas.filter(({ state }) => state === 'preparing' || state === 'starting').map((c) => `${c.taskId}/${c.slot}`),
-    );
-    const reported = new Set(addressesOf(this.#replicas));
-    for (const [slot, { address, at }] of this.#starting)
-      if (reported.has(address) || (!underWay.has(slot) && clock.mono() - at > RESERVATION_MS))
-        this.#starting.delete(slot);
-  }
-
   async #applyRules(topology: Topology, services: readonly Service[]): Promise<void> {
     const { bridge } = this.#link;
     const before = this.#routed;
@@ -379,7 +356,7 @@ export class Reconciler {
     const ingress = await this.#ingress.sync(services);
     const floating = this.#floating.claimed();
     const redirectsDns = await this.#dnsRedirect.isDue(topology.gateway);
-    const starting = [...this.#starting.values(), ...this.#dockerNetworks.taskAddresses()];
+    const starting = [...this.#addresses.reserved(), ...this.#dockerNetworks.taskAddresses()];
     const inDocker = dockerContainers(this.#ctx.driver.peer.state());
     const rules = buildRules({
       topology,
@@ -413,11 +390,15 @@ export class Reconciler {
     if (redirectsDns) await this.#dnsRedirect.forgetEarlyFlows();
   }
 
+  #localReplicas(): readonly ReplicaFact[] {
+    const { peer } = this.#ctx.driver;
+    return peer.facts().get(peer.self)?.copies ?? [];
+  }
+
   /** The addresses of local containers that are still stopping. */
   #ofRemovedTasks(): string[] {
-    const { peer } = this.#ctx.driver;
-    const replicas = peer.facts().get(peer.self)?.copies ?? [];
-    return replicas.flatMap(({ taskId, address }) => (address && !peer.state().tasks.has(taskId) ? address : []));
+    const { tasks } = this.#ctx.driver.peer.state();
+    return this.#localReplicas().flatMap(({ taskId, address }) => (address && !tasks.has(taskId) ? address : []));
   }
 
   #reportProblems(): void {
