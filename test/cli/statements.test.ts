@@ -130,6 +130,11 @@ describe('each kind of data location', () => {
     expect(whatIfText(c, 'm')).toContain('see t');
   });
 
+  it('what-if promises no start of a task that is failing', () => {
+    expect(whatIfText(withTask({ runtime: 'process' }, 'cannot start'), 't')).toContain('may fail there too');
+    expect(whatIfText(withTask({ runtime: 'process' }), 't')).not.toContain('fail');
+  });
+
   it('a task that lost its machine before its first backup has run', () => {
     const c = withTask(BACKED_UP);
     const g = generationOf(c);

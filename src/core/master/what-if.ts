@@ -122,7 +122,7 @@ export function lostSlots(view: WhatIfView, node: NodeId) {
 }
 
 function describePlan(
-  { state, standbyMs }: WhatIfView,
+  { state, facts, standbyMs }: WhatIfView,
   node: NodeId,
   held: readonly (TaskSlot & { readonly data: ReturnType<typeof dataLeft> })[],
   hasMajority: boolean,
@@ -157,7 +157,9 @@ function describePlan(
     const measured = { ...set, startUp: lastStartUp(state, task, slot.slot) };
     const decided = recoveryMs(leaseWaitMs(state, task, slot.slot), distance, newest?.sizeBytes ?? 0, measured, target);
     const expectedMs = (decided + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
-    return { ...of, to: placement.node, reason: placement.reason, rejections: [], data, expectedMs };
+    const now = facts.get(node)?.copies.find((one) => one.taskId === task.id && one.slot === slot.slot)?.state;
+    const doubt = now === 'failed' || now === 'backoff' ? 'it is failing now, and may fail there too; ' : '';
+    return { ...of, to: placement.node, reason: doubt + placement.reason, rejections: [], data, expectedMs };
   });
   return { losses, yields };
 }
