@@ -67,7 +67,7 @@ async function dropUntrustedStamp(ctx: BackupContext, set: DataSetId): Promise<v
 async function reconcile(ctx: BackupContext, stamp: LocalStamp, signal: AbortSignal): Promise<void> {
   const set = ctx.peer.state().dataSets.get(stamp.set);
   if (wasRemoved(ctx, stamp)) return await removeData(ctx, stamp);
-  if (stamp.partial !== true && (!stamp.settled || awaitsRecord(ctx, stamp))) {
+  if (needsBackup(ctx, stamp)) {
     await backUp(ctx, stamp, undefined, signal);
     return;
   }
@@ -88,6 +88,10 @@ async function reportSaved(ctx: BackupContext, { set, taskId, generation }: Loca
   if (clusterSupports(ctx.peer.state(), SAVED_VERSION) && sameGeneration(slot.generation, generation))
     await ctx.propose(recordSaved.create(commandMeta(ctx), { taskId, slot: slot.slot, generation }));
 }
+
+/** Of data that no replica is using. */
+export const needsBackup = (ctx: BackupContext, stamp: LocalStamp): boolean =>
+  stamp.partial !== true && (!stamp.settled || awaitsRecord(ctx, stamp));
 
 /** Whether the last snapshot reached no holder or no master, and the cluster would still accept it. */
 function awaitsRecord(ctx: BackupContext, stamp: LocalStamp): boolean {

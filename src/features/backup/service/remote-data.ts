@@ -5,7 +5,7 @@ import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import { prefetchData } from './restore.ts';
-import { fullySavedSets, idleSets, saveStopped } from './save-stopped.ts';
+import { idleBackups, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
 import { standbyTimes } from './standby-status.ts';
 import { tryRestore } from './trial-restore.ts';
@@ -87,7 +87,12 @@ export function createRemoteData(deps: {
   const isAlive = isThere(peer);
 
   async function ownStatuses(): Promise<{ set: DataSetId; agoMs: number | null; error: string; isFinal?: boolean }[]> {
-    const stopped = (await fullySavedSets(ctx)).map((set) => ({ set, agoMs: null, error: '', isFinal: true }));
+    const { saved, unsaved } = await idleBackups(ctx);
+    const error = `its last writes are only on ${peer.self}, which keeps trying to back them up`;
+    const stopped = [
+      ...saved.map((set) => ({ set, agoMs: null, error: '', isFinal: true })),
+      ...unsaved.map((set) => ({ set, agoMs: null, error })),
+    ];
     const now = clock.wall();
     const running = [...scheduler.statuses()].map(([set, { at, error }]) => ({
       set,

@@ -11,7 +11,7 @@ import { isActive } from '../../../model/records.ts';
 import { backUp } from './back-up.ts';
 import { type BackupContext, epochIdFor, newestOf } from './context.ts';
 import { requireNotBranch } from './final-backup.ts';
-import { isInUse, isSavedHere } from './orphaned-data.ts';
+import { isInUse, isSavedHere, needsBackup } from './orphaned-data.ts';
 import { trustedStamp } from './trusted-stamp.ts';
 import { dataOf, isInVolume } from './volume-context.ts';
 
@@ -60,15 +60,17 @@ export function idleSets(state: ClusterState): { set: DataSetId; node: NodeId }[
   });
 }
 
-/** The idle slots of this machine whose newest backup has everything that they wrote. */
-export async function fullySavedSets(ctx: BackupContext): Promise<DataSetId[]> {
+/** The idle slots of this machine whose newest backup has everything that they wrote, and those known to have newer writes. */
+export async function idleBackups(ctx: BackupContext): Promise<{ saved: DataSetId[]; unsaved: DataSetId[] }> {
   const { peer, local } = ctx;
   const own = idleSets(peer.state()).filter(({ node }) => node === peer.self);
   const saved: DataSetId[] = [];
+  const unsaved: DataSetId[] = [];
   for (const { set } of own.slice(0, MAX_FINAL_CHECKS)) {
     const stamp = await local.stamp(set).catch(() => undefined);
-    if (!stamp?.settled || stamp.partial || isInUse(ctx, stamp)) continue;
-    if (stamp.root === newestOf(ctx, set)?.root) saved.push(set);
+    if (stamp === undefined || stamp.partial || isInUse(ctx, stamp)) continue;
+    if (stamp.settled && stamp.root === newestOf(ctx, set)?.root) saved.push(set);
+    else if (!isInVolume(ctx, set) && needsBackup(ctx, stamp)) unsaved.push(set);
   }
-  return saved;
+  return { saved, unsaved };
 }
