@@ -12,8 +12,11 @@ import { copyStatus, N1, N2, N3, replicatedCluster } from '../fixtures/replicate
 afterEach(() => void vi.restoreAllMocks());
 
 /** Runs a listing against made-up records. Returns its first row by column title, and its warnings. */
-async function list(args: string[], options?: Parameters<typeof replicatedCluster>[0]) {
-  const { driver, view, views, taskView } = replicatedCluster(options);
+async function list(args: string[], options?: Parameters<typeof replicatedCluster>[0], replica?: object) {
+  const { driver, facts, task, view, views, taskView } = replicatedCluster(options);
+  const { id: taskId, slots } = task('db');
+  const running = { taskId, slot: 0, generation: slots[0]?.generation, state: 'running', error: '', ports: [] };
+  if (replica) facts.set(N1, { ...facts.get(N1), copies: [{ ...running, health: 'none', ...replica }] } as never);
   const { peer } = driver;
   const answers: Record<string, unknown> = {
     '/v1/tasks?all=false': { items: [taskView()] },
@@ -40,6 +43,14 @@ test.each(['ps', 'ls'])('%s shows the age of the backup only while writes since 
     REPLICATION: 'catching up 1/2 (n2 40%)',
     'RECOVERY POINT': expect.stringMatching(/\d/),
   });
+});
+
+test.each([
+  [{}, 'running'],
+  [{ cause: { kind: 'frozen' } }, 'frozen'],
+  [{ error: 'frozen: as an earlier release reports it' }, 'frozen'],
+])('ps in a pipe calls the replica %j %s', async (replica, state) => {
+  expect((await list(['ps'], {}, replica)).row.STATE).toBe(state);
 });
 
 test('ps says why a volume is degraded', async () => {

@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { ApiClient } from '../../../src/client/api-client.ts';
 import { waitForStack } from '../../../src/features/compose/cli/wait.ts';
 import type { DeployView } from '../../../src/features/compose/schemas.ts';
@@ -35,4 +35,31 @@ it('a timeout names the service that is stuck, not one that is still starting', 
   await expect(waitForStack(client as never, 'shop', ['db', 'web'], { timeoutMs: 1 })).rejects.toThrow(
     'web did not come up',
   );
+});
+
+describe('an image that has not reached the machine of a copy', () => {
+  async function wait(options: object, polls: number) {
+    const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+    onTestFinished(() => write.mockRestore());
+    const db = { name: 'db', service: 'db', slots: [], node: '', error: '', state: 'running', progress: 'ready' };
+    let asked = 0;
+    const get = async () => ({ tasks: [{ ...db, ingress: [], ...(asked++ < polls && { imageMissingOn: ['n2'] }) }] });
+    await waitForStack({ get } as never, 'shop', ['db'], options);
+    return { asked, text: write.mock.calls.map(([text]) => text).join('') };
+  }
+
+  it('is awaited by up --wait', async () => {
+    const { asked, text } = await wait({ healthy: true }, 2);
+    expect(asked).toBe(3);
+    expect(text).toContain('the image of db is not on n2 yet');
+    expect(text).not.toContain('a failover would take longer');
+  });
+
+  it('is only a warning when the time is up', async () => {
+    expect((await wait({ healthy: true, timeoutMs: 1 }, Infinity)).text).toContain('a failover would take longer');
+  });
+
+  it('does not delay a plain up', async () => {
+    expect((await wait({}, Infinity)).asked).toBe(1);
+  });
 });
