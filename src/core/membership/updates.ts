@@ -18,7 +18,7 @@ import {
 import { agreement, ownEvidence } from './evidence.ts';
 import { answerWaiters, inquire, refreshAccusers, setClaim, showClaims } from './probing.ts';
 import { neighboursOf, ringOf } from './monitors.ts';
-import { announce, selfUpdate, updatesOf } from './dissemination.ts';
+import { announce, selfUpdate } from './dissemination.ts';
 import { relayArrival, relayDeath, relaySuspicion, report } from './relay.ts';
 import { type Verdict, verdictOn } from './suspicion.ts';
 import type { MembershipEvent, MemberUpdate } from './types.ts';
@@ -85,7 +85,6 @@ function take(ctx: Context, member: Member, from: NodeId, msg: MemberUpdate): vo
 /** The member has announced, directly or through others, that it is alive at this incarnation. */
 export function markAlive(ctx: Context, member: Member, incarnation: Incarnation, from: NodeId): void {
   const wasGone = isGone(member.view.status);
-  const hadLeft = member.view.status === 'left';
   if (incarnation > member.view.incarnation) forgetClaims(member, ctx, incarnation);
   if (member.view.status !== 'alive') {
     if (!member.view.connected) member.view.hint = 'none';
@@ -95,9 +94,6 @@ export function markAlive(ctx: Context, member: Member, incarnation: Incarnation
   }
   setStatus(ctx, member, 'alive', [`incarnation ${incarnation}, reported by ${from === member.id ? 'itself' : from}`]);
   ctx.spread.add(member.id);
-  // The master is about to clear its record of a planned restart. A peer for which it has still left would then stop
-  // routing to its tasks.
-  if (hadLeft && ctx.relay() === ctx.self) announce(ctx, member.id, updatesOf(member));
 }
 
 /** A new incarnation voids all claims about the old one, and ends an inquiry that led to this peer's claim. */

@@ -1,7 +1,7 @@
 export { hasNetwork, networkCore } from './core/commands.ts';
 export {
   type DirectoryInput,
-  isReachable,
+  isReplicaReachable,
   type Service,
   serviceDirectory,
   type ServiceReplica,

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { RESTART_WAIT_MS } from '../../../src/core/master/fleet.ts';
-import { type DirectoryInput, isReachable } from '../../../src/features/network/core/directory.ts';
+import type { Peer } from '../../../src/core/peer/peer.ts';
+import { serviceDirectory } from '../../../src/features/network/core/directory.ts';
 import { durationMs, taskId } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { makeSpec } from '../../simulate/campaign.ts';
@@ -142,16 +143,50 @@ describe('a clean stop', () => {
     expect([...(first.peer?.state().peers.values() ?? [])].filter((p) => p.maintenance !== undefined)).toEqual([]);
   });
 
-  test('keeps the machine in the routes of a member that it reconnects to late', () => {
-    const { world, wait } = started(3);
-    const [restarted, late] = world.machines.filter((m) => m !== world.leader()) as [Machine, Machine];
-    const view = () => ({ state: late.peer?.state(), members: late.peer?.members() }) as unknown as DirectoryInput;
-    stopCleanly(restarted, 'restart', 3000);
-    wait(2000);
-    expect(view().members.get(restarted.id)?.status).toBe('left');
-    world.network.block(restarted, late);
-    while (view().state.peers.get(restarted.id)?.maintenance === 'restart') wait(1);
-    expect(isReachable(view(), restarted.id)).toBe(true);
+  describe('keeps its replicas in the routes of a member', () => {
+    function restarting() {
+      const { world, first, wait } = started(3);
+      world.submit(first, makeSpec('web', false, 3));
+      wait(5000);
+      const [restarted, other] = world.machines.filter((m) => m !== world.leader()) as [Machine, Machine];
+      const peer = other.peer as Peer;
+      const seen = () => {
+        const [state, members] = [peer.state(), peer.members()];
+        const services = serviceDirectory({ self: other.id, state, members, facts: peer.facts() });
+        return {
+          status: members.get(restarted.id)?.status,
+          record: state.peers.get(restarted.id)?.maintenance,
+          isRouted: services.some(({ ready }) => ready.some(({ node }) => node === restarted.id)),
+        };
+      };
+      return { world, restarted, other, wait, seen };
+    }
+
+    test('that gets the record of the restart late', () => {
+      const { world, restarted, other, wait, seen } = restarting();
+      world.network.block(world.leader() as Machine, other);
+      stopCleanly(restarted, 'restart', 3000);
+      while (seen().status !== 'left') wait(1);
+      expect(seen()).toEqual({ status: 'left', record: undefined, isRouted: true });
+    });
+
+    test('that it reconnects to late', () => {
+      const { world, restarted, other, wait, seen } = restarting();
+      stopCleanly(restarted, 'restart', 3000);
+      wait(2000);
+      world.network.block(restarted, other);
+      while (seen().record === 'restart') wait(1);
+      expect(seen()).toEqual({ status: 'left', record: undefined, isRouted: true });
+    });
+
+    test('only until the master has moved them, if it left without a record', () => {
+      const { restarted, wait, seen } = restarting();
+      restarted.post({ type: 'leave' });
+      wait(50);
+      restarted.powerOff();
+      wait(6000);
+      expect(seen()).toEqual({ status: 'left', record: undefined, isRouted: false });
+    });
   });
 
   test('of a peer that stays away ends in failover', () => {

@@ -63,6 +63,25 @@ export function isReachable({ members, state }: Pick<DirectoryInput, 'members' |
   return status === 'left' ? state.peers.get(node)?.maintenance === 'restart' : status !== 'dead';
 }
 
+/**
+ * The record of a restart may arrive after the machine has left, and be cleared before it is seen again. Without that
+ * record the master soon takes its slots, so the replica counts until then.
+ */
+export function isReplicaReachable(input: Pick<DirectoryInput, 'members' | 'state'>, replica: ServiceReplica): boolean {
+  const { members, state } = input;
+  if (isReachable(input, replica.node)) return true;
+  const isUnexplained =
+    members.get(replica.node)?.status === 'left' && state.peers.get(replica.node)?.maintenance === undefined;
+  return isUnexplained && isAssigned(state, replica);
+}
+
+function isAssigned(state: ClusterState, { taskId, slot, node, generation }: ServiceReplica): boolean {
+  const record = state.tasks.get(taskId)?.slots[slot];
+  return (
+    record?.state.kind === 'assigned' && record.state.node === node && sameGeneration(record.generation, generation)
+  );
+}
+
 export function serviceDirectory(input: DirectoryInput): Service[] {
   const { state } = input;
   const byTask = Map.groupBy(knownReplicas(input), ({ taskId }) => taskId);
@@ -70,7 +89,7 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
     const known = (byTask.get(id) ?? []).sort(
       (a, b) => a.slot - b.slot || compareGeneration(b.generation, a.generation),
     );
-    const up = known.filter(({ node }) => isReachable(input, node));
+    const up = known.filter((one) => isReplicaReachable(input, one));
     // A machine that rolls back its peer seems dead while its replicas run. It may really be dead, so any other comes first.
     const reachable = up.length > 0 ? up : known.filter(({ node }) => mayBeRollingBack(state, node));
     const healthy = reachable.filter((one) => one.healthy);
@@ -125,13 +144,7 @@ function knownReplicas({ state, facts, previous = [] }: DirectoryInput): Service
       });
     }
   }
-  for (const one of unreported.values()) {
-    const slot = state.tasks.get(one.taskId)?.slots[one.slot];
-    const isAssigned =
-      slot?.state.kind === 'assigned' &&
-      slot.state.node === one.node &&
-      sameGeneration(slot.generation, one.generation);
-    if (isAssigned || (one.generation.provisional && !facts.has(one.node))) replicas.push(one);
-  }
+  for (const one of unreported.values())
+    if (isAssigned(state, one) || (one.generation.provisional && !facts.has(one.node))) replicas.push(one);
   return replicas.filter(({ node }) => state.peers.has(node));
 }

@@ -9,7 +9,7 @@ import { networkMode, networksOf } from '../../../model/task-network.ts';
 import { slotHostname } from '../../containers/core.ts';
 import {
   type DirectoryInput,
-  isReachable,
+  isReplicaReachable,
   type Service,
   serviceDirectory,
   type ServiceReplica,
@@ -108,7 +108,7 @@ export const namedByHostname = (containers: readonly ViewContainer[], readers: r
 /** The replicas to which a proxy on this machine may send requests: the newest of each slot. */
 function serving({ replicas, targets }: Service, networkOwner: TaskSpec, input: Omit<ListingInput, 'previous'>) {
   const running = replicas.filter(
-    (one) => isReachable(input, one.node) && (!one.draining || (one.healthy && targets.includes(one))),
+    (one) => isReplicaReachable(input, one) && (!one.draining || (one.healthy && targets.includes(one))),
   );
   return (
     viaServiceNetwork(running, input)
