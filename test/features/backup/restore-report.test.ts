@@ -4,6 +4,7 @@ import { withNewestBase } from '../../../src/core/backup/start.ts';
 import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
 import { type BackupCoverage, createBackupCoverage } from '../../../src/features/backup/service/backup-coverage.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
+import { createRemoteData, type RemoteData } from '../../../src/features/backup/service/remote-data.ts';
 import type { RestoreOutcome } from '../../../src/features/backup/service/restore.ts';
 import { createRestoreReporter } from '../../../src/features/backup/service/restore-reporter.ts';
 import { type BackupRecord, chunkId, dataSetOf } from '../../../src/model/backups.ts';
@@ -21,12 +22,19 @@ function scene(version = 9, onPartition: 'stop' | 'keep' = 'stop') {
   records.commit({ type: 'setting.set', key: VERSION_SETTING, value: String(version) });
   const time = { now: 0, oldHeardAt: 0 };
   const sent: string[] = [];
+  const dead = new Set<NodeId>();
+  const remotes = new Map<NodeId, RemoteData>();
   const coverages = new Map<NodeId, BackupCoverage>();
   const slot = () => records.task.slots[0] as SlotRecord;
 
   function boot(self: NodeId, offset: number) {
     const members = () =>
-      new Map([OLD, NEW, MASTER].map((id) => [id, { status: 'alive', lastHeardAt: offset + time.oldHeardAt }]));
+      new Map(
+        [OLD, NEW, MASTER].map((id) => [
+          id,
+          { status: dead.has(id) ? 'dead' : 'alive', lastHeardAt: offset + time.oldHeardAt },
+        ]),
+      );
     const context = {
       peer: { self, state: () => records.latest, leader: () => MASTER, members, replicas: () => [] },
       clock: { mono: () => monoMs(offset + time.now), wall: () => wallMs(offset + time.now) },
@@ -39,6 +47,7 @@ function scene(version = 9, onPartition: 'stop' | 'keep' = 'stop') {
       },
     });
     coverages.set(self, coverage);
+    remotes.set(self, createRemoteData({ ctx: context, coverage } as never));
     return createRestoreReporter(context, coverage, new AbortController().signal);
   }
   const reporters = new Map([OLD, NEW, MASTER].map((id, i) => [id, boot(id, (3 - i) * 3_600_000)]));
@@ -95,6 +104,14 @@ function scene(version = 9, onPartition: 'stop' | 'keep' = 'stop') {
       coverages.delete(OLD);
       records.close(slot());
     },
+    desire: (desired: 'running' | 'stopped') =>
+      records.commit({ type: 'task.desire', taskId: records.task.id, desired, restart: false }),
+    /** OLD dies while it has no slot. */
+    switchOff(at: number): void {
+      Object.assign(time, { oldHeardAt: at, now: at + 60_000 });
+      dead.add(OLD);
+    },
+    listedError: async () => (await remotes.get(NEW)?.looks())?.get(dataSetOf('db', 0))?.error,
     isFinal: async () =>
       (await coverages.get(NEW)?.collect(dataSetOf('db', 0), OLD, []))?.some((o) => o.coverage?.isFinal),
     message: () => records.latest.events.at(-1)?.message,
@@ -165,6 +182,20 @@ test.each(['stop', 'keep'] as const)("a stopped task's last backup is final with
   expect(await s.isFinal()).toBe(false);
   await s.announce(12_000, true);
   expect(await s.isFinal()).toBe(true);
+});
+
+test.each([
+  ['before', false, expect.stringContaining('old ran it last and does not answer'), 4000],
+  ['after', true, undefined, 0],
+])('a stopped task whose machine dies %s its final backup', async (_, hasStopped, error, missingMs) => {
+  const s = scene(9, 'keep');
+  s.commit(10_000);
+  s.desire('stopped');
+  await s.announce(10_000, hasStopped);
+  s.switchOff(13_000);
+  expect(await s.listedError()).toEqual(error);
+  s.desire('running');
+  expect(await s.start(NEW, 'backup')).toMatchObject({ previousNode: OLD, missingMs });
 });
 
 test('a replica that was stopped only to restart may have written again', async () => {

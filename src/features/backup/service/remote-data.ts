@@ -3,6 +3,7 @@ import { Type } from 'typebox';
 import { missingMs } from '../../../core/backup/missing-writes.ts';
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
+import { dataLocation } from '../../../core/state/data-location.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import { prefetchData } from './restore.ts';
 import { idleBackups, idleSets, saveStopped } from './save-stopped.ts';
@@ -48,6 +49,11 @@ const STATUS_TIMEOUT_MS = 400;
 /** Limit on the data sets in one response, at about 100 bytes each. */
 const MAX_STATUSES = 5000;
 
+/** Stopped slots for which one listing asks the holders. Any others count as unconfirmed. */
+const MAX_CONFIRMED = 64;
+
+type Status = { set: DataSetId; agoMs: number | null; error: string; isFinal?: boolean };
+
 const SetQuestion = checker(Type.Object({ set: DataSetIdSchema }));
 const StandbysAnswer = checker(
   Type.Array(Type.Object({ set: DataSetIdSchema, ms: Null(Whole()) }), { maxItems: MAX_STATUSES }),
@@ -86,7 +92,34 @@ export function createRemoteData(deps: {
   const { peer, clock } = ctx;
   const isAlive = isThere(peer);
 
-  async function ownStatuses(): Promise<{ set: DataSetId; agoMs: number | null; error: string; isFinal?: boolean }[]> {
+  async function isFinal(set: DataSetId, ranLast: NodeId): Promise<boolean> {
+    const [backup, owner] = [newestOf(ctx, set), ownerOf(peer.state(), set)];
+    if (backup === undefined || owner === undefined) return false;
+    const observations = await coverage.collect(set, ranLast, backup.holders);
+    return missingMs(backup, owner.slot.generation, observations, clock.mono()) === 0;
+  }
+
+  /** Stopped slots whose last machine is away, unless the holders know that it had backed everything up. */
+  async function unconfirmed(): Promise<Status[]> {
+    const state = peer.state();
+    const away = idleSets(state).filter(({ set, node }) => {
+      const { task, slot } = ownerOf(state, set) ?? {};
+      if (task?.desired !== 'stopped' || slot?.saved || isAlive(node) || !state.peers.has(node)) return false;
+      const data = dataLocation(state, task, slot);
+      return data.kind === 'backup' && data.places?.ranLast === node;
+    });
+    const found = away.map(async ({ set, node }, i) => {
+      if (i < MAX_CONFIRMED && (await isFinal(set, node))) return [];
+      return {
+        set,
+        agoMs: null,
+        error: `${node} ran it last and does not answer; its last writes may be in no backup`,
+      };
+    });
+    return (await Promise.all(found)).flat();
+  }
+
+  async function ownStatuses(): Promise<Status[]> {
     const { saved, unsaved } = await idleBackups(ctx);
     const error = `its last writes are only on ${peer.self}, which keeps trying to back them up`;
     const stopped = [
@@ -207,7 +240,8 @@ export function createRemoteData(deps: {
 
   return {
     looks: async () => {
-      const [ofHolders, ...answers] = await Promise.all([standbys(), ...[...machinesWithBackups()].map(statusesOf)]);
+      const asked = [...machinesWithBackups()].map(statusesOf);
+      const [ofHolders, ...answers] = await Promise.all([standbys(), unconfirmed(), ...asked]);
       const now = clock.wall();
       return new Map(
         answers.flat().map(({ set, agoMs, error, isFinal = false }) => [
@@ -234,12 +268,7 @@ export function createRemoteData(deps: {
     ),
     drill: operation('data.drill', checker(DrillSchema), (set) => drills.run(set)),
     saveStopped: action('data.save-stopped', saveHere),
-    isFinal: async (set, ranLast) => {
-      const [backup, owner] = [newestOf(ctx, set), ownerOf(peer.state(), set)];
-      if (backup === undefined || owner === undefined) return false;
-      const observations = await coverage.collect(set, ranLast, backup.holders);
-      return missingMs(backup, owner.slot.generation, observations, clock.mono()) === 0;
-    },
+    isFinal,
     onRequest: (method, payload, signal) => handlers.get(method)?.(payload, signal).then(encode),
   };
 }

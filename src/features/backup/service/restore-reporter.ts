@@ -9,6 +9,7 @@ import type { PreviousReplica, SlotRecord } from '../../../model/records.ts';
 import { RESTORE_REPORT_VERSION, type RestoreReport } from '../../../model/restore-report.ts';
 import { isExclusive } from '../../../model/task-spec.ts';
 import { recordRestore } from '../../../core/backup/record-restore.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import type { BackupCoverage } from './backup-coverage.ts';
 import { type BackupContext, commandMeta } from './context.ts';
 import type { RestoreOutcome } from './restore.ts';
@@ -70,6 +71,16 @@ export function createRestoreReporter(
     return kind === 'closed' || isStopped || (isShuttingDown && spec.onNodeLoss !== 'wait');
   }
 
+  /** A stopped slot names no previous replica. It matters if that one's machine is away, and so could not save its writes. */
+  function stoppedOnLostMachine({ taskId, slot, base }: DesiredReplica): PreviousReplica | undefined {
+    const state = peer.state();
+    const task = state.tasks.get(taskId);
+    if (task === undefined || base === undefined || task.slots[slot]?.restore !== undefined) return undefined;
+    const { node, generation } = task.decisions.filter((d) => d.slot === slot && d.what === 'assigned').at(-2) ?? {};
+    const isChosen = backupOf(state.dataSets.get(dataSetOf(task.spec.name, slot)), base.root)?.chosen;
+    return node && generation && !isChosen && !isThere(peer)(node) ? { node, generation } : undefined;
+  }
+
   const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
 
   async function estimate(replica: DesiredReplica, previous: PreviousReplica): Promise<number | null> {
@@ -91,7 +102,9 @@ export function createRestoreReporter(
       const { base, generation } = replica;
       // A restart whose data may be older than its own newest backup.
       const isRestart = base !== undefined && sameGeneration(base.generation, generation);
-      const previous = isRestart ? { node: peer.self, generation } : previousOf(slotOf(replica), replica);
+      const previous = isRestart
+        ? { node: peer.self, generation }
+        : (previousOf(slotOf(replica), replica) ?? stoppedOnLostMachine(replica));
       if (previous === undefined || !clusterSupports(peer.state(), RESTORE_REPORT_VERSION)) return async () => {};
       const early = isRestart ? undefined : estimate(replica, previous);
       return async (source) => {
