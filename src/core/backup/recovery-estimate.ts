@@ -50,10 +50,16 @@ export interface StartUp {
 /** As in the slot's last failover or move. A group is back when its slowest task is. */
 export function lastStartUp(state: ClusterState, task: TaskRecord, slot: number): StartUp | undefined {
   return [task, ...membersOf(state, task.spec.name)]
-    .flatMap(({ decisions }) => decisions.findLast((one) => one.slot === slot && one.outage) ?? [])
-    .flatMap(({ at, outage }) =>
-      outage ? { at, ms: outageMs(outage, ['mount', 'container', 'healthy', 'routed']) } : [],
-    )
+    .flatMap(({ decisions }) => {
+      const { at = 0, index = 0, outage } = decisions.findLast((one) => one.slot === slot && one.outage) ?? {};
+      if (outage === undefined) return [];
+      // The phases include every attempt, and only the last one shows how long a start takes.
+      const attempt = decisions.findLast(
+        (one) => one.slot === slot && one.index < index && (one.what === 'assigned' || one.what === 'start-failed'),
+      );
+      const attemptMs = attempt !== undefined && attempt.at < at ? at - attempt.at : Number.POSITIVE_INFINITY;
+      return { at, ms: Math.min(attemptMs, outageMs(outage, ['mount', 'container', 'healthy', 'routed'])) };
+    })
     .sort((a, b) => b.ms - a.ms)[0];
 }
 

@@ -22,6 +22,7 @@ import type { FeatureService } from '../../services/feature-service.ts';
 import { tryAsk } from '../../services/remote/ask-peer.ts';
 import type { FeatureContext } from '../context.ts';
 import { recordOutage } from './core.ts';
+import { outageInRecords } from './core/recorded.ts';
 import { adoptBeginning, type Outage, OutageTracker, reportOf } from './core/tracker.ts';
 
 /** Asks for a slot's outage so far. */
@@ -118,10 +119,11 @@ export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKe
     }),
     views: {
       slotFields: (task, slot) => {
-        const outage = soFar({ taskId: task.id, slot });
+        const seen = soFar({ taskId: task.id, slot });
+        const outage = seen ? { ...seen, ms: outageMs(seen) } : outageInRecords(task, slot, peer.facts(), clock.wall());
         if (outage === undefined) return {};
         // Whole seconds, so that the page is not sent the task again with every update.
-        const seconds = Math.floor(outageMs(outage) / 1000);
+        const seconds = Math.floor(outage.ms / 1000);
         return { outage: { kind: outage.kind, previousNode: peerName(peer.state(), outage.previousNode), seconds } };
       },
       metrics: async () => (await import('./service/metrics.ts')).outageMetrics(peer.state()),

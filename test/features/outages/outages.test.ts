@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { lastStartUp, recoveryMs } from '../../../src/core/backup/recovery-estimate.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { outagesCore, recordOutage } from '../../../src/features/outages/core.ts';
+import { outageInRecords } from '../../../src/features/outages/core/recorded.ts';
 import { adoptBeginning, OutageTracker, reportOf } from '../../../src/features/outages/core/tracker.ts';
 import { outageMetrics } from '../../../src/features/outages/service/metrics.ts';
 import type { MoveCause } from '../../../src/model/cause.ts';
@@ -90,6 +91,19 @@ function watch(spec: Partial<TaskSpec> = {}, leader: NodeId | null = N3, more: r
       tracker.starting({ ...slotOf(task), generation: { epoch: 1, g }, isSuccessor: true }, phase, now),
   };
 }
+
+it('a peer that has just started knows from the records that a successor is recovering', () => {
+  const { run, task } = story(init, admit('n2'), submit('db'), assign('db', 0, 1, 'n1'));
+  const seen = (node: NodeId, g: number, fields: Partial<ReplicaFact>) => {
+    const facts = new Map([[node, { copies: [{ ...DB, generation: { epoch: 1, g }, ...fields }] }]]);
+    return outageInRecords(task('db'), 0, facts as never, (task('db').decisions.at(-2)?.at ?? 0) + 7000);
+  };
+  expect(seen(N1, 1, { health: 'starting' })).toBeUndefined();
+  for (const step of [close('db', 0, 1), assign('db', 0, 2, 'n2')]) run({ ...step, cause: { kind: 'lost' } } as Draft);
+  expect(seen(N2, 2, { health: 'starting' })).toEqual({ kind: 'failover', previousNode: N1, ms: 7000 });
+  expect(seen(N2, 2, { health: 'healthy' })).toBeUndefined();
+  expect(seen(N2, 2, { health: 'starting', hasServed: true })).toBeUndefined();
+});
 
 describe('the phases of an outage', () => {
   it('cover a failover of the master from its last sign of life until the successor is routed', () => {
@@ -333,6 +347,13 @@ describe('a recorded outage', () => {
     expect(await outageMetrics(recorded().state)).toContain(
       'taskorg_last_outage_phase_seconds{task="db",slot="0",kind="failover",phase="lease"} 3.3\n',
     );
+  });
+
+  it('gives the next estimate only the last of several attempts', () => {
+    const { task, state } = recorded();
+    const recovered = task('db').decisions.at(-1);
+    const attempt = { slot: 0, what: 'assigned', index: (recovered?.index ?? 0) - 1, at: (recovered?.at ?? 0) - 9000 };
+    expect(lastStartUp(state, { ...task('db'), decisions: [attempt, recovered] } as never, 0)?.ms).toBe(9000);
   });
 
   it('gives the next estimate its start-up time, without the image that was fetched once', () => {
