@@ -119,7 +119,8 @@ describe('each kind of data location', () => {
     ['degraded', { dead: [N2] }, 1, /nowhere .*NO IN-SYNC COPY .*writes since the backup/],
   ])('replicated: %s', (_, options, atRisk, loss) => {
     const c = upgraded(options);
-    expect(status([c.taskView()]).data).toEqual({ tasks: 1, atRisk });
+    const hostPaths = options?.spec === PINNED && { onHostPaths: 1 };
+    expect(status([c.taskView()]).data).toEqual({ tasks: 1, atRisk, ...hostPaths });
     expect(whatIfText(c, 'db')).toMatch(loss);
   });
 
@@ -128,6 +129,10 @@ describe('each kind of data location', () => {
     c.run(submit('m', { ...member, group: 't' }));
     c.run(assign('m', 0, 1, 'n1'));
     expect(whatIfText(c, 'm')).toContain('see t');
+  });
+
+  it('status names host paths beside the data that it counts', () => {
+    expect(status([withTask(PINNED).taskView('t')]).data).toEqual({ tasks: 0, atRisk: 0, onHostPaths: 1 });
   });
 
   it('what-if promises no start of a task that is failing', () => {

@@ -32,7 +32,7 @@ interface Status {
   readonly machines: Readonly<Record<string, number>>;
   readonly tasks: Readonly<Record<string, number>>;
   /** Counts of tasks. `atRisk` is null if this peer cannot know. */
-  readonly data: { readonly tasks: number; readonly atRisk: number | null };
+  readonly data: { readonly tasks: number; readonly atRisk: number | null; readonly onHostPaths?: number };
   readonly problems: readonly Problem[];
 }
 
@@ -99,13 +99,18 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
     return risk ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next }] : [];
   });
   const atRisk = items.filter((task) => dataRiskOf(task)?.isSafe === false).length;
+  const onHostPaths = items.filter(({ hostPaths }) => hostPaths !== undefined).length;
   const outdated = items.flatMap(({ name, newerImage }) => (newerImage ? name : []));
   return {
     hasQuorum: cluster.quorum.ok,
     master: cluster.masterName,
     machines: countEach(nodes.map(({ status }) => status)),
     tasks: countEach(items.map(briefState)),
-    data: { tasks: items.filter(hasData).length, atRisk: cluster.quorum.ok ? atRisk : null },
+    data: {
+      tasks: items.filter(hasData).length,
+      atRisk: cluster.quorum.ok ? atRisk : null,
+      ...(onHostPaths > 0 && { onHostPaths }),
+    },
     ...(tasks.updateProgress && { updates: tasks.updateProgress }),
     ...(rebootProgress !== undefined && { reboot: rebootProgress }),
     ...(outdated.length > 0 && { outdated }),
@@ -129,7 +134,7 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
         ({ image, node, tasks }): Problem => ({
           kind: 'image',
           name: image,
-          problem: `only ${node} has it, and no registry, so ${tasks.join(', ')} cannot fail over`,
+          problem: `no machine in reach but ${node} has it, and no registry, so ${tasks.join(', ')} cannot fail over`,
           next: `task-org image push ${image} NODE`,
         }),
       ),
@@ -181,7 +186,13 @@ function printStatus(
   if (reboot !== undefined) print(`Reboot    ${escapeLine(reboot)}; see task-org cluster reboot --status`);
   if (outdated)
     print(`Images    newer for ${outdated.length === 1 ? outdated[0] : `${outdated.length} tasks`}; see ${OUTDATED}`);
-  print(`Data      ${describeData(data)}\n`);
+  print(`Data      ${describeData(data)}`);
+  const { onHostPaths } = data;
+  if (onHostPaths)
+    print(
+      `          not counted: host paths of ${onHostPaths} ${onHostPaths === 1 ? 'task' : 'tasks'}, which are in no backup`,
+    );
+  print('');
   const shown = problemsShown(problems);
   for (const { kind, name, problem, next } of shown) {
     print(cutToWidth(escapeLine(`${kind === 'data' ? 'data of' : kind}${name && ` ${name}`}: ${problem}`), width));

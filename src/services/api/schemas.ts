@@ -165,6 +165,7 @@ export const TaskView = Type.Object({
     }),
   ),
   unprotected: Type.Optional(Type.Array(Type.String(), { description: 'paths of volumes that are not backed up' })),
+  hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on its machine, and in no backup' })),
   noDataYet: Type.Optional(Type.Boolean({ description: 'it has never run, so its volumes hold nothing' })),
   ...SHARE_FIELDS,
   offsite: Type.Optional(OffsiteCopyView),

@@ -1,3 +1,4 @@
+import { pinnedData } from '../../core/master/what-if.ts';
 import { adoptionPhase } from '../../core/state/adoptions.ts';
 import { groupOwner } from '../../core/state/groups.ts';
 import { knownName, PEER_ID } from '../../core/state/peer-name.ts';
@@ -257,6 +258,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
   const faulty = slots.find(({ fault }) => fault);
   const state = taskState(task, slots);
   const [data, unprotected] = [viewTaskData(l.peer, l.looks, task), dataLocation(l.peer.state(), task).leftBehind];
+  const hostPaths = pinnedData(task.spec);
   const isEmpty = (slot: SlotRecord): boolean =>
     hasNoDataYet(l.peer, task, slot, placedReplica(l.peer, task, slot, l.replicaOf, l.provisional)?.fact);
   return {
@@ -294,6 +296,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
       task.slots.every(isEmpty) && { noDataYet: true }),
     imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
     unprotected: [...unprotected],
+    ...(hostPaths.length > 0 && { hostPaths }),
     ...l.taskFields?.(task),
   };
 }
