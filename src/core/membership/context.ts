@@ -192,7 +192,7 @@ export function newMember(ctx: Context, id: NodeId, graceMs: number): Member {
 
 /**
  * The pause before the member's next ping. Beyond the full mesh, a peer short of CPU pings less often (Lifeguard IV-A), since
- * many peers may share that CPU. The extra time is less than the delay that it allows every member anyway.
+ * many peers may share that CPU. The extra time is at most the delay that it allows every member anyway.
  */
 export function probePauseMs(ctx: Context, member: Member): number {
   const isSteady = ctx.fullMesh || ctx.accused.size > 0;
