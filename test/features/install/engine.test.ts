@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer, Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -36,6 +36,7 @@ it('an engine that does not answer is called slow, by doctor and by the peer', a
 });
 
 it('an engine that refuses this user is named, by doctor and by the peer', async () => {
+  writeFileSync(join(dir, 'docker.sock'), '');
   // File modes do not bind root.
   vi.spyOn(Socket.prototype, 'connect').mockImplementation(function (this: Socket) {
     return this.destroy(Object.assign(new Error('connect EACCES'), { code: 'EACCES' }));
