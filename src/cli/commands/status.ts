@@ -134,7 +134,7 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
         ({ image, node, tasks }): Problem => ({
           kind: 'image',
           name: image,
-          problem: `no machine in reach but ${node} has it, and no registry, so ${tasks.join(', ')} cannot fail over`,
+          problem: `it is on ${node}, but on no other reachable machine and in no registry, so ${tasks.join(', ')} cannot fail over`,
           next: `task-org image push ${image} NODE`,
         }),
       ),

@@ -158,8 +158,8 @@ function describePlan(
     const decided = recoveryMs(leaseWaitMs(state, task, slot.slot), distance, newest?.sizeBytes ?? 0, measured, target);
     const expectedMs = (decided + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
     const now = facts.get(node)?.copies.find((one) => one.taskId === task.id && one.slot === slot.slot)?.state;
-    const doubt = now === 'failed' || now === 'backoff' ? 'it is failing now, and may fail there too; ' : '';
-    return { ...of, to: placement.node, reason: doubt + placement.reason, rejections: [], data, expectedMs };
+    const caveat = now === 'failed' || now === 'backoff' ? 'it is failing now, and may fail there too; ' : '';
+    return { ...of, to: placement.node, reason: caveat + placement.reason, rejections: [], data, expectedMs };
   });
   return { losses, yields };
 }

@@ -315,8 +315,9 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     caretaking.mark();
     // In a large cluster a learner hears from the leader only every few seconds. If it gave the leader up for an
     // accusation that is then refuted, it would search for one meanwhile. A new leader contacts it at once.
-    const isPatient = ctx.peerCount() > ctx.config.membership.fullMeshPeers && !memberSync.voting().includes(self);
-    if (change.id === leader && (isPatient ? isGone(change.to) : change.to !== 'alive'))
+    const keepsAccusedLeader =
+      ctx.peerCount() > ctx.config.membership.fullMeshPeers && !memberSync.voting().includes(self);
+    if (change.id === leader && (keepsAccusedLeader ? isGone(change.to) : change.to !== 'alive'))
       stepConsensus({ type: 'leader-lost' });
     if (change.to === 'suspect') links.suspected(change.id);
     memberSync.tellHealth();

@@ -89,7 +89,7 @@ async function reportSaved(ctx: BackupContext, { set, taskId, generation }: Loca
     await ctx.propose(recordSaved.create(commandMeta(ctx), { taskId, slot: slot.slot, generation }));
 }
 
-/** Of data that no replica is using. */
+/** Whether data that no replica is using may have writes that are in no backup. */
 export const needsBackup = (ctx: BackupContext, stamp: LocalStamp): boolean =>
   stamp.partial !== true && (!stamp.settled || awaitsRecord(ctx, stamp));
 
