@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds every earlier release from git history into DIRECTORY/VERSION, for the upgrade tests. Usage: build-release.sh DIRECTORY
 set -euo pipefail
-RELEASES=(0.1.0=f248ecd 0.2.0=1043f57 0.3.0=1e26381e 0.4.0=213d2829)
+RELEASES=(0.1.0=f248ecd 0.2.0=1043f57 0.3.0=1e26381e 0.4.0=213d2829 0.5.0=d39e64c7)
 root=$(cd "$(dirname "$0")/../.." && pwd)
 
 # True if this checkout has installed every package of the release's lockfile, in the same version.
