@@ -15,6 +15,7 @@ import { logNotice } from './notice-log.ts';
 import { restoredPeer } from './restore.ts';
 import type { LoadedSettings } from './settings.ts';
 import { GpuReader } from '../adapters/host/devices.ts';
+import { createLoadGauge } from '../adapters/host/load-gauge.ts';
 import type { BeforeEndHook, DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 import { confirmDeadlines } from './supervisors.ts';
 
@@ -91,6 +92,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
             post(event);
           },
           checkHealth: runHealthCheck,
+          gauge: createLoadGauge(),
           gpuIds: async () => (await new GpuReader('/').read()).map(({ id }) => id),
           log,
           onAvailable,

@@ -15,21 +15,27 @@ export type HealthChecker = (
 /** Characters of a check's output that are kept. */
 const OUTPUT_LIMIT = 512;
 
-/** Runs one check unless a backup has paused the replica. Always answers within `timeoutMs`, and never throws. */
+/** Runs one check unless a backup has paused the replica. Never throws. `isOverloaded` is asked only after a timeout. */
 export async function healthEvent(
   check: HealthChecker,
   runtime: Runtime,
   { replica, replicaId }: { readonly replica: DesiredReplica; readonly replicaId: ReplicaId },
   timeoutMs: number,
   closing: AbortSignal,
+  isOverloaded?: () => Promise<boolean>,
 ): Promise<ReconcileEvent> {
   const pauses = pausesOf(runtime);
   if (pauses.isPaused(replicaId)) return { type: 'health', replicaId, ok: false, output: '', pause: 'skipped' };
-  const run = (signal: AbortSignal) => check(replica, runtime, replicaId, signal);
+  let limit: AbortSignal | undefined;
+  const run = (signal: AbortSignal) => {
+    limit = signal;
+    return check(replica, runtime, replicaId, signal);
+  };
   const { result, interrupted } = await pauses.during(replicaId, () =>
     withProbeTimeout(timeoutMs, closing, run).catch((error) => ({ ok: false, output: toTaskOrgError(error).message })),
   );
-  return { type: 'health', replicaId, ...result, ...(interrupted ? { pause: 'interrupted' } : {}) };
+  const isLate = !result.ok && limit?.aborted === true && (await isOverloaded?.()) === true;
+  return { type: 'health', replicaId, ...result, ...(interrupted && { pause: 'interrupted' }), ...(isLate && { isLate }) };
 }
 
 /** Runs a task's health check once: a command inside the replica, an HTTP GET (2xx or 3xx), or a TCP connect. */

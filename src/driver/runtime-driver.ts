@@ -1,3 +1,4 @@
+import { EventEmitter, once } from 'node:events';
 import type { ReplicaId, ReconcileEvent, RuntimeEffect } from '../core/reconcile/types.ts';
 import { NO_DEADLINE } from '../model/boot-protocol.ts';
 import { hasCode, toTaskOrgError } from '../model/errors.ts';
@@ -8,6 +9,8 @@ import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import { type HealthChecker, healthEvent } from './health-check.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
+import { LoadMeter } from './load-meter.ts';
+import type { LoadGauge } from '../ports/load-gauge.ts';
 import { isMachineFault } from './machine-fault.ts';
 import type { BeforeEndHook, DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 import { causeOfFailedStart, type ReplicaCause } from '../model/cause.ts';
@@ -44,6 +47,8 @@ export function createRuntimeDriver(deps: {
   readonly boot: SupervisorLink;
   readonly post: (event: ReconcileEvent) => void;
   readonly checkHealth: HealthChecker;
+  /** Without it, starts are not paced. */
+  readonly gauge?: LoadGauge;
   /** Ids of this machine's GPUs; undefined where it has none. */
   readonly gpuIds?: () => Promise<readonly string[]>;
   readonly log: Log;
@@ -70,6 +75,10 @@ export function createRuntimeDriver(deps: {
   const answering = new Set<'docker' | 'process'>();
   /** Runtimes that reported `down`. They are not listed again until they report `up`. */
   const down = new Set<'docker' | 'process'>();
+
+  const meter = deps.gauge && new LoadMeter(deps.gauge);
+  /** Emits the prefix of a lease that has become valid. */
+  const leased = new EventEmitter().setMaxListeners(0);
 
   const gpus = new GpuAllocator({
     installed: deps.gpuIds ?? (async () => []),
@@ -146,14 +155,23 @@ export function createRuntimeDriver(deps: {
         // The backup's contents may not have been known before the restore.
         isWhole = await bringsAll();
       }
+      const prefix = prefixOf(replicaId);
+      let isLaunching = false;
       const launch = async () =>
         runtime.start(
           replica.spec.gpus > 0 ? await gpus.assign(replica) : replica,
           async (target) => {
+            // The mount and the container are kept while the lease has lapsed. From here on, its end stops the start.
+            if (replica.exclusive && !isLaunching) {
+              while (!deadlines.has(prefix)) await once(leased, prefix, { signal });
+              post({ type: 'launching', replicaId });
+            }
+            isLaunching = true;
+            meter?.targets.set(replicaId, target);
             replicas.add(replicaId);
             ofThisBoot.add(replicaId);
             await boot.register(replicaId, isExclusive(replica.spec), [target]);
-            const deadline = deadlines.get(prefixOf(replicaId));
+            const deadline = deadlines.get(prefix);
             if (isExclusive(replica.spec)) boot.deadline(replicaId, deadline?.at, deadline?.stopAllowanceMs);
             for (const step of lastSteps.splice(0)) await step();
           },
@@ -235,6 +253,7 @@ export function createRuntimeDriver(deps: {
       }
       replicas.delete(replicaId);
       ofThisBoot.delete(replicaId);
+      meter?.targets.delete(replicaId);
       boot.forget(replicaId);
       log.debug({ copyId: replicaId }, 'replica stopped, and its last backup recorded');
       post({ type: 'stopped', replicaId });
@@ -250,7 +269,8 @@ export function createRuntimeDriver(deps: {
     const check = effect.replica.spec.healthCheck;
     const runtime = byKind.get(effect.replica.spec.runtime);
     if (!check || !runtime) return;
-    post(await healthEvent(deps.checkHealth, runtime, effect, check.timeoutMs, aborted.signal));
+    const isOverloaded = async (): Promise<boolean> => (await meter?.measure([]))?.isBusy === true;
+    post(await healthEvent(deps.checkHealth, runtime, effect, check.timeoutMs, aborted.signal, isOverloaded));
   }
 
   async function backUp(effect: Extract<RuntimeEffect, { type: 'back-up' }>): Promise<void> {
@@ -323,6 +343,8 @@ export function createRuntimeDriver(deps: {
     await watching;
   }
 
+  // The peer takes events only once it has this driver.
+  if (meter) queueMicrotask(() => post(meter.idle()));
   for (const runtime of byKind.values()) {
     track(
       watch(runtime).catch((error: unknown) => {
@@ -336,12 +358,14 @@ export function createRuntimeDriver(deps: {
       if (effect.type === 'start') track(start(effect));
       else if (effect.type === 'stop') track(stop(effect));
       else if (effect.type === 'back-up') track(backUp(effect));
+      else if (effect.type === 'measure-load') void meter?.measure(effect.replicaIds).then(post);
       else track(checkHealth(effect));
     },
     deadline: (prefix, deadline, stopAllowanceMs) => {
       // The supervisor fences at the deadline that it already has.
       if (deadline === undefined) return void deadlines.delete(prefix);
       deadlines.set(prefix, { at: deadline, stopAllowanceMs });
+      leased.emit(prefix);
       for (const replicaId of replicas)
         if (replicaId.startsWith(prefix)) boot.deadline(replicaId, deadline, stopAllowanceMs);
     },

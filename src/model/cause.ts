@@ -8,6 +8,8 @@ import { assertNever } from './ids.ts';
 
 /** First records version with `cause` in commands, records and facts. */
 export const CAUSES_VERSION = 10;
+/** First records version with the cause `queued`, the outage phase `queue` and the measured cost of starts. */
+export const START_QUEUE_VERSION = 12;
 
 const variant = <const K extends string, P extends TProperties>(kinds: K[], fields: P) =>
   Closed({ kind: Type.Enum(kinds), ...fields });
@@ -36,6 +38,8 @@ export type EndCause = Static<typeof EndCause>;
 /** Why a replica does not run, where anything acts on that. */
 export const ReplicaCause = Type.Union([
   variant(['image-transfer', 'image-missing', 'unhealthy', 'frozen'], {}),
+  // It waits for its turn to start.
+  variant(['queued'], {}),
   // As `8080/tcp`, or `8080` where the protocol is unknown.
   variant(['port-in-use'], { ports: Type.Array(Name, { maxItems: 256 }) }),
   // `isBlocked`: the awaited task will not get there by itself.

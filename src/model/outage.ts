@@ -13,6 +13,7 @@ export const OUTAGE_PHASES = [
   'stop',
   'lease',
   'placement',
+  'queue',
   'image',
   'data',
   'mount',

@@ -278,6 +278,8 @@ const StoredTask = Type.Object({
   amended: Type.Optional(Type.Literal(true)),
   /** Adopted from the image's VOLUME paths, as reported by a machine that ran it. Absent: none. */
   imageVolumes: Type.Optional(TaskSpec.properties.volumes),
+  /** The CPU time that a replica used until it was ready, as last measured. Absent: little, or unknown. Since version 12. */
+  startCpuMs: Type.Optional(Whole()),
   desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),
   acceptedAt: WallSchema,
   acceptedIndex: IndexSchema,

@@ -6,6 +6,7 @@ import { DEFAULT_REPLICATION } from '../../src/model/task-replication.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
 import type { Defect } from './world/defects.ts';
 import { type FaultName, healAll, injectFault } from './faults.ts';
+import { SimCpu } from '../../src/chaos/sim/cpu.ts';
 import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
 import { loseMajority } from './losses.ts';
 import type { Machine } from './world/machine.ts';
@@ -34,6 +35,9 @@ const JOINS = { mixed: 2, given: 1 };
 
 const ROLLBACK_SHARE = 0.3;
 const DEGRADED_SHARE = 0.2;
+/** In these seeds, starts cost CPU time, delay the agent and are paced. */
+const SMALL_MACHINES_SHARE = 0.2;
+const SMALL_MACHINE = { cores: 1, engineMs: 100, warmUpMs: 100, stallMsPerJob: 200 };
 
 export interface CampaignOptions {
   readonly seed: string;
@@ -141,6 +145,8 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
   const world = worldOf(options, rng);
   const machines = world.machines.length;
   world.faultsOn = false;
+  if (createRng(`${options.seed}/cpu`).next() < SMALL_MACHINES_SHARE)
+    for (const m of world.machines) m.engine.cpu = new SimCpu(m, SMALL_MACHINE);
   formCluster(world);
   const adapt = options.replicated ? replicated : (spec: TaskSpec) => spec;
   keepVolumeRecords(world, DEGRADED_SHARE);

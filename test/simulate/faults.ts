@@ -213,6 +213,18 @@ const troubledRestart: Fault = (world, rng, victim, limits) => {
       if (rng.next() < share && world.faultsOn && restarted.powered) rng.pick(faults)?.(world, rng, restarted, limits);
     });
 };
+/** An agent that holds a lease stalls again and again. Meanwhile the master changes, the network splits or the peer stops. */
+const overload: Fault = (world, rng, victim, limits) => {
+  const holders = world.machines.filter((m) => [...m.replicas.values()].some(({ interval }) => interval));
+  const slow = rng.pick(holders) ?? victim;
+  const lastsMs = rng.int(4000, 12_000);
+  for (let at = 0; at < lastsMs; at += rng.int(2200, 3000))
+    world.after(at, () => world.faultsOn && world.stall(slow, rng.int(1000, 2000)));
+  world.after(rng.int(2000, lastsMs), () => {
+    const next = rng.pick([isolate, isolate, isolate, split, deposed, crash, killAgent, cleanStop, drain]);
+    if (world.faultsOn && slow.powered) next?.(world, rng, slow, limits);
+  });
+};
 const join: Fault = (world, _rng, _victim, limits) => {
   if (limits.joining <= world.tally.joins) return;
   world.tally.joins += 1;
@@ -249,6 +261,7 @@ const FAULTS = {
   cleanStop: [50, cleanStop],
   troubledRestart: [40, troubledRestart],
   reportedFault: [40, reportedFault],
+  overload: [40, overload],
 } as const satisfies Record<string, readonly [number, Fault]>;
 export type FaultName = keyof typeof FAULTS;
 export function faultNamed(name: string): FaultName {

@@ -22,6 +22,8 @@ const GROUND: Partial<Record<Defect, Partial<CampaignOptions>>> = {
   'clock-without-suspend': { favour: ['freeze'] },
   'short-lease-held-long': { replicated: true },
   'restart-lease-kept': { favour: ['troubledRestart'] },
+  'overload-lease-ended-early': { favour: ['overload'] },
+  'overload-lease-understated': { favour: ['overload'] },
   'never-thaws': { favour: ['switchOutage'] },
   'restart-thaws': { favour: ['agentDown'] },
   'torn-entry': { favour: ['crashInWrite'] },

@@ -57,6 +57,8 @@ export interface CgroupLimits {
   readonly memoryBytes: number;
   readonly memoryUsedBytes: number | undefined;
   readonly cpus: number;
+  /** The cgroup whose quota sets `cpus`. */
+  readonly quotaDir?: string;
 }
 
 /** Limits of the cgroups that this process stands in, v1 or v2; Infinity = none. A limit of a parent binds as well. */
@@ -71,6 +73,10 @@ export function readCgroupLimits(root: string): CgroupLimits {
   let memoryBytes = Number.POSITIVE_INFINITY;
   let memoryUsedBytes: number | undefined;
   let cpus = Number.POSITIVE_INFINITY;
+  let quotaDir: string | undefined;
+  const lowerCpus = (dir: string, quota = 0, period = 0): void => {
+    if (quota > 0 && period > 0 && quota / period < cpus) [cpus, quotaDir] = [quota / period, dir];
+  };
   const lower = (limit: number | undefined, used: number | undefined): void => {
     if (limit === undefined || limit <= 0 || limit >= memoryBytes) return;
     memoryBytes = limit;
@@ -79,17 +85,15 @@ export function readCgroupLimits(root: string): CgroupLimits {
   for (const dir of ancestors(v2, groups.get('v2'))) {
     lower(readNumber(join(dir, 'memory.max')), readNumber(join(dir, 'memory.current')));
     const [quota, period] = (readText(join(dir, 'cpu.max')) ?? '').split(' ').map(Number);
-    if (quota && period) cpus = Math.min(cpus, quota / period);
+    lowerCpus(dir, quota, period);
   }
   for (const dir of ancestors(join(base, 'memory'), groups.get('memory'))) {
     lower(readNumber(join(dir, 'memory.limit_in_bytes')), readNumber(join(dir, 'memory.usage_in_bytes')));
   }
   for (const dir of ancestors(join(base, 'cpu'), groups.get('cpu'))) {
-    const quota = readNumber(join(dir, 'cpu.cfs_quota_us')) ?? -1;
-    const period = readNumber(join(dir, 'cpu.cfs_period_us')) ?? 0;
-    if (quota > 0 && period > 0) cpus = Math.min(cpus, quota / period);
+    lowerCpus(dir, readNumber(join(dir, 'cpu.cfs_quota_us')), readNumber(join(dir, 'cpu.cfs_period_us')));
   }
-  return { memoryBytes, memoryUsedBytes, cpus };
+  return { memoryBytes, memoryUsedBytes, cpus, ...(quotaDir !== undefined && { quotaDir }) };
 }
 
 /** A group's directory and those above it, as far as this mount shows them; the mount itself last. */

@@ -8,5 +8,9 @@ function readPressure(resource: 'cpu' | 'io', root = '/'): number {
   return Number(/^some avg10=([\d.]+)/.exec(readText(join(root, 'proc/pressure', resource)) ?? '')?.[1] ?? 0);
 }
 
+/** For how long, since the machine booted, some process has waited for the resource. 0 where the kernel does not tell. */
+export const readStalledMs = (resource: 'io' | 'memory', root: string): number =>
+  Number(/^some .* total=(\d+)/.exec(readText(join(root, 'proc/pressure', resource)) ?? '')?.[1] ?? 0) / 1000;
+
 export const isUnderPressure = (root = '/'): boolean =>
   readPressure('cpu', root) >= BUSY_PERCENT.cpu || readPressure('io', root) >= BUSY_PERCENT.io;

@@ -3,6 +3,7 @@ import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { wallMs } from '../../model/ids.ts';
 import type { RunningReplica } from './boot.ts';
+import type { SimCpu } from './cpu.ts';
 import type { RunInterval } from './invariants.ts';
 import type { Machine } from './machine.ts';
 
@@ -13,6 +14,7 @@ const SLOW_KILLS = 0.1;
 const SLOW_KILL_MS = 2000;
 /** Range of a start's duration. */
 const START_MS = [50, 300] as const;
+const LEASE_POLL_MS = 50;
 
 export type Started = Pick<RunningReplica, 'desired' | 'startedAt'>;
 
@@ -23,8 +25,13 @@ export class SimEngine {
   stopMs: number | undefined;
   /** The same for a start. */
   startMs: number | undefined;
+  /** Undefined: starts cost no CPU time, and are not paced. Set it before the machine is powered on. */
+  cpu: SimCpu | undefined;
   /** Survive the agent, not the machine. */
   readonly replicas = new Map<ReplicaId, RunningReplica>();
+
+  /** The starts that wait for their lease, each with the function that calls it off. */
+  readonly #awaitingLease = new Map<ReplicaId, () => void>();
 
   constructor(machine: Machine) {
     this.#machine = machine;
@@ -52,6 +59,7 @@ export class SimEngine {
   /** Tells the agent what is there. */
   list(): void {
     const replicas = [...this.replicas.values()].map((c) => this.observed(c));
+    if (this.cpu) this.#report(this.cpu.load());
     this.#report({ type: 'listing', runtime: 'process', replicas });
   }
 
@@ -70,6 +78,7 @@ export class SimEngine {
         this.startMs ?? START_MS[0] + this.#machine.rng.next() * (START_MS[1] - START_MS[0]),
       );
     } else if (effect.type === 'stop') {
+      this.#awaitingLease.get(effect.replicaId)?.();
       soon(
         effect.graceful
           ? (this.stopMs ?? 20 + this.#machine.rng.next() * Math.min(effect.graceMs, 500))
@@ -87,7 +96,11 @@ export class SimEngine {
         soon(5, () => this.#report({ type: 'backed-up', replicaId: effect.replicaId, result, error: '' }));
       if (effect.hasSucceeded) world.backups.completes(this.#machine, effect.replica, answer);
       else answer('recorded');
-    } else soon(5, () => this.#report({ type: 'health', replicaId: effect.replicaId, ok: true, output: '' }));
+    } else if (effect.type === 'measure-load') this.cpu?.measure((load) => soon(0, () => this.#report(load)));
+    else {
+      const ok = this.cpu?.isWarm(effect.replicaId) ?? true;
+      soon(5, () => this.#report({ type: 'health', replicaId: effect.replicaId, ok, output: '' }));
+    }
   }
 
   /** Now and then it takes its time: boot's word must do then. */
@@ -101,17 +114,26 @@ export class SimEngine {
     const machine = this.#machine;
     const { life } = machine;
     const fail = (error: string): void => this.#report({ type: 'start-failed', replicaId, error, retryable: true });
+    let isCalledOff = false;
     const finish = (): void => {
+      this.#awaitingLease.delete(replicaId);
       if (machine.life !== life) return;
+      if (isCalledOff) return fail('the start was called off');
       const old = this.replicas.get(replicaId);
       // Boot is killing its namesake: registering waits for that.
       if (old?.condemned) return machine.after(50, finish);
       if (!this.up) return fail('the engine does not answer');
-      if (!old && desired.exclusive && machine.boot.until(desired) === undefined) return fail('its lease ran out');
+      if (!old && desired.exclusive && machine.boot.until(desired) === undefined) {
+        this.#awaitingLease.set(replicaId, () => {
+          isCalledOff = true;
+        });
+        return machine.after(LEASE_POLL_MS, finish);
+      }
       const replica = this.observed(this.launchOnce(replicaId, desired));
       this.#report({ type: 'started', replica });
     };
-    machine.after(takesMs, finish);
+    if (this.cpu) this.cpu.start(finish);
+    else machine.after(takesMs, finish);
   }
   protected launchOnce(replicaId: ReplicaId, desired: DesiredReplica): Started {
     return this.replicas.get(replicaId) ?? this.launch(replicaId, desired);
@@ -143,6 +165,7 @@ export class SimEngine {
       leaseName: replicaId.slice(0, replicaId.lastIndexOf('.')),
     };
     this.replicas.set(replicaId, replica);
+    this.cpu?.launched(replicaId);
     if (interval) world.invariants.replicaStarted(interval);
     world.replicaRuns(this.#machine, desired);
     return replica;

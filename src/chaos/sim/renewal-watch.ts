@@ -1,5 +1,5 @@
 import type { PeerEvent } from '../../core/peer/types.ts';
-import { RESTART_LEASE_MS, restartLeaseIds } from '../../core/state/restart-leases.ts';
+import { extendedLeaseMs } from '../../core/state/restart-leases.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import type { Machine } from './machine.ts';
 
@@ -30,8 +30,7 @@ export class RenewalWatch {
     if (event?.type !== 'message' || event.channel !== 'lease' || event.message.type !== 'lease-ack') return;
     const { config, id, peer } = this.#machine;
     const { clockRateError } = config.lease;
-    const isRestarting = peer && restartLeaseIds(peer.state(), id).length > 0;
-    const leaseMs = Math.max(config.lease.leaseMs, isRestarting ? RESTART_LEASE_MS : 0);
+    const leaseMs = Math.max(config.lease.leaseMs, peer ? extendedLeaseMs(peer.state(), id) : 0);
     const sentAt = this.#sentAt.get(event.message.seq);
     if (sentAt !== undefined && deadline > sentAt + leaseMs * (1 - Math.abs(clockRateError)) + 1e-6)
       throw new InvariantViolation(

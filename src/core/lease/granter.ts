@@ -5,6 +5,7 @@ import { dropOldest } from '../drop-oldest.ts';
 import { hasGroupMovedFrom } from '../state/groups.ts';
 import type { ClusterState } from '../state/types.ts';
 import { granterWaitMs, LEASES_PER_RENEWAL, leaseText, shortLeaseMsOf, slotRecord, slotText } from './keys.ts';
+import type { RestartEnds } from './restart-ends.ts';
 import { asGranter, shortened } from './terms.ts';
 import type { LeaseConfig, LeaseKey, RenewAckMessage, RenewMessage, ShortLease, SlotKey } from './types.ts';
 
@@ -53,6 +54,8 @@ export interface LeaseGranter {
   expiresAt(key: LeaseKey, now: MonoMs): MonoMs;
   /** The same by its own length, which may be short. */
   expiresSoonestAt(key: LeaseKey, now: MonoMs): MonoMs;
+  /** When the extended leases that `node` has now will have ended; 0 if it has none. */
+  extendedUntil(key: LeaseKey, node: NodeId): MonoMs;
   /** Earliest time at which the slot of a closed key may be granted again; undefined when the key is not closed here. */
   mayGrantAt(key: LeaseKey): MonoMs | undefined;
   /** Whether the holder reported the replica proven dead, never to start again under this generation. */
@@ -66,8 +69,7 @@ export interface GranterDeps {
   readonly pendingAssign: (slot: SlotKey) => boolean;
   /** Deadline of a lease of this slot that this machine holds without a renewal (single-machine.ts). */
   readonly heldHereUntil?: (slot: SlotKey) => MonoMs | undefined;
-  /** See restart-ends.ts. */
-  readonly restartLeaseUntil?: (slot: SlotKey, node: NodeId | null) => MonoMs;
+  readonly extensions?: Pick<RestartEnds, 'covering' | 'until'>;
   /** The length of the generation's short lease in the applied records; undefined for an ordinary lease. */
   readonly shortLeaseMs?: (key: LeaseKey) => number | undefined;
   /** Called for each newly released key, so that the master can reconsider the task. */
@@ -94,6 +96,8 @@ interface Closing {
   readonly key: LeaseKey;
   readonly node: NodeId | null;
   readonly notBefore: MonoMs;
+  /** The extended leases that were on record at the closing. A later one extends nothing, since renewals are refused. */
+  readonly extensionIds: readonly string[];
 }
 
 /** Whether `key` was a removed slot's last assignment. If the slot returns it waits, as receipts count per slot. */
@@ -267,7 +271,8 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     close(key, node, now) {
       if (term === undefined || isClosed(key)) return;
       stopLimits.delete(leaseText(key));
-      closing.set(slotText(key), { key, node, notBefore: granter.expiresSoonestAt(key, monoMs(Math.ceil(now))) });
+      const notBefore = granter.expiresSoonestAt(key, monoMs(Math.ceil(now)));
+      closing.set(slotText(key), { key, node, notBefore, extensionIds: deps.extensions?.covering(key, node) ?? [] });
     },
     stoppingUntil(key, node, limitMs, now) {
       if (term === undefined || isClosed(key) || released.has(releaseText(key, node))) return now;
@@ -278,12 +283,13 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     expiresAt: (key, now) => monoMs(runsOutAt(key, now)),
     expiresSoonestAt: (key, now) =>
       monoMs(runsOutAt(key, now, granterWaitMs(shortened(ordinary, deps.shortLeaseMs?.(key))))),
+    extendedUntil: (key, node) => deps.extensions?.until(deps.extensions.covering(key, node)) ?? monoMs(0),
     mayGrantAt(key) {
       const closed = closing.get(slotText(key));
       if (closed === undefined || !sameGeneration(closed.key.generation, key.generation)) return undefined;
       if (closed.node !== null && released.has(releaseText(key, closed.node))) return monoMs(0);
-      const restartEnd = deps.restartLeaseUntil?.(key, closed.node) ?? 0;
-      return monoMs(Math.max(closed.notBefore, deps.heldHereUntil?.(key) ?? 0, restartEnd));
+      const extendedUntil = deps.extensions?.until(closed.extensionIds) ?? 0;
+      return monoMs(Math.max(closed.notBefore, deps.heldHereUntil?.(key) ?? 0, extendedUntil));
     },
     isReleased: (key, node) => released.has(releaseText(key, node)),
   };

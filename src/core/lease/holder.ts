@@ -17,6 +17,8 @@ const RENEW_GAP_MS = 20;
 const PATIENT_RENEWALS = 3;
 /** An adopted deadline is shortened only this long after the first answer: an agent that has just started is busy. */
 const SETTLE_MS = 1000;
+/** A renewal is late if its answer comes after this share of the time until the replica would be frozen. */
+const LATE_SHARE = 0.5;
 
 export type HolderEffect =
   | { readonly type: 'send'; readonly to: NodeId; readonly message: RenewMessage }
@@ -36,6 +38,8 @@ export interface LeaseHolder {
   adopt(key: LeaseKey, deadline: MonoMs, now: MonoMs, shortLeaseMs?: number): HolderEffect[];
   /** Each of these leases lasts until `deadline` once a renewal that is sent from now on is acknowledged. */
   extend(keys: readonly LeaseKey[], deadline: MonoMs, now: MonoMs): HolderEffect[];
+  /** When the answer to a renewal was last late. A change of master explains a delay, so that does not count. */
+  lateAt(): number;
   /** Whether the master has answered for every lease that is to be extended. */
   isExtended(): boolean;
   /** Whether a deadline of an earlier agent, which may be an extended one, is still to come. */
@@ -60,8 +64,20 @@ interface Entry {
   deadline: MonoMs | undefined;
   /** The terms of the latest deadline, if they are those of a short lease. */
   short?: LeaseConfig | undefined;
-  /** The end of a restart lease, for renewals from `firstSeq` on. */
-  extension?: { readonly firstSeq: number; readonly deadline: MonoMs };
+}
+
+/** An extended lease. It applies to the renewals from `firstSeq` on. */
+interface Extension {
+  readonly keys: ReadonlySet<string>;
+  readonly firstSeq: number;
+  readonly deadline: MonoMs;
+}
+
+interface Renewal {
+  readonly at: number;
+  readonly to: NodeId;
+  /** The extension that was in force when it was sent. */
+  readonly extension: Extension | undefined;
 }
 
 export interface HolderOptions {
@@ -76,8 +92,12 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   const releases = new Map<string, Pick<Entry, 'key' | 'firstSeq'>>();
   /** Keys released in this run. They are never renewed again; if desired again, the release is repeated. */
   const everReleased = new Set<string>();
-  /** Send times of renewals younger than a lease: at most leaseMs / renewEveryMs plus the immediate ones. */
-  const sent = new Map<number, { readonly at: number; readonly to: NodeId }>();
+  /** The renewals whose answer could still grant a lease. */
+  const sent = new Map<number, Renewal>();
+  let extension: Extension | undefined;
+  /** The send time of the newest answered renewal, or that of the first one to this master. */
+  let awaitedSince: number | undefined;
+  let lateAt = Number.NEGATIVE_INFINITY;
   /** Adopted deadlines that neither an acknowledgement nor a release has replaced. */
   const adoptedUntil = new Map<string, MonoMs>();
   let keepsAdopted = false;
@@ -131,14 +151,16 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     }
     if (master === null || (leases.length === 0 && releases.size === 0)) {
       nextRenewAt = undefined;
+      awaitedSince = undefined;
       return [];
     }
     lastRenewAt = now;
+    awaitedSince ??= now;
     for (const [old, renewal] of sent) {
-      if (now - renewal.at <= holderLeaseMs(ordinary)) break;
+      if (now - renewal.at <= holderLeaseMs(ordinary) || now < (renewal.extension?.deadline ?? 0)) break;
       sent.delete(old);
     }
-    sent.set(seq, { at: Math.floor(now), to: master });
+    sent.set(seq, { at: Math.floor(now), to: master, extension });
     nextRenewAt = now + everyMs;
     const message: RenewMessage = {
       type: 'lease-renew',
@@ -157,17 +179,19 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     return [];
   };
 
-  const applyAck = (key: LeaseKey, acked: number, sentAt: number, now: number, short?: LeaseConfig): HolderEffect[] => {
+  const applyAck = (key: LeaseKey, acked: number, renewal: Renewal, now: number, short?: LeaseConfig): HolderEffect[] => {
     const text = leaseText(key);
     const held = entries.get(text);
     if (held === undefined || !held.wanted || held.firstSeq < 0 || acked < held.firstSeq || acked <= held.answeredSeq)
       return [];
     held.answeredSeq = acked;
     settledAt ??= now + SETTLE_MS;
-    const extended = held.extension && acked >= held.extension.firstSeq ? held.extension.deadline : 0;
-    const deadline = monoMs(Math.max(extended, sentAt + holderLeaseMs(short ?? ordinary)));
+    const leaseMs = holderLeaseMs(short ?? ordinary);
+    if (now - (awaitedSince ?? now) > LATE_SHARE * fenceAt(leaseMs, short)) lateAt = now;
+    const extended = renewal.extension?.keys.has(text) ? renewal.extension.deadline : 0;
+    const deadline = monoMs(Math.max(extended, renewal.at + leaseMs));
     const isLater = held.deadline === undefined || deadline > held.deadline;
-    const mayShorten = !keepsAdopted && adoptedUntil.has(text) && now >= settledAt && held.extension === undefined;
+    const mayShorten = !keepsAdopted && adoptedUntil.has(text) && now >= settledAt && renewal.extension === extension;
     if (now >= fenceAt(deadline, short) || !(isLater || mayShorten)) return [];
     adoptedUntil.delete(text);
     const first = held.deadline === undefined;
@@ -229,6 +253,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       const effects = expire(now);
       if (node === master) return effects;
       master = node;
+      awaitedSince = undefined;
       effects.push(...renew(now));
       return effects;
     },
@@ -272,25 +297,24 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       return effects;
     },
     extend(keys, deadline, now) {
-      for (const key of keys) {
-        const entry = entries.get(leaseText(key));
-        if (entry !== undefined) entry.extension = { firstSeq: seq, deadline };
-      }
+      extension = { keys: new Set(keys.map(leaseText)), firstSeq: seq, deadline };
       return [...expire(now), ...renew(now)];
     },
     isExtended: () =>
-      [...entries.values()].every(
-        ({ wanted, extension, answeredSeq }) => !wanted || extension === undefined || answeredSeq >= extension.firstSeq,
+      [...entries].every(
+        ([text, { wanted, answeredSeq }]) => !wanted || !extension?.keys.has(text) || answeredSeq >= extension.firstSeq,
       ),
+    lateAt: () => lateAt,
     hasAdoptedDeadline: (now) => [...adoptedUntil.values()].some((deadline) => deadline > now),
     onAck(from, message, now) {
       const effects = expire(now);
       const renewal = sent.get(message.seq);
       if (renewal === undefined || renewal.to !== from) return effects;
-      for (const key of message.acked) effects.push(...applyAck(key, message.seq, renewal.at, now));
+      for (const key of message.acked) effects.push(...applyAck(key, message.seq, renewal, now));
       for (const key of message.short ?? [])
-        effects.push(...applyAck(key, message.seq, renewal.at, now, shortTerms(key.leaseMs)));
+        effects.push(...applyAck(key, message.seq, renewal, now, shortTerms(key.leaseMs)));
       for (const key of message.refused) applyRefusal(key, message.seq);
+      awaitedSince = Math.max(awaitedSince ?? 0, renewal.at);
       recomputeExpiry();
       return effects;
     },

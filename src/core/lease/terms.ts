@@ -1,6 +1,6 @@
 import { durationMs, type NodeId } from '../../model/ids.ts';
 import type { ClusterRecord, LeaseTerms } from '../../model/records.ts';
-import { RESTART_LEASE_MS, restartLeaseIds } from '../state/restart-leases.ts';
+import { extendedLeaseMs } from '../state/restart-leases.ts';
 import type { ClusterState } from '../state/types.ts';
 import { DEFAULT_LEASE_CONFIG, type LeaseConfig } from './types.ts';
 
@@ -17,7 +17,7 @@ export const termsOf = (cluster: ClusterRecord | undefined): LeaseTerms => clust
 
 /** The longest lease that `node`, or any machine, may hold now. */
 export const longestLeaseMs = (state: ClusterState, node?: NodeId): number =>
-  Math.max(termsOf(state.cluster).leaseMs, restartLeaseIds(state, node).length > 0 ? RESTART_LEASE_MS : 0);
+  Math.max(termsOf(state.cluster).leaseMs, extendedLeaseMs(state, node));
 
 /** A replica that is no longer renewed is surely fenced after this long. */
 export const fencedWithinMs = (state: ClusterState, node?: NodeId): number =>

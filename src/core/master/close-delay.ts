@@ -14,7 +14,8 @@ const RECHECK_MS = 250;
 /**
  * When a slot on a dead machine may be closed: once its lease has expired (no successor could start sooner), and one
  * lease after this master regained its majority (after a network outage, machines reconnect seconds apart). Two leases
- * at most, so that a flapping voter cannot prevent failover.
+ * at most, so that a flapping voter cannot prevent failover. An overloaded machine may only seem dead, so it keeps the slot for as
+ * long as its extended lease lasts.
  */
 export function mayCloseAt(pass: Pass, key: LeaseKey, node: NodeId): number {
   const { master, ctx, now } = pass;
@@ -29,7 +30,7 @@ export function mayCloseAt(pass: Pass, key: LeaseKey, node: NodeId): number {
   );
   const latest = Math.max(member.since, master.masterSince) + 2 * waitMs;
   const expiresAt = hasOtherCopy(pass, key) ? ctx.granter.expiresSoonestAt(key, now) : ctx.granter.expiresAt(key, now);
-  return Math.min(latest, Math.max(expiresAt, master.reconnectingUntil));
+  return Math.max(ctx.granter.extendedUntil(key, node), Math.min(latest, Math.max(expiresAt, master.reconnectingUntil)));
 }
 
 /** Whether a successor could start now without data loss. Only then does a short lease allow an earlier close. */

@@ -12,7 +12,8 @@ export function isUnrenewed({ master, ctx, now }: Pass, task: TaskRecord, record
   const data = dataLocation(ctx.state, task, record);
   if (data.kind !== 'replicated' || data.isShared) return false;
   const { waitMs } = ctx.granter;
-  const expiresAt = ctx.granter.expiresAt({ taskId: task.id, slot, generation }, now);
+  const key = { taskId: task.id, slot, generation };
+  const expiresAt = Math.max(ctx.granter.expiresAt(key, now), ctx.granter.extendedUntil(key, state.node));
   const alive = data.inSync.filter((node) => master.condition(ctx, node, now).kind === 'ok');
   if (expiresAt > now || alive.length < 2 || !alive.includes(state.node)) master.unrenewedSince.delete(record);
   else if (!master.unrenewedSince.has(record)) master.unrenewedSince.set(record, now);

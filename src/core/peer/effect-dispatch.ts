@@ -1,5 +1,6 @@
 import type { MonoMs, NodeId, WallMs } from '../../model/ids.ts';
 import type { LeaseMessage } from '../lease/types.ts';
+import { recordStartCost } from '../state/start-costs.ts';
 import type { FactsSync } from './facts-sync.ts';
 import type { PeerContext } from './context.ts';
 import type { LeaderRole, LeaderRoleEffect } from './leader.ts';
@@ -63,6 +64,8 @@ export function createEffectDispatch(
       else if (effect.type === 'deadline') ctx.emit({ ...effect, type: 'lease-deadline' });
       else if (effect.type === 'facts') facts.replicasChanged();
       else if (effect.type === 'incident') proposals.report(effect.report);
+      else if (effect.type === 'start-cost')
+        proposals.report(recordStartCost.create({ by: ctx.self, at: wall() }, { taskId: effect.taskId, cpuMs: effect.cpuMs }));
       else proposals.fromLocalReplicas(effect);
     }
   }

@@ -65,7 +65,7 @@ export function createLeaderRole(
     leading: () => ledTerm(),
     pendingAssign: (slot) => assigning.has(slotText(slot)),
     heldHereUntil,
-    restartLeaseUntil: restartEnds.until,
+    extensions: restartEnds,
     shortLeaseMs: (key) => records && shortLeaseMsOf(records, key),
     onReleased: (key) => void released.add(key.taskId),
   });

@@ -15,6 +15,8 @@ import type { LeaseDeadline, LeaseKey, RenewAckMessage, RenewMessage, SlotKey } 
 import { createReconcile } from '../reconcile/reconcile.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { DesiredReplica, ReconcileEffect, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
+import { startRanks } from '../scheduling/start-order.ts';
+import { isNewStartCost } from '../state/start-costs.ts';
 import { trialMsOf } from '../state/restart-leases.ts';
 import { isAwaited, orderedGraceMs } from '../state/restarts.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -23,7 +25,7 @@ import { IncidentQueue, type IncidentReport } from './incident-queue.ts';
 import { createProvisional, isSuperseded } from './provisional.ts';
 import type { PeerConfig } from './types.ts';
 import { taskAt } from '../../model/task-update.ts';
-import { CAUSES_VERSION } from '../../model/cause.ts';
+import { CAUSES_VERSION, START_QUEUE_VERSION } from '../../model/cause.ts';
 
 // Runs this machine's replicas: derives the desired set from the records and from a caretaker's orders, passes it to
 // core/reconcile, and renews the leases without which exclusive replicas must not run. The records are `current` once a
@@ -35,6 +37,7 @@ export type LocalReplicasEffect =
   | ({ readonly type: 'deadline' } & LeaseDeadline)
   | { readonly type: 'facts' }
   | { readonly type: 'incident'; readonly report: IncidentReport }
+  | Extract<ReconcileEffect, { type: 'start-cost' }>
   | Omit<Extract<ReconcileEffect, { type: 'end' }>, 'replicaId'>;
 
 export interface LocalReplicas {
@@ -62,6 +65,10 @@ export interface LocalReplicas {
   shutDown(state: ClusterState, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   /** The leases that are valid now. */
   leased(): LeaseKey[];
+  /** The leases that are being renewed. The array stays the same until they change. */
+  claimed(): readonly LeaseKey[];
+  /** When this machine last showed overload: a renewal was late, or starts were queued while it was busy. */
+  overloadedAt(): number;
   /** This and the next two are the lease holder's. */
   extend(keys: readonly LeaseKey[], deadline: MonoMs, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   isExtended(): boolean;
@@ -117,6 +124,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
   let ranAlone = false;
   let claims = '';
   let leaseKeys = '';
+  let claimed: readonly LeaseKey[] = [];
   /** Reconciliation has run since its lease keys were last read. */
   let stepped = false;
   let now = 0 as MonoMs;
@@ -141,6 +149,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         case 'stop':
         case 'check-health':
         case 'back-up':
+        case 'measure-load':
           out.push({ type: 'runtime', effect });
           break;
         case 'facts':
@@ -155,6 +164,9 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
             error: effect.error,
             ...(effect.run && isUpgraded() ? { run: effect.run } : {}),
           });
+          break;
+        case 'start-cost':
+          if (records && clusterSupports(records, START_QUEUE_VERSION) && isNewStartCost(records, effect)) out.push(effect);
           break;
         case 'incident':
           if (
@@ -181,11 +193,13 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     const text = keys.map(leaseText).sort().join(' ');
     if (text === leaseKeys) return;
     leaseKeys = text;
+    claimed = keys;
     hold(holder.desired(keys, now));
   }
 
   function desired(state: ClusterState): DesiredReplica[] {
     const replicas: DesiredReplica[] = [];
+    const rankOf = startRanks(state);
     for (const { taskId, slot } of state.assignments.get(self)?.values() ?? []) {
       const task = state.tasks.get(taskId);
       const record = task?.slots.find((s) => s.slot === slot);
@@ -202,6 +216,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         specVersion,
         spec,
         exclusive: isExclusive(task.spec),
+        ...(spec.stack !== undefined && { startRank: rankOf(task) }),
         ...(clusterSupports(state, 8) ? {} : { ignoreImageHealth: true }),
         ...(spec.restart.policy === 'no' && spec.stack !== undefined && isAwaited(state, spec) && { isAwaited: true }),
         ...(record.state.adopted === undefined ? {} : { runsAs: record.state.adopted }),
@@ -278,6 +293,8 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       }),
     leased: () => holder.held().flatMap(({ key, deadline }) => (deadline === undefined ? [] : key)),
     extend: (keys, deadline, at, wallAt) => turn(at, wallAt, () => hold(holder.extend(keys, deadline, now))),
+    claimed: () => claimed,
+    overloadedAt: () => Math.max(holder.lateAt(), reconcile.crowdedAt()),
     isExtended: holder.isExtended,
     hasAdoptedDeadline: holder.hasAdoptedDeadline,
     heldUntil: holder.heldUntil,
@@ -328,7 +345,9 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     nextWake: () =>
       earlier(earlier(holder.nextWake(), reconcile.nextWake()), canReport() ? incidents.nextWake() : undefined),
     facts: () => {
-      if (records !== undefined && clusterSupports(records, CAUSES_VERSION)) return reconcile.facts();
+      if (records !== undefined && clusterSupports(records, START_QUEUE_VERSION)) return reconcile.facts();
+      if (records !== undefined && clusterSupports(records, CAUSES_VERSION))
+        return reconcile.facts().map(({ cause, ...fact }) => (cause && cause.kind !== 'queued' ? { ...fact, cause } : fact));
       const withoutCause = reconcile.facts().map(({ cause: _, ...fact }) => fact);
       if (records !== undefined && clusterSupports(records, SAFE_ROLLBACK_VERSION)) return withoutCause;
       const known = withoutCause.map(({ hasServed: _, ...fact }) => fact);

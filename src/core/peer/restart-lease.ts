@@ -18,12 +18,13 @@ import type { ClusterState } from '../state/types.ts';
 import { later, type PeerContext } from './context.ts';
 import type { LeaderController } from './controllers.ts';
 import type { LocalReplicas } from './local-replicas.ts';
+import { createOverloadLease } from './overload-lease.ts';
 import type { PeerOptions } from './options.ts';
 import type { DeadlineKind } from './types.ts';
 
 // Keeps this machine's exclusive replicas running through a planned restart of its peer. The stopping agent commits a
 // restart lease and extends their deadlines; the next agent shortens them again and ends it.
-// ../lease/README.md ("Restart leases") has the safety argument.
+// ../lease/README.md ("Extended leases") has the safety argument.
 
 const RETRY_MS = 500;
 
@@ -39,16 +40,18 @@ export interface RestartLease {
   nextWake(): MonoMs | undefined;
 }
 
-interface Parts {
+export interface LeaseParts {
   /** Unique to this run of the agent. */
   readonly id: string;
-  readonly leases: Pick<LocalReplicas, 'leased' | 'isExtended' | 'hasAdoptedDeadline'>;
+  readonly leases: Pick<LocalReplicas, 'leased' | 'isExtended' | 'hasAdoptedDeadline' | 'claimed' | 'overloadedAt'>;
   readonly extend: (keys: readonly LeaseKey[], deadline: MonoMs) => void;
   /** Proposes without awaiting a reply. */
   readonly report: (command: Command) => void;
 }
 
-export function createRestartLease(ctx: PeerContext, { id, leases, extend, report }: Parts): RestartLease {
+export function createRestartLease(ctx: PeerContext, parts: LeaseParts): RestartLease {
+  const { id, leases, extend, report } = parts;
+  const overload = createOverloadLease(ctx, parts);
   /** Fixed before the record is proposed. */
   let wanted: { readonly keys: readonly LeaseKey[]; readonly deadline: MonoMs } | undefined;
   let isRecorded = false;
@@ -96,6 +99,8 @@ export function createRestartLease(ctx: PeerContext, { id, leases, extend, repor
     },
     evaluate() {
       wakeAt = undefined;
+      // The holder has one extension at a time, and that of a restart is the longer one.
+      if (wanted === undefined) overload.evaluate();
       if (confirmed === 'extended' || (wanted === undefined && restartLeases.all(ctx.state()).size === 0)) return;
       const earlier = restartLeaseIds(ctx.state(), ctx.self);
       if (wanted === undefined && earlier.length === 0) return;
@@ -116,7 +121,7 @@ export function leasesToAdopt(options: PeerOptions, state: ClusterState, now: Mo
   );
 }
 
-/** Deletes the records of restart leases that have run out because their peer did not return. */
+/** Deletes the records of extended leases that have run out. */
 export const restartLeaseExpiry = ({ byId }: RestartEnds): LeaderController => ({
   name: 'restart-leases',
   isActive: (state) => restartLeases.all(state).size > 0,

@@ -5,6 +5,8 @@ import { durationMs } from '../../model/ids.ts';
 export const DEFAULT_RECONCILE_CONFIG = {
   /** The most starts in flight; the rest queue by priority. More gains nothing on one engine. */
   startsAtOnce: 16,
+  /** How long a start that runs nothing yet keeps its mount and its restored data while it has no lease. */
+  startWithoutLeaseMs: durationMs(15_000),
   /** The lease's stop allowance: a lease counts as expired this long before its deadline. */
   stopAllowanceMs: durationMs(1000),
   /** A run of this length resets the restart back-off. */

@@ -6,9 +6,10 @@ import { beginFinalBackup, hasUnsavedResults } from './final-backup.ts';
 import { waitsForRoom } from './eviction.ts';
 import { setFrozen } from './freezing.ts';
 import type { ReconcileState } from './reconcile-state.ts';
-import { isFailureExcused, nextCheckMs, withHealthCheck } from './health.ts';
+import { isExcusedByLoad, isFailureExcused, nextCheckMs, withHealthCheck } from './health.ts';
 import { detachedJoiners, waitsForNamespaces, withJoined } from './namespaces.ts';
 import { orderStops, orphanedMembers, waitsForGroup } from './groups.ts';
+import type { DesiredReplica, EventOf } from './types.ts';
 
 // The per-replica decisions of reconciliation: compares the desired with the observed state, and emits starts, stops
 // and health checks. Deciding twice has no further effect. An exclusive replica runs only with a valid lease.
@@ -42,9 +43,10 @@ function decide(ctx: ReconcileState, replica: Replica): void {
     case 'starting':
     case 'running':
     case 'lost':
-      if (lacksLease && !unwanted && replica.phase === 'starting')
-        ctx.report(replica, 'start-failed', 'its lease expired during the start: no master renewed it in time');
-      if (lacksLease) stop(ctx, replica, false, 'no valid lease');
+      if (!lacksLease && replica.phase === 'starting') ctx.timers.delete(`p${replica.id}`);
+      if (lacksLease && !unwanted && replica.phase === 'starting') {
+        if (!outlastsLease(ctx, replica)) abandonStart(ctx, replica);
+      } else if (lacksLease) stop(ctx, replica, false, 'no valid lease');
       else if (unwanted) {
         // A replica that a restarted agent found is stopped gracefully only if the supervisor kept its lease.
         stop(ctx, replica, replica.exclusive !== undefined || ctx.leaseValid(replica), whyUnwanted(replica));
@@ -274,29 +276,44 @@ function startWaiting(ctx: ReconcileState): void {
   // A start that waits for a dependency must not keep that dependency from starting.
   if (ctx.waiting.size > 0 && ctx.startsOut + ctx.waiting.size > limit)
     for (const replica of ctx.replicas.values()) if (replica.startOut && replica.desired?.spec.dependsOn) limit++;
-  if (ctx.startsOut >= limit) return;
-  const ready: Replica[] = [];
-  for (const replica of ctx.waiting) if (waitsFor(ctx, replica) === '') ready.push(replica);
-  ready.sort((a, b) => (b.desired?.spec.priority ?? 0) - (a.desired?.spec.priority ?? 0) || a.order - b.order);
-  for (const replica of ready) {
-    if (ctx.startsOut >= limit) return;
-    if (replica.desired === undefined || ctx.slotBusy(replica)) continue;
-    if (replica.restartReason !== undefined) ctx.report(replica, 'restarting', replica.restartReason);
-    replica.restartReason = undefined;
-    replica.phase = 'starting';
-    replica.startOut = true;
-    replica.exit = undefined;
-    ctx.waiting.delete(replica);
-    replica.present = true;
-    ctx.startsOut++;
-    if (replica.desired.spec.dependsOn) limit++;
-    ctx.changed.add(replica);
-    ctx.effects.push({
-      type: 'start',
-      replicaId: replica.id,
-      replica: withJoined(ctx, replica, asNamed(replica.desired)),
-    });
-  }
+  const ready = ctx.startsOut >= limit ? ctx.queue.waiting() : [...ctx.waiting];
+  ctx.queue.admit(
+    ready.filter((replica) => ctx.waiting.has(replica) && waitsFor(ctx, replica) === ''),
+    (replica) => {
+      if (ctx.startsOut >= limit || replica.desired === undefined || ctx.slotBusy(replica)) return false;
+      if (replica.desired.spec.dependsOn) limit++;
+      start(ctx, replica, replica.desired);
+      return true;
+    },
+  );
+}
+
+function start(ctx: ReconcileState, replica: Replica, desired: DesiredReplica): void {
+  if (replica.restartReason !== undefined) ctx.report(replica, 'restarting', replica.restartReason);
+  replica.restartReason = undefined;
+  replica.phase = 'starting';
+  replica.startOut = true;
+  // What an earlier start has left in the runtime may yet come to life.
+  replica.isLaunching = replica.present;
+  replica.exit = undefined;
+  ctx.waiting.delete(replica);
+  replica.present = true;
+  ctx.startsOut++;
+  ctx.changed.add(replica);
+  ctx.effects.push({ type: 'start', replicaId: replica.id, replica: withJoined(ctx, replica, asNamed(desired)) });
+}
+
+/** Whether a start goes on without a lease, for a limited time. The driver creates no process until there is one again. */
+function outlastsLease(ctx: ReconcileState, replica: Replica): boolean {
+  if (replica.phase !== 'starting' || replica.isLaunching) return false;
+  if (ctx.timers.get(`p${replica.id}`) === undefined)
+    ctx.timers.set(`p${replica.id}`, ctx.now + ctx.config.startWithoutLeaseMs);
+  return true;
+}
+
+export function abandonStart(ctx: ReconcileState, replica: Replica): void {
+  ctx.report(replica, 'start-failed', 'its lease expired during the start: no master renewed it in time');
+  stop(ctx, replica, false, 'no valid lease');
 }
 
 export function started(ctx: ReconcileState, replica: Replica): void {
@@ -309,6 +326,7 @@ export function started(ctx: ReconcileState, replica: Replica): void {
   replica.startedMono = ctx.now;
   replica.healthFailures = 0;
   replica.healthInterruptions = 0;
+  replica.healthLateSince = undefined;
   replica.healthOut = false;
   replica.health = 'none';
   ctx.timers.delete(`p${replica.id}`);
@@ -319,23 +337,26 @@ function watchHealth(ctx: ReconcileState, replica: Replica): void {
   const health = healthCheckOf(replica);
   if (health === undefined || replica.health !== 'none') return;
   replica.health = 'starting';
-  ctx.timers.set(`h${replica.id}`, ctx.now + nextCheckMs(health, replica, ctx.now));
+  ctx.timers.set(`h${replica.id}`, ctx.now + nextCheckMs(ctx, health, replica));
 }
 
+type CheckResult = Pick<EventOf<'health'>, 'ok' | 'output' | 'isLate'>;
+
 /** Handles the result of a health check. A check that timed out has `ok: false`. */
-export function checked(ctx: ReconcileState, replica: Replica, ok: boolean, output: string): void {
+export function checked(ctx: ReconcileState, replica: Replica, { ok, output, isLate }: CheckResult): void {
   const health = healthCheckOf(replica);
   replica.healthOut = false;
   if (health === undefined || replica.phase !== 'running') return;
-  ctx.timers.set(`h${replica.id}`, ctx.now + (ok ? health.intervalMs : nextCheckMs(health, replica, ctx.now)));
+  ctx.timers.set(`h${replica.id}`, ctx.now + (ok ? health.intervalMs : nextCheckMs(ctx, health, replica)));
   const before = replica.health;
   if (ok) {
     replica.healthFailures = 0;
+    replica.healthLateSince = undefined;
     replica.health = 'healthy';
     replica.hasServed = true;
     if (before === 'unhealthy') replica.error = '';
   } else if (before !== 'unhealthy') {
-    if (!isFailureExcused(health, replica, ctx.now)) {
+    if (!isFailureExcused(health, replica, ctx.now) && !isExcusedByLoad(ctx, replica, isLate === true)) {
       replica.healthFailures++;
       ctx.report(replica, 'check-failed', output.trim() || 'the check gave no output');
     }
@@ -359,7 +380,8 @@ export function healthTimer(ctx: ReconcileState, replica: Replica): void {
   const health = healthCheckOf(replica);
   if (health === undefined || replica.phase !== 'running' || replica.desired === undefined) return;
   if (replica.healthOut) {
-    checked(ctx, replica, false, `no answer in ${health.timeoutMs} ms`);
+    const isLate = ctx.queue.isCrowded && { isLate: true as const };
+    checked(ctx, replica, { ok: false, output: `no answer in ${health.timeoutMs} ms`, ...isLate });
     return;
   }
   replica.healthOut = true;

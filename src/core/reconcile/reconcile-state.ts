@@ -5,6 +5,7 @@ import type { LeaseKey } from '../lease/types.ts';
 import { createWakeQueue, type WakeQueue } from '../lease/wake-queue.ts';
 import type { ReconcileConfig } from './config.ts';
 import { type Replica, compareReplicas, createReplica, mayRun } from './replica.ts';
+import { StartQueue } from './start-queue.ts';
 import type { DesiredReplica, ObservedReplica, ReplicaId, ReconcileEffect } from './types.ts';
 
 /** How many released lease keys are remembered, so that no replica is restarted under a released generation. */
@@ -42,6 +43,7 @@ export class ReconcileState {
   readonly heldStops: ReconcileEffect[] = [];
   /** Desired replicas for which others were evicted. */
   evicting: readonly Replica[] = [];
+  readonly queue: StartQueue = new StartQueue(this);
   readonly rng: Rng;
   readonly config: ReconcileConfig;
   now = monoMs(0);

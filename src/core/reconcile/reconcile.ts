@@ -5,9 +5,10 @@ import { leaseText, slotText } from '../lease/keys.ts';
 import type { LeaseDeadline, LeaseKey } from '../lease/types.ts';
 import { claims, leaseKeys } from './claims.ts';
 import { DEFAULT_RECONCILE_CONFIG, type ReconcileConfig } from './config.ts';
-import { asNamed, type Replica, factOf, listedExit, mayRun } from './replica.ts';
+import { asNamed, type Replica, factOf, listedExit, mayRun, QUEUED } from './replica.ts';
 import { formatReplicaId } from './replica-id.ts';
 import {
+  abandonStart,
   adopt,
   checked,
   clearKept,
@@ -34,7 +35,7 @@ import type {
   EventOf,
   ReconcileEvent,
 } from './types.ts';
-import { retryAfterPause } from './health.ts';
+import { isSuccessor, retryAfterPause } from './health.ts';
 
 // Brings the replicas on this machine in line with those assigned to it. Level-triggered, like Kubernetes' kubelet and
 // swarmkit's agent: events update a state machine per replica (replica.ts), and decide.ts acts on the result. Beyond
@@ -53,6 +54,8 @@ export interface Reconcile {
   leaseKeys(): LeaseKey[];
   replicaIds(key: LeaseKey): ReplicaId[];
   present(): PresentReplica[];
+  /** When replicas last waited for their turn to start while the machine was busy. */
+  crowdedAt(): number;
 }
 
 export function createReconcile(config: Partial<ReconcileConfig>, seed: string): Reconcile {
@@ -83,6 +86,7 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
     },
     facts: () => facts(ctx),
     claims: () => claims(ctx),
+    crowdedAt: () => ctx.queue.crowdedAt,
     leaseKeys: () => leaseKeys(ctx),
     replicaIds: (key) =>
       [...(ctx.bySlot.get(slotText(key)) ?? [])].filter((c) => c.keyText === leaseText(key)).map((c) => c.id),
@@ -119,6 +123,11 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
     case 'lease':
       onLease(ctx, event);
       return;
+    case 'load':
+      for (const replica of ctx.queue.onLoad(event))
+        if (isSuccessor(replica) && replica.health === 'starting' && !replica.healthOut) healthTimer(ctx, replica);
+      return;
+    case 'launching':
     case 'incident':
     case 'restart':
     case 'start-progress':
@@ -150,6 +159,10 @@ function onReplicaEvent(ctx: ReconcileState, replica: Replica, event: ReplicaEve
       replica.restartReason = event.reason;
       stop(ctx, replica, true, event.reason);
       return;
+    case 'launching':
+      replica.isLaunching = true;
+      ctx.dirty.add(replica);
+      return;
     case 'start-progress':
       if (replica.phase !== 'starting' || replica.error === event.words) return;
       replica.error = event.words;
@@ -172,7 +185,7 @@ function onReplicaEvent(ctx: ReconcileState, replica: Replica, event: ReplicaEve
       onStopAnswered(ctx, replica, event.type === 'stopped' ? '' : event.error);
       return;
     case 'health':
-      if (replica.healthOut && !retryAfterPause(ctx, replica, event)) checked(ctx, replica, event.ok, event.output);
+      if (replica.healthOut && !retryAfterPause(ctx, replica, event)) checked(ctx, replica, event);
       return;
     case 'backed-up':
       onFinalBackup(ctx, replica, event);
@@ -400,6 +413,7 @@ function onTimer(ctx: ReconcileState, name: string): void {
   if (name.startsWith('h')) healthTimer(ctx, replica);
   else if (name.startsWith('e')) reportEnd(ctx, replica);
   else if (name.startsWith('k')) clearKept(ctx, replica);
+  else if (replica.phase === 'starting') abandonStart(ctx, replica);
   else if (replica.phase === 'backing-up') requestFinalBackup(ctx, replica);
   else if (replica.phase === 'stopping') {
     if (replica.stopsOut === 0) sendStop(ctx, replica, false, 'again, after a failed stop');
@@ -421,5 +435,8 @@ function facts(ctx: ReconcileState): ReplicaFact[] {
     const other = best.get(replica.keyText);
     if (other === undefined || weight(replica) > weight(other)) best.set(replica.keyText, replica);
   }
-  return [...best.values()].map((c) => factOf(c, c.desired === undefined ? '' : waitsFor(ctx, c)));
+  return [...best.values()].map((c) => ({
+    ...factOf(c, c.desired === undefined ? '' : waitsFor(ctx, c)),
+    ...(ctx.queue.isQueued(c) && QUEUED),
+  }));
 }

@@ -64,6 +64,8 @@ export interface Replica {
   /** Fenced by the supervisor until its lease is renewed. */
   frozen: boolean;
   startOut: boolean;
+  /** The start in flight may have created a process. Until then the driver waits for a valid lease. */
+  isLaunching: boolean;
   /** The number of unanswered stops. A kill may follow a graceful stop, and each is answered. */
   stopsOut: number;
   /** A stop has succeeded since the last one was sent. */
@@ -97,6 +99,8 @@ export interface Replica {
   healthOut: boolean;
   /** Failed checks that a backup interrupted, since the last one that passed. */
   healthInterruptions: number;
+  /** Since when every check has timed out on an overloaded machine. */
+  healthLateSince: number | undefined;
   imageHealthCheck: HealthCheck | undefined;
   error: string;
   handle: string;
@@ -133,6 +137,7 @@ export function createReplica(
     lost: false,
     frozen: false,
     startOut: false,
+    isLaunching: false,
     stopsOut: 0,
     stopSeen: false,
     graceful: true,
@@ -155,6 +160,7 @@ export function createReplica(
     healthFailures: 0,
     healthOut: false,
     healthInterruptions: 0,
+    healthLateSince: undefined,
     imageHealthCheck: undefined,
     error: '',
     handle: '',
@@ -240,6 +246,9 @@ export function healthCheckOf({ desired, imageHealthCheck }: Replica): HealthChe
   if (desired === undefined) return undefined;
   return desired.spec.healthCheck ?? (desired.ignoreImageHealth ? undefined : imageHealthCheck);
 }
+
+/** What a replica reports while it waits in the start queue. */
+export const QUEUED = { error: 'waits for its turn to start', cause: { kind: 'queued' } } as const;
 
 export function factOf(replica: Replica, waitsFor: string): ReplicaFact {
   return {

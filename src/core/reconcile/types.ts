@@ -5,6 +5,7 @@ import type { TaskId, WallMs } from '../../model/ids.ts';
 import type { Incident, IncidentKind } from '../../model/incidents.ts';
 import type { HealthCheck, TaskSpec } from '../../model/task-spec.ts';
 import type { LeaseDeadline, LeaseKey } from '../lease/types.ts';
+import type { StartRank } from '../scheduling/start-order.ts';
 import type { RunReport } from '../../model/commands.ts';
 import type { ReplicaCause } from '../../model/cause.ts';
 
@@ -27,6 +28,8 @@ export interface DesiredReplica extends LeaseKey {
   readonly isAwaited?: true;
   /** It takes over from a replica that was lost or moved. */
   readonly isSuccessor?: true;
+  /** Set for the tasks of a stack. */
+  readonly startRank?: StartRank;
   /** Other replicas were evicted to make room for this one. */
   readonly evicts?: true;
   /** Directories of its group's volumes on this machine, by name. Set just before the start. */
@@ -110,6 +113,17 @@ export type ReconcileEvent =
   /** All replicas of a runtime, sent after the agent starts or the engine returns. Unlisted replicas are gone. */
   | { readonly type: 'listing'; readonly runtime: 'docker' | 'process'; readonly replicas: readonly ObservedReplica[] }
   | { readonly type: 'runtime-down'; readonly runtime: 'docker' | 'process'; readonly reason: string }
+  /** The answer to `measure-load`. The driver also sends one when it starts, which turns the pacing of starts on. */
+  | {
+      readonly type: 'load';
+      readonly cores: number;
+      /** The processors, the disks or the memory had nothing to spare during the measurement. */
+      readonly isBusy: boolean;
+      /** The CPU time of each replica since its start, where it is known. */
+      readonly cpuMs: ReadonlyMap<ReplicaId, number>;
+    }
+  /** The start of an exclusive replica has prepared all that runs nothing, and now needs its lease. */
+  | { readonly type: 'launching'; readonly replicaId: ReplicaId }
   | { readonly type: 'started'; readonly replica: ObservedReplica }
   /** Progress text of a slow start, for users. May be sent repeatedly. */
   | {
@@ -141,6 +155,8 @@ export type ReconcileEvent =
       readonly output: string;
       /** A backup had paused the replica, so the check was not run; or paused it during the check. */
       readonly pause?: 'skipped' | 'interrupted';
+      /** The check timed out while the machine was overloaded. */
+      readonly isLate?: true;
     }
   /** An exclusive replica's lease was renewed or, if the deadline is undefined, was refused or has expired. */
   | ({ readonly type: 'lease' } & LeaseDeadline)
@@ -181,6 +197,10 @@ export type ReconcileEffect =
       readonly hasSucceeded: boolean;
       readonly needsBackup: boolean;
     }
+  /** Measure the machine's load for a moment. Answered by load. */
+  | { readonly type: 'measure-load'; readonly replicaIds: readonly ReplicaId[] }
+  /** A replica used this much CPU time until it was ready. */
+  | { readonly type: 'start-cost'; readonly taskId: TaskId; readonly cpuMs: number }
   | { readonly type: 'incident'; readonly incident: Incident }
   /** The facts of this machine's replicas changed. */
   | { readonly type: 'facts' }
@@ -198,6 +218,6 @@ export type ReconcileEffect =
   | { readonly type: 'released'; readonly key: LeaseKey };
 
 /** The effects that the machine's runtimes and data layer carry out. */
-export type RuntimeEffect = Extract<ReconcileEffect, { type: 'start' | 'stop' | 'check-health' | 'back-up' }>;
+export type RuntimeEffect = Extract<ReconcileEffect, { type: 'start' | 'stop' | 'check-health' | 'back-up' | 'measure-load' }>;
 
 export type EventOf<T extends ReconcileEvent['type']> = Extract<ReconcileEvent, { type: T }>;

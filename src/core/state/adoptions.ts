@@ -24,6 +24,8 @@ export const AdoptionChoices = Closed({
   volumes: Type.Array(Closed({ service: Str(128), target: Str(1024) }), { maxItems: MAX_ADOPTED_MOUNTS }),
   /** The machine that they were adopted on keeps the services which may use its devices without naming them. */
   deviceHost: Type.Optional(Str(128)),
+  /** Of its services, unless the project's files give one. Since version 12. */
+  priority: Type.Optional(Type.Integer({ minimum: -1000, maximum: 1000 })),
 });
 export type AdoptionChoices = Static<typeof AdoptionChoices>;
 

@@ -6,6 +6,7 @@ import { RECORD_SCHEMAS } from '../../model/records.ts';
 import { defineCommand, defineRecord, type StateExtension, tableOf } from './descriptors.ts';
 import { CLUSTER_KEY, splitKey } from './keys.ts';
 import { formerNames } from './peer-name.ts';
+import { recordStartCost } from './start-costs.ts';
 import { beginRestartLease, endRestartLease, restartLeases } from './restart-leases.ts';
 import { OK, refused } from './results.ts';
 import type { Catalog, StatePut } from './types.ts';
@@ -48,7 +49,7 @@ function indexBy<T>(items: readonly T[], keyOf: (item: T) => string): Map<string
 export function createCatalog(features: readonly StateExtension[]): Catalog {
   const all = [
     KERNEL,
-    { records: [restartLeases, formerNames], commands: [beginRestartLease, endRestartLease] },
+    { records: [restartLeases, formerNames], commands: [beginRestartLease, endRestartLease, recordStartCost] },
     ...features,
   ];
   return {

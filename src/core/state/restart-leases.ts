@@ -1,33 +1,40 @@
+import { Type } from 'typebox';
 import type { NodeId } from '../../model/ids.ts';
 import { Closed, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
 import { defineCommand, defineRecord } from './descriptors.ts';
 import { OK } from './results.ts';
 import type { ClusterState } from './types.ts';
 
-// Before a planned restart, a peer commits a record that lets its exclusive replicas run for longer without a renewal.
-// ../lease/README.md ("Restart leases") has the safety argument.
+// Before a planned restart, and while its machine is overloaded, a peer commits a record that lets its exclusive replicas run
+// for longer without a renewal. ../lease/README.md ("Extended leases") has the safety argument.
 
 export const RESTART_LEASE_VERSION = 11;
 /** R. Holder and master must agree on it, so another value needs another records version. It ends before the master's wait for a restart. */
 export const RESTART_LEASE_MS = 44_000;
 
+export const OVERLOAD_LEASE_VERSION = 12;
+/** The record states this length, so releases need not agree on it. */
+export const OVERLOAD_LEASE_MS = 12_000;
+
 const since = RESTART_LEASE_VERSION;
 const Id = Str(256);
+/** Present in an overload lease, and absent in a restart lease. Since version 12. */
+const overloadMs = Type.Optional(Whole(1, RESTART_LEASE_MS));
 
 /** By an id that no other run of any peer uses. A record outlives its peer's removal. `index`: of its log entry. */
 export const restartLeases = defineRecord({
   prefix: 'restart-lease',
   since,
-  schema: Closed({ node: NodeIdSchema, index: Whole() }),
+  schema: Closed({ node: NodeIdSchema, index: Whole(), overloadMs }),
 });
 
 export const beginRestartLease = defineCommand({
   name: 'restart-lease.begin',
   since,
-  schema: Closed({ id: Id }),
-  apply: (change, { id }) => {
+  schema: Closed({ id: Id, overloadMs }),
+  apply: (change, { id, ...length }) => {
     if (restartLeases.get(change.state, id) === undefined)
-      restartLeases.put(change, id, { node: change.by, index: change.index });
+      restartLeases.put(change, id, { node: change.by, index: change.index, ...length });
     return OK;
   },
 });
@@ -42,9 +49,20 @@ export const endRestartLease = defineCommand({
   },
 });
 
+const recordsOf = (state: ClusterState, node: NodeId | undefined) =>
+  [...restartLeases.all(state)].filter(([, lease]) => node === undefined || lease.node === node);
+
 /** The ids of the restart leases of one machine, or of all. */
 export const restartLeaseIds = (state: ClusterState, node?: NodeId): string[] =>
-  [...restartLeases.all(state)].filter(([, lease]) => node === undefined || lease.node === node).map(([id]) => id);
+  recordsOf(state, node).flatMap(([id, lease]) => (lease.overloadMs === undefined ? id : []));
+
+/** The length of the machine's overload lease; 0 if it has none. */
+export const overloadLeaseMs = (state: ClusterState, node: NodeId): number =>
+  Math.max(0, ...recordsOf(state, node).map(([, lease]) => lease.overloadMs ?? 0));
+
+/** The length of the longest extended lease of one machine, or of any; 0 if there is none. */
+export const extendedLeaseMs = (state: ClusterState, node?: NodeId): number =>
+  Math.max(0, ...recordsOf(state, node).map(([, lease]) => lease.overloadMs ?? RESTART_LEASE_MS));
 
 /** Defined while the machine tries a new release: see the hook `trialMs`. */
 export const trialMsOf = (state: ClusterState, node: NodeId): number | undefined =>

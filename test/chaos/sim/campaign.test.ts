@@ -49,6 +49,8 @@ describe('planted defects', () => {
     ['lease-from-receipt', 'lease counts from sending'],
     ['boot-asleep', 'exclusive run inside its lease'],
     ['restart-lease-kept', 'no grant before expiry'],
+    ['overload-lease-ended-early', 'no grant before expiry'],
+    ['overload-lease-understated', 'no grant before expiry'],
     ['starts-twice', 'exclusive runs once'],
     ['clings-to-data', 'restored data descends from the newest backup'],
   ])('%s is found by the invariant "%s"', (defect, rule) => {

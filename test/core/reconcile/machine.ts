@@ -63,6 +63,9 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
       case 'incident':
         incidents.push(e.incident);
         return '';
+      case 'start-cost':
+        return `cost ${e.taskId} ${e.cpuMs}`;
+      case 'measure-load':
       case 'facts':
         return '';
     }

@@ -207,9 +207,10 @@ describe('exclusive replicas', () => {
     expect(b.fact()).toMatchObject({ cause: { kind: 'frozen' }, health: 'starting' });
   });
 
-  test('are killed when the lease expires during their start', () => {
+  test('are killed when the lease expires during their launch', () => {
     const b = fresh();
     b.lease(1, b.now + 3960);
+    b.run({ type: 'launching', replicaId: 't.0.1.1.1' });
     expect(b.lease(1, undefined)).toEqual(['kill t.0.1.1.1']);
     expect(b.incidents).toMatchObject([{ kind: 'start-failed', reason: expect.stringContaining('lease expired') }]);
   });

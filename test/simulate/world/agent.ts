@@ -3,9 +3,18 @@ import type { PeerOptions } from '../../../src/core/peer/options.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { nextIncarnation } from '../../../src/core/peer/rollback.ts';
 import type { PeerEffect, PeerEvent } from '../../../src/core/peer/types.ts';
-import { incarnation } from '../../../src/model/ids.ts';
+import { endRestartLease, restartLeases } from '../../../src/core/state/restart-leases.ts';
+import { incarnation, wallMs } from '../../../src/model/ids.ts';
 import { flawedRestore, inOneStep } from './flawed-disk.ts';
 import type { Machine } from './machine.ts';
+
+function understated(effect: Extract<PeerEffect, { type: 'send' }>): PeerEffect {
+  if (effect.channel !== 'control' || effect.message.type !== 'propose') return effect;
+  const { command } = effect.message;
+  if (command.type !== 'feature' || !Object.hasOwn(command.body as object, 'overloadMs')) return effect;
+  const body = { ...(command.body as object), overloadMs: 1000 };
+  return { ...effect, message: { ...effect.message, command: { ...command, body } } };
+}
 
 /** Adds epochs, slow disks, power cuts within a step, the trace and the meter, and the driver's planted defects. */
 export class Agent extends SimAgent {
@@ -76,6 +85,13 @@ export class Agent extends SimAgent {
     super.run(world.defects.size === 0 ? effect : this.#flawed(effect));
   }
 
+  #endOverloadLeases(): void {
+    const machine = this.#machine;
+    for (const [id, { node, overloadMs }] of this.peer ? restartLeases.all(this.peer.state()) : [])
+      if (node === machine.id && overloadMs !== undefined)
+        machine.after(500, () => machine.world.propose(machine, { ...endRestartLease.create({ by: node, at: wallMs(0) }, { id }) }));
+  }
+
   #flawed(effect: PeerEffect): PeerEffect {
     const machine = this.#machine;
     const { world, engine } = machine;
@@ -86,13 +102,15 @@ export class Agent extends SimAgent {
         return effect;
       case 'write-state':
         if (world.has('start-without-lease')) engine.flaws.startAtOnce(effect.puts);
+        if (world.has('overload-lease-ended-early')) this.#endOverloadLeases();
         if (world.has('loses-adopted')) engine.flaws.loseAdopted(effect.puts);
         return effect;
       case 'send':
+        if (world.has('overload-lease-understated')) return understated(effect);
         return world.has('vote-before-fsync') ? { ...effect, afterPersist: false } : effect;
       case 'lease-deadline': {
         // Left to the rules about replicas: that of renewals would find it at once.
-        if (world.has('wrong-lease-arithmetic')) this.renewals.clear();
+        if ([...world.defects].some((one) => one === 'wrong-lease-arithmetic' || one.startsWith('overload-'))) this.renewals.clear();
         if (!world.has('lease-from-receipt') || !this.#isLeaseAck || effect.deadline === undefined) return effect;
         const { leaseMs, clockRateError } = machine.config.lease;
         return { ...effect, deadline: (machine.now() + leaseMs * (1 - clockRateError)) as typeof effect.deadline };

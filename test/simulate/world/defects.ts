@@ -58,6 +58,8 @@ export const DEFECTS = {
   'renew-from-memory': 'a master acknowledges whatever it is asked, without a look at the records',
   'short-lease-held-long': 'a holder counts a short lease as an ordinary one',
   'restart-lease-kept': 'the supervisor keeps an extended deadline after the restart lease has ended',
+  'overload-lease-ended-early': 'the record of an overload lease is deleted while its machine counts on it',
+  'overload-lease-understated': 'the record of an overload lease names less time than its machine counts on',
   'refusal-kills': 'a refused renewal ends the replica at once, before the order to stop it has come',
   'late-kill': 'boot fences half a second after the deadline',
   'unpause-lifts-fence': "the end of a backup's pause thaws a fenced replica",
