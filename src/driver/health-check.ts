@@ -35,7 +35,13 @@ export async function healthEvent(
     withProbeTimeout(timeoutMs, closing, run).catch((error) => ({ ok: false, output: toTaskOrgError(error).message })),
   );
   const isLate = !result.ok && limit?.aborted === true && (await isOverloaded?.()) === true;
-  return { type: 'health', replicaId, ...result, ...(interrupted && { pause: 'interrupted' }), ...(isLate && { isLate }) };
+  return {
+    type: 'health',
+    replicaId,
+    ...result,
+    ...(interrupted && { pause: 'interrupted' }),
+    ...(isLate && { isLate }),
+  };
 }
 
 /** Runs a task's health check once: a command inside the replica, an HTTP GET (2xx or 3xx), or a TCP connect. */

@@ -132,7 +132,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     domains,
     createSocketViewService(ctx),
     createLiveFolderService(ctx, replication.withActiveRoot),
-    createWhatIfService(),
+    createWhatIfService(ctx),
     createKeyService(),
     createWebService(ownersOf),
     machine,

@@ -15,6 +15,7 @@ import { benchDomains } from './domains.ts';
 import { benchElect } from './elect.ts';
 import { benchExclusive } from './exclusive.ts';
 import { benchFootprint } from './footprint.ts';
+import { benchHome, HOME_PARTS } from './home.ts';
 import { benchImage, benchImageInContainerd } from './image.ts';
 import { benchRecovery } from './recovery.ts';
 import { benchPartition } from './partition.ts';
@@ -191,6 +192,16 @@ export const BENCHES: ReadonlyMap<
         "the same over HTTPS: power cuts of the database's host, by phase (against the lease and a plain engine's start)",
       run: benchApplication,
       trials: 10,
+    },
+  ],
+  [
+    'home',
+    {
+      about:
+        'a home of 30 or 100 containers, idle and in a failover onto small machines (against Docker on one of them)',
+      run: benchHome,
+      trials: 1,
+      parts: HOME_PARTS,
     },
   ],
   ['adopt', { about: 'the first copy of adopt (against rsync -a), and its downtime', run: benchAdopt, trials: 3 }],

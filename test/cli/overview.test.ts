@@ -61,3 +61,51 @@ it('status does not count the copy of an unfinished adoption as running, or as d
     problems: [{ kind: 'task', next: 'task-org adopt shop' }],
   });
 });
+
+it('status says when each stack would be back, by its slowest task, and lists the slowest machine first', () => {
+  const on = (node: string, stack: string, backInMs: number) =>
+    task({ node, stack, backInMs, data: null, slots: [{ error: '' }] });
+  const items = [
+    on('a', 'x', 4000),
+    on('a', 'y', 6000),
+    on('b', 'y', 30_000),
+    on('b', 'z', 9000),
+    on('b', 'z', 12_000),
+    on('c', 'x', 50_000),
+  ];
+  expect(status(true, 'alive', items).failover).toEqual([
+    {
+      node: 'b',
+      stacks: [
+        { name: 'z', ms: 12_000 },
+        { name: 'y', ms: 30_000 },
+      ],
+    },
+    {
+      node: 'a',
+      stacks: [
+        { name: 'x', ms: 4000 },
+        { name: 'y', ms: 6000 },
+      ],
+    },
+  ]);
+});
+
+it('status counts the tasks that wait for their turn, and lists them after those that have failed', () => {
+  const queued = task({
+    name: 'web',
+    stack: 'shop',
+    state: 'preparing',
+    readyInMs: 7000,
+    slots: [{ cause: { kind: 'queued' } }],
+  });
+  const found = status(true, 'alive', [queued, task({ state: 'failed' })], {
+    overloaded: [{ node: 'b', leaseMs: 12_000 }],
+  });
+  expect(found).toMatchObject({
+    tasks: { queued: 1, failed: 1 },
+    queued: [{ name: 'shop', ms: 7000 }],
+    overloaded: [{ node: 'b' }],
+    problems: [{ name: 'db' }, { name: 'web' }],
+  });
+});

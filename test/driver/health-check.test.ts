@@ -52,3 +52,15 @@ test("the image's check is not run until the cluster is upgraded", () => {
   const { b } = running({ ...wanted(1), ignoreImageHealth: true });
   expect(b.until(b.now + 1000)).toEqual([]);
 });
+
+test.each([
+  ['times out on a busy machine', true, true, 'starting'],
+  ['times out on an idle machine', true, false, 'unhealthy'],
+  ['is refused on a busy machine', false, true, 'unhealthy'],
+])('a check that %s', async (_, hangs, isBusy, health) => {
+  const { b, replicaId } = running();
+  const checker: HealthChecker = hangs ? () => new Promise(() => {}) : fails;
+  b.until(b.now + 100);
+  b.run(await healthEvent(checker, {} as Runtime, { replica: wanted(1), replicaId }, 1, signal, async () => isBusy));
+  expect(b.fact()?.health).toBe(health);
+});

@@ -245,3 +245,37 @@ it("awaits the hooks of a job's task, reports their verdict, and aborts them whe
     { type: 'stopped' },
   ]);
 });
+
+describe('an exclusive replica whose lease has lapsed', () => {
+  it('is not registered, and so runs no process, until the lease is renewed', async () => {
+    const steps: string[] = [];
+    const start: Runtime['start'] = async (_replica, register) => {
+      await register({ type: 'cgroup', paths: [] });
+      steps.push('runs');
+      return {} as ObservedReplica;
+    };
+    const runtime = { kind: 'process', prepare: async () => {}, list: async () => [], events: async () => {}, start };
+    const boot = {
+      registered: () => new Map(),
+      register: async () => void steps.push('registered'),
+      deadline: () => {},
+    };
+    const driver = createRuntimeDriver({
+      runtimes: [runtime as unknown as Runtime],
+      boot: boot as unknown as SupervisorLink,
+      post: ({ type }) => void (type !== 'listing' && steps.push(type)),
+      checkHealth: async () => ({ ok: true, output: '' }),
+      log: SILENT_LOG,
+    });
+    driver.deadline('db.0.1.1.', monoMs(1000));
+    const replica = { exclusive: true, spec: { runtime: 'process', onPartition: 'stop' } };
+    driver.run({ type: 'start', replicaId: 'db.0.1.1.1', replica } as unknown as RuntimeEffect);
+    driver.deadline('db.0.1.1.', undefined);
+    await vi.advanceTimersByTimeAsync(10_000);
+    expect(steps).toEqual([]);
+    driver.deadline('db.0.1.1.', monoMs(20_000));
+    await vi.advanceTimersByTimeAsync(0);
+    expect(steps).toEqual(['launching', 'registered', 'runs', 'started']);
+    await driver.stop();
+  });
+});

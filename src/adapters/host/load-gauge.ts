@@ -4,33 +4,42 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import type { LoadGauge } from '../../ports/load-gauge.ts';
 import { cgroupPids } from '../process/cgroup-fs.ts';
 import { readProcStat, TICKS_PER_SECOND } from '../process/proc-fs.ts';
-import { cpuUsage, readCgroupLimits, readCpuTimes } from './cpu-memory.ts';
+import { type CgroupLimits, cpuUsage, readCgroupLimits, readCpuTimes } from './cpu-memory.ts';
 import { readStalledMs } from './pressure.ts';
 import { readText } from './sysfs.ts';
 
 /** The shares of a measurement from which the machine is busy: cores in use, periods throttled, time stalled. */
 const BUSY = { usage: 0.85, throttled: 0.5, stalled: 0.5 } as const;
 
-const readField = (file: string, name: string): number =>
-  Number(new RegExp(`^${name} (\\d+)`, 'm').exec(readText(file) ?? '')?.[1]);
+/** Finding the limits reads dozens of files. */
+const LIMITS_KEPT_MS = 10_000;
+
+const fieldOf = (text: string | undefined, name: string): number =>
+  Number(new RegExp(`^${name} (\\d+)`, 'm').exec(text ?? '')?.[1]);
 
 /** `root`: where /proc and /sys are found. Where the kernel tells nothing, the machine is never busy. */
 export function createLoadGauge(root = '/', now = (): number => performance.now()): LoadGauge {
+  let known: { readonly at: number; readonly limits: CgroupLimits } | undefined;
+  function limits(): CgroupLimits {
+    if (known === undefined || now() - known.at >= LIMITS_KEPT_MS)
+      known = { at: now(), limits: readCgroupLimits(root) };
+    return known.limits;
+  }
   function read(quotaDir: string | undefined) {
-    const quota = (name: string): number => (quotaDir === undefined ? 0 : readField(join(quotaDir, 'cpu.stat'), name));
+    const quota = quotaDir && readText(join(quotaDir, 'cpu.stat'));
     return {
       at: now(),
       times: readCpuTimes(root),
-      periods: quota('nr_periods'),
-      throttled: quota('nr_throttled'),
+      periods: fieldOf(quota, 'nr_periods'),
+      throttled: fieldOf(quota, 'nr_throttled'),
       ioMs: readStalledMs('io', root),
       memoryMs: readStalledMs('memory', root),
     };
   }
   return {
-    cores: () => Math.min(availableParallelism(), readCgroupLimits(root).cpus),
+    cores: () => Math.min(availableParallelism(), limits().cpus),
     begin() {
-      const { quotaDir } = readCgroupLimits(root);
+      const { quotaDir } = limits();
       const before = read(quotaDir);
       return () => {
         const after = read(quotaDir);
@@ -49,7 +58,7 @@ export function createLoadGauge(root = '/', now = (): number => performance.now(
 /** Cgroup v2 counts every process that the replica has had. Otherwise its live processes count, with the children that they reaped. */
 function cpuMs(target: KillTarget): number | undefined {
   const dirs = target.type === 'cgroup' ? target.paths : [];
-  const counted = dirs.map((dir) => readField(join(dir, 'cpu.stat'), 'usage_usec')).find((usec) => usec > 0);
+  const counted = dirs.map((dir) => fieldOf(readText(join(dir, 'cpu.stat')), 'usage_usec')).find((usec) => usec > 0);
   if (counted !== undefined) return counted / 1000;
   const pids = target.type === 'cgroup' ? new Set(dirs.flatMap(cgroupPids)) : [target.pgid];
   const processes = [...pids].flatMap((pid) => readProcStat(pid) ?? []);

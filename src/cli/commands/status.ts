@@ -8,6 +8,7 @@ import { clientAction, examples, formatOption } from '../../terminal/command.ts'
 import { type Listing, print } from '../../terminal/output.ts';
 import { cutToWidth } from '../../terminal/table.ts';
 import { quorumText } from './cluster/quorum-text.ts';
+import { inSeconds, listStackTimes, type StackTime, stackTimes } from './task/stack-times.ts';
 import { briefState, dataRiskOf, hasData } from './task/summaries.ts';
 
 interface Problem {
@@ -25,6 +26,11 @@ interface Status {
   readonly updates?: readonly string[];
   /** Tasks for which a check found a newer image. Absent if there are none. */
   readonly outdated?: readonly string[];
+  /** The stacks that have a task which waits for its turn to start, with the time until they are ready. */
+  readonly queued?: readonly StackTime[];
+  /** When the stacks of each machine would be back after its loss. Only machines whose stacks would wait for each other are listed. */
+  readonly failover?: readonly { readonly node: string; readonly stacks: readonly StackTime[] }[];
+  readonly overloaded?: TaskList['overloaded'];
   /** Without it, the rest may be out of date. */
   readonly hasQuorum: boolean;
   readonly master: string | null;
@@ -38,7 +44,11 @@ interface Status {
 
 /** Two lines each, on a screen of 24. */
 const MAX_PROBLEMS = 7;
+/** Stacks that one line names. */
+const MAX_STACKS = 3;
 const OUTDATED = 'task-org outdated --status';
+
+const isQueued = (task: TaskView): boolean => briefState(task) === 'queued';
 
 function countEach(words: readonly string[]): Record<string, number> {
   const counts: Record<string, number> = {};
@@ -91,6 +101,36 @@ function taskProblems({ name, state, error, update, managed, stack, slots }: Tas
   return [{ ...about, problem: `update ${update.status}: ${update.message}`, next: `task-org history ${name}` }];
 }
 
+function startsOf({ items, overloaded }: TaskList): Pick<Status, 'queued' | 'failover' | 'overloaded'> {
+  const timesOf = (tasks: readonly TaskView[], msOf: (task: TaskView) => number | undefined): StackTime[] =>
+    stackTimes(tasks.flatMap((task) => (msOf(task) ? { name: task.stack ?? task.name, ms: msOf(task) ?? 0 } : [])));
+  const queued = timesOf(items, ({ readyInMs }) => readyInMs);
+  const onOneMachine = items.filter(({ stack, slots }) => stack !== undefined && slots.length === 1);
+  const failover = [...Map.groupBy(onOneMachine, ({ node }) => node)]
+    .map(([node, tasks]) => ({
+      node,
+      stacks: timesOf(tasks, ({ backInMs, data }) => backInMs && (data?.recoveryMs ?? backInMs)),
+    }))
+    .filter(({ stacks }) => stacks.length > 1)
+    .sort((a, b) => (b.stacks.at(-1)?.ms ?? 0) - (a.stacks.at(-1)?.ms ?? 0));
+  return {
+    ...(queued.length > 0 && { queued }),
+    ...(failover.length > 0 && { failover }),
+    ...(overloaded && { overloaded }),
+  };
+}
+
+/** The slowest machine's failover stands for all, and is left out while a recovery is under way. */
+function startLines({ queued, failover: [slowest] = [], overloaded = [] }: Status): string[] {
+  const names = overloaded.map(({ node }) => node).join(', ');
+  const leaseMs = Math.max(0, ...overloaded.map((one) => one.leaseMs));
+  return [
+    ...(queued ? [`Starting  ${listStackTimes(queued, MAX_STACKS)}`] : []),
+    ...(slowest && !queued ? [`Failover  of ${slowest.node}: ${listStackTimes(slowest.stacks, MAX_STACKS)}`] : []),
+    ...(names ? [`Overload  on ${names}: a failover from there waits up to ${inSeconds(leaseMs)} for the lease`] : []),
+  ];
+}
+
 export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks: TaskList): Status {
   const { items, offsiteProblems, certificateProblems = [], rebootProblem, rebootProgress, soleImages = [] } = tasks;
   const { imageCheckProblem } = tasks;
@@ -114,6 +154,7 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
     ...(tasks.updateProgress && { updates: tasks.updateProgress }),
     ...(rebootProgress !== undefined && { reboot: rebootProgress }),
     ...(outdated.length > 0 && { outdated }),
+    ...startsOf(tasks),
     problems: [
       ...clusterProblems(cluster),
       ...(rebootProblem
@@ -128,7 +169,8 @@ export function statusOf(cluster: ClusterView, nodes: readonly NodeView[], tasks
           next: `task-org compose -p ${stack} update --status`,
         }),
       ),
-      ...items.flatMap(taskProblems),
+      ...items.filter((task) => !isQueued(task)).flatMap(taskProblems),
+      ...items.filter(isQueued).flatMap(taskProblems),
       ...risks,
       ...soleImages.map(
         ({ image, node, tasks }): Problem => ({
@@ -164,10 +206,8 @@ export function problemsShown(problems: readonly Problem[]): Problem[] {
   return problems.filter((problem) => shown.has(problem));
 }
 
-function printStatus(
-  { hasQuorum, master, machines, tasks, data, reboot, updates = [], outdated, problems }: Status,
-  { quorum }: ClusterView,
-): void {
+function printStatus(status: Status, { quorum }: ClusterView): void {
+  const { hasQuorum, master, machines, tasks, data, reboot, updates = [], outdated, problems } = status;
   const width = (process.stdout.isTTY && process.stdout.columns) || Infinity;
   const list = (counts: Status['tasks']): string =>
     Object.entries(counts)
@@ -176,6 +216,7 @@ function printStatus(
   const lack = quorum.alive < quorum.needed ? 'NO QUORUM' : 'NO MASTER';
   print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : lack}`);
   print(`Tasks     ${list(tasks) || 'none'}${hasQuorum ? '' : ' (may be out of date)'}`);
+  for (const line of startLines(status)) print(cutToWidth(escapeLine(line), width));
   if (updates[0] !== undefined)
     print(
       cutToWidth(

@@ -12,6 +12,7 @@ import { isExclusive } from '../../model/task-spec.ts';
 import { termsOf } from '../lease/terms.ts';
 import { dataLocation } from '../state/data-location.ts';
 import { membersOf } from '../state/groups.ts';
+import { overloadLeaseMs } from '../state/restart-leases.ts';
 import { isAddressHolder } from '../state/short-lease.ts';
 import type { ClusterState } from '../state/types.ts';
 
@@ -38,7 +39,8 @@ export function leaseWaitMs(state: ClusterState, task: TaskRecord, slot: number)
   const record = task.slots[slot];
   const isLossless = isAddressHolder(task) || dataLocation(state, task, record).kind === 'replicated';
   const shortMs = isLossless ? record?.shortLeaseMs : undefined;
-  return shortMs ?? termsOf(state.cluster).leaseMs;
+  const overloadMs = record?.state.kind === 'assigned' ? overloadLeaseMs(state, record.state.node) : 0;
+  return Math.max(overloadMs, shortMs ?? termsOf(state.cluster).leaseMs);
 }
 
 /** From a replica's assignment until it was healthy and routed, apart from fetching its image and its data. */
@@ -66,7 +68,7 @@ export function lastStartUp(state: ClusterState, task: TaskRecord, slot: number)
 /** From a machine's death to the start elsewhere, without a lease or data: detection, decision and start. */
 const FAILOVER_MS = 1_000;
 /** A restore begins so long after the death, and overlaps with the rest of the lease. */
-const DETECTION_MS = 1_000;
+export const DETECTION_MS = 1_000;
 /** Defaults for when nothing has been measured: two cores with an SSD, and a gigabit network. */
 const RESTORE = { bytesPerMs: 200_000, filesPerMs: 10 } as const;
 const NETWORK_BYTES_PER_MS = 50_000;

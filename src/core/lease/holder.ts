@@ -179,7 +179,13 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     return [];
   };
 
-  const applyAck = (key: LeaseKey, acked: number, renewal: Renewal, now: number, short?: LeaseConfig): HolderEffect[] => {
+  const applyAck = (
+    key: LeaseKey,
+    acked: number,
+    renewal: Renewal,
+    now: number,
+    short?: LeaseConfig,
+  ): HolderEffect[] => {
     const text = leaseText(key);
     const held = entries.get(text);
     if (held === undefined || !held.wanted || held.firstSeq < 0 || acked < held.firstSeq || acked <= held.answeredSeq)

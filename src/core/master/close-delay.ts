@@ -30,7 +30,10 @@ export function mayCloseAt(pass: Pass, key: LeaseKey, node: NodeId): number {
   );
   const latest = Math.max(member.since, master.masterSince) + 2 * waitMs;
   const expiresAt = hasOtherCopy(pass, key) ? ctx.granter.expiresSoonestAt(key, now) : ctx.granter.expiresAt(key, now);
-  return Math.max(ctx.granter.extendedUntil(key, node), Math.min(latest, Math.max(expiresAt, master.reconnectingUntil)));
+  return Math.max(
+    ctx.granter.extendedUntil(key, node),
+    Math.min(latest, Math.max(expiresAt, master.reconnectingUntil)),
+  );
 }
 
 /** Whether a successor could start now without data loss. Only then does a short lease allow an earlier close. */

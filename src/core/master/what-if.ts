@@ -1,10 +1,11 @@
 import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
 import { writtenHostPaths } from '../../model/host-access.ts';
-import type { DurationMs, NodeId } from '../../model/ids.ts';
+import type { DurationMs, NodeId, TaskId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
-import { type DataDistance, lastStartUp, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
+import { type DataDistance, DETECTION_MS, lastStartUp, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
+import { startTimes } from '../scheduling/start-times.ts';
 import type { Placement, Rejection } from '../scheduling/types.ts';
 import { dataLocation, dataSetLocation } from '../state/data-location.ts';
 import { pinningPaths } from '../state/host-pins.ts';
@@ -35,6 +36,8 @@ export interface Loss {
   /** Of a replicated volume: `in-sync` if another in-sync copy would be left, else `backup-only` or `only-there`. */
   readonly data: DataDistance | 'only-there' | 'in-sync' | 'backup-only' | 'shared';
   readonly expectedMs: DurationMs | null;
+  /** The part of that estimate which counts the CPU time of this start and those before it. Absent: it adds nothing. */
+  readonly crowdedMs?: number;
   /** The variant or fallback architecture that would run on `to` in its place. */
   readonly replacement?: string;
 }
@@ -135,6 +138,11 @@ function describePlan(
       const reason = next?.reason ?? (jobOf(state, task.id) ? 'its job is queued again' : 'it waits for its group');
       return { task, slot, from, yieldsTo: slotLabel(to.task, to.slot.slot), to: next?.ok ? next.node : null, reason };
     });
+  const starts = [...placed.values()].flatMap((one) => {
+    const task = state.tasks.get(one.request.taskId as TaskId);
+    return one.ok && task ? { task, slot: one.request.slot, node: one.node } : [];
+  });
+  const startMs = startTimes(state, facts, starts);
   const losses = held.map((v): Loss => {
     const { task, slot } = v;
     const of = { task, slot: slot.slot };
@@ -155,11 +163,15 @@ function describePlan(
     const distance = data === 'held' || data === 'elsewhere' ? data : 'none';
     const target = { files: newest?.files, standbyMs: set && standbyMs?.(set.id, placement.node) };
     const measured = { ...set, startUp: lastStartUp(state, task, slot.slot) };
-    const decided = recoveryMs(leaseWaitMs(state, task, slot.slot), distance, newest?.sizeBytes ?? 0, measured, target);
-    const expectedMs = (decided + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
+    const leaseMs = leaseWaitMs(state, task, slot.slot);
+    const aloneMs = recoveryMs(leaseMs, distance, newest?.sizeBytes ?? 0, measured, target);
+    const turnMs = startMs.get(`${task.id}.${slot.slot}`);
+    const crowdedMs = turnMs && Math.max(leaseMs, DETECTION_MS) + turnMs;
+    const expectedMs = (Math.max(aloneMs, crowdedMs ?? 0) + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
     const now = facts.get(node)?.copies.find((one) => one.taskId === task.id && one.slot === slot.slot)?.state;
     const caveat = now === 'failed' || now === 'backoff' ? 'it is failing now, and may fail there too; ' : '';
-    return { ...of, to: placement.node, reason: caveat + placement.reason, rejections: [], data, expectedMs };
+    const times = { expectedMs, ...(crowdedMs !== undefined && { crowdedMs }) };
+    return { ...of, to: placement.node, reason: caveat + placement.reason, rejections: [], data, ...times };
   });
   return { losses, yields };
 }

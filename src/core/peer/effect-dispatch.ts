@@ -65,7 +65,9 @@ export function createEffectDispatch(
       else if (effect.type === 'facts') facts.replicasChanged();
       else if (effect.type === 'incident') proposals.report(effect.report);
       else if (effect.type === 'start-cost')
-        proposals.report(recordStartCost.create({ by: ctx.self, at: wall() }, { taskId: effect.taskId, cpuMs: effect.cpuMs }));
+        proposals.report(
+          recordStartCost.create({ by: ctx.self, at: wall() }, { taskId: effect.taskId, cpuMs: effect.cpuMs }),
+        );
       else proposals.fromLocalReplicas(effect);
     }
   }

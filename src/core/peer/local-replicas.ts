@@ -166,7 +166,8 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
           });
           break;
         case 'start-cost':
-          if (records && clusterSupports(records, START_QUEUE_VERSION) && isNewStartCost(records, effect)) out.push(effect);
+          if (records && clusterSupports(records, START_QUEUE_VERSION) && isNewStartCost(records, effect))
+            out.push(effect);
           break;
         case 'incident':
           if (
@@ -347,7 +348,9 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     facts: () => {
       if (records !== undefined && clusterSupports(records, START_QUEUE_VERSION)) return reconcile.facts();
       if (records !== undefined && clusterSupports(records, CAUSES_VERSION))
-        return reconcile.facts().map(({ cause, ...fact }) => (cause && cause.kind !== 'queued' ? { ...fact, cause } : fact));
+        return reconcile
+          .facts()
+          .map(({ cause, ...fact }) => (cause && cause.kind !== 'queued' ? { ...fact, cause } : fact));
       const withoutCause = reconcile.facts().map(({ cause: _, ...fact }) => fact);
       if (records !== undefined && clusterSupports(records, SAFE_ROLLBACK_VERSION)) return withoutCause;
       const known = withoutCause.map(({ hasServed: _, ...fact }) => fact);

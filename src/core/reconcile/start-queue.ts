@@ -103,7 +103,8 @@ export class StartQueue {
   /** Takes one measurement of a replica. Returns whether its warm-up is over. */
   #follow(replica: Replica, warmUp: WarmUp, cpuMs: number | undefined): boolean {
     const { now, replicas, effects } = this.#ctx;
-    if (replicas.get(replica.id) !== replica || (replica.phase !== 'starting' && replica.phase !== 'running')) return true;
+    if (replicas.get(replica.id) !== replica || (replica.phase !== 'starting' && replica.phase !== 'running'))
+      return true;
     if (replica.startedMono === undefined || replica.phase === 'starting' || replica.frozen) {
       if (this.#isBlocked(replica)) warmUp.since = now;
       return false;
@@ -122,7 +123,11 @@ export class StartQueue {
   /** Whether its start waits for something that needs none of this machine's CPU. */
   #isBlocked(replica: Replica): boolean {
     const kind = replica.error === '' ? undefined : replica.cause?.kind;
-    return kind === 'dependency' || kind === 'image-transfer' || (replica.exclusive === true && !this.#ctx.leaseValid(replica));
+    return (
+      kind === 'dependency' ||
+      kind === 'image-transfer' ||
+      (replica.exclusive === true && !this.#ctx.leaseValid(replica))
+    );
   }
 
   #holdsPlace(replica: Replica): boolean {

@@ -218,6 +218,9 @@ export type ReconcileEffect =
   | { readonly type: 'released'; readonly key: LeaseKey };
 
 /** The effects that the machine's runtimes and data layer carry out. */
-export type RuntimeEffect = Extract<ReconcileEffect, { type: 'start' | 'stop' | 'check-health' | 'back-up' | 'measure-load' }>;
+export type RuntimeEffect = Extract<
+  ReconcileEffect,
+  { type: 'start' | 'stop' | 'check-health' | 'back-up' | 'measure-load' }
+>;
 
 export type EventOf<T extends ReconcileEvent['type']> = Extract<ReconcileEvent, { type: T }>;

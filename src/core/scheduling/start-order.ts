@@ -51,7 +51,10 @@ function rankStacks(state: ClusterState): Map<string, Omit<StartRank, 'depth'>> 
   for (const { spec, acceptedIndex } of state.tasks.values()) {
     if (spec.stack === undefined) continue;
     const { priority = spec.priority, stackIndex = acceptedIndex } = stacks.get(spec.stack) ?? {};
-    stacks.set(spec.stack, { priority: Math.max(priority, spec.priority), stackIndex: Math.min(stackIndex, acceptedIndex) });
+    stacks.set(spec.stack, {
+      priority: Math.max(priority, spec.priority),
+      stackIndex: Math.min(stackIndex, acceptedIndex),
+    });
   }
   return stacks;
 }

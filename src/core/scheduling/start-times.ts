@@ -27,7 +27,12 @@ const overheadMs = ({ spec }: TaskRecord): number =>
  * The time from now until each replica is ready, by `TASK.SLOT`. A few replicas start side by side in their usual time, so they are
  * left out unless their own start is known to compute for a while.
  */
-export function startTimes(state: ClusterState, facts: Facts, starts: readonly PlannedStart[], isQueue = false): Map<string, number> {
+export function startTimes(
+  state: ClusterState,
+  facts: Facts,
+  starts: readonly PlannedStart[],
+  isQueue = false,
+): Map<string, number> {
   const rankOf = startRanks(state);
   const times = new Map<string, number>();
   for (const [node, here] of Map.groupBy(starts, (one) => one.node)) {
@@ -49,8 +54,13 @@ export function startTimes(state: ClusterState, facts: Facts, starts: readonly P
 export const isQueued = ({ cause }: Pick<ReplicaFact, 'cause'>): boolean => cause?.kind === 'queued';
 
 /** Whether replicas wait for their turn to start on any live machine. Copies and backups would take CPU time from them. */
-export const hasQueuedStarts = ({ facts, isAlive }: { readonly facts: Facts; isAlive(node: NodeId): boolean }): boolean =>
-  [...facts].some(([node, { copies }]) => isAlive(node) && copies.some(isQueued));
+export const hasQueuedStarts = ({
+  facts,
+  isAlive,
+}: {
+  readonly facts: Facts;
+  isAlive(node: NodeId): boolean;
+}): boolean => [...facts].some(([node, { copies }]) => isAlive(node) && copies.some(isQueued));
 
 /** When the replicas that wait for their turn on a machine will be ready, counting those that are starting there. */
 export function queueTimes(state: ClusterState, facts: Facts, node: NodeId): Map<string, number> {

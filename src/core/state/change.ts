@@ -83,7 +83,16 @@ function putTaskName(state: ClusterState, before: TaskRecord | undefined, after:
 }
 
 /** Every other field of a task's own record changes only together with one of these. */
-const META_FIELDS = ['spec', 'imageVolumes', 'rollout', 'update', 'specVersion', 'desired', 'stopOrder', 'startCpuMs'] as const;
+const META_FIELDS = [
+  'spec',
+  'imageVolumes',
+  'rollout',
+  'update',
+  'specVersion',
+  'desired',
+  'stopOrder',
+  'startCpuMs',
+] as const;
 
 function putTaskMeta(change: Change, id: TaskId, before: TaskRecord | undefined, after: TaskRecord | undefined): void {
   const same = META_FIELDS.every((field) => before?.[field] === after?.[field]);

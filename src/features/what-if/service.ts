@@ -10,8 +10,11 @@ import type { NodeId } from '../../model/ids.ts';
 import { viewWhatIf } from '../../services/api/views-data.ts';
 import { viewSeparated } from '../../services/api/views-relays.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import { startViews } from './service/views.ts';
 
-export const createWhatIfService = (): FeatureService => ({
+export const createWhatIfService = (ctx: FeatureContext): FeatureService => ({
+  views: startViews(ctx.driver),
   routes: (app, { driver, data, clock }) => {
     const { peer } = driver;
     app.get(

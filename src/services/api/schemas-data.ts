@@ -194,6 +194,7 @@ export type TrialView = Static<typeof TrialView>;
 
 export const LossView = Type.Object({
   task: Type.String(),
+  stack: Type.Optional(Type.String()),
   slot: Type.Number(),
   runsOn: Nullable(Type.String({ description: 'where it would run; null: it would wait' })),
   reason: Type.String(),

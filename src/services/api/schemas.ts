@@ -76,7 +76,7 @@ export const SlotView = Type.Object({
   restarts: Type.Number(),
   error: Type.String(),
   cause: CauseView<ReplicaCause>(
-    'of the error: image-transfer | image-missing | unhealthy | frozen | port-in-use | dependency',
+    'of the error: image-transfer | image-missing | unhealthy | frozen | port-in-use | dependency | queued',
   ),
   handle: Type.String(),
   fault: Type.Optional(FaultView),
@@ -169,6 +169,13 @@ export const TaskView = Type.Object({
   noDataYet: Type.Optional(Type.Boolean({ description: 'it has never run, so its volumes hold nothing' })),
   ...SHARE_FIELDS,
   offsite: Type.Optional(OffsiteCopyView),
+  backInMs: Type.Optional(
+    Type.Number({
+      description:
+        'if its machine were lost, by the CPU time of its start and those before it; absent if that is little',
+    }),
+  ),
+  readyInMs: Type.Optional(Type.Number({ description: 'the estimate while it waits for its turn to start' })),
 });
 export type TaskView = Static<typeof TaskView>;
 
@@ -184,6 +191,11 @@ export const listOf = <T extends TSchema>(item: T) =>
   Type.Object({ items: Type.Array(item), seenBy: Knowledge, oldestFactMs: Type.Number() });
 
 const PROBLEM_FIELDS = {
+  overloaded: Type.Optional(
+    Type.Array(Type.Object({ node: Type.String(), leaseMs: Type.Number() }), {
+      description: 'machines that hold longer leases, and so fail over later; absent if there are none',
+    }),
+  ),
   rebootProgress: Type.Optional(Type.String({ description: 'set while the machines reboot one at a time' })),
   updateProgress: Type.Optional(
     Type.Array(Type.String(), { description: 'of each stack whose images are being updated' }),

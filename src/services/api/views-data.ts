@@ -190,6 +190,7 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
       const owner = l.data === 'none' && l.task.spec.group !== undefined ? dataOwner(peer, l.task) : undefined;
       return {
         task: l.task.spec.name,
+        ...(l.task.spec.stack !== undefined && { stack: l.task.spec.stack }),
         slot: l.slot,
         runsOn: l.to === null ? null : nodeName(peer, l.to),
         reason: isPerMachine ? 'needs no replacement: each machine runs its own' : named(peer, l.reason),

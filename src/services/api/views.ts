@@ -259,6 +259,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
   const state = taskState(task, slots);
   const [data, unprotected] = [viewTaskData(l.peer, l.looks, task), dataLocation(l.peer.state(), task).leftBehind];
   const hostPaths = pinnedData(task.spec);
+  const fields = l.taskFields?.(task);
   const isEmpty = (slot: SlotRecord): boolean =>
     hasNoDataYet(l.peer, task, slot, placedReplica(l.peer, task, slot, l.replicaOf, l.provisional)?.fact);
   return {
@@ -289,7 +290,8 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     job: task.spec.job ?? '',
     labels: { ...task.spec.labels },
     slots,
-    data,
+    data:
+      data?.recoveryMs && fields?.backInMs ? { ...data, recoveryMs: Math.max(data.recoveryMs, fields.backInMs) } : data,
     ...((data !== null || unprotected.length > 0) &&
       started.length === 0 &&
       !data?.error &&
@@ -297,7 +299,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
     unprotected: [...unprotected],
     ...(hostPaths.length > 0 && { hostPaths }),
-    ...l.taskFields?.(task),
+    ...fields,
   };
 }
 

@@ -15,7 +15,13 @@ import { makeWorld } from '../../simulate/world/world.ts';
 const STACKS = Array.from({ length: 10 }, (_, i) => `p${i}`);
 /** With 15 starts at once, the agent would stall for four seconds at a time. */
 const CPU = { cores: 0.7, engineMs: 300, warmUpMs: 1500, stallMsPerJob: 200 };
-const healthCheck = { check: { type: 'tcp', port: 80 }, intervalMs: 5000, timeoutMs: 3000, retries: 5, startPeriodMs: 0 };
+const healthCheck = {
+  check: { type: 'tcp', port: 80 },
+  intervalMs: 5000,
+  timeoutMs: 3000,
+  retries: 5,
+  startPeriodMs: 0,
+};
 
 function home(machines: number, seed = 'home', isPaced = true) {
   const world = makeWorld(seed, machines, { traced: false });
@@ -37,7 +43,8 @@ function home(machines: number, seed = 'home', isPaced = true) {
   const withData = (name: string): TaskSpec => replicated(makeSpec(name, true, 1, '1h'));
   setAvailability([second, ...rest], 'drain');
   for (const stack of STACKS) {
-    const of = (spec: TaskSpec, more = {}) => ({ ...spec, stack, healthCheck, priority: stack === 'p7' ? 1 : 0, ...more }) as TaskSpec;
+    const of = (spec: TaskSpec, more = {}) =>
+      ({ ...spec, stack, healthCheck, priority: stack === 'p7' ? 1 : 0, ...more }) as TaskSpec;
     world.submit(first, of(withData(`${stack}-app`), { dependsOn: [{ task: `${stack}-db` }] }));
     world.submit(first, of(withData(`${stack}-db`)));
     world.submit(first, of(makeSpec(`${stack}-cache`, false)));
@@ -56,15 +63,19 @@ function home(machines: number, seed = 'home', isPaced = true) {
     onReplicaRuns: (_machine, { spec }) => void starts.push(spec.name),
     onFence: (_machine, { spec }, isFrozen) => void (isFrozen && frozen.push(spec.name)),
   });
-  const state = () => (world.leader() ?? second).peer?.state() as NonNullable<ReturnType<NonNullable<Machine['peer']>['state']>>;
+  const state = () =>
+    (world.leader() ?? second).peer?.state() as NonNullable<ReturnType<NonNullable<Machine['peer']>['state']>>;
   const healthyIn = (stack: string): number =>
-    world.machines.flatMap((m) => m.peer?.replicas() ?? []).filter(({ taskId, health }) => taskId.startsWith(`t-${stack}-`) && health === 'healthy').length;
+    world.machines
+      .flatMap((m) => m.peer?.replicas() ?? [])
+      .filter(({ taskId, health }) => taskId.startsWith(`t-${stack}-`) && health === 'healthy').length;
   /** The seconds until each stack is healthy, in the order in which they are. */
   function untilBack(limitMs: number): Map<string, number> {
     const [since, back] = [world.now, new Map<string, number>()];
     while (back.size < STACKS.length && world.now < since + limitMs) {
       wait(200);
-      for (const stack of STACKS) if (!back.has(stack) && healthyIn(stack) === 3) back.set(stack, (world.now - since) / 1000);
+      for (const stack of STACKS)
+        if (!back.has(stack) && healthyIn(stack) === 3) back.set(stack, (world.now - since) / 1000);
     }
     return back;
   }
@@ -89,11 +100,11 @@ test('the stacks come back one after another, by priority, each task starts once
   expect([restartLeases.all(state()).size, unsettled(world)]).toEqual([0, undefined]);
 });
 
-test('without pacing, the model starves the agents until tasks are frozen', () => {
-  const { first, frozen, untilBack } = home(3, 'home', false);
+test('without pacing, the model stalls an agent for longer than a lease, and every stack is late', () => {
+  const { first, second, wait, untilBack } = home(3, 'home', false);
   first.powerOff();
-  untilBack(30_000);
-  expect(frozen).toContain('bystander');
+  expect(wait(10_000, () => second.stallMs > 2000)).toBe(true);
+  expect(untilBack(20_000).size).toBe(0);
 });
 
 test('a machine that boots with thirty tasks starts them by priority, and freezes nothing', () => {

@@ -3,8 +3,17 @@ import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
 import { bench, wanted } from './machine.ts';
 
-const healthCheck = { check: { type: 'command', command: ['true'] }, intervalMs: 5000, timeoutMs: 1000, retries: 2, startPeriodMs: 0 };
-const service = (task: string, patch = {}, more = {}): DesiredReplica => ({ ...wanted(1, { onPartition: 'keep', ...patch }, { task }), ...more });
+const healthCheck = {
+  check: { type: 'command', command: ['true'] },
+  intervalMs: 5000,
+  timeoutMs: 1000,
+  retries: 2,
+  startPeriodMs: 0,
+};
+const service = (task: string, patch = {}, more = {}): DesiredReplica => ({
+  ...wanted(1, { onPartition: 'keep', ...patch }, { task }),
+  ...more,
+});
 const ofStack = (stack: string, name: string, stackIndex: number, { priority = 0, depth = 0 } = {}) =>
   service(`${stack}-${name}`, { stack }, { startRank: { priority, stackIndex, depth } });
 const many = (count: number, patch = {}) => Array.from({ length: count }, (_, i) => service(`t${i}`, patch));
@@ -21,13 +30,23 @@ function machine(cores: number) {
   };
   load(false);
   const health = (one: DesiredReplica | undefined, ok: boolean, isLate = false) =>
-    m.run({ type: 'health', replicaId: formatReplicaId(one as DesiredReplica), ok, output: '', ...(isLate && { isLate }) });
+    m.run({
+      type: 'health',
+      replicaId: formatReplicaId(one as DesiredReplica),
+      ok,
+      output: '',
+      ...(isLate && { isLate }),
+    });
   const queued = () => m.core.facts().filter(({ cause }) => cause?.kind === 'queued').length;
   return Object.assign(m, { load, health, queued });
 }
 
 describe('paced starts', () => {
-  it.each([[0.5, 2], [2, 4], [16, 16]])('begin on %d cores with %i', (cores, places) => {
+  it.each([
+    [0.5, 2],
+    [2, 4],
+    [16, 16],
+  ])('begin on %d cores with %i', (cores, places) => {
     expect(startsIn(machine(cores).desired(many(30)))).toHaveLength(places);
   });
 
@@ -45,8 +64,18 @@ describe('paced starts', () => {
     const [m, all] = [machine(1), many(4)];
     m.desired(all);
     for (const one of all.slice(0, 2)) m.started(one);
-    expect(m.load(true, [[all[0], 150], [all[1], 150]])).toEqual([]);
-    expect(m.load(true, [[all[0], 152], [all[1], 400]])).toEqual(['cost t0 152']);
+    expect(
+      m.load(true, [
+        [all[0], 150],
+        [all[1], 150],
+      ]),
+    ).toEqual([]);
+    expect(
+      m.load(true, [
+        [all[0], 152],
+        [all[1], 400],
+      ]),
+    ).toEqual(['cost t0 152']);
     expect(startsIn(m.load(true, [[all[1], 401]]))).not.toEqual([]);
   });
 
@@ -54,18 +83,28 @@ describe('paced starts', () => {
     const [m, all] = [machine(1), many(3, { healthCheck })];
     m.desired(all);
     for (const one of all.slice(0, 2)) m.started(one);
-    m.load(true, [[all[0], 150], [all[1], 150]]);
+    m.load(true, [
+      [all[0], 150],
+      [all[1], 150],
+    ]);
     m.until(m.now + 5000);
     expect(startsIn(m.health(all[0], true))).toEqual([]);
     expect(startsIn(m.health(all[1], true))).toEqual(['t2']);
   });
 
-  it.each([['computes for ever', true, 10_000], ['never starts', false, 20_000]])('go on after a replica that %s', (_, runs, limitMs) => {
+  it.each([
+    ['computes for ever', true, 10_000],
+    ['never starts', false, 20_000],
+  ])('go on after a replica that %s', (_, runs, limitMs) => {
     const [m, all] = [machine(1), many(3)];
     const since = m.now;
     m.desired(all);
     if (runs) for (const one of all.slice(0, 2)) m.started(one);
-    while (m.queued() > 0 && m.now < since + 60_000) m.load(true, [[all[0], m.now], [all[1], m.now]]);
+    while (m.queued() > 0 && m.now < since + 60_000)
+      m.load(true, [
+        [all[0], m.now],
+        [all[1], m.now],
+      ]);
     expect(m.now - since - limitMs).toBeGreaterThanOrEqual(0);
     expect(m.now - since - limitMs).toBeLessThanOrEqual(300);
   });
@@ -74,7 +113,12 @@ describe('paced starts', () => {
     const [m, all] = [machine(1), many(4)];
     m.desired(all);
     const waits = (i: number, cause: object) =>
-      m.run({ type: 'start-progress', replicaId: formatReplicaId(all[i] as DesiredReplica), words: 'waits', cause: cause as never });
+      m.run({
+        type: 'start-progress',
+        replicaId: formatReplicaId(all[i] as DesiredReplica),
+        words: 'waits',
+        cause: cause as never,
+      });
     expect(startsIn(waits(0, { kind: 'dependency', task: 't3', isBlocked: false }))).toEqual(['t2']);
     expect(startsIn(waits(1, { kind: 'image-transfer' }))).toEqual(['t3']);
   });
@@ -101,7 +145,12 @@ describe('paced starts', () => {
 
   it('leave out jobs and one-off commands', () => {
     const m = machine(1);
-    expect(startsIn(m.desired([...many(5), service('job', { job: 'j' }), service('run', { oneOff: true })]))).toEqual(['t0', 't1', 'job', 'run']);
+    expect(startsIn(m.desired([...many(5), service('job', { job: 'j' }), service('run', { oneOff: true })]))).toEqual([
+      't0',
+      't1',
+      'job',
+      'run',
+    ]);
   });
 });
 
@@ -115,7 +164,10 @@ describe('health checks on a busy machine', () => {
     expect(m.load(true, [[one, 901]])).toEqual([`check-health ${formatReplicaId(one)}`]);
   });
 
-  it.each([[false, 10_000], [true, 130_000]])('restart a hung replica (checks are late: %s) after %i ms', (isLate, expectedMs) => {
+  it.each([
+    [false, 10_000],
+    [true, 130_000],
+  ])('restart a hung replica (checks are late: %s) after %i ms', (isLate, expectedMs) => {
     const [m, one] = [machine(1), service('t', { healthCheck })];
     m.desired([one]);
     m.started(one);
@@ -153,7 +205,8 @@ describe('a start whose lease expires', () => {
   it.each(['before', 'after'])('is killed if the driver begins to launch it %s that', (when) => {
     const m = starting();
     const launch = () => m.run({ type: 'launching', replicaId });
-    const effects = when === 'before' ? [...launch(), ...m.until(m.now + 2000)] : [...m.until(m.now + 2000), ...launch()];
+    const effects =
+      when === 'before' ? [...launch(), ...m.until(m.now + 2000)] : [...m.until(m.now + 2000), ...launch()];
     expect(effects).toEqual([`kill ${replicaId}`]);
   });
 });

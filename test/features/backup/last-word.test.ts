@@ -104,3 +104,28 @@ it('a backup that is due waits while the application recovers on its replicated 
   await scheduler.stop();
   cluster.records.close(cluster.slot);
 });
+
+it('a backup that is due waits for 30 s at most while tasks wait for their turn to start', async () => {
+  cluster.records.assign(cluster.slot, nodeId('source'));
+  cluster.machines.add('second');
+  mkdirSync(cluster.volume('source'), { recursive: true });
+  const ctx = await cluster.ctx(cluster.machines.add('source'));
+  let [now, fire] = [0, () => {}];
+  const at = (due: number, call: () => void) => {
+    fire = () => {
+      now = due;
+      call();
+    };
+    return () => {};
+  };
+  const replicas = () => [...ctx.peer.replicas(), { state: 'preparing', cause: { kind: 'queued' } }];
+  const clock = { ...ctx.clock, wall: () => ctx.clock.wall(), mono: () => now, at };
+  const scheduler = createBackupScheduler({ ...ctx, clock, peer: { ...ctx.peer, replicas } } as never);
+  scheduler.replicasChanged();
+  fire();
+  const dueAt = now;
+  while (!scheduler.isBackingUp() && now < dueAt + 60_000) fire();
+  expect(now - dueAt).toBe(30_000);
+  await scheduler.stop();
+  cluster.records.close(cluster.slot);
+});

@@ -28,6 +28,18 @@ describe('x-task-org.mounts', () => {
     expect(kinds(loaded, 'b')).toEqual(['pinned', undefined]);
   });
 
+  it("gives the services adopt's priority, unless the file has one", () => {
+    const priorities = (rest: object) => {
+      const loaded = project({ a: { image: 'app' }, b: { image: 'app', 'x-task-org': { priority: -1 } } }, rest);
+      const chosen = withChoices(loaded, { replication: false, binds: [], volumes: [], priority: 10 });
+      return translateProject(chosen).tasks.map(({ spec }) => spec.priority);
+    };
+    expect([priorities({}), priorities({ 'x-task-org': { priority: 3 } })]).toEqual([
+      [10, -1],
+      [3, -1],
+    ]);
+  });
+
   it('takes precedence over the choices of adopt', () => {
     const loaded = project({ a: service(['/srv/a:/a', '/srv/b:/b', './c:/c'], { '/a': 'live' }) });
     const binds = [

@@ -41,3 +41,23 @@ test('neither endless bulk I/O nor restarts hold up copies and backups for more 
   }
   expect(recoversAt(30_000, true)).toBe(false);
 });
+
+test('copies and backups wait while other tasks wait for their turn to start, for two minutes at most', () => {
+  let [now, hasQueue] = [0, true];
+  const recoveries = new Recoveries(
+    { mono: () => now } as never,
+    () => [],
+    () => hasQueue,
+  );
+  const recoversAt = (ms: number): boolean => {
+    now = ms;
+    return recoveries.of(set) !== undefined;
+  };
+  expect(recoversAt(0)).toBe(false);
+  recoveries.starting(set);
+  expect([recoversAt(119_999), recoversAt(120_000)]).toEqual([true, false]);
+  recoveries.starting(set);
+  expect(recoversAt(130_000)).toBe(true);
+  hasQueue = false;
+  expect(recoversAt(130_001)).toBe(false);
+});

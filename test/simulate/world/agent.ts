@@ -89,7 +89,9 @@ export class Agent extends SimAgent {
     const machine = this.#machine;
     for (const [id, { node, overloadMs }] of this.peer ? restartLeases.all(this.peer.state()) : [])
       if (node === machine.id && overloadMs !== undefined)
-        machine.after(500, () => machine.world.propose(machine, { ...endRestartLease.create({ by: node, at: wallMs(0) }, { id }) }));
+        machine.after(500, () =>
+          machine.world.propose(machine, { ...endRestartLease.create({ by: node, at: wallMs(0) }, { id }) }),
+        );
   }
 
   #flawed(effect: PeerEffect): PeerEffect {
@@ -110,7 +112,8 @@ export class Agent extends SimAgent {
         return world.has('vote-before-fsync') ? { ...effect, afterPersist: false } : effect;
       case 'lease-deadline': {
         // Left to the rules about replicas: that of renewals would find it at once.
-        if ([...world.defects].some((one) => one === 'wrong-lease-arithmetic' || one.startsWith('overload-'))) this.renewals.clear();
+        if ([...world.defects].some((one) => one === 'wrong-lease-arithmetic' || one.startsWith('overload-')))
+          this.renewals.clear();
         if (!world.has('lease-from-receipt') || !this.#isLeaseAck || effect.deadline === undefined) return effect;
         const { leaseMs, clockRateError } = machine.config.lease;
         return { ...effect, deadline: (machine.now() + leaseMs * (1 - clockRateError)) as typeof effect.deadline };

@@ -6,6 +6,7 @@ import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts
 import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
 import { groupsText } from '../cluster/quorum-text.ts';
+import { listStackTimes, stackTimes } from '../task/stack-times.ts';
 import { whatIfSite } from './what-if-site.ts';
 
 const DATA: Readonly<Record<string, string>> = {
@@ -98,6 +99,15 @@ export function whatIfCommand(program: Command): void {
   });
 }
 
+/** A stack that has a task with no machine to go to is not back, so it is left out. */
+function printStacks(losses: readonly LossView[]): void {
+  const all = losses.flatMap(({ stack, expectedMs }) =>
+    stack === undefined ? [] : { name: stack, ms: expectedMs ?? Infinity },
+  );
+  const back = stackTimes(all).filter(({ ms }) => ms < Infinity);
+  if (back.length > 1) print(`The stacks would be back one after another: ${listStackTimes(back)}.`);
+}
+
 export function printLosses(found: WhatIfView, { format, stack }: Options): void {
   if (format === 'json') return print(JSON.stringify(found));
   if (found.items.length === 0) print(`${found.node} runs nothing${stack === undefined ? '' : ` of stack ${stack}`}`);
@@ -120,6 +130,7 @@ export function printLosses(found: WhatIfView, { format, stack }: Options): void
       ],
       found.items,
     );
+  printStacks(found.items);
   for (const l of found.items) for (const r of l.rejections) print(`  ${name(l)}: ${r}`);
   for (const l of found.items)
     if (l.hostPaths)

@@ -8,6 +8,7 @@ import { clientAction, examples, listOptions } from '../../../terminal/command.t
 import { age, applyFilters, type Column, type ListOptions, printList, shortId } from '../../../terminal/output.ts';
 import { warnOfReplication } from '../../../features/replication/client.ts';
 import { warnOfBackups, warnOfBranches, warnOfOffsite, warnOfTaskFaults } from '../warnings.ts';
+import { inSeconds } from './stack-times.ts';
 import { briefState, summarizeData } from './summaries.ts';
 
 const addressPrefix = (ip: string | undefined): string =>
@@ -51,7 +52,10 @@ const DATA_COLUMNS: readonly Column<TaskView>[] = [
   {
     title: 'BACK IN',
     priority: 'low',
-    value: ({ data }) => (data === null || data.recoveryMs === null ? '' : `${Math.ceil(data.recoveryMs / 1000)} s`),
+    value: ({ data, backInMs = null }) => {
+      const ms = data === null ? backInMs : data.recoveryMs;
+      return ms === null ? '' : `${Math.ceil(ms / 1000)} s`;
+    },
   },
 ];
 
@@ -133,7 +137,11 @@ export function psCommand(program: Command): void {
         {
           title: 'ERROR',
           value: (t) =>
-            t.error || describeRecovery(t) || t.shareProblems?.[0] || (t.data?.error ? `backup: ${t.data.error}` : ''),
+            (t.readyInMs && `${t.error}; ready in about ${inSeconds(t.readyInMs)}`) ||
+            t.error ||
+            describeRecovery(t) ||
+            t.shareProblems?.[0] ||
+            (t.data?.error ? `backup: ${t.data.error}` : ''),
           width: 48,
         },
       ],

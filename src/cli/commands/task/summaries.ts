@@ -26,6 +26,7 @@ export interface DataRisk {
 export function briefState(task: TaskView): string {
   const { state, slots } = task;
   if (state === 'running' && slots.some((slot) => replicaCauseOf(slot)?.kind === 'frozen')) return 'frozen';
+  if (state === 'preparing' && slots.some(({ cause }) => cause?.kind === 'queued')) return 'queued';
   return describeRecovery(task) ? 'recovering' : state;
 }
 

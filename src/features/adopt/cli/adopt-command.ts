@@ -1,8 +1,16 @@
-import { type Command, Option } from 'commander';
+import { type Command, InvalidArgumentError, Option } from 'commander';
 import { clientAction, collect, examples, formatOption } from '../../../terminal/command.ts';
 import { storageOption } from '../../../terminal/storage-option.ts';
 import { wholeSeconds } from '../../../terminal/time-options.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
+
+function collectPriority(text: string, earlier: AdoptFlags['priority'] = []): AdoptFlags['priority'] {
+  const [, project, number] = /^(?:([^=]+)=)?([+-]?\d+)$/.exec(text.trim()) ?? [];
+  const priority = Number(number);
+  if (!(Math.abs(priority) <= 1000))
+    throw new InvalidArgumentError('expected a whole number from -1000 to 1000, or PROJECT=NUMBER');
+  return [...earlier, { ...(project !== undefined && { project }), priority }];
+}
 
 export function adoptCommand(program: Command): void {
   const command = program
@@ -15,6 +23,11 @@ export function adoptCommand(program: Command): void {
     .addOption(storageOption().conflicts('all'))
     .option('--replace-data', "replace data that the cluster has of this project by Docker's; the former is kept")
     .option('--address <ip>', 'also give the cluster this floating address, for all ports and domains')
+    .option(
+      '--priority <[project=]n>',
+      'a project with a higher one is back first after a failover (repeatable)',
+      collectPriority,
+    )
     .option('--wait-timeout <duration>', 'go back to Docker if the services are not healthy by then', wholeSeconds(1))
     .addOption(
       new Option('--remove-originals', "instead, delete Docker's containers and data of an adopted project").conflicts([
@@ -22,6 +35,7 @@ export function adoptCommand(program: Command): void {
         'storage',
         'replaceData',
         'address',
+        'priority',
       ]),
     )
     .option('-y, --yes', 'do not ask')

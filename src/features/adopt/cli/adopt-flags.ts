@@ -6,6 +6,8 @@ export interface AdoptFlags {
   readonly storage: readonly string[];
   readonly replaceData?: boolean;
   readonly address?: string;
+  /** In the order given. Without `project`, it applies to every project that has no entry of its own. */
+  readonly priority?: readonly { readonly project?: string; readonly priority: number }[];
   /** Seconds. */
   readonly waitTimeout?: number;
   readonly removeOriginals?: boolean;

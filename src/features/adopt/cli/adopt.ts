@@ -20,6 +20,13 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
     throw new TaskOrgError('invalid_input', `--all takes every project; leave out ${wanted}, or --all`);
   const peer = await requireLocalPeer(client, 'adopt');
   const plans = await planAll(client, peer, wanted, flags);
+  const stray = flags.priority?.find(
+    ({ project }) => project !== undefined && !plans.some(({ name }) => name === project),
+  );
+  if (stray !== undefined)
+    throw new TaskOrgError('invalid_input', `--priority: ${stray.project} is not among the projects to adopt`, {
+      hint: 'correct the name; for a project that is in the cluster, set x-task-org.priority in its file and run task-org up',
+    });
   const views = await Promise.all(plans.map(viewPlan));
   const isJson = flags.format === 'json';
   for (const [i, view] of views.entries()) {

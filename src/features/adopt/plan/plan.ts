@@ -87,7 +87,13 @@ export async function planAdoption(
     },
   };
   const fates = await decideFates(await findBinds(project), ctx);
-  const choices = { ...choicesOf(project, fates, volumes, machines[0].canReplicate), deviceHost: peer.name };
+  const given = (name?: string) => flags.priority?.findLast((one) => one.project === name)?.priority;
+  const priority = given(found.name) ?? given() ?? adoption?.choices?.priority;
+  const choices = {
+    ...choicesOf(project, fates, volumes, machines[0].canReplicate),
+    deviceHost: peer.name,
+    ...(priority && { priority }),
+  };
   const sharedNetworks = networksToJoin(project, strangers);
   const translate = (): Promise<Prepared> =>
     prepare(

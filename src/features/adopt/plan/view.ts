@@ -35,6 +35,7 @@ export async function viewPlan(plan: Plan) {
   const sizes = copies.flatMap(({ size }) => size ?? []);
   const bytes = sizes.reduce((sum, size) => sum + size.bytes, 0);
   const isRunning = containers.some(({ container }) => container.State.Running);
+  const priority = Math.max(...prepared.draft.tasks.map(({ spec }) => spec.priority));
   return {
     project: name,
     files: prepared.project.files,
@@ -49,6 +50,7 @@ export async function viewPlan(plan: Plan) {
           },
     ),
     mounts: [...plan.fates.map((fate) => viewBind(plan, fate)), ...viewVolumes(plan)],
+    ...(priority !== 0 && { priority }),
     waiting: waitingServices(prepared.draft.tasks.map(({ spec }) => spec)),
     downtimeSeconds: isRunning ? Math.ceil((STOP_AND_START_MS + estimateLastPassMs(sizes)) / 1000) : 0,
     space: spaceNeeded(plan.machines, bytes),

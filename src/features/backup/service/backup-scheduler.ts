@@ -2,6 +2,7 @@ import { owedAfter } from '../../../core/backup/hand-over.ts';
 import { type LocalStamp, withNewestBase } from '../../../core/backup/start.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica } from '../../../core/reconcile/types.ts';
+import { isQueued } from '../../../core/scheduling/start-times.ts';
 import { adoptionPhase } from '../../../core/state/adoptions.ts';
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
@@ -36,6 +37,8 @@ const FIRST_BACKUP_MS = 500;
 /** Delay of the first backup if older ones exist. The replica may be busy loading its data while users wait. */
 const BACKUP_AFTER_START_MS = 2_000;
 const RECOVERY_POLL_MS = 500;
+/** The longest that a backup waits while tasks on this machine wait for their turn to start. */
+const MAX_POSTPONED_MS = 30_000;
 /** Limit on concurrent backups on one machine, because each reads the disk at full speed. */
 const MAX_CONCURRENT = 2;
 /** Timeout of a stopped replica's final backup. If it expires during a move, the slot resumes on this machine. */
@@ -90,6 +93,8 @@ interface Entry {
   readonly removed: AbortController;
   needsRescan?: boolean;
   dueAt: MonoMs;
+  /** Since when a backup that is due has waited for other tasks' starts. */
+  postponedSince?: number | undefined;
 }
 
 export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreReporter): BackupScheduler {
@@ -180,12 +185,15 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   function beginDue(): void {
     const now = clock.mono();
     const due = [...entries.values()].filter((e) => isIdle(e) && e.dueAt <= now);
+    const hasQueue = due.length > 0 && peer.replicas().some(isQueued);
     for (const entry of due.sort((a, b) => a.dueAt - b.dueAt)) {
       if (isAtLimit()) break;
-      if (ctx.volumes?.isRecovering(entry.of.set)) {
+      entry.postponedSince ??= now;
+      if (ctx.volumes?.isRecovering(entry.of.set) || (hasQueue && now < entry.postponedSince + MAX_POSTPONED_MS)) {
         entry.dueAt = (now + RECOVERY_POLL_MS) as MonoMs;
         continue;
       }
+      entry.postponedSince = undefined;
       begin(entry, true).catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
           log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');

@@ -10,7 +10,12 @@ import { declaredKind } from '../loader/mount-kinds.ts';
 export function withChoices(project: Project, choices: AdoptionChoices | undefined): Project {
   if (choices === undefined) return project;
   const { model, services } = project;
-  const defaults = { loopbackOnEveryMachine: true, ...(choices.replication && { replication: 'sync' }) };
+  const { priority } = choices;
+  const defaults = {
+    loopbackOnEveryMachine: true,
+    ...(choices.replication && { replication: 'sync' }),
+    ...(priority && { priority }),
+  };
   model['x-task-org'] = { ...defaults, ...model['x-task-org'] };
   for (const { service: name, target } of choices.volumes) {
     const service = services.get(name);

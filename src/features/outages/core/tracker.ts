@@ -4,6 +4,7 @@ import type { SlotKey } from '../../../core/lease/types.ts';
 import type { MemberChange } from '../../../core/membership/types.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { isQueued } from '../../../core/scheduling/start-times.ts';
 import { groupOwner, membersOf } from '../../../core/state/groups.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { type Generation, sameBase, sameGeneration } from '../../../model/generation.ts';
@@ -169,6 +170,8 @@ export class OutageTracker {
         enter(outage, 'routed', now);
         ready.push(outage);
       } else if (successor?.fact?.state === 'running') enter(outage, 'healthy', now);
+      else if (successor?.fact && isQueued(successor.fact) && outage.startedAs === undefined)
+        enter(outage, 'queue', now);
       else if (!isHere || outage.startedAs === undefined) this.#wait(outage, task, slot, now);
     }
     return ready;

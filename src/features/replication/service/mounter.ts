@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
+import { hasQueuedStarts } from '../../../core/scheduling/start-times.ts';
 import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import {
@@ -41,7 +42,11 @@ export class Mounter {
   constructor(ctx: FeatureContext, link: ServerLink) {
     this.#ctx = ctx;
     this.#link = link;
-    this.recoveries = new Recoveries(ctx.clock, () => link.mounts);
+    this.recoveries = new Recoveries(
+      ctx.clock,
+      () => link.mounts,
+      () => hasQueuedStarts(ctx.driver.clusterView()),
+    );
     this.planner = new Planner(ctx.driver, ctx.clock, this.recoveries);
   }
 

@@ -6,6 +6,8 @@ import type { MountView } from '../server/control.ts';
 const SHORTEST_MS = 3000;
 /** A volume that is always read or written in bulk still needs its copies and backups. */
 const LONGEST_MS = 30_000;
+/** They also wait while other applications wait for their turn to start, but the volume may have only one copy meanwhile. */
+const LONGEST_IN_CROWD_MS = 120_000;
 
 interface Recovery {
   readonly hasFailedOver: boolean;
@@ -20,9 +22,11 @@ interface Recovery {
 export class Recoveries {
   readonly #clock: Pick<Clock, 'mono'>;
   readonly #mounts: () => readonly MountView[];
+  readonly #hasQueuedStarts: () => boolean;
   readonly #recoveries = new Map<DataSetId, Recovery>();
 
-  constructor(clock: Pick<Clock, 'mono'>, mounts: () => readonly MountView[]) {
+  constructor(clock: Pick<Clock, 'mono'>, mounts: () => readonly MountView[], hasQueuedStarts = (): boolean => false) {
+    this.#hasQueuedStarts = hasQueuedStarts;
     this.#clock = clock;
     this.#mounts = mounts;
   }
@@ -43,9 +47,12 @@ export class Recoveries {
   /** Undefined once it has ended. */
   of(set: DataSetId): Recovery | undefined {
     const now = this.#clock.mono();
-    const { earliestEnd = now, latestEnd = now } = this.#recoveries.get(set) ?? {};
+    const recovery = this.#recoveries.get(set);
+    if (recovery === undefined) return undefined;
+    const { earliestEnd, latestEnd } = recovery;
     const isBusy = now < earliestEnd || this.#mounts().some((mount) => mount.set === set && mount.hasBulkIo);
-    if (!isBusy || now >= latestEnd) this.#recoveries.delete(set);
+    const isBehindOthers = now < latestEnd - LONGEST_MS + LONGEST_IN_CROWD_MS && this.#hasQueuedStarts();
+    if ((!isBusy || now >= latestEnd) && !isBehindOthers) this.#recoveries.delete(set);
     return this.#recoveries.get(set);
   }
 }

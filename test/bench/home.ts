@@ -1,0 +1,135 @@
+import { readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { readText } from '../../src/adapters/host/sysfs.ts';
+import { Home } from '../fixtures/home.ts';
+import type { HostLab } from '../fixtures/host-lab.ts';
+import { OurCluster } from './ours.ts';
+import { type BenchReport, type Comparison, limitTotal, type Series } from './report.ts';
+import { type BenchContext, onHosts } from './rig.ts';
+
+// A whole home under Docker, then adopted, and then in a failover onto two small machines. See README.md.
+
+/** The number of containers. Each project has three, and the bystander is the hundredth. */
+export const HOME_PARTS = ['30', '100'];
+const PEERS = [1, 2, 3];
+const CPUS = 0.7;
+const WARM_UP_MS = 2000;
+const IDLE = { settleMs: 40_000, measureMs: 30_000 } as const;
+/** Longer than a machine takes to report its new number of cores. */
+const FACTS_MS = 15_000;
+/** The copies are made after the last start, and the bystander must not notice that either. */
+const AFTERWARDS_MS = 15_000;
+
+interface IdleCost {
+  readonly percentOfCore: number;
+  readonly mib: number;
+  readonly gbPerDay: number;
+}
+
+const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
+
+/** Of the whole device, so nothing else may write to it meanwhile. */
+function bytesWrittenTo(dir: string): number {
+  const { dev } = statSync(dir);
+  const device = `${(dev >> 8) & 0xfff}:${(dev & 0xff) | ((dev >> 12) & 0xfff00)}`;
+  return 512 * Number(readFileSync(`/sys/dev/block/${device}/stat`, 'utf8').trim().split(/\s+/)[6]);
+}
+
+/** What the three machines use without the containers' own processes. */
+async function idleCost(lab: HostLab, dir: string): Promise<IdleCost> {
+  const read = () => [sum(PEERS.map((host) => lab.cpuSeconds(host).daemons)), bytesWrittenTo(dir)] as const;
+  await delay(IDLE.settleMs);
+  const [cpuBefore, writtenBefore] = read();
+  await delay(IDLE.measureMs);
+  const [cpu, written] = read();
+  const kibOf = (pid: number): number =>
+    Number(/^RssAnon:\s+(\d+)/m.exec(readText(`/proc/${pid}/status`) ?? '')?.[1] ?? 0);
+  return {
+    percentOfCore: (100_000 * (cpu - cpuBefore)) / IDLE.measureMs,
+    mib: sum(PEERS.flatMap((host) => lab.pids(host).map(kibOf))) / 1024,
+    gbPerDay: ((written - writtenBefore) / 1e9) * (86_400_000 / IDLE.measureMs),
+  };
+}
+
+async function measure(context: BenchContext, lab: HostLab, projects: number) {
+  const home = new Home(lab, {
+    projects,
+    warmUpMs: WARM_UP_MS,
+    peers: PEERS,
+    dir: join(context.dir, `${context.prefix}-home`),
+  });
+  const cluster = new OurCluster(lab, PEERS);
+  try {
+    await Promise.all([home.prepare(), cluster.form()]);
+    await home.createUnderDocker();
+    await lab.limit(1, CPUS, null);
+    const docker = await home.startUnderDocker();
+    home.stopClient();
+    await lab.limit(1, null, null);
+    context.log(`Docker has started ${projects} projects in ${Math.max(...docker) / 1000} s`);
+    const idleUnderDocker = await idleCost(lab, context.dir);
+    await home.adopt();
+    const bystander = await home.runBystander();
+    await home.untilInSync(1);
+    context.log('they are adopted and in sync');
+    const idleAdopted = await idleCost(lab, context.dir);
+
+    const survivors = [2, 3];
+    for (const host of survivors) await lab.limit(host, CPUS, null);
+    await home.startClient([bystander]);
+    await Promise.all([home.untilBack(Date.now()), delay(FACTS_MS)]);
+    const estimateMs = await home.estimateMs();
+    const created = await home.followCreations(survivors);
+    const cutAt = await lab.kill(1);
+    const ours = [...(await home.untilBack(cutAt + 500)).values()].map((ms) => ms + 500);
+    await delay(AFTERWARDS_MS);
+    const counts = { created: created(), lost: home.countWrites().lost, silenceMs: home.longestSilenceMs(cutAt) };
+    return { docker, ours, estimateMs, idleUnderDocker, idleAdopted, ...counts };
+  } finally {
+    cluster.close();
+  }
+}
+
+export async function benchHome(context: BenchContext): Promise<BenchReport> {
+  const series: Series[] = [];
+  const comparisons: Comparison[] = [];
+  for (const part of context.parts ?? HOME_PARTS) {
+    const projects = Math.floor(Number(part) / 3);
+    const found = await onHosts(context, PEERS.length + 1, true, (lab) => measure(context, lab, projects));
+    const add = (subject: string, metric: string, unit: string, samples: readonly number[]): void =>
+      void series.push({ subject, metric: `${part}: ${metric}`, unit, samples });
+    const bound = (metric: string, ours: number, allowed: number): void =>
+      void comparisons.push(limitTotal(`${part}: ${metric}`, ours, allowed));
+    const [lastMs, dockerMs] = [Math.max(...found.ours), Math.max(...found.docker)];
+    add('Docker', 'start on one machine -> each project answers', 'ms', found.docker);
+    add('task-org', 'power cut -> each project answers', 'ms', found.ours);
+    add('what-if', 'power cut -> the last project answers', 'ms', [found.estimateMs]);
+    bound("the last project is back, ms (limit: Docker's start)", lastMs, dockerMs);
+    bound('the first project is back, ms', Math.min(...found.ours), 15_000);
+    bound('the estimate is off by a factor of', Math.max(found.estimateMs / lastMs, lastMs / found.estimateMs), 1.5);
+    bound('containers created', found.created, 3 * projects);
+    bound('acknowledged writes that were lost', found.lost, 0);
+    bound("the bystander's longest silence, ms", found.silenceMs, 3000);
+    for (const [field, unit, allowed] of [
+      ['percentOfCore', '% of a core', 8],
+      ['mib', 'MiB', 300],
+      ['gbPerDay', 'GB written a day', 2],
+    ] as const) {
+      add('Docker and idle peers', 'idle', unit, [found.idleUnderDocker[field]]);
+      add('task-org', 'idle', unit, [found.idleAdopted[field]]);
+      const extra = Math.max(0, found.idleAdopted[field] - found.idleUnderDocker[field]);
+      bound(`idle, more than under Docker: ${unit}`, extra, (allowed * projects) / 10);
+    }
+  }
+  return {
+    name: 'home',
+    setting: [
+      `projects of three services on one of 3 hosts; an application computes for ${WARM_UP_MS / 1000} s before it serves, and its database for a quarter of that`,
+      `Docker starts all on one host with ${CPUS} of a core; after adopt, that host loses power and two such hosts take over`,
+      'the idle figures leave out the containers themselves; their limits are those for 30 containers, in proportion',
+    ],
+    series,
+    comparisons,
+  };
+}

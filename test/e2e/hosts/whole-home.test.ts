@@ -1,0 +1,76 @@
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import type { TaskList, WhyView } from '../../../src/services/api/schemas.ts';
+import { OurCluster } from '../../bench/ours.ts';
+import { HOME_NEEDS, Home, watchOverlaps } from '../../fixtures/home.ts';
+import { createHostLab } from '../../fixtures/host-lab.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+
+// A small home is adopted and loses its machine, with the default timeouts. The survivors have less than a core each.
+
+const PEERS = [1, 2, 3];
+const SURVIVORS = [2, 3];
+const PROJECTS = 4;
+
+describe.skipIf(lacks(...HOME_NEEDS, 'program:docker-compose'))(
+  'a home on small machines',
+  { timeout: 400_000 },
+  () => {
+    const dir = join(tmpdir(), 'tohome');
+    const lab = createHostLab({ hosts: 4, dir, prefix: 'tohome', subnet: '10.231.0.0/24', docker: true });
+    const cluster = new OurCluster(lab, PEERS);
+    const home = new Home(lab, {
+      projects: PROJECTS,
+      warmUpMs: 600,
+      peers: PEERS,
+      isWatched: true,
+      dir: `${dir}-projects`,
+    });
+    beforeAll(() => lab.up());
+    afterAll(async () => {
+      cluster.close();
+      await lab.down();
+      home.remove();
+    });
+
+    it('comes back by priority, starts each container once, loses no write and freezes nothing', async () => {
+      await Promise.all([home.prepare(), cluster.form()]);
+      await home.createUnderDocker();
+      await home.startUnderDocker();
+      await home.adopt('--priority', 'p4=10');
+      const bystander = await home.runBystander();
+      await home.untilInSync(1);
+      await home.startClient([bystander]);
+      await home.untilBack(Date.now());
+      expect(await home.taskOrg(1, 'what-if', 'node1')).toMatch(
+        /^The stacks would be back one after another: p4 in \d+ s, p1 in /m,
+      );
+      expect(await home.taskOrg(1, 'status')).toMatch(/^Failover {2}of node1: p4 in \d+ s, /m);
+
+      for (const host of SURVIVORS) await lab.limit(host, 0.7, null);
+      const created = await home.followCreations(SURVIVORS);
+      const stopWatching = watchOverlaps(lab, PEERS);
+      await home.untilBack(Date.now());
+      const cutAt = await lab.kill(1);
+      const back = await home.untilBack(cutAt + 500, 180_000);
+      for (const host of SURVIVORS) await lab.limit(host, null, null);
+      process.stdout.write(`${[...back].map(([name, ms]) => `${name} after ${ms + 500} ms`).join(', ')}\n`);
+      expect([...back.keys()].indexOf('p4')).toBeLessThan([...back.keys()].indexOf('p3'));
+
+      const tasks = async () => (await cluster.fleet.client(bystander).request<TaskList>('GET', '/v1/tasks')).items;
+      const isUp = ({ state, slots }: TaskList['items'][number]) =>
+        state === 'running' && slots[0]?.health !== 'starting';
+      await expect.poll(async () => (await tasks()).every(isUp), { timeout: 60_000, interval: 500 }).toBe(true);
+      expect(stopWatching()).toEqual({ overlaps: [], successors: 2 * PROJECTS });
+      expect([created(), home.countWrites().lost]).toEqual([3 * PROJECTS, 0]);
+      const why = async (name: string): Promise<WhyView> =>
+        JSON.parse(await home.taskOrg(bystander, 'why', name, '--format', 'json'));
+      const frozen = (await why('bystander')).decisions.filter(({ what, at }) => what === 'frozen' && at > cutAt);
+      expect(frozen).toEqual([]);
+      const phases = async () =>
+        (await why('p3-app')).decisions.flatMap(({ outage }) => outage?.phases.map(({ phase }) => phase) ?? []);
+      await expect.poll(phases, { timeout: 30_000, interval: 1000 }).toContain('queue');
+    });
+  },
+);
