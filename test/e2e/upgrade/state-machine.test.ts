@@ -11,6 +11,7 @@ import type { Applied, ClusterState } from '../../../src/core/state/types.ts';
 import { checker } from '../../../src/model/record-schemas.ts';
 import { misfits } from '../../../src/model/released/misfit.ts';
 import { version10 } from '../../../src/model/released/v10.ts';
+import { version11 } from '../../../src/model/released/v11.ts';
 import { version8 } from '../../../src/model/released/v8.ts';
 import { version9 } from '../../../src/model/released/v9.ts';
 import { REPLICATION_VERSION } from '../../../src/model/task-replication.ts';
@@ -23,6 +24,7 @@ const FROZEN = [
   ['0.2.0', version8],
   ['0.3.0', version9],
   ['0.4.0', version10],
+  ['0.5.0', version11],
 ] as const;
 
 describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 }, (release, frozen) => {
