@@ -179,6 +179,29 @@ const unitProjects = (name: string, groupOrder: number, files: string[]): TestPr
   }),
 ];
 
+/** The group whose files run one at a time. */
+export const ALONE_GROUP = 5;
+
+export const PROJECTS = [
+  ...unitProjects('quick', 0, quickUnits),
+  project('quick processes', 1, {
+    include: ['test/contract/**/*.test.ts', ...QUICK_CLUSTERS],
+    exclude: SERVER_CONTRACTS,
+  }),
+  project('e2e hosts', 2, { include: HOSTS, ...WITHOUT_VITE }),
+  project('e2e long', 2, { include: LONG, ...WITHOUT_VITE }),
+  project('e2e mocks', 2, { include: WITH_SPIES }),
+  project('e2e peers', 2, {
+    include: ['test/e2e/**/*.test.ts'],
+    exclude: [...HOSTS, ...LONG, ...QUICK_CLUSTERS, ...WITH_SPIES],
+    ...WITHOUT_VITE,
+  }),
+  ...unitProjects('e2e units', 2, slowUnits),
+  project('soak', 3, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
+  project('e2e timed', 4, { include: TIMED, exclude: ALONE }),
+  project('e2e alone', ALONE_GROUP, { include: [...ALONE, ...inSoak(SOAK_ALONE)], maxWorkers: 1 }),
+];
+
 // Workers, peers and commands share compiled code; otherwise each new peer compiles the whole agent again.
 process.env.NODE_COMPILE_CACHE ??= join(ROOT, 'node_modules/.cache/compiled');
 
@@ -187,24 +210,6 @@ export default defineConfig({
   test: {
     globalSetup: ['config/tooling/leak-check.ts', 'config/tooling/built-workers.mjs'],
     reporters: ['default'],
-    projects: [
-      ...unitProjects('quick', 0, quickUnits),
-      project('quick processes', 1, {
-        include: ['test/contract/**/*.test.ts', ...QUICK_CLUSTERS],
-        exclude: SERVER_CONTRACTS,
-      }),
-      project('e2e hosts', 2, { include: HOSTS, ...WITHOUT_VITE }),
-      project('e2e long', 2, { include: LONG, ...WITHOUT_VITE }),
-      project('e2e mocks', 2, { include: WITH_SPIES }),
-      project('e2e peers', 2, {
-        include: ['test/e2e/**/*.test.ts'],
-        exclude: [...HOSTS, ...LONG, ...QUICK_CLUSTERS, ...WITH_SPIES],
-        ...WITHOUT_VITE,
-      }),
-      ...unitProjects('e2e units', 2, slowUnits),
-      project('soak', 3, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
-      project('e2e timed', 4, { include: TIMED, exclude: ALONE }),
-      project('e2e alone', 5, { include: [...ALONE, ...inSoak(SOAK_ALONE)], maxWorkers: 1 }),
-    ],
+    projects: PROJECTS,
   },
 });
