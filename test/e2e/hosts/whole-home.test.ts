@@ -11,7 +11,7 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 
 const PEERS = [1, 2, 3];
 const SURVIVORS = [2, 3];
-const PROJECTS = 4;
+const PROJECTS = 3;
 
 describe.skipIf(lacks(...HOME_NEEDS, 'program:docker-compose'))(
   'a home on small machines',
@@ -38,17 +38,19 @@ describe.skipIf(lacks(...HOME_NEEDS, 'program:docker-compose'))(
       await Promise.all([home.prepare(), cluster.form()]);
       await home.createUnderDocker();
       await home.startUnderDocker();
-      await home.adopt('--priority', 'p4=10');
+      await home.adopt('--priority', 'p3=10');
       const bystander = await home.runBystander();
       await home.untilInSync(1);
+      for (const host of SURVIVORS) await lab.limit(host, 0.7, null);
       await home.startClient([bystander]);
+      const cores = async () => (await home.taskOrg(1, 'node', 'ls', '--format', 'json')).match(/"cpus":0\.7\b/g)?.length;
+      await expect.poll(cores, { timeout: 60_000, interval: 1000 }).toBe(SURVIVORS.length);
       await home.untilBack(Date.now());
       expect(await home.taskOrg(1, 'what-if', 'node1')).toMatch(
-        /^The stacks would be back one after another: p4 in \d+ s, p1 in /m,
+        /^The stacks would be back one after another: p3 in \d+ s, p1 in /m,
       );
-      expect(await home.taskOrg(1, 'status')).toMatch(/^Failover {2}of node1: p4 in \d+ s, /m);
+      expect(await home.taskOrg(1, 'status')).toMatch(/^Failover {2}of node1: p3 in \d+ s, /m);
 
-      for (const host of SURVIVORS) await lab.limit(host, 0.7, null);
       const created = await home.followCreations(SURVIVORS);
       const stopWatching = watchOverlaps(lab, PEERS);
       await home.untilBack(Date.now());
@@ -56,7 +58,7 @@ describe.skipIf(lacks(...HOME_NEEDS, 'program:docker-compose'))(
       const back = await home.untilBack(cutAt + 500, 180_000);
       for (const host of SURVIVORS) await lab.limit(host, null, null);
       process.stdout.write(`${[...back].map(([name, ms]) => `${name} after ${ms + 500} ms`).join(', ')}\n`);
-      expect([...back.keys()].indexOf('p4')).toBeLessThan([...back.keys()].indexOf('p3'));
+      expect([...back.keys()].indexOf('p3')).toBeLessThan([...back.keys()].indexOf('p2'));
 
       const tasks = async () => (await cluster.fleet.client(bystander).request<TaskList>('GET', '/v1/tasks')).items;
       const isUp = ({ state, slots }: TaskList['items'][number]) =>
@@ -67,9 +69,9 @@ describe.skipIf(lacks(...HOME_NEEDS, 'program:docker-compose'))(
       const why = async (name: string): Promise<WhyView> =>
         JSON.parse(await home.taskOrg(bystander, 'why', name, '--format', 'json'));
       const frozen = (await why('bystander')).decisions.filter(({ what, at }) => what === 'frozen' && at > cutAt);
-      expect(frozen).toEqual([]);
+      expect(frozen.map(({ at }) => `${at - cutAt} ms after the cut`)).toEqual([]);
       const phases = async () =>
-        (await why('p3-app')).decisions.flatMap(({ outage }) => outage?.phases.map(({ phase }) => phase) ?? []);
+        (await why('p2-app')).decisions.flatMap(({ outage }) => outage?.phases.map(({ phase }) => phase) ?? []);
       await expect.poll(phases, { timeout: 30_000, interval: 1000 }).toContain('queue');
     });
   },
