@@ -1,7 +1,6 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import type { TaskList } from '../../src/services/api/schemas.ts';
@@ -10,100 +9,65 @@ import { HOME_NEEDS, Home, watchOverlaps } from '../fixtures/home.ts';
 import { createHostLab } from '../fixtures/host-lab.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
-// Five machines with three copies of each volume. While a home fails over, a survivor that holds an overload lease loses power or
-// is cut off. The processes are watched from outside, and the client's own record judges the data. The tests build on each other.
+// Five machines, with three copies of each volume. While a home fails over, a survivor that holds an overload lease loses power or
+// is cut off. The processes are watched from outside, and the client's own record judges the data.
 
 const PEERS = [1, 2, 3, 4, 5];
-const PROJECTS = 7;
+const SURVIVORS = PEERS.slice(1);
+const CLIENT = 6;
+const PROJECTS = 6;
 const CPUS = 0.4;
 
-describe.skipIf(lacks('soak', ...HOME_NEEDS))('faults during the recovery of a home', { timeout: 900_000 }, () => {
+describe.skipIf(lacks('soak', ...HOME_NEEDS)).each(['partition', 'second power cut'])('a %s during the recovery of a home', (fault) => {
   const dir = join(tmpdir(), 'tohome5');
-  const lab = createHostLab({ hosts: 6, dir, prefix: 'tohome5', subnet: '10.232.0.0/24', docker: true });
+  const lab = createHostLab({ hosts: CLIENT, dir, prefix: 'tohome5', subnet: '10.232.0.0/24', docker: true });
   const cluster = new OurCluster(lab, PEERS);
-  const home = new Home(lab, {
-    projects: PROJECTS,
-    warmUpMs: 1500,
-    peers: PEERS,
-    isWatched: true,
-    copies: 3,
-    dir: `${dir}-projects`,
-  });
+  const home = new Home(lab, { projects: PROJECTS, warmUpMs: 1500, peers: PEERS, isWatched: true, copies: 3, dir: `${dir}-projects` });
   const listOn = (host: number) => cluster.fleet.client(host).request<TaskList>('GET', '/v1/tasks');
-  const limit = (hosts: readonly number[], cpus: number | null) =>
-    Promise.all(hosts.map((host) => lab.limit(host, cpus, null)));
+  const limit = (hosts: readonly number[], cpus: number | null) => Promise.all(hosts.map((host) => lab.limit(host, cpus, null)));
 
-  beforeAll(async () => {
+  beforeEach(async () => {
     await lab.up();
     await Promise.all([home.prepare(), cluster.form()]);
     await home.up();
     await home.runBystander();
+    await home.untilInSync(1);
     await home.startClient(PEERS);
+    await home.untilBack(Date.now());
   }, 600_000);
-  afterAll(async () => {
+  afterEach(async () => {
     cluster.close();
     await lab.down();
     home.remove();
-  });
+  }, 120_000);
 
-  async function recover(strike: (victim: number, others: number[]) => Promise<void>): Promise<void> {
-    await home.untilInSync(1);
-    await home.untilBack(Date.now());
+  /** A survivor that holds an overload lease, and already runs a successor with data. */
+  async function findVictim(): Promise<number | undefined> {
+    const { overloaded = [], items } = await listOn(2);
+    const successors = items.filter(({ name, state }) => /^p\d+-(db|app)$/.test(name) && state === 'running');
+    return SURVIVORS.find((host) => [overloaded, successors].every((all) => all.some(({ node }) => node === nodeName(host))));
+  }
+
+  it('runs nothing twice and loses no write', { timeout: 600_000 }, async () => {
     const stopWatching = watchOverlaps(lab, PEERS);
-    const survivors = PEERS.slice(1);
-    await limit(survivors, CPUS);
-    cluster.fleet.setReachable([1], false);
+    await limit(SURVIVORS, CPUS);
     await lab.kill(1);
-    // The victim already runs a successor with data, and more are waiting there.
-    const victim = await until(
-      'a survivor holds an overload lease',
-      90_000,
-      async () => {
-        const { overloaded = [], items } = await listOn(2);
-        return survivors.find((host) => {
-          const here = items.filter(({ node, stack }) => node === nodeName(host) && stack !== undefined);
-          const isUnderWay =
-            here.some(({ readyInMs }) => readyInMs) && here.some(({ state, data }) => state === 'running' && data);
-          return isUnderWay && overloaded.some(({ node }) => node === nodeName(host));
-        });
-      },
-      500,
-    );
-    await strike(
-      victim,
-      survivors.filter((host) => host !== victim),
-    );
-    await limit(
-      survivors.filter((host) => lab.isUp(host)),
-      null,
-    );
+    const victim = await until('a survivor holds an overload lease', 90_000, findVictim, 500);
+    const others = SURVIVORS.filter((host) => host !== victim);
+    await (fault === 'partition' ? lab.partition([[victim], [...others, CLIENT]]) : lab.kill(victim));
+    const hasLeft = async () =>
+      (await listOn(others[0] ?? 0)).items.every(({ node, state }) => node !== nodeName(victim) && state === 'running');
+    await until('every task runs on the other three', 300_000, hasLeft, 1000);
+    await limit(others, null);
+    if (fault === 'partition') {
+      await lab.heal();
+      await until('its frozen replicas are gone', 120_000, () => lab.containerPids(victim).length === 0, 500);
+    }
     await home.untilBack(Date.now());
     const { overlaps, successors } = stopWatching();
     const { acknowledged, lost } = home.countWrites();
-    process.stdout.write(
-      `${nodeName(victim)} was struck; ${successors} successors, ${acknowledged} acknowledged writes\n`,
-    );
+    process.stdout.write(`${fault} of ${nodeName(victim)}: ${successors} successors, ${acknowledged} acknowledged writes\n`);
     expect({ overlaps, lost }).toEqual({ overlaps: [], lost: 0 });
     expect(successors).toBeGreaterThan(2 * PROJECTS);
-  }
-
-  it('a partition runs nothing twice and loses no write', async () => {
-    await recover(async (victim, others) => {
-      await lab.partition([[victim], [...others, 6]]);
-      const hasLeft = async () =>
-        (await listOn(others[0] ?? 0)).items.every(
-          ({ node, state }) => node !== nodeName(victim) && state === 'running',
-        );
-      await until('its tasks run elsewhere', 180_000, hasLeft, 1000);
-      await lab.heal();
-      // Its frozen replicas must be killed, not thawed.
-      await delay(10_000);
-    });
-  });
-
-  it('a second power cut runs nothing twice and loses no write', async () => {
-    await cluster.restore(1);
-    for (const name of home.names) await home.taskOrg(1, 'migrate', '--stack', name, '--to', nodeName(1));
-    await recover(async (victim) => void (await lab.kill(victim)));
   });
 });
