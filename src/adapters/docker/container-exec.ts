@@ -1,5 +1,6 @@
 import { type Duplex, Readable } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
+import { backoffMs } from '../../model/backoff.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ExecOptions, ExecSession } from '../../ports/runtime.ts';
 import { cgroupsOf } from '../process/cgroup-fs.ts';
@@ -7,9 +8,12 @@ import { outputOf } from './demux.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, ignoreEngineError } from './engine-api.ts';
 
-/** The engine notes the exit code a moment after the output has ended. */
-const EXIT_LOOK_MS = 5;
-const EXIT_LOOKS = 400;
+/**
+ * The engine notes the exit code a moment after the output has ended. The pauses grow, to about 4 s in all, because the engine is slowest
+ * when the machine is overloaded, and every health check that has timed out waits here.
+ */
+const EXIT_LOOK_MS = { first: 5, longest: 1000 };
+const EXIT_LOOKS = 12;
 
 /** Runs a command in a running container. When `signal` aborts, the connection closes and the command is killed if it can be seen. */
 export async function execInContainer(
@@ -92,9 +96,9 @@ async function* quietly(socket: Duplex): AsyncGenerator<Uint8Array> {
 
 async function exitCodeOf(api: EngineApi, execId: string): Promise<number> {
   for (let i = 0; i < EXIT_LOOKS; i++) {
+    if (i > 0) await delay(backoffMs(EXIT_LOOK_MS.first, EXIT_LOOK_MS.longest, i - 1));
     const state = await dockerClient(api).getExec(execId).inspect();
     if (!state.Running && state.ExitCode !== null) return state.ExitCode;
-    await delay(EXIT_LOOK_MS);
   }
   throw new TaskOrgError('runtime_failed', 'the command keeps running without its connection');
 }
