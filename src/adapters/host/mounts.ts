@@ -22,25 +22,37 @@ export interface MountEntry {
 const unescaped = (field: string): string =>
   field.replaceAll(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8)));
 
-/** The fields of each line of a mountinfo or fstab file. */
-export function readTable(file: string, separator: string | RegExp): string[][] {
+function textOf(file: string): string {
   try {
-    return readFileSync(file, 'utf8')
-      .split('\n')
-      .map((line) => line.trim().split(separator).map(unescaped));
+    return readFileSync(file, 'utf8');
   } catch (error) {
     // Not Linux, no such file, or a process that has ended. Other errors must not read as "nothing is mounted".
-    if (hasErrno(error, 'ENOENT', 'ESRCH', 'EINVAL', 'EACCES')) return [];
+    if (hasErrno(error, 'ENOENT', 'ESRCH', 'EINVAL', 'EACCES')) return '';
     throw error;
   }
 }
 
-export const readMounts = (file = '/proc/self/mountinfo'): MountEntry[] =>
-  readTable(file, ' ').flatMap(([id = '', parent = '', device = '', root = '', point, own, ...rest]) => {
+const rowsOf = (text: string, separator: string | RegExp): string[][] =>
+  text === '' ? [] : text.split('\n').map((line) => line.trim().split(separator).map(unescaped));
+
+/** The fields of each line of a mountinfo or fstab file. */
+export const readTable = (file: string, separator: string | RegExp): string[][] => rowsOf(textOf(file), separator);
+
+const parseMounts = (text: string): MountEntry[] =>
+  rowsOf(text, ' ').flatMap(([id = '', parent = '', device = '', root = '', point, own, ...rest]) => {
     const [type = '', source = '', shared] = rest.slice(rest.indexOf('-') + 1);
     const options = `${own},${shared}`.split(',');
     return point === undefined ? [] : { id, parent, device, root, point, type, source, options };
   });
+
+let last: { readonly text: string; readonly mounts: readonly MountEntry[] } | undefined;
+
+/** Always reads the file. It is parsed only if it has changed, because that costs several times as much. */
+export function readMounts(file = '/proc/self/mountinfo'): readonly MountEntry[] {
+  const text = textOf(file);
+  if (text !== last?.text) last = { text, mounts: parseMounts(text) };
+  return last.mounts;
+}
 
 /** The paths at which live folders are mounted, whether or not they answer. */
 export const liveMounts = (): string[] =>

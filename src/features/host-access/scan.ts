@@ -36,7 +36,7 @@ export async function scanPaths(specs: readonly TaskSpec[], allow: readonly stri
   const shares: ShareReport[] = [];
   const errors: string[] = [];
   let isPartial = false;
-  let mounts: MountEntry[] | undefined;
+  let mounts: readonly MountEntry[] | undefined;
   for (const path of new Set([...listed, ...wanted.map(({ source }) => source).sort()])) {
     if (path.length > HOST_ACCESS_LIMITS.pathLength) continue;
     mounts ??= readMounts();

@@ -1,4 +1,5 @@
 import { statfsSync } from 'node:fs';
+import type { MountEntry } from '../../../adapters/host/mounts.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import type { FileSystemFault } from './control.ts';
 import * as ext4 from './file-system.ts';
@@ -24,17 +25,15 @@ export class FileSystemWatch {
     return this.#growth.error;
   }
 
-  usage(): ext4.Usage {
-    const { blocks, bfree, bsize } = statfsSync(this.#dir);
+  usage({ blocks, bfree, bsize } = statfsSync(this.#dir)): ext4.Usage {
     return { sizeBytes: this.sizeBytes, usedBytes: (blocks - bfree) * bsize };
   }
 
-  fault(): FileSystemFault | undefined {
-    const stopped = ext4.whyStopped(this.#dir);
-    if (stopped !== undefined) return stopped;
-    const { bavail, bsize, ffree } = statfsSync(this.#dir);
-    if (ffree === 0) return 'no-inodes';
-    return bavail * bsize < FULL_BYTES ? 'full' : undefined;
+  examine(table: readonly MountEntry[]): { readonly usage: ext4.Usage; readonly fault: FileSystemFault | undefined } {
+    const stats = statfsSync(this.#dir);
+    const full = stats.bavail * stats.bsize < FULL_BYTES ? 'full' : undefined;
+    const fault = ext4.whyStopped(this.#dir, table) ?? (stats.ffree === 0 ? 'no-inodes' : full);
+    return { usage: this.usage(stats), fault };
   }
 
   /** Resolves with whether it has grown. */

@@ -5,7 +5,7 @@ import { basename, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
-import { readMounts } from '../../../adapters/host/mounts.ts';
+import { type MountEntry, readMounts } from '../../../adapters/host/mounts.ts';
 import { readText } from '../../../adapters/host/sysfs.ts';
 import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
@@ -187,8 +187,8 @@ export const mountsBelow = (dir: string): Set<string> =>
 export const deviceAt = (dir: string): string => readMounts().find(({ point }) => point === dir)?.source ?? '';
 
 /** Kernels differ in how they show that an error has made a file system read-only, and some do not. All count the error. */
-export function whyStopped(dir: string): 'errors' | 'read-only' | undefined {
-  const { source = '', options = [] } = readMounts().find(({ point }) => point === dir) ?? {};
+export function whyStopped(dir: string, table: readonly MountEntry[]): 'errors' | 'read-only' | undefined {
+  const { source = '', options = [] } = table.find(({ point }) => point === dir) ?? {};
   const errors = Number(readText(`/sys/fs/ext4/${basename(source)}/errors_count`) ?? 0);
   if (errors > 0 || options.includes('emergency_ro') || options.includes('shutdown')) return 'errors';
   return options.includes('ro') ? 'read-only' : undefined;

@@ -2,6 +2,7 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { readMounts } from '../../../adapters/host/mounts.ts';
 import { isUnderPressure } from '../../../adapters/host/pressure.ts';
 import { bootId } from '../../../adapters/process/proc-fs.ts';
 import type { DataSetId } from '../../../model/backups.ts';
@@ -279,14 +280,15 @@ export class MountedVolume {
       ? Math.round(performance.now() - (this.#adoptedAt ?? performance.now()))
       : stalledMs(this.runner.state);
 
-  view(): MountView {
+  view(table = readMounts()): MountView {
     const { set, id, mountId, term, runner } = this;
     const { sizeBytes, growthError } = this.#fileSystem;
-    const isMounted = this.phase === 'mounted';
     const diskError = runner?.diskError ?? '';
-    const fault = isMounted ? this.#fileSystem.fault() : undefined;
+    const { usage, fault } =
+      this.phase === 'mounted'
+        ? this.#fileSystem.examine(table)
+        : { usage: { sizeBytes, usedBytes: 0 }, fault: undefined };
     const error = diskError || [describeFault(fault), growthError].filter(Boolean).join('; ').slice(0, 400);
-    const usage = isMounted ? this.#fileSystem.usage() : { sizeBytes, usedBytes: 0 };
     const damage = this.#damage?.view();
     const status = { ...statusOf(set, runner?.state, usage, error, damage), stalledMs: this.stalledMs() };
     const phase = this.phase === 'closed' ? 'closing' : this.phase;

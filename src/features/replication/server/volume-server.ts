@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { TLSSocket } from 'node:tls';
+import { readMounts } from '../../../adapters/host/mounts.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import type { Range } from '../core/messages.ts';
 import { ReplicaListener, serveCopy } from './connections.ts';
@@ -53,7 +54,12 @@ export class VolumeServer {
     return [...this.#mounts.values()];
   }
 
-  views = (): MountView[] => this.mounts().map((volume) => volume.view());
+  /** The mount table grows with the volumes, so it is read once for all of them. */
+  views(): MountView[] {
+    const volumes = this.mounts();
+    const table = volumes.length > 0 ? readMounts() : [];
+    return volumes.map((volume) => volume.view(table));
+  }
 
   isIdle = (): boolean => this.mounts().length === 0 && this.#followed.size + this.#working === 0;
 
