@@ -6,6 +6,7 @@ import {
   BOOT_GRACE_MS,
   BOOT_LIMITS,
   DEFAULT_STOP_ALLOWANCE_MS,
+  type KillTarget,
   NO_DEADLINE,
   type PausedBy,
   type RegisteredReplica,
@@ -67,6 +68,7 @@ function isEntry(value: unknown): value is RegistryEntry {
  */
 export class Registry {
   readonly #replicas = new Map<string, RegistryEntry>();
+  readonly #freezers = new WeakMap<KillTarget, string>();
   readonly #dir: string;
   readonly #bootId: string;
   stopAllowanceMs = DEFAULT_STOP_ALLOWANCE_MS;
@@ -157,6 +159,13 @@ export class Registry {
     return this.#next;
   }
 
+  /** A cgroup that has held the replica does so until it ends, and a new start is a new registration with new targets. */
+  #freezerOf(target: KillTarget): string | undefined {
+    const dir = this.#freezers.get(target) ?? freezerOf(target);
+    if (dir !== undefined) this.#freezers.set(target, dir);
+    return dir;
+  }
+
   async #write(): Promise<void> {
     const copies = [...this.#replicas.values()];
     const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.stopAllowanceMs, copies });
@@ -167,7 +176,7 @@ export class Registry {
       targets: replica.targets,
       killAtMs: this.fenceAtMs(replica) ?? 0,
       stopAllowanceMs: replica.stopAllowanceMs,
-      freezers: mayFreeze(replica) ? replica.targets.map(freezerOf) : [],
+      freezers: mayFreeze(replica) ? replica.targets.map((target) => this.#freezerOf(target)) : [],
     }));
     const guard = guardFile(watched, this.stopAllowanceMs);
     // The guard's file first: if the disk is too full for the second, replicas are still fenced.

@@ -1,4 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { spawnSync } from 'node:child_process';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -19,6 +19,28 @@ test("a replica's own allowance reaches the guard and the next supervisor", asyn
   expect(readFileSync(join(dir, 'guard'), 'utf8')).toBe('1 981 0.20 0.06\n981 c /nonexistent\n');
   const next = new Registry(dir, 'boot');
   expect(next.fenceAtMs(next.get('a') as RegistryEntry)).toBe(9700);
+});
+
+test("a replica's freezer is looked for until it is found, and again after a new registration", async () => {
+  const cgroup = join(dir, 'cgroup');
+  mkdirSync(cgroup);
+  writeFileSync(join(cgroup, 'cgroup.freeze'), '0');
+  const registry = new Registry(cgroup, 'boot');
+  const register = () => {
+    const targets = [{ type: 'cgroup', paths: [cgroup] }] as const;
+    registry.register({ copyId: 'a', exclusive: true, targets, deadlineMs: 10_000, disposable: false }, 0);
+  };
+  const fenceWith = async (populated: number) => {
+    writeFileSync(join(cgroup, 'cgroup.events'), `populated ${populated}`);
+    await registry.save();
+    return readFileSync(join(cgroup, 'guard'), 'utf8').split('\n')[1]?.split(' ')[1];
+  };
+  register();
+  expect([await fenceWith(0), await fenceWith(1), await fenceWith(0)]).toEqual(['c', 'f', 'f']);
+  registry.update('a', { pausedBy: 'engine' });
+  expect(await fenceWith(1)).toBe('c');
+  register();
+  expect(await fenceWith(0)).toBe('c');
 });
 
 test.each([
