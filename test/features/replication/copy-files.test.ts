@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { cpSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test, vi } from 'vitest';
 import { FIRST_HEADER } from '../../../src/features/replication/core/copy.ts';
 import { GEOMETRY } from '../../../src/features/replication/core/messages.ts';
 import {
@@ -14,6 +14,7 @@ import {
 import { dataSetOf } from '../../../src/model/backups.ts';
 import { overwrite } from '../../fixtures/overwrite.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
+import { untilTimesAreOld } from '../../fixtures/trees.ts';
 
 const HEADER = { term: 1, period: 5, checkpoint: 5, confirmed: 4 };
 
@@ -91,6 +92,40 @@ describe.skipIf(lacks('linux'))('the files of a copy', () => {
     expect(() => files.verify()).toThrow(/^its /);
     files.close();
     await expect(open(dir)).rejects.toThrow(/^its /);
+  });
+
+  test.each(cases)('are noticed by the next idle check once $name is $mishap', async ({ name, apply }) => {
+    const { files, path } = await written();
+    await untilTimesAreOld();
+    for (let i = 0; i < 5; i++) files.verifyIfChanged();
+    apply(path(name));
+    expect(() => files.verifyIfChanged()).toThrow(/^its /);
+    files.close();
+  });
+
+  test('are read for one turn through their tables after a change, and then only when their cache is dropped', async () => {
+    const { files, write } = await written();
+    const verify = vi.spyOn(files, 'verify');
+    const readsIn = (checks: number): number => {
+      verify.mockClear();
+      for (let i = 0; i < checks; i++) files.verifyIfChanged();
+      return verify.mock.calls.length;
+    };
+    expect(readsIn(100)).toBe(2);
+    for (let extent = 1; extent < 40; extent++) await write(extent * GEOMETRY.extentBytes, 5);
+    expect([readsIn(100), readsIn(90), readsIn(100)]).toEqual([4, 0, 4]);
+    files.close();
+  });
+
+  test('give up their cached checksums when idle, and still check every read', async () => {
+    const { files, path } = await written();
+    const { ChecksumTables } = await import('../../../src/features/replication/server/checksum-tables.ts');
+    const evictAll = vi.spyOn(ChecksumTables.prototype, 'evictAll');
+    for (let i = 0; i < 5; i++) files.verifyIfChanged();
+    expect(evictAll).toHaveBeenCalledOnce();
+    overwrite(path('image'), 2 * 4096, 'damage');
+    expect(await files.image.read(Buffer.alloc(4 * 4096), 0)).toEqual([2]);
+    files.close();
   });
 
   test('rebuild damaged checksums from intact blocks, and never from damaged ones', async () => {

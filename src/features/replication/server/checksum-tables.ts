@@ -90,15 +90,22 @@ export class ChecksumTables {
     if (!isCached) this.#crcs.set(extent, crcOfTable(table));
   }
 
+  /** Frees the cached tables. No write may have failed, because the file must have every change. */
+  evictAll(): void {
+    for (const extent of this.#cached.keys()) this.#evict(extent);
+  }
+
+  #evict(extent: number): void {
+    this.#crcs.set(extent, this.crcOf(extent));
+    this.#cached.delete(extent);
+  }
+
   #table(extent: number): Buffer {
     const cached = this.#cached.get(extent);
     if (cached !== undefined) return cached;
     const table = this.#load(extent, this.crcOf(extent));
     const [oldest] = this.#cached.keys();
-    if (oldest !== undefined && this.#cached.size >= CACHED_TABLES) {
-      this.#crcs.set(oldest, this.crcOf(oldest));
-      this.#cached.delete(oldest);
-    }
+    if (oldest !== undefined && this.#cached.size >= CACHED_TABLES) this.#evict(oldest);
     this.#cached.set(extent, table);
     return table;
   }

@@ -93,6 +93,9 @@ export class CopyFiles {
   #headerSlot: number;
   #isWriting = false;
   #checks = 0;
+  readonly #paths: readonly string[];
+  #appearance = '';
+  #dueChecks = 0;
   #recentBytes = 0;
   #cachedBytes = 0;
   #unsyncedBytes = 0;
@@ -104,6 +107,7 @@ export class CopyFiles {
     this.memory = memory;
     this.dir = dir;
     this.#fd = fd;
+    this.#paths = [...COPY_FILES.map((name) => join(dir, name)), summaryPath(dir, 0), summaryPath(dir, 1)];
     this.#content = { header: contentOf(fd.header), stamps: contentOf(fd.stamps) };
     const stored = this.#content.header.length === 2 * HEADER_SLOT_BYTES && decodeHeader(this.#content.header);
     if (!stored) throw new DamagedCopy('its header is damaged');
@@ -199,6 +203,24 @@ export class CopyFiles {
     if (nlink === 0) throw new DamagedCopy(`its file "${name}" has been deleted`);
     if (size < this.#length[name] && !SKIPS_CHECKS) throw new DamagedCopy(`its file "${name}" has been cut short`);
     this.#length[name] = size;
+  }
+
+  /**
+   * Like `verify`, but skips files that look as they did during a whole turn through the tables: it would only read the same cached
+   * pages again. The first check of a change does not count, because a second change within a clock tick leaves the same times.
+   */
+  verifyIfChanged(): void {
+    const appearance = this.#paths
+      .map((path) => statSync(path, { throwIfNoEntry: false }))
+      .map((found) => `${found?.ino} ${found?.size} ${found?.ctimeMs}`)
+      .join();
+    const isUncached = (this.#checks + 1) % UNCACHED_EVERY === 0;
+    if (appearance !== this.#appearance || isUncached || this.#isWriting)
+      this.#dueChecks = 1 + Math.max(1, Math.ceil(this.stamps.size / TABLES.perCheck));
+    this.#appearance = appearance;
+    if (this.#dueChecks-- > 0) this.verify();
+    else this.#checks++;
+    if (this.#dueChecks === 0) this.#tables.evictAll();
   }
 
   /** Throws an error for `damageOf` unless the files are as they were written. Reads no data, and the next few checksum tables. */

@@ -28,7 +28,7 @@ export class CopyRunner {
   readonly #handlers: CopyHandlers;
   readonly #events: CopyEvent[] = [];
   readonly #pending = new Set<Promise<unknown>>();
-  readonly #check = setInterval(() => this.verify(), CHECK_MS);
+  readonly #check = setInterval(() => this.verify('verifyIfChanged'), CHECK_MS);
   #isStopped = false;
   #hasFailed = false;
   #closing: Promise<void> | undefined;
@@ -68,9 +68,9 @@ export class CopyRunner {
   }
 
   /** Whether the copy is in order. */
-  verify(): boolean {
+  verify(how: 'verify' | 'verifyIfChanged' = 'verify'): boolean {
     try {
-      if (!this.#isStopped) this.files.verify();
+      if (!this.#isStopped) this.files[how]();
     } catch (error) {
       if (damageOf(error) !== undefined) this.fail(error as Error);
     }
