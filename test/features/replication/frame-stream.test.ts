@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { PassThrough } from 'node:stream';
 import fc from 'fast-check';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { FrameStream } from '../../../src/features/replication/server/frame-stream.ts';
 import { frame } from '../../../src/model/framing.ts';
 
@@ -45,4 +45,21 @@ test('a frame over the limit ends the connection before it is buffered', async (
   new FrameStream(socket, () => true);
   socket.write(Buffer.from([0xff, 0, 0, 0]));
   expect(String(await once(socket, 'error'))).toContain('exceeds its limit');
+});
+
+test('a buffer that has grown is given up, and keeps a paused frame and a partial one intact', () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const socket = new PassThrough();
+  const received: Buffer[] = [];
+  const reader = new FrameStream(socket, (body) => received.push(body) > 1);
+  const large = Buffer.alloc(500_000, 'large');
+  const small = frame(Buffer.from('small'));
+  socket.emit('data', Buffer.concat([frame(large), small.subarray(0, 6)]));
+  vi.runAllTimers();
+  expect(received[0]?.equals(large)).toBe(true);
+  reader.resume();
+  socket.emit('data', small.subarray(6));
+  expect(String(received[1])).toBe('small');
+  expect(received[1]?.buffer.byteLength).toBeLessThan(100_000);
 });

@@ -9,6 +9,8 @@ const FIRST_BUFFER_BYTES = 32 * 1024;
 /** Small writes wait this long, and up to this size, for the flush that usually follows, so that both travel in one packet. */
 const HOLD_MS = 20;
 const HOLD_BYTES = 64 * 1024;
+/** A buffer that has grown is given up after this time, or every connection that once had a resync would keep up to 2 MiB. */
+const SHRINK_MS = 10_000;
 
 export class FrameStream {
   readonly #socket: Duplex;
@@ -21,6 +23,7 @@ export class FrameStream {
   #held: Buffer[] = [];
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined;
+  #shrinking: NodeJS.Timeout | undefined;
 
   /**
    * If `onFrame` returns false, its frame stays valid and no other follows until `resume`. Otherwise the frame is valid during the
@@ -54,6 +57,15 @@ export class FrameStream {
     }
     this.#buffer.set(chunk, this.#end);
     this.#end += chunk.length;
+    if (this.#buffer.length > FIRST_BUFFER_BYTES)
+      this.#shrinking ??= setTimeout(() => this.#shrink(), SHRINK_MS).unref();
+  }
+
+  /** A frame that is still valid keeps the former buffer alive. */
+  #shrink(): void {
+    this.#shrinking = undefined;
+    this.#buffer = Buffer.from(this.#buffer.subarray(this.#start, this.#end));
+    [this.#start, this.#end] = [0, this.#buffer.length];
   }
 
   #deliver(): void {
