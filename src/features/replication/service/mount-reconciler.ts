@@ -3,7 +3,7 @@ import { ownerOf } from '../../../core/state/apply-data.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { activeVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import { partsOfDataSet } from '../../../model/backups.ts';
-import type { TaskId } from '../../../model/ids.ts';
+import type { LogIndex, TaskId } from '../../../model/ids.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { assignedTo, markSaved } from '../core/commands.ts';
 import type { MountView } from '../server/control.ts';
@@ -20,6 +20,8 @@ const DISK_ERROR_MS = 3000;
 const RETRY_MS = 500;
 const SHUTDOWN_CLOSE_MS = 5000;
 const DEFAULT_GRACE_MS = 10_000;
+/** While a volume has all its copies and the records stay the same, its copies are chosen again this often, to follow the machines' facts. */
+const REPLAN_MS = 10_000;
 
 class Tracked {
   /** The tasks that use the mount, and their longest stop grace. Remembered, because their records may be removed first. */
@@ -29,6 +31,8 @@ class Tracked {
   unwantedSince: number | undefined;
   diskErrorSince: number | undefined;
   sent = '';
+  /** Set if the last plan asked for no change: the records that it was made from, and when it expires. */
+  fulfilled: { readonly applied: LogIndex; readonly until: number } | undefined;
   /** No other action is begun before this time. */
   busyUntil = 0;
 }
@@ -103,7 +107,10 @@ export class MountReconciler {
     const unwantedMs = clock.mono() - (tracked.unwantedSince ?? Number.POSITIVE_INFINITY);
     if (mount.status.stalledMs > ABORT_AFTER_GRACE_MS && unwantedMs > tracked.graceMs + ABORT_AFTER_GRACE_MS)
       return abort('its task has stopped, and its last writes cannot be completed');
-    if (volume?.term === term) this.#update(mount, volume, tracked);
+    if (volume?.term === term) {
+      this.#update(mount, volume, tracked);
+      this.#reportDamage(mount, volume);
+    }
     if (clock.mono() < tracked.busyUntil || phase === 'closing') return;
     if (phase === 'orphaned' && volume !== undefined)
       this.#act(mount, tracked, 'resume', mounter.resume(mount, this.#ctx.closing));
@@ -114,11 +121,27 @@ export class MountReconciler {
 
   #update(mount: MountView, volume: VolumeRecord, tracked: Tracked): void {
     const { set, term } = mount;
-    const { mounter, link, prepared } = this.#ctx;
+    const { driver, mounter, link, prepared, clock } = this.#ctx;
+    const { applied } = driver.peer.state();
+    const now = clock.mono();
+    const isHealthy = this.#isHealthy(mount, volume);
+    if (isHealthy && tracked.fulfilled?.applied === applied && now < tracked.fulfilled.until) return;
     const update = { set, term, ...mounter.planner.settingsFor(set, volume, link.mounts, prepared.get(set)?.policy) };
     if (JSON.stringify(update) !== tracked.sent) link.send('update', update);
     tracked.sent = JSON.stringify(update);
-    this.#reportDamage(mount, volume);
+    const { copies, targets } = update.plan;
+    const isFulfilled =
+      isHealthy && volume.inSync.length === copies && targets.every((node) => volume.inSync.includes(node));
+    tracked.fulfilled = isFulfilled ? { applied, until: now + REPLAN_MS } : undefined;
+  }
+
+  #isHealthy({ phase, status, damage }: MountView, { active, inSync }: VolumeRecord): boolean {
+    const view = this.#ctx.driver.clusterView();
+    if (phase !== 'mounted' || active === undefined || damage?.lost !== undefined) return false;
+    return (
+      status.copies.every(({ state }) => state === 'streaming') &&
+      inSync.every((node) => view.condition(node).kind === 'ok')
+    );
   }
 
   /** A slot that is not about to run elsewhere gets a last backup, also if its replica failed or was killed. */
