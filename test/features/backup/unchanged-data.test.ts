@@ -3,6 +3,8 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, statSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { replicatedVolumes, type VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
+import { isRestoreTarget } from '../../../src/features/backup/service/maintenance.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
 import { chunkFilesOf } from '../../fixtures/data-machines.ts';
@@ -44,4 +46,12 @@ test('a backup of changed data restarts the grace period of the chunks that it r
   await backUp();
   const largest = chunks.map(({ path }) => statSync(path)).toSorted((a, b) => b.size - a.size)[0];
   expect(largest?.mtimeMs).toBeGreaterThan(1000);
+});
+
+test('a holder keeps its restore threads, unless the slot would continue on a copy of its volume', () => {
+  const state = cluster.records.latest;
+  const holder = { peer: { self: nodeId('second'), state: () => state } } as Parameters<typeof isRestoreTarget>[0];
+  expect(isRestoreTarget(holder)).toBe(true);
+  replicatedVolumes.put({ state, puts: new Map() } as never, SET, { active: { chosen: '' } } as VolumeRecord);
+  expect(isRestoreTarget(holder)).toBe(false);
 });

@@ -10,6 +10,7 @@ import type { BackupContext } from './context.ts';
 import { createStandbys, freeStandbySpace } from './standbys.ts';
 import { createThinning } from './thinning.ts';
 import { createTrials } from './trial-restore.ts';
+import { isInVolume } from './volume-context.ts';
 
 // Periodic background work on this machine's data, one step at a time.
 
@@ -29,7 +30,7 @@ export function startMaintenance(ctx: BackupContext, isBackingUp: () => boolean)
 
   async function work(): Promise<void> {
     round++;
-    if (isFailoverTarget(ctx)) await ctx.trees.prewarm();
+    if (isRestoreTarget(ctx)) await ctx.trees.prewarm();
     const due = { scrub: round % ROUNDS_PER_SCRUB === 0, collect: round % ROUNDS_PER_COLLECTION === 0 };
     if (await runRound(due)) trials.begin();
   }
@@ -42,9 +43,14 @@ export function startMaintenance(ctx: BackupContext, isBackingUp: () => boolean)
   };
 }
 
-/** Whether this machine holds the newest backup of a slot that runs elsewhere, and so is a likely failover target. */
-function isFailoverTarget({ peer }: BackupContext): boolean {
+/**
+ * Whether this machine holds the newest backup of a slot that runs elsewhere, and so is likely to restore it in a failover. A slot in a
+ * replicated volume continues on a copy instead.
+ */
+export function isRestoreTarget(ctx: BackupContext): boolean {
+  const { peer } = ctx;
   for (const set of peer.state().dataSets.values()) {
+    if (isInVolume(ctx, set.id)) continue;
     const on = runsOn(peer.state(), set);
     if (on !== null && on !== peer.self && newestBackup(set)?.holders.includes(peer.self) === true) return true;
   }
