@@ -61,6 +61,7 @@ export class FileTail {
   }
 
   read(backlogBytes: number): TailBlock {
+    if (this.#isUnchanged()) return { data: Buffer.alloc(0), isCut: false, hasMore: false };
     this.#openFiles();
     const hasSkipped = this.#skip(backlogBytes);
     const isCut = this.#isCut;
@@ -82,6 +83,14 @@ export class FileTail {
 
   close(): void {
     while (this.#segments.length > 0) this.#dropOldest();
+  }
+
+  /** Most logs are silent most of the time, and one system call shows that. A process's log keeps its inode when it is rotated. */
+  #isUnchanged(): boolean {
+    const [only, second] = this.#segments;
+    if (this.#writer !== 'engine' || this.#isCut || only?.fd === undefined || second !== undefined) return false;
+    const current = stat(this.#path);
+    return `${current?.ino}` === only.file && current?.size === only.offset;
   }
 
   #dropOldest(): void {

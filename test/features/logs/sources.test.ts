@@ -1,6 +1,6 @@
-import { appendFileSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { openJsonFile } from '../../../src/adapters/docker/container-output.ts';
 import { LogSampler } from '../../../src/adapters/process/log-files.ts';
 import { openProcessOutput } from '../../../src/adapters/process/process-output.ts';
@@ -9,6 +9,8 @@ import { taskId } from '../../../src/model/ids.ts';
 import type { OutputReader } from '../../../src/ports/output-reader.ts';
 import { encodeFrame, FRAME } from '../../../src/services/remote/stream-frames.ts';
 import { temporaryDirectory } from './bed.ts';
+
+vi.mock('node:fs', { spy: true });
 
 async function drain(reader: OutputReader): Promise<string> {
   let text = '';
@@ -46,6 +48,19 @@ test("the engine's file is followed across half-written lines, rotations, a new 
   rmSync(path);
   expect(await drain(second)).toBe('7');
   second.close();
+});
+
+test("a look at the engine's file is one call while it is silent, and notices a new file of the same size", async () => {
+  const path = join(temporaryDirectory(), 'json.log');
+  writeFileSync(path, json('1\n'));
+  const reader = openJsonFile(path, 'end');
+  vi.mocked(statSync).mockClear();
+  expect(await drain(reader)).toBe('');
+  expect(statSync).toHaveBeenCalledOnce();
+  renameSync(path, `${path}.1`);
+  writeFileSync(path, json('2\n'));
+  expect(await drain(reader)).toBe('2\n');
+  reader.close();
 });
 
 test("a process's file is followed across its rotation, also one that keeps only the end", async () => {
