@@ -7,7 +7,14 @@ import { gzipSync } from 'node:zlib';
 import { PACKAGE_DIR } from '../../src/adapters/host/own-release.ts';
 import { PACKAGED_SERVICE } from '../../src/client/local-peer.ts';
 import { type Architecture, artifactName } from '../../src/features/install/artifacts.ts';
-import { NEEDRESTART_FILE, NEEDRESTART_RULE, renderUnit, UNIT } from '../../src/features/install/unit.ts';
+import {
+  NEEDRESTART_FILE,
+  NEEDRESTART_RULE,
+  renderUnit,
+  SLICE_DROP_IN,
+  SLICE_SETTINGS,
+  UNIT,
+} from '../../src/features/install/unit.ts';
 import { PACKAGES } from '../../src/features/provision/packages.ts';
 import { put, readJson, sourceDate } from './release-inputs.ts';
 
@@ -65,6 +72,7 @@ export async function buildDeb(releaseDir: string, arch: Architecture, outDir: s
   const unit = renderUnit(PACKAGED_SERVICE, true);
   const header = '# To give the peer options, run: task-org service install -- OPTIONS';
   put(join(root, 'usr/lib/systemd/system', UNIT), unit.replace(/^#.*/, header));
+  put(join(root, 'usr/lib/systemd/system', SLICE_DROP_IN), SLICE_SETTINGS);
   put(join(root, NEEDRESTART_FILE), NEEDRESTART_RULE);
   put(join(root, 'DEBIAN/conffiles'), `${NEEDRESTART_FILE}\n`);
 
@@ -76,7 +84,9 @@ export async function buildDeb(releaseDir: string, arch: Architecture, outDir: s
 
   for (const name of ['postinst', 'prerm', 'postrm']) put(join(root, 'DEBIAN', name), packagingFile(name), 0o755);
   put(join(root, 'DEBIAN/md5sums'), sh('find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum'));
-  const sizeKiB = Number(sh(`find usr -type f -printf '%s\\n' | awk '{ sum += int(($1 + 1023) / 1024) } END { print sum }'`));
+  const sizeKiB = Number(
+    sh(`find usr -type f -printf '%s\\n' | awk '{ sum += int(($1 + 1023) / 1024) } END { print sum }'`),
+  );
   put(join(root, 'DEBIAN/control'), control(debianVersion, architecture, sizeKiB));
   sh(`chmod -R u=rwX,go=rX . && find . -exec touch -h -d @${date} {} +`);
   // Debian 11 cannot read zstd.

@@ -3,6 +3,16 @@ import { EXIT_CONFIGURATION } from '../../model/boot-protocol.ts';
 
 export const UNIT = 'task-org-peer.service';
 
+/** The processes of a peer with a volume server, and the code that they run. The kernel protects only what is in use. */
+export const MEMORY_MIN_MIB = 256;
+/** Relative to a directory of units. The low number lets the administrator's own drop-ins override it. */
+export const SLICE_DROP_IN = 'system.slice.d/10-task-org.conf';
+/** The unit has no slice of its own, because its CPU and I/O weights count only against the containers beside it. */
+export const SLICE_SETTINGS = `# The MemoryMin of ${UNIT} has no effect unless its slice has as much.
+[Slice]
+MemoryMin=${MEMORY_MIN_MIB}M
+`;
+
 export const NEEDRESTART_FILE = '/etc/needrestart/conf.d/task-org.conf';
 /** Perl, which needrestart evaluates after its own list of exemptions. The .deb has it as a conffile. */
 export const NEEDRESTART_RULE = `# needrestart must not restart the task-org peer. Some processes of the unit outlive a restart and keep
@@ -50,6 +60,9 @@ TimeoutStopSec=610
 TasksMax=infinity
 CPUWeight=1000
 IOWeight=1000
+# A peer that waits for its own pages loses its leases.
+MemoryMin=${MEMORY_MIN_MIB}M
+MemorySwapMax=0
 
 [Install]
 WantedBy=${system ? 'multi-user' : 'default'}.target

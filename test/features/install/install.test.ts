@@ -8,7 +8,7 @@ import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { namedDataDir } from '../../../src/cli/peer-data-dir.ts';
 import { checkDisk, checkPorts, checkTools } from '../../../src/features/install/service.ts';
 import { judgeEngine, judgeRclone, judgeReplication } from '../../../src/features/install/model.ts';
-import { NEEDRESTART_RULE, renderUnit, UNIT } from '../../../src/features/install/unit.ts';
+import { NEEDRESTART_RULE, renderUnit, SLICE_SETTINGS, UNIT } from '../../../src/features/install/unit.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 const dir = mkdtempSync(join(tmpdir(), 'task-org-install-'));
@@ -27,6 +27,12 @@ const unit = renderUnit(
 it('the unit keeps arguments literal and stops only the supervisor', () => {
   expect(unit).toContain('/peer.js --label "a=\\"$$B\\"\\n%%h"\n');
   expect(unit).toContain('\nKillMode=process\n');
+});
+
+it('the unit has no swap, and its slice protects as much memory as the unit', () => {
+  const settings = (text: string) => text.match(/^Memory.*/gm);
+  expect(settings(unit)).toEqual(['MemoryMin=256M', 'MemorySwapMax=0']);
+  expect(settings(SLICE_SETTINGS)).toEqual(['MemoryMin=256M']);
 });
 
 it.skipIf(lacks('program:systemd-analyze'))('systemd accepts the unit', () => {
