@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { protectFromOomKiller } from '../adapters/host/oom.ts';
+import { lockCode, protectFromOomKiller } from '../adapters/host/oom.ts';
 import { raisePriority } from '../adapters/host/priority.ts';
 import { retryWhileTemporary } from '../adapters/host/start-wait.ts';
 import { EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
@@ -39,6 +39,7 @@ export async function runBoot(argv: readonly string[]): Promise<number> {
   raisePriority();
   protectFromOomKiller();
   await supervisor.start();
+  lockCode();
   const code = await supervisor.finished;
   await supervisor.close();
   manager.close();

@@ -27,6 +27,21 @@ const pidIn = (name: string): number =>
   );
 
 describe('boot and its agent', () => {
+  it.skipIf(lacks('linux', 'memory-locks'))(
+    "locks Node's code in memory, but no page that V8 may discard",
+    async () => {
+      const { pid } = bed.boot();
+      await bed.event('hello');
+      const locked = () =>
+        readFileSync(`/proc/${pid}/smaps`, 'utf8')
+          .split(/^(?=[0-9a-f]+-)/m)
+          .filter((mapping) => /^VmFlags:.* lo /m.test(mapping))
+          .map((mapping) => /^\S+ (\S+) \S+ \S+ \S+ +(.*)/.exec(mapping)?.slice(1).join(' '));
+      await expect.poll(locked).toContain(`r-xp ${process.execPath}`);
+      expect(locked().filter((mapping) => !/^r-.p \//.test(mapping ?? ''))).toEqual([]);
+    },
+  );
+
   it('starts the agent again when it is killed, and gives the registry back', async () => {
     bed.boot();
     const first = await bed.event('hello');

@@ -1,7 +1,7 @@
-import { constants, readFileSync } from 'node:fs';
+import { constants } from 'node:fs';
 import { release } from 'node:os';
 import { delimiter } from 'node:path';
-import { canAccess } from '../../adapters/host/sysfs.ts';
+import { canAccess, readText } from '../../adapters/host/sysfs.ts';
 import { findCommand, findSystemTool } from '../../adapters/process/command-path.ts';
 
 /** A service's PATH may lack the directories of system programs. */
@@ -24,11 +24,12 @@ const PROGRAMS = {
 };
 const DEVICES = { '/dev/fuse': 'fuse', '/dev/loop-control': 'loop' };
 const CAP_SYS_ADMIN = 21;
+export const CAP_SYS_RESOURCE = 24;
 /** It has pidfd_getfd. */
 const OLDEST_KERNEL = { major: 5, minor: 6 };
 
-export function hasCapability(number: number): boolean {
-  const effective = /^CapEff:\s*([0-9a-f]+)$/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1] ?? '0';
+export function hasCapability(number: number, pid: number | 'self' = 'self'): boolean {
+  const effective = /^CapEff:\s*([0-9a-f]+)$/m.exec(readText(`/proc/${pid}/status`) ?? '')?.[1] ?? '0';
   return ((BigInt(`0x${effective}`) >> BigInt(number)) & 1n) === 1n;
 }
 

@@ -9,7 +9,7 @@ import { type MountEntry, readMounts } from '../../../adapters/host/mounts.ts';
 import { readText } from '../../../adapters/host/sysfs.ts';
 import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
-import { hasCapability, SYSTEM_PATH } from '../requirements.ts';
+import { CAP_SYS_RESOURCE, hasCapability, SYSTEM_PATH } from '../requirements.ts';
 
 // The loop device and the ext4 file system on it. Everything that waits for the device runs in a child process: a thread that
 // waits for its own server could not be killed, and would keep the FUSE connection open for ever.
@@ -23,7 +23,6 @@ const IDLE_POLL_MS = 10;
 /** Limit on the blocks that are looked up at once. */
 const LOCATED_BLOCKS = 2048;
 const ENV = { PATH: SYSTEM_PATH, LC_ALL: 'C' };
-const CAP_SYS_RESOURCE = 24;
 /** Named one by one, so that every supported kernel and e2fsprogs can use what any other made. */
 const FEATURES =
   'none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum';
