@@ -25,6 +25,7 @@ const PROT_READ_WRITE = 3;
 const MAP_SHARED = 1;
 const RWF_NOWAIT = 8;
 const PR_SET_IO_FLUSHER = 57;
+const PR_GET_IO_FLUSHER = 58;
 /** The same on every architecture. */
 const SYS_PIDFD_OPEN = 434;
 const SYS_PIDFD_GETFD = 438;
@@ -82,9 +83,16 @@ export const openProcess = (pid: number): number => check(syscall(SYS_PIDFD_OPEN
 export const duplicateFrom = (pidfd: number, fd: number): number =>
   check(syscall(SYS_PIDFD_GETFD, pidfd, fd, 0), 'pidfd_getfd');
 
-/** Keeps memory reclaim from waiting for writes that only this process can complete. It needs CAP_SYS_RESOURCE. */
-export const becomeIoFlusher = (): void =>
-  void calls.prctl(PR_SET_IO_FLUSHER, ...[1, 0, 0, 0].flatMap((arg) => ['long', arg]));
+const prctl = (option: number, value: number): number =>
+  calls.prctl(option, ...[value, 0, 0, 0].flatMap((arg) => ['long', arg]));
+
+export const isIoFlusher = (): boolean => prctl(PR_GET_IO_FLUSHER, 0) === 1;
+
+/**
+ * Keeps memory reclaim from waiting for writes that only this process can complete. It applies to the calling thread and to what that
+ * starts afterwards, and survives execve. Returns false without CAP_SYS_RESOURCE.
+ */
+export const becomeIoFlusher = (): boolean => prctl(PR_SET_IO_FLUSHER, 1) === 0 && isIoFlusher();
 
 export interface Poll {
   start(): void;

@@ -16,7 +16,7 @@ import {
 import { trimHeap } from '../../../storage/snapshots/system-calls.ts';
 import { Channel } from './channel.ts';
 import { type AgentCalls, type ServerCalls, controlSocket, serverPidFile } from './control.ts';
-import { becomeIoFlusher } from './libc.ts';
+import { becomeIoFlusher, isIoFlusher } from './libc.ts';
 import { VolumeServer } from './volume-server.ts';
 
 // The volume server's program: `volume-server.js DATA-DIR BUILD`. See ../README.md.
@@ -35,6 +35,10 @@ const WRITEBACK = new URL(
   import.meta.url.endsWith('.ts') ? './writeback-main.ts' : './volume-writeback.js',
   import.meta.url,
 );
+
+// The threads of libuv and V8 exist already, and writes wait for them too. Only a new start gives them the flag.
+if (!isIoFlusher() && becomeIoFlusher())
+  process.execve?.(process.execPath, [process.execPath, ...process.execArgv, ...process.argv.slice(1)], process.env);
 
 const dataDir = realpathSync(process.argv[2] ?? '');
 const socketPath = controlSocket(process.argv[2] ?? '');
@@ -136,7 +140,10 @@ try {
   // The disk is full, and the mounts must be served nevertheless.
   void calls.log({ level: 'warn', fields: { error: String(error) }, message: 'the volume server has no pid file' });
 }
-becomeIoFlusher();
+if (!isIoFlusher()) {
+  const message = 'without CAP_SYS_RESOURCE, volumes can hang when memory runs out; see task-org doctor';
+  void calls.log({ level: 'warn', fields: {}, message });
+}
 writeText('/proc/self/oom_score_adj', '-1000');
 await server.adoptMounts();
 const umask = process.umask(0o077);
