@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { killTarget } from '../../adapters/process/kill-target.ts';
+import { cgroupsOf } from '../../adapters/process/cgroup-fs.ts';
 import { findRclone, INSTALL_HINT, inspectRclone } from '../../adapters/rclone/process.ts';
 import { loadSettings } from '../../agent/settings.ts';
 import { selfTest } from '../../boot/self-test.ts';
@@ -14,10 +15,12 @@ import {
   checkDisk,
   checkEngine,
   checkMemoryLimits,
+  checkMemoryProtection,
   checkPorts,
   checkTools,
   hasDelegatedCgroup,
   isHiddenFromEngine,
+  judgeReclaim,
 } from '../../features/install/service.ts';
 import {
   error,
@@ -30,7 +33,7 @@ import {
   warning,
 } from '../../features/install/model.ts';
 import type { Reachability } from '../../features/network/schemas.ts';
-import { missingForReplication } from '../../features/replication/client.ts';
+import { CAP_SYS_RESOURCE, hasCapability, missingForReplication } from '../../features/replication/client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeResources } from '../../model/facts.ts';
 import type { ClusterView, FaultView, NodeView } from '../../services/api/schemas.ts';
@@ -97,7 +100,7 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
 }
 
 /** The running peer's own answer counts first, since it may have rights that this command lacks. */
-async function checkReplication(dataDir: string, isRunning: boolean, needsEngine: boolean): Promise<Finding> {
+async function checkReplication(dataDir: string, pid: number | undefined, needsEngine: boolean): Promise<Finding[]> {
   const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
   const askPeer = async (): Promise<boolean> => {
     const { self } = await ask<ClusterView>(client, '/v1/cluster');
@@ -108,8 +111,10 @@ async function checkReplication(dataDir: string, isRunning: boolean, needsEngine
   if (needsEngine && (await isHiddenFromEngine(dataDir).catch(() => false)))
     missing.push('a Docker that is not a snap');
   // checkPeer reports a peer that does not answer.
-  const isAble = missing.length > 0 && isRunning && (await askPeer().catch(() => false));
-  return judgeReplication(isAble ? [] : missing);
+  const isAble = missing.length > 0 && pid !== undefined && (await askPeer().catch(() => false));
+  if (missing.length > 0 && !isAble) return [judgeReplication(missing)];
+  const peer = pid ?? 'self';
+  return [judgeReplication([]), ...(hasCapability(CAP_SYS_RESOURCE, peer) ? [] : [judgeReclaim(cgroupsOf(peer))])];
 }
 
 export function doctorCommand(program: Command): void {
@@ -139,10 +144,11 @@ export function doctorCommand(program: Command): void {
       needsEngine ? await checkEngine() : ok('engine', 'not used'),
       judgeFencing(await selfTest((target) => killTarget(target)), hasDelegatedCgroup(pid ?? 'self')),
       ...(settings.witness ? [] : checkMemoryLimits()),
+      ...(pid === undefined ? [] : checkMemoryProtection(cgroupsOf(pid))),
       ...checkTools(`${process.env.PATH}:/usr/sbin:/sbin`),
       ...(settings.witness || ['docker', 'none'].includes(settings.runtime) ? [] : [await checkSandbox()]),
       ...(await (pid === undefined ? checkPorts(settings.listen, settings.mdns) : checkPeer(dataDir))),
-      ...(settings.witness ? [] : [await checkReplication(dataDir, pid !== undefined, needsEngine)]),
+      ...(settings.witness ? [] : await checkReplication(dataDir, pid, needsEngine)),
       judgeRclone(rclone === undefined ? undefined : await inspectRclone(rclone), INSTALL_HINT),
       await checkClock(),
       checkDisk(dataDir),

@@ -13,7 +13,7 @@ export const ok = (check: string, detail: string): Finding => ({ check, status: 
 const problem =
   (status: Finding['status']) =>
   (check: string, detail: string, remedy: string): Finding => ({ check, status, detail, remedy });
-const note = problem('note');
+export const note = problem('note');
 export const warning = problem('warning');
 export const error = problem('error');
 

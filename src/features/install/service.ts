@@ -16,6 +16,7 @@ import { bytes } from '../../terminal/output.ts';
 import { error, type Finding, isHiddenBySnap, judgeEngine, ok, warning } from './model.ts';
 
 export { createConfigFile } from './config-file.ts';
+export { checkMemoryProtection, judgeReclaim } from './memory.ts';
 
 const TIMEOUT_MS = 5000;
 const DISK_WARNING_BYTES = 2 * 2 ** 30;
