@@ -69,7 +69,7 @@ const ALONE = [
 const E2E_IN_SOAK = [
   // hosts/compose-failover fails over a replicated volume.
   'hosts/replication',
-  'data/replication{,-damage}',
+  'data/replication{,-damage,-memory}',
   'cli/machine-tools',
   // The other upgrade tests, and the unit tests of features/upgrade, features/install and features/chains.
   'hosts/{compose,release}-upgrade',
@@ -114,7 +114,7 @@ const SOAK = ['test/soak/**/*.test.ts'];
 
 /** These need an idle machine, assert latencies, or start an engine outside a lab: they run one at a time. */
 const SOAK_ALONE = [
-  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,stock-shares,wordpress}.test.ts',
+  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,stock-memory,stock-shares,wordpress}.test.ts',
 ];
 
 const isSoak = process.env.TASKORG_TEST_SOAK === '1';

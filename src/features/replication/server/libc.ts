@@ -41,6 +41,9 @@ export function mountFuseFile(fd: number, path: string): void {
   check(calls.mount('task-org', path, 'fuse.task-org', MS_NOSUID_NODEV_NOEXEC, options), `mount ${path}`);
 }
 
+export const mountFuseControl = (dir: string): void =>
+  void check(calls.mount('task-org', dir, 'fusectl', MS_NOSUID_NODEV_NOEXEC, ''), `mount ${dir}`);
+
 /** Removes a FUSE mount from the tree without asking its server. Open files stay usable. No error if there is none. */
 export const detachMount = (path: string): void => void calls.umount2(path, MNT_DETACH);
 

@@ -16,6 +16,7 @@ import {
 import { trimHeap } from '../../../storage/snapshots/system-calls.ts';
 import { Channel } from './channel.ts';
 import { type AgentCalls, type ServerCalls, controlSocket, serverPidFile } from './control.ts';
+import { abortConnections, waitsInReclaim } from './deadlock.ts';
 import { becomeIoFlusher, isIoFlusher } from './libc.ts';
 import { VolumeServer } from './volume-server.ts';
 
@@ -27,6 +28,8 @@ const TICK_MS = 1000;
  * may be waiting for the volume, where no signal reaches it.
  */
 const ABANDONED_MS = 30_000;
+/** A killed server that still waits in memory reclaim after this time is deadlocked. */
+const DEADLOCK_MS = 5000;
 /** With nothing to serve, it exits after this time. */
 const IDLE_MS = 60_000;
 /** Memory is released in the first quiet tick after this much CPU time. */
@@ -53,7 +56,14 @@ const cpuMs = { atTick: 0, atRelease: 0 };
 
 async function endProcess(name: ProcessName | undefined): Promise<void> {
   if (name === undefined || !killNamed(name)) return;
+  const watch = setInterval(async () => {
+    if (!waitsInReclaim(name.pid)) return;
+    const error = await abortConnections(dataDir).catch(String);
+    const message = 'the volume server deadlocked at a memory limit, so its volumes are aborted; see task-org doctor';
+    void calls.log({ level: 'error', fields: { error }, message });
+  }, DEADLOCK_MS);
   while (isRunning(name) && readProcStat(name.pid)?.state !== 'Z') await delay(5);
+  clearInterval(watch);
 }
 
 const callAgent =
