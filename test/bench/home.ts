@@ -61,6 +61,9 @@ async function measure(context: BenchContext, lab: HostLab, projects: number) {
   });
   const cluster = new OurCluster(lab, PEERS);
   try {
+    // As on a real machine, the lease files are on a tmpfs. A lab host's /run is on the disk.
+    for (const host of PEERS)
+      await lab.run(host, ['sh', '-c', 'mkdir -p /run/task-org && mount -t tmpfs leases /run/task-org']);
     await Promise.all([home.prepare(), cluster.form()]);
     await home.createUnderDocker();
     await lab.limit(1, CPUS, null);

@@ -380,7 +380,8 @@ export function healthTimer(ctx: ReconcileState, replica: Replica): void {
   const health = healthCheckOf(replica);
   if (health === undefined || replica.phase !== 'running' || replica.desired === undefined) return;
   if (replica.healthOut) {
-    const isLate = ctx.queue.isCrowded && { isLate: true as const };
+    // The driver answers at the check's timeout, so it is the agent that is late.
+    const isLate = ctx.queue.isPaced && { isLate: true as const };
     checked(ctx, replica, { ok: false, output: `no answer in ${health.timeoutMs} ms`, ...isLate });
     return;
   }

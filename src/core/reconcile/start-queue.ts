@@ -48,6 +48,11 @@ export class StartQueue {
     return this.#queued.has(replica);
   }
 
+  /** Whether the driver measures the load. */
+  get isPaced(): boolean {
+    return this.#cores !== undefined;
+  }
+
   /** Whether starts are keeping the machine busy. */
   get isCrowded(): boolean {
     return this.#isBusy && this.#queued.size > 0;
@@ -63,7 +68,7 @@ export class StartQueue {
     const queued = new Set<Replica>();
     const holders = ready.length === 0 ? [] : [...this.#warming.keys()].filter((one) => this.#holdsPlace(one));
     for (const replica of ready.sort(inStartOrder)) {
-      const isPaced = this.#cores !== undefined && replica.spec?.job === undefined && !replica.spec?.oneOff;
+      const isPaced = this.isPaced && replica.spec?.job === undefined && !replica.spec?.oneOff;
       if (isPaced && (queued.size > 0 || holders.length >= this.#placesFor(replica, holders))) queued.add(replica);
       else if (start(replica) && isPaced) {
         this.#warming.set(replica, { since: this.#ctx.now, isIdle: false });
@@ -138,7 +143,8 @@ export class StartQueue {
   }
 
   #placesFor({ spec }: Replica, holders: readonly Replica[]): number {
-    const places = this.#places ?? 2 * Math.ceil(this.#cores ?? 1);
+    // A stack may bring several services, so fewer stacks than single tasks begin at once.
+    const places = this.#places ?? (spec?.stack === undefined ? 2 : 1) * Math.ceil(this.#cores ?? 1);
     const hasBegun = spec?.stack !== undefined && holders.some((one) => one.spec?.stack === spec.stack);
     return hasBegun ? Math.max(places, PLACES_PER_STACK) : places;
   }

@@ -8,7 +8,10 @@ import { compareRanks, PLACES_PER_STACK, startRanks } from './start-order.ts';
 // Estimates when replicas that start together are ready: each machine works through their CPU time in the start order.
 
 /** The CPU time that the engine and the peer spend on one start, as `npm run bench -- home` finds it on a present-day core. */
-const OVERHEAD_MS = { docker: 600, process: 50, replicatedVolume: 700, commandCheck: 400 } as const;
+const OVERHEAD_MS = { docker: 900, process: 50, replicatedVolume: 700, commandCheck: 400 } as const;
+
+/** What goes on beside the starts: the peer's share of a core, and the CPU time of each command check of a replica that is up. */
+const ONGOING = { peerCores: 0.15, checkMs: 100, leastFreeShare: 0.25 } as const;
 
 export interface PlannedStart {
   readonly task: TaskRecord;
@@ -18,10 +21,13 @@ export interface PlannedStart {
 
 type Facts = ReadonlyMap<NodeId, Pick<NodeFacts, 'resources' | 'copies'>>;
 
-const overheadMs = ({ spec }: TaskRecord): number =>
-  OVERHEAD_MS[spec.runtime] +
-  (spec.replication === undefined ? 0 : OVERHEAD_MS.replicatedVolume) +
-  (spec.runtime === 'docker' && spec.healthCheck?.check.type === 'command' ? OVERHEAD_MS.commandCheck : 0);
+const commandCheckOf = ({ spec }: TaskRecord) =>
+  spec.runtime === 'docker' && spec.healthCheck?.check.type === 'command' ? spec.healthCheck : undefined;
+
+const overheadMs = (task: TaskRecord): number =>
+  OVERHEAD_MS[task.spec.runtime] +
+  (task.spec.replication === undefined ? 0 : OVERHEAD_MS.replicatedVolume) +
+  (commandCheckOf(task) ? OVERHEAD_MS.commandCheck : 0);
 
 /**
  * The time from now until each replica is ready, by `TASK.SLOT`. A few replicas start side by side in their usual time, so they are
@@ -39,13 +45,14 @@ export function startTimes(
     const cores = facts.get(node)?.resources.cpus || 1;
     const isCrowd = isQueue || here.length > Math.max(PLACES_PER_STACK, 2 * cores);
     here.sort((a, b) => compareRanks(rankOf(a.task), rankOf(b.task)) || a.task.acceptedIndex - b.task.acceptedIndex);
-    let cpuMs = 0;
+    let [elapsedMs, freeCores] = [0, cores - ONGOING.peerCores];
     for (const { task, slot } of here) {
       const ownMs = (task.startCpuMs ?? 0) + overheadMs(task);
-      cpuMs += ownMs;
+      elapsedMs += ownMs / Math.max(freeCores, ONGOING.leastFreeShare * cores);
+      freeCores -= ONGOING.checkMs / (commandCheckOf(task)?.intervalMs ?? Number.POSITIVE_INFINITY);
       // One start is assumed to use one core.
       if (isCrowd || task.startCpuMs)
-        times.set(slotText({ taskId: task.id, slot }), Math.round(Math.max(ownMs, cpuMs / cores)));
+        times.set(slotText({ taskId: task.id, slot }), Math.round(Math.max(ownMs, elapsedMs)));
     }
   }
   return times;

@@ -43,7 +43,8 @@ describe.skipIf(lacks(...HOME_NEEDS, 'program:docker-compose'))(
       await home.untilInSync(1);
       for (const host of SURVIVORS) await lab.limit(host, 0.7, null);
       await home.startClient([bystander]);
-      const cores = async () => (await home.taskOrg(1, 'node', 'ls', '--format', 'json')).match(/"cpus":0\.7\b/g)?.length;
+      const cores = async () =>
+        (await home.taskOrg(1, 'node', 'ls', '--format', 'json')).match(/"cpus":0\.7\b/g)?.length;
       await expect.poll(cores, { timeout: 60_000, interval: 1000 }).toBe(SURVIVORS.length);
       await home.untilBack(Date.now());
       expect(await home.taskOrg(1, 'what-if', 'node1')).toMatch(

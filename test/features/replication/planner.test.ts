@@ -58,3 +58,28 @@ test.each([
     expected,
   );
 });
+
+test.each([
+  [4, 2],
+  [0.7, 1],
+])(
+  'of five volumes that lack a copy, a machine with %d cores resyncs %i, also before any has connected',
+  (cpus, count) => {
+    const view = viewOf(8 * GIB);
+    Object.assign(view.facts.get('a') ?? {}, { resources: { canReplicate: true, diskBytes: 9, cpus } });
+    const active = { ...volume, active: { chosen: '' } } as unknown as VolumeRecord;
+    const mounts = [0, 1, 2, 3, 4].map((slot) => ({ set: dataSetOf('db', slot), status: { copies: [] as object[] } }));
+    view.state.tables.set('replicated-volume', new Map(mounts.map((one) => [one.set, active])));
+    const clock = { mono: () => 0 } as never;
+    const planner = new Planner({ clusterView: () => view } as never, clock, new Recoveries(clock, () => []));
+    const resyncing = () =>
+      mounts.filter(
+        (one) =>
+          planner.settingsFor(one.set, active, mounts as never, { copies: 2, minCopies: 1 }).plan.targets.length > 0,
+      );
+    expect([resyncing(), resyncing()]).toEqual([mounts.slice(0, count), mounts.slice(0, count)]);
+    // A copy that cannot be reached does not keep the others waiting.
+    mounts[0]?.status.copies.push({ node: 'b', state: 'down', error: 'refused' });
+    expect(resyncing()).toContain(mounts[count]);
+  },
+);

@@ -1,7 +1,8 @@
 import { sharedCopyMachines } from '../../../core/state/followers.ts';
 import { couldGoOn } from '../../../core/master/what-if.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { activeVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { isSmallMachine } from '../../../model/facts.ts';
@@ -12,7 +13,7 @@ import { planCopies, siblingsOf } from '../core/plan.ts';
 import type { MountSettings, MountView } from '../server/control.ts';
 import type { Recoveries } from './recoveries.ts';
 
-/** Volumes of one primary machine that may be resynced at a time, unless it is a small machine. */
+/** Volumes of one primary machine that may be resynced at a time, unless it is a small machine or has fewer cores. */
 const MAX_RESYNCS = 2;
 /** A machine that cannot be connected to for this long is passed over for AVOID_MS, if there is another. */
 const FAILING_MS = 5000;
@@ -47,6 +48,13 @@ export class Planner {
     this.#memory.delete(set);
   }
 
+  /** The server reports a resync only once it has connected. Until then, all volumes that lack a copy would begin one together. */
+  #isAboutToResync(set: DataSetId, state: ClusterState): boolean {
+    const { targets = [], errorSince } = this.#memory.get(set) ?? {};
+    const volume = activeVolume(state, set);
+    return targets.some((node) => volume?.inSync.includes(node) === false && !errorSince?.has(node));
+  }
+
   /** `fallback` applies while the task has no policy. */
   settingsFor(
     set: DataSetId,
@@ -79,8 +87,13 @@ export class Planner {
       if (!view.isAlive(node) || now > (memory.avoidedUntil.get(node) ?? now)) memory.avoidedUntil.delete(node);
     }
     const held = owner?.slot.state;
-    const resyncing = mounts.filter((mount) => mount.status.copies.some(({ state }) => state === 'resyncing'));
-    const maxResyncs = isSmallMachine(view.facts.get(volume.primary)?.resources.memoryBytes) ? 1 : MAX_RESYNCS;
+    const resyncing = mounts.filter(
+      (mount) =>
+        mount.status.copies.some(({ state }) => state === 'resyncing') ||
+        (volume.active !== undefined && this.#isAboutToResync(mount.set, view.state)),
+    );
+    const { memoryBytes, cpus = MAX_RESYNCS } = view.facts.get(volume.primary)?.resources ?? {};
+    const maxResyncs = isSmallMachine(memoryBytes) || cpus < MAX_RESYNCS ? 1 : MAX_RESYNCS;
     const isRecovering = this.#recoveries.of(set)?.hasFailedOver === true;
     const plan = planCopies({
       view,
