@@ -5,7 +5,7 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
 import { type DataDistance, DETECTION_MS, lastStartUp, leaseWaitMs, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
-import { startTimes } from '../scheduling/start-times.ts';
+import { startTimes } from '../starts/start-times.ts';
 import type { Placement, Rejection } from '../scheduling/types.ts';
 import { dataLocation, dataSetLocation } from '../state/data-location.ts';
 import { pinningPaths } from '../state/host-pins.ts';

@@ -15,7 +15,7 @@ import type { LeaseDeadline, LeaseKey, RenewAckMessage, RenewMessage, SlotKey } 
 import { createReconcile } from '../reconcile/reconcile.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { DesiredReplica, ReconcileEffect, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
-import { startRanks } from '../scheduling/start-order.ts';
+import { startRanks } from '../starts/start-order.ts';
 import { isNewStartCost } from '../state/start-costs.ts';
 import { trialMsOf } from '../state/restart-leases.ts';
 import { isAwaited, orderedGraceMs } from '../state/restarts.ts';

@@ -1,4 +1,5 @@
 import { clusterSupports } from '../../model/cluster-version.ts';
+import type { Command } from '../../model/commands.ts';
 import { type MonoMs, monoMs } from '../../model/ids.ts';
 import { leaseText } from '../lease/keys.ts';
 import { asHolder, termsOf } from '../lease/terms.ts';
@@ -10,7 +11,7 @@ import {
   restartLeases,
 } from '../state/restart-leases.ts';
 import type { PeerContext } from './context.ts';
-import type { LeaseParts } from './restart-lease.ts';
+import type { LocalReplicas } from './local-replicas.ts';
 
 // Keeps this machine's exclusive replicas running while it is overloaded and its renewals may come late. It commits one
 // extended lease after another, and each runs out by itself. ../lease/README.md ("Extended leases") has the safety argument.
@@ -24,6 +25,16 @@ const RETRY_MS = 1000;
 export interface OverloadLease {
   /** Call after every event. The timers of the renewals wake it often enough. */
   evaluate(): void;
+}
+
+/** What both kinds of extended lease need from the peer. */
+export interface LeaseParts {
+  /** Unique to this run of the agent. */
+  readonly id: string;
+  readonly leases: Pick<LocalReplicas, 'leased' | 'isExtended' | 'hasAdoptedDeadline' | 'claimed' | 'overloadedAt'>;
+  readonly extend: (keys: readonly LeaseKey[], deadline: MonoMs) => void;
+  /** Proposes without awaiting a reply. */
+  readonly report: (command: Command) => void;
 }
 
 interface Request {

@@ -1,6 +1,5 @@
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { NO_DEADLINE } from '../../model/boot-protocol.ts';
-import type { Command } from '../../model/commands.ts';
 import { type MonoMs, monoMs } from '../../model/ids.ts';
 import { holderLeaseMs } from '../lease/keys.ts';
 import type { RestartEnds } from '../lease/restart-ends.ts';
@@ -17,8 +16,7 @@ import {
 import type { ClusterState } from '../state/types.ts';
 import { later, type PeerContext } from './context.ts';
 import type { LeaderController } from './controllers.ts';
-import type { LocalReplicas } from './local-replicas.ts';
-import { createOverloadLease } from './overload-lease.ts';
+import { createOverloadLease, type LeaseParts } from './overload-lease.ts';
 import type { PeerOptions } from './options.ts';
 import type { DeadlineKind } from './types.ts';
 
@@ -38,15 +36,6 @@ export interface RestartLease {
   /** Call after every event. */
   evaluate(): void;
   nextWake(): MonoMs | undefined;
-}
-
-export interface LeaseParts {
-  /** Unique to this run of the agent. */
-  readonly id: string;
-  readonly leases: Pick<LocalReplicas, 'leased' | 'isExtended' | 'hasAdoptedDeadline' | 'claimed' | 'overloadedAt'>;
-  readonly extend: (keys: readonly LeaseKey[], deadline: MonoMs) => void;
-  /** Proposes without awaiting a reply. */
-  readonly report: (command: Command) => void;
 }
 
 export function createRestartLease(ctx: PeerContext, parts: LeaseParts): RestartLease {

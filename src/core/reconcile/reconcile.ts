@@ -71,7 +71,8 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
       onDesired(ctx, event, !desiredOnce);
       desiredOnce = true;
     } else onEvent(ctx, event);
-    settle(ctx);
+    // Most events are renewals, several a second for each replica, and those change no decision.
+    if (event.type !== 'lease' || ctx.dirty.size > 0) settle(ctx);
     announceFacts(ctx);
     const { effects } = ctx;
     ctx.effects = [];
@@ -388,8 +389,10 @@ function onLease(ctx: ReconcileState, { key, deadline, stopAllowanceMs }: LeaseD
   } else {
     ctx.supervised.add(keyText);
     const fenceAt = deadline - (stopAllowanceMs ?? ctx.config.stopAllowanceMs);
+    const staysValid = ctx.now < Math.min(fenceAt, ctx.leases.get(keyText)?.fenceAt ?? 0);
     ctx.leases.set(keyText, { fenceAt, slotText: slotText(key) });
     ctx.timers.set(`l${keyText}`, fenceAt);
+    if (staysValid) return;
   }
   for (const replica of ctx.bySlot.get(slotText(key)) ?? []) if (replica.keyText === keyText) ctx.dirty.add(replica);
 }

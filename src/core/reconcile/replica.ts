@@ -64,7 +64,7 @@ export interface Replica {
   /** Fenced by the supervisor until its lease is renewed. */
   frozen: boolean;
   startOut: boolean;
-  /** The start in flight may have created a process. Until then the driver waits for a valid lease. */
+  /** The start in flight may have begun to run something. Until then the driver waits for a valid lease. */
   isLaunching: boolean;
   /** The number of unanswered stops. A kill may follow a graceful stop, and each is answered. */
   stopsOut: number;

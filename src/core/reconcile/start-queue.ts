@@ -1,7 +1,6 @@
-import { compareRanks, PLACES_PER_STACK, rankWithoutStack } from '../scheduling/start-order.ts';
-import type { ReconcileState } from './reconcile-state.ts';
+import { compareRanks, PLACES_PER_STACK, rankWithoutStack } from '../starts/start-order.ts';
 import { healthCheckOf, type Replica } from './replica.ts';
-import type { EventOf } from './types.ts';
+import type { EventOf, ReconcileEffect, ReplicaId } from './types.ts';
 
 // Paces starts by the machine's cores and load, as Pacemaker paces its actions. A starting replica occupies one of a few places
 // until it is healthy or has stopped computing, and the others wait in order. README.md ("Paced starts") has the rules.
@@ -21,10 +20,20 @@ interface WarmUp {
   /** Its CPU time at the latest measurement. */
   sample?: { readonly at: number; readonly cpuMs: number };
   isIdle: boolean;
+  wasBlocked?: boolean;
+}
+
+/** The part of reconciliation's state that the queue uses. */
+interface Context {
+  readonly now: number;
+  readonly replicas: ReadonlyMap<ReplicaId, Replica>;
+  readonly changed: Set<Replica>;
+  readonly effects: ReconcileEffect[];
+  leaseValid(replica: Replica): boolean;
 }
 
 export class StartQueue {
-  readonly #ctx: ReconcileState;
+  readonly #ctx: Context;
   readonly #warming = new Map<Replica, WarmUp>();
   /** Undefined until the driver has reported it, and no start is paced until then. */
   #cores: number | undefined;
@@ -32,11 +41,13 @@ export class StartQueue {
   #places: number | undefined;
   #isMeasuring = false;
   #isBusy = false;
+  /** How many places were held at the latest measurement. */
+  #holders = 0;
   #queued: ReadonlySet<Replica> = new Set();
   /** When replicas last waited for their turn on a busy machine. */
   crowdedAt = Number.NEGATIVE_INFINITY;
 
-  constructor(ctx: ReconcileState) {
+  constructor(ctx: Context) {
     this.#ctx = ctx;
   }
 
@@ -65,6 +76,10 @@ export class StartQueue {
 
   /** Offers `start` the replicas whose turn it is, in order. It returns false for one that it could not start. */
   admit(ready: Replica[], start: (replica: Replica) => boolean): void {
+    for (const [replica, warmUp] of this.#warming) {
+      if (warmUp.wasBlocked) warmUp.since = this.#ctx.now;
+      warmUp.wasBlocked = this.#isBlocked(replica);
+    }
     const queued = new Set<Replica>();
     const holders = ready.length === 0 ? [] : [...this.#warming.keys()].filter((one) => this.#holdsPlace(one));
     for (const replica of ready.sort(inStartOrder)) {
@@ -78,7 +93,7 @@ export class StartQueue {
     for (const replica of [...queued, ...this.#queued])
       if (queued.has(replica) !== this.#queued.has(replica)) this.#ctx.changed.add(replica);
     this.#queued = queued;
-    if (this.#isMeasuring || this.#warming.size === 0) return;
+    if (this.#isMeasuring || this.#isOver()) return;
     this.#isMeasuring = true;
     this.#ctx.effects.push({ type: 'measure-load', replicaIds: [...this.#warming.keys()].map(({ id }) => id) });
   }
@@ -95,14 +110,23 @@ export class StartQueue {
       else if (warmUp.isIdle && !wasIdle && this.#isBusy) quiet.push(replica);
     }
     const holders = [...this.#warming.keys()].filter((one) => this.#holdsPlace(one)).length;
-    const isOver = this.#warming.size === 0 && this.#queued.size === 0;
+    const isOver = this.#isOver();
     this.#isBusy = isBusy && !isOver;
     if (this.isCrowded) this.crowdedAt = now;
-    // If no start is at work, the load has another cause, and these starts are cheap.
+    // If no start was at work in two measurements, the load has another cause, and these starts are cheap.
     if (isOver) this.#places = undefined;
-    else if (isBusy && holders > 0) this.#places = Math.ceil(cores);
+    else if (isBusy && holders + this.#holders > 0) this.#places = Math.ceil(cores);
     else this.#places = Math.min(MOST_PLACES, 2 * Math.max(Math.ceil(cores), holders || (this.#places ?? 0)));
+    this.#holders = holders;
     return quiet;
+  }
+
+  /** A start may wait for its dependency for days, and nothing is measured meanwhile. */
+  #isOver(): boolean {
+    return (
+      this.#queued.size === 0 &&
+      [...this.#warming.keys()].every((one) => one.phase === 'starting' && this.#isBlocked(one))
+    );
   }
 
   /** Takes one measurement of a replica. Returns whether its warm-up is over. */
@@ -110,10 +134,7 @@ export class StartQueue {
     const { now, replicas, effects } = this.#ctx;
     if (replicas.get(replica.id) !== replica || (replica.phase !== 'starting' && replica.phase !== 'running'))
       return true;
-    if (replica.startedMono === undefined || replica.phase === 'starting' || replica.frozen) {
-      if (this.#isBlocked(replica)) warmUp.since = now;
-      return false;
-    }
+    if (replica.startedMono === undefined || replica.phase === 'starting' || replica.frozen) return false;
     const before = warmUp.sample ?? { at: replica.startedMono, cpuMs: 0 };
     if (now - before.at < SHORTEST_SAMPLE_MS) return false;
     warmUp.sample = { at: now, cpuMs: cpuMs ?? before.cpuMs };

@@ -5,7 +5,7 @@ import type { TaskId, WallMs } from '../../model/ids.ts';
 import type { Incident, IncidentKind } from '../../model/incidents.ts';
 import type { HealthCheck, TaskSpec } from '../../model/task-spec.ts';
 import type { LeaseDeadline, LeaseKey } from '../lease/types.ts';
-import type { StartRank } from '../scheduling/start-order.ts';
+import type { StartRank } from '../starts/start-order.ts';
 import type { RunReport } from '../../model/commands.ts';
 import type { ReplicaCause } from '../../model/cause.ts';
 

@@ -123,6 +123,22 @@ describe('paced starts', () => {
     expect(startsIn(waits(1, { kind: 'image-transfer' }))).toEqual(['t3']);
   });
 
+  it('measure nothing while the only start waits for its dependency', () => {
+    const [m, [one]] = [machine(1), many(1) as [DesiredReplica]];
+    const replicaId = formatReplicaId(one);
+    const measures = (event: object) =>
+      m.core.step(event as never, m.now as never, 0 as never).some(({ type }) => type === 'measure-load');
+    m.desired([one]);
+    m.run({
+      type: 'start-progress',
+      replicaId,
+      words: 'waits',
+      cause: { kind: 'dependency', task: 'db', isBlocked: false },
+    });
+    expect(measures({ type: 'load', cores: 1, isBusy: true, cpuMs: new Map() })).toBe(false);
+    expect(measures({ type: 'start-progress', replicaId, words: '' })).toBe(true);
+  });
+
   it('go by priority, then stack by stack with dependencies first, and keep a small stack together', () => {
     const m = machine(1);
     const all = [ofStack('old', 'app', 1, { depth: 1 }), ofStack('new', 'db', 9), ofStack('old', 'db', 1)];

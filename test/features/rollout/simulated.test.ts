@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { makeSpec } from '../../simulate/campaign.ts';
+import { SimCpu } from '../../../src/chaos/sim/cpu.ts';
 import { formCluster } from '../../../src/chaos/sim/setup.ts';
 import { makeWorld } from '../../simulate/world/world.ts';
 import type { Machine } from '../../simulate/world/machine.ts';
@@ -160,4 +161,19 @@ test('scaling restarts nothing and is no revision', () => {
   wait(3000);
   expect(seen.starts).toEqual(['3 old']);
   expect(statuses()).toHaveLength(1);
+});
+
+test('the time that a new replica waits for its turn to start does not count towards the timeout', () => {
+  const { world, entry, update, wait, seen, statuses } = cluster('queued');
+  for (const m of world.machines) {
+    m.engine.cpu = new SimCpu(m, { cores: 1, engineMs: 5000, warmUpMs: 0, stallMsPerJob: 0 });
+    m.engine.list();
+  }
+  world.submit(entry(), { ...makeSpec('crowd', false, 90), priority: 1 });
+  wait(1000);
+  update('new', { update: readUpdatePolicy({ timeout: '30s' }) });
+  wait(120_000);
+  expect(seen.starts.filter((one) => one.endsWith('new'))).toEqual([]);
+  wait(120_000);
+  expect(statuses()).toEqual(['completed', 'completed']);
 });

@@ -2,7 +2,7 @@ import { owedAfter } from '../../../core/backup/hand-over.ts';
 import { type LocalStamp, withNewestBase } from '../../../core/backup/start.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica } from '../../../core/reconcile/types.ts';
-import { isQueued } from '../../../core/scheduling/start-times.ts';
+import { isQueued } from '../../../core/starts/start-times.ts';
 import { adoptionPhase } from '../../../core/state/adoptions.ts';
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';

@@ -4,7 +4,7 @@ import type { SlotKey } from '../../../core/lease/types.ts';
 import type { MemberChange } from '../../../core/membership/types.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
-import { isQueued } from '../../../core/scheduling/start-times.ts';
+import { isQueued } from '../../../core/starts/start-times.ts';
 import { groupOwner, membersOf } from '../../../core/state/groups.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { type Generation, sameBase, sameGeneration } from '../../../model/generation.ts';

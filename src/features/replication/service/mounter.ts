@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import { hasQueuedStarts } from '../../../core/scheduling/start-times.ts';
+import { hasQueuedStarts } from '../../../core/starts/start-times.ts';
 import type { CommandDescriptor } from '../../../core/state/types.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import {

@@ -1,3 +1,4 @@
+import { isQueued } from '../../../core/starts/start-times.ts';
 import type { ControllerContext, LeaderController } from '../../../core/peer/controllers.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
@@ -76,6 +77,8 @@ function judgeReplica(view: View, slot: number): Verdict {
   if (state === undefined || state.kind === 'finished') return 'passed';
   if (state.kind === 'failed') return failure(state.error || `exited with code ${state.exitCode}`);
   const fact = ofNewVersion(view, factOf(view, slot));
+  // The time in its machine's start queue says nothing about the new version.
+  if (fact !== undefined && isQueued(fact)) view.resetTimer(`waiting ${slot}`);
   if (fact !== undefined && awaitsFirstPass(task.spec, fact)) {
     // It may be converting its data, which has no deadline. The short runs of one that keeps crashing do not count.
     const runMs = elapsed(`converting ${slot} ${fact.generation.g} ${fact.restarts}`);

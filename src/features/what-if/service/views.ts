@@ -1,7 +1,7 @@
 import { slotText } from '../../../core/lease/keys.ts';
 import { whatIf } from '../../../core/master/what-if.ts';
-import { PLACES_PER_STACK } from '../../../core/scheduling/start-order.ts';
-import { isQueued, queueTimes } from '../../../core/scheduling/start-times.ts';
+import { PLACES_PER_STACK } from '../../../core/starts/start-order.ts';
+import { isQueued, queueTimes } from '../../../core/starts/start-times.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import { overloadLeaseMs, restartLeases } from '../../../core/state/restart-leases.ts';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
