@@ -16,7 +16,7 @@ const QUICK_CLUSTERS = ['test/e2e/recovery/ledger.test.ts'];
 const SLOW_UNITS = [
   'adapters/level/level-store',
   'adapters/libp2p/mdns-library',
-  'chaos/sim/{campaign,nat,overload,slow-disks,volumes}',
+  'chaos/sim/{campaign,nat,overload,slow-disks,volumes,whole-home}',
   'cli/simulate',
   'features/{chains,strategies}/simulated',
   'features/backup/{large-standby,rolled-back,rot,system-calls}',
