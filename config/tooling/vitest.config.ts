@@ -58,8 +58,12 @@ const TIMED = [
   'test/contract/{object-store,runtime-docker}.test.ts',
 ];
 
+/** Its hosts are given a share of the processors, which another lab would take from them. */
+const HOME = 'test/e2e/hosts/whole-home.test.ts';
+
 /** These start an engine outside a lab, or inspect the machine's namespaces and disks: they run one at a time. */
 const ALONE = [
+  HOME,
   'test/adapters/docker/container-{layer,memory}.test.ts',
   'test/contract/image-store.test.ts',
   'test/integration/*.test.ts',
@@ -114,7 +118,7 @@ const SOAK = ['test/soak/**/*.test.ts'];
 
 /** These need an idle machine, assert latencies, or start an engine outside a lab: they run one at a time. */
 const SOAK_ALONE = [
-  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,stock-memory,stock-shares,wordpress}.test.ts',
+  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,stock-memory,stock-shares,whole-home,wordpress}.test.ts',
 ];
 
 const isSoak = process.env.TASKORG_TEST_SOAK === '1';
@@ -188,7 +192,7 @@ export const PROJECTS = [
     include: ['test/contract/**/*.test.ts', ...QUICK_CLUSTERS],
     exclude: SERVER_CONTRACTS,
   }),
-  project('e2e hosts', 2, { include: HOSTS, ...WITHOUT_VITE }),
+  project('e2e hosts', 2, { include: HOSTS, exclude: [HOME], ...WITHOUT_VITE }),
   project('e2e long', 2, { include: LONG, ...WITHOUT_VITE }),
   project('e2e mocks', 2, { include: WITH_SPIES }),
   project('e2e peers', 2, {

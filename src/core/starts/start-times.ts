@@ -31,7 +31,7 @@ const overheadMs = (task: TaskRecord): number =>
 
 /**
  * The time from now until each replica is ready, by `TASK.SLOT`. A few replicas start side by side in their usual time, so they are
- * left out unless their own start is known to compute for a while.
+ * left out unless one of them is known to compute for a while.
  */
 export function startTimes(
   state: ClusterState,
@@ -44,6 +44,7 @@ export function startTimes(
   for (const [node, here] of Map.groupBy(starts, (one) => one.node)) {
     const cores = facts.get(node)?.resources.cpus || 1;
     const isCrowd = isQueue || here.length > Math.max(PLACES_PER_STACK, 2 * cores);
+    if (!isCrowd && !here.some(({ task }) => task.startCpuMs)) continue;
     here.sort((a, b) => compareRanks(rankOf(a.task), rankOf(b.task)) || a.task.acceptedIndex - b.task.acceptedIndex);
     let [elapsedMs, freeCores] = [0, cores - ONGOING.peerCores];
     for (const { task, slot } of here) {
@@ -51,8 +52,7 @@ export function startTimes(
       elapsedMs += ownMs / Math.max(freeCores, ONGOING.leastFreeShare * cores);
       freeCores -= ONGOING.checkMs / (commandCheckOf(task)?.intervalMs ?? Number.POSITIVE_INFINITY);
       // One start is assumed to use one core.
-      if (isCrowd || task.startCpuMs)
-        times.set(slotText({ taskId: task.id, slot }), Math.round(Math.max(ownMs, elapsedMs)));
+      times.set(slotText({ taskId: task.id, slot }), Math.round(Math.max(ownMs, elapsedMs)));
     }
   }
   return times;
