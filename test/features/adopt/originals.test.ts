@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
@@ -21,6 +21,12 @@ describe('a folder of an adopted project', () => {
   it('may be deleted if it is an anonymous volume, which Docker lists without a source', async () => {
     const adopted = [{ Mounts: [{ Name: 'a1', Source: '' }] }] as never;
     expect(await reasonToKeep({ name: 'a1', path: data }, { ...originals, adopted })).toBeUndefined();
+  });
+
+  it('may be deleted if the mount of another container has a file in place of a directory', async () => {
+    writeFileSync(join(dir, 'file'), '');
+    const others = mounting(join(dir, 'file', 'content'));
+    expect(await reasonToKeep(folder(data), { ...originals, others })).toBeUndefined();
   });
 
   it('stays if it is in another clone, or the containers are gone', async () => {

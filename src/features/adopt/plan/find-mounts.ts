@@ -2,7 +2,7 @@ import { realpath, stat } from 'node:fs/promises';
 import { relative, resolve } from 'node:path';
 import type Docker from 'dockerode';
 import { LABEL } from '../../../adapters/docker/container-spec.ts';
-import { ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
+import { hasErrno, ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
 import { inspectPath, resolveLocalLinks } from '../../host-access/client.ts';
 import { isRunning, nameOf, type ServiceContainer } from '../docker/inventory.ts';
@@ -10,7 +10,12 @@ import type { BindContext, FoundBind } from './bind-fates.ts';
 
 // Where a project's data is on this machine, by its files and by what its containers mount.
 
-export const realPathOf = async (path: string): Promise<string> => (await realpath(path).catch(ignoreEnoent)) ?? path;
+/** A path that does not exist is returned as it is. A stopped container's mount may have a file where a directory was. */
+export const realPathOf = (path: string): Promise<string> =>
+  realpath(path).catch((error: unknown) => {
+    if (!hasErrno(error, 'ENOENT', 'ENOTDIR')) throw error;
+    return path;
+  });
 export const isAnonymous = (volume: string | undefined): boolean => /^[0-9a-f]{64}$/.test(volume ?? '');
 
 export async function findBinds(project: Project): Promise<FoundBind[]> {
