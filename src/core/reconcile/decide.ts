@@ -348,7 +348,7 @@ export function checked(ctx: ReconcileState, replica: Replica, { ok, output, isL
   replica.healthOut = false;
   if (health === undefined || replica.phase !== 'running') return;
   ctx.timers.set(`h${replica.id}`, ctx.now + (ok ? health.intervalMs : nextCheckMs(ctx, health, replica)));
-  const before = replica.health;
+  const [before, lateSince] = [replica.health, replica.healthLateSince];
   if (ok) {
     replica.healthFailures = 0;
     replica.healthLateSince = undefined;
@@ -372,7 +372,7 @@ export function checked(ctx: ReconcileState, replica: Replica, { ok, output, isL
       }
     }
   }
-  if (before !== replica.health) ctx.changed.add(replica);
+  if (before !== replica.health || lateSince !== replica.healthLateSince) ctx.changed.add(replica);
 }
 
 /** Starts a health check that is due, or fails the one in flight, which is then overdue. */

@@ -240,6 +240,11 @@ function stateOf(replica: Replica): ReplicaState {
 }
 
 const FROZEN_NOTE = 'frozen: its lease expired; it resumes when the master renews it';
+const LATE_NOTE = 'its health is not known, because its checks time out while its machine is overloaded';
+
+/** It keeps its health, and so its clients, but nobody may take that for an observation. */
+const hasLateChecks = ({ phase, health, healthLateSince }: Replica): boolean =>
+  phase === 'running' && health === 'healthy' && healthLateSince !== undefined;
 
 /** The task's own check, or else its image's. */
 export function healthCheckOf({ desired, imageHealthCheck }: Replica): HealthCheck | undefined {
@@ -251,6 +256,7 @@ export function healthCheckOf({ desired, imageHealthCheck }: Replica): HealthChe
 export const QUEUED = { error: 'waits for its turn to start', cause: { kind: 'queued' } } as const;
 
 export function factOf(replica: Replica, waitsFor: string): ReplicaFact {
+  const lateNote = hasLateChecks(replica) ? LATE_NOTE : '';
   return {
     taskId: replica.key.taskId,
     slot: replica.key.slot,
@@ -263,7 +269,7 @@ export function factOf(replica: Replica, waitsFor: string): ReplicaFact {
     startedAt: replica.startedAt,
     exitCode: replica.exit?.exitCode ?? null,
     restarts: replica.restarts,
-    error: (replica.frozen ? FROZEN_NOTE : replica.error) || (replica.phase === 'waiting' ? waitsFor : ''),
+    error: (replica.frozen ? FROZEN_NOTE : replica.error) || (replica.phase === 'waiting' ? waitsFor : lateNote),
     ...(replica.frozen
       ? { cause: { kind: 'frozen' } }
       : replica.cause && replica.error !== '' && { cause: replica.cause }),

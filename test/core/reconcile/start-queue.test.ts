@@ -194,6 +194,18 @@ describe('health checks on a busy machine', () => {
     while (m.health(one, false, isLate).length === 0 && m.now < since + 600_000);
     expect(m.now - since).toBe(expectedMs);
   });
+
+  it('say that the health is not known from a late check until a check passes', () => {
+    const [m, one] = [machine(1), service('t', { healthCheck })];
+    m.desired([one]);
+    m.started(one);
+    const errors = [true, false, true].map((ok) => {
+      m.until(m.now + 5000);
+      m.health(one, ok, !ok);
+      return m.fact()?.error;
+    });
+    expect(errors).toEqual(['', expect.stringContaining('its health is not known'), '']);
+  });
 });
 
 describe('a start whose lease expires', () => {
