@@ -12,6 +12,11 @@ const IDLE_SHARE = 0.05;
 const SHORTEST_SAMPLE_MS = 150;
 /** The longest that a replica keeps its place: until it runs, then without a health check, or with one. */
 const LONGEST_MS = { starting: 20_000, unchecked: 10_000, checked: 60_000 } as const;
+/**
+ * After the queue has emptied, the last starts and then the delayed copies and backups keep the machine busy. That counts as
+ * overload for at most `longestMs`, and is measured until the machine has had CPU to spare for `calmMs`.
+ */
+const AFTER_QUEUE = { longestMs: 120_000, calmMs: 3000 } as const;
 
 /** A replica from its start until it is ready. */
 interface WarmUp {
@@ -45,6 +50,8 @@ export class StartQueue {
   #holders = 0;
   #queued: ReadonlySet<Replica> = new Set();
   /** When replicas last waited for their turn on a busy machine. */
+  #queuedAt = Number.NEGATIVE_INFINITY;
+  /** When the machine was last busy with such replicas, or with the work that follows them. */
   crowdedAt = Number.NEGATIVE_INFINITY;
 
   constructor(ctx: Context) {
@@ -93,7 +100,7 @@ export class StartQueue {
     for (const replica of [...queued, ...this.#queued])
       if (queued.has(replica) !== this.#queued.has(replica)) this.#ctx.changed.add(replica);
     this.#queued = queued;
-    if (this.#isMeasuring || this.#isOver()) return;
+    if (this.#isMeasuring || (this.#isOver() && this.#ctx.now >= this.crowdedAt + AFTER_QUEUE.calmMs)) return;
     this.#isMeasuring = true;
     this.#ctx.effects.push({ type: 'measure-load', replicaIds: [...this.#warming.keys()].map(({ id }) => id) });
   }
@@ -112,7 +119,8 @@ export class StartQueue {
     const holders = [...this.#warming.keys()].filter((one) => this.#holdsPlace(one)).length;
     const isOver = this.#isOver();
     this.#isBusy = isBusy && !isOver;
-    if (this.isCrowded) this.crowdedAt = now;
+    if (this.isCrowded) this.#queuedAt = now;
+    if (isBusy && now < this.#queuedAt + AFTER_QUEUE.longestMs) this.crowdedAt = now;
     // If no start was at work in two measurements, the load has another cause, and these starts are cheap.
     if (isOver) this.#places = undefined;
     else if (isBusy && holders + this.#holders > 0) this.#places = Math.ceil(cores);

@@ -60,6 +60,29 @@ describe('paced starts', () => {
     expect([m.queued(), m.core.crowdedAt()]).toEqual([26, m.now]);
   });
 
+  it.each([
+    ['goes on', true, 120_000, 123_000],
+    ['ends', false, 0, 3000],
+  ])('count the load after the last start as overload, and stop measuring if it %s', (_, isBusy, overloadMs, endMs) => {
+    const [m, all] = [machine(1), many(3)];
+    m.desired(all);
+    m.load(true);
+    const since = m.now;
+    for (const one of all) {
+      m.started(one);
+      m.load(false);
+    }
+    expect(m.queued()).toBe(0);
+    const measuresAgain = () => {
+      m.clock(m.now + 300);
+      const effects = m.core.step({ type: 'load', cores: 1, isBusy, cpuMs: new Map() }, m.now as never, 0 as never);
+      return effects.some(({ type }) => type === 'measure-load');
+    };
+    while (measuresAgain() && m.now < since + 600_000);
+    expect(Math.abs(m.core.crowdedAt() - since - overloadMs)).toBeLessThanOrEqual(300);
+    expect(Math.abs(m.now - since - endMs)).toBeLessThanOrEqual(300);
+  });
+
   it('free a place when a replica stops computing, and report what its start cost', () => {
     const [m, all] = [machine(1), many(4)];
     m.desired(all);
