@@ -327,6 +327,7 @@ export function started(ctx: ReconcileState, replica: Replica): void {
   replica.healthFailures = 0;
   replica.healthInterruptions = 0;
   replica.healthLateSince = undefined;
+  replica.hasPassed = false;
   replica.healthOut = false;
   replica.health = 'none';
   ctx.timers.delete(`p${replica.id}`);
@@ -353,6 +354,7 @@ export function checked(ctx: ReconcileState, replica: Replica, { ok, output, isL
     replica.healthFailures = 0;
     replica.healthLateSince = undefined;
     replica.health = 'healthy';
+    replica.hasPassed = true;
     replica.hasServed = true;
     if (before === 'unhealthy') replica.error = '';
   } else if (before !== 'unhealthy') {
@@ -363,8 +365,8 @@ export function checked(ctx: ReconcileState, replica: Replica, { ok, output, isL
     if (replica.healthFailures >= health.retries) {
       const error = `unhealthy: ${replica.healthFailures} checks in a row failed${output ? ` (${output.slice(0, 200)})` : ''}`;
       replica.health = 'unhealthy';
-      // An adopted replica is `starting` too: whether it passed before the agent's restart is not known.
-      if (before === 'starting' && replica.spec !== undefined && outlastsFirstCheck(replica.spec))
+      // Whether an adopted replica passed before the agent's restart is not known.
+      if (!replica.hasPassed && replica.spec !== undefined && outlastsFirstCheck(replica.spec))
         replica.error = `${error}; left running, because no check has passed yet`;
       else {
         replica.exitOnceStopped = { exitCode: null, error, cause: { kind: 'unhealthy' } };
@@ -393,9 +395,9 @@ export function healthTimer(ctx: ReconcileState, replica: Replica): void {
 /** Marks a replica as running because a listing or a late answer shows that it is. */
 export function adopt(ctx: ReconcileState, replica: Replica): void {
   if (mayRun(replica) && replica.phase !== 'lost') return;
-  const since = replica.phase === 'lost' ? replica.startedMono : undefined;
+  const { phase, startedMono, hasPassed } = replica;
   started(ctx, replica);
-  if (since !== undefined) replica.startedMono = since;
+  if (phase === 'lost' && startedMono !== undefined) Object.assign(replica, { startedMono, hasPassed });
 }
 
 /** Records that the replica was observed to have exited. */

@@ -95,6 +95,8 @@ export interface Replica {
   health: ReplicaFact['health'];
   /** This or an earlier run passed a health check or, without a check, lasted a while. */
   hasServed: boolean;
+  /** This run has passed a check. Unlike `health`, it outlasts a freeze and an outage of the runtime. */
+  hasPassed: boolean;
   healthFailures: number;
   healthOut: boolean;
   /** Failed checks that a backup interrupted, since the last one that passed. */
@@ -157,6 +159,7 @@ export function createReplica(
     startTries: 0,
     health: 'none',
     hasServed: false,
+    hasPassed: false,
     healthFailures: 0,
     healthOut: false,
     healthInterruptions: 0,

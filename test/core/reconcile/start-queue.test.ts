@@ -4,7 +4,7 @@ import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
 import { bench, wanted } from './machine.ts';
 
 const healthCheck = {
-  check: { type: 'command', command: ['true'] },
+  check: { type: 'command' as const, command: ['true'] },
   intervalMs: 5000,
   timeoutMs: 1000,
   retries: 2,
@@ -216,6 +216,28 @@ describe('health checks on a busy machine', () => {
     do m.until(m.now + 5000);
     while (m.health(one, false, isLate).length === 0 && m.now < since + 600_000);
     expect(m.now - since).toBe(expectedMs);
+  });
+
+  it.each([
+    ['stop', true],
+    ['leave', false],
+  ])("%s a stack's hung replica after a freeze (it had passed a check: %s)", (_, hasPassed) => {
+    const m = machine(1);
+    const one = wanted(1, { onPartition: 'stop', stack: 'shop', service: 'app', healthCheck });
+    m.desired([], true);
+    m.desired([one], true);
+    m.lease(1, m.now + 9000);
+    m.started(one);
+    m.until(m.now + 5000);
+    if (hasPassed) m.health(one, true);
+    m.until(m.now + 5000);
+    expect(m.fact()?.cause).toEqual({ kind: 'frozen' });
+    m.lease(1, m.now + 600_000);
+    for (let i = 0; i < 3; i++) {
+      m.until(m.now + 5000);
+      m.health(one, false);
+    }
+    expect(m.fact()?.state).toBe(hasPassed ? 'stopping' : 'running');
   });
 
   it('say that the health is not known from a late check until a check passes', () => {
