@@ -6,7 +6,7 @@ import { A, B, C } from '../lease/fixtures.ts';
 import { POLICY } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
 
-function runningOnC(inSync: NodeId[] | undefined) {
+function runningOnC(inSync: NodeId[] | undefined, starved?: NodeId) {
   const h = harness([A, B, C]);
   h.state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version: 9 };
   for (const id of [A, B, C]) h.fact(id, { wireVersion: 9, runtimes: id === C ? ['process'] : [] });
@@ -18,6 +18,7 @@ function runningOnC(inSync: NodeId[] | undefined) {
   h.settle();
   for (const other of [A, B]) h.fact(other, { runtimes: ['process'] });
   h.replica(C, 0, 2, {});
+  if (starved) h.fact(starved, { faults: [{ kind: 'peer-starved', affects: [], cause: '', remedy: '' }] });
   const leases = [{ taskId: taskId('t'), slot: 0, generation: { epoch: 0, g: 2 } }];
   let seq = 0;
   /** The commands of the next seconds. */
@@ -32,6 +33,15 @@ test('a slot whose live machine stops renewing its lease goes to the other in-sy
   const pass = runningOnC([C, B]);
   expect(pass(60, true)).toEqual([]);
   expect([...pass(6, false), ...pass(5, true), ...pass(6, false)]).toEqual([]);
+  expect(pass(5, false)).toEqual(['close t.0 g2', 'assign t.0 g3 B']);
+});
+
+test.each([
+  ['its machine', C],
+  ['the master', A],
+])('it stays for a minute if %s is starved', (_, starved) => {
+  const pass = runningOnC([C, B], starved);
+  expect([...pass(60, true), ...pass(60, false)]).toEqual([]);
   expect(pass(5, false)).toEqual(['close t.0 g2', 'assign t.0 g3 B']);
 });
 
