@@ -106,6 +106,6 @@ it('status counts the tasks that wait for their turn, and lists them after those
     tasks: { queued: 1, failed: 1 },
     queued: [{ name: 'shop', ms: 7000 }],
     overloaded: [{ node: 'b' }],
-    problems: [{ name: 'db' }, { name: 'web' }],
+    problems: [{ name: 'db' }, { name: 'web', problem: 'queued' }],
   });
 });

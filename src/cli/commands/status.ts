@@ -77,7 +77,9 @@ function machineProblems({ name, status, condition, faults = [] }: NodeView, has
   return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
 }
 
-function taskProblems({ name, state, error, update, managed, stack, slots }: TaskView): Problem[] {
+function taskProblems(task: TaskView): Problem[] {
+  const { name, error, update, managed, stack, slots } = task;
+  const state = isQueued(task) ? 'queued' : task.state;
   const failoverWaits = slots.flatMap(({ failoverWait }) => failoverWait ?? []);
   const about = {
     kind: 'task',
@@ -125,7 +127,7 @@ function startLines({ queued, failover: [slowest] = [], overloaded = [] }: Statu
   const names = overloaded.map(({ node }) => node).join(', ');
   const leaseMs = Math.max(0, ...overloaded.map((one) => one.leaseMs));
   return [
-    ...(queued ? [`Starting  ${listStackTimes(queued, MAX_STACKS)}`] : []),
+    ...(queued ? [`Queued    ${listStackTimes(queued, MAX_STACKS)}`] : []),
     ...(slowest && !queued ? [`Failover  of ${slowest.node}: ${listStackTimes(slowest.stacks, MAX_STACKS)}`] : []),
     ...(names ? [`Overload  on ${names}: a failover from there waits up to ${inSeconds(leaseMs)} for the lease`] : []),
   ];

@@ -1,3 +1,4 @@
+import { writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -36,9 +37,11 @@ describe.skipIf(lacks(...HOME_NEEDS, 'program:docker-compose'))(
 
     it('comes back by priority, starts each container once, loses no write, and its starts freeze nothing', async () => {
       await Promise.all([home.prepare(), cluster.form()]);
+      writeFileSync(`${dir}-projects/p1/compose.override.yaml`, 'x-task-org: { priority: 1 }\n');
       await home.createUnderDocker();
       await home.startUnderDocker();
-      await home.adopt('--priority', 'p3=10');
+      const plans = await home.adopt('--priority', 'p3=10', '--priority', 'p1=20');
+      expect(plans.match(/takes precedence.*/g)).toEqual(['takes precedence over --priority 20.']);
       const bystander = await home.runBystander();
       await home.untilInSync(1);
       for (const host of SURVIVORS) await lab.limit(host, 0.7, null);

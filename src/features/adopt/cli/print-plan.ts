@@ -33,6 +33,8 @@ export function printPlan(view: PlanView, generatedFile: string | undefined): vo
   );
   if (view.priority !== undefined)
     line(`Its priority is ${view.priority}; after a failover, higher ones are back first.`);
+  if (view.overriddenPriority !== undefined)
+    line(`The priority in its file takes precedence over --priority ${view.overriddenPriority}.`);
   print('');
   printTable(
     [

@@ -51,6 +51,7 @@ export async function viewPlan(plan: Plan) {
     ),
     mounts: [...plan.fates.map((fate) => viewBind(plan, fate)), ...viewVolumes(plan)],
     ...(priority !== 0 && { priority }),
+    ...(plan.choices.priority && plan.choices.priority !== priority && { overriddenPriority: plan.choices.priority }),
     waiting: waitingServices(prepared.draft.tasks.map(({ spec }) => spec)),
     downtimeSeconds: isRunning ? Math.ceil((STOP_AND_START_MS + estimateLastPassMs(sizes)) / 1000) : 0,
     space: spaceNeeded(plan.machines, bytes),
