@@ -136,6 +136,7 @@ describe.skipIf(lacks('soak', 'volumes', ...PROGRAMS))(
 
     it('protects the unit and its slice, and an update gives that to a running peer of an earlier installation', async () => {
       expect(await protection()).toEqual([MIN_BYTES, MIN_BYTES]);
+      expect(Math.min(...(await numbers(`cat ${SLICE}/memory.low ${GROUP}/memory.low`)))).toBeGreaterThan(0);
       const supervisor = await machine.sh(`echo ${SUPERVISOR}`);
       await machine.sh(`set -e; rm /etc/systemd/system/${SLICE_DROP_IN} /usr/lib/systemd/system/${SLICE_DROP_IN}
       sed -i /^Memory/d /etc/systemd/system/${UNIT}; systemctl daemon-reload`);

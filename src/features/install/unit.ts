@@ -4,13 +4,15 @@ import { EXIT_CONFIGURATION } from '../../model/boot-protocol.ts';
 export const UNIT = 'task-org-peer.service';
 
 /** The processes of a peer with a volume server, and the code that they run. The kernel protects only what is in use. */
-export const MEMORY_MIN_MIB = 256;
+export const MEMORY_MIN_MIB = 384;
+/** A peer with many tasks needs more. Unlike the minimum, this share is reclaimed before a task would be killed. */
+const MEMORY_PROTECTION = `MemoryMin=${MEMORY_MIN_MIB}M\nMemoryLow=20%`;
 /** Relative to a directory of units. The low number lets the administrator's own drop-ins override it. */
 export const SLICE_DROP_IN = 'system.slice.d/10-task-org.conf';
 /** The unit has no slice of its own, because its CPU and I/O weights count only against the containers beside it. */
-export const SLICE_SETTINGS = `# The MemoryMin of ${UNIT} has no effect unless its slice has as much.
+export const SLICE_SETTINGS = `# The memory protection of ${UNIT} has no effect unless its slice has as much.
 [Slice]
-MemoryMin=${MEMORY_MIN_MIB}M
+${MEMORY_PROTECTION}
 `;
 
 export const NEEDRESTART_FILE = '/etc/needrestart/conf.d/task-org.conf';
@@ -61,7 +63,7 @@ TasksMax=infinity
 CPUWeight=1000
 IOWeight=1000
 # A peer that waits for its own pages loses its leases.
-MemoryMin=${MEMORY_MIN_MIB}M
+${MEMORY_PROTECTION}
 MemorySwapMax=0
 
 [Install]

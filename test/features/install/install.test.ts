@@ -31,8 +31,8 @@ it('the unit keeps arguments literal and stops only the supervisor', () => {
 
 it('the unit has no swap, and its slice protects as much memory as the unit', () => {
   const settings = (text: string) => text.match(/^Memory.*/gm);
-  expect(settings(unit)).toEqual(['MemoryMin=256M', 'MemorySwapMax=0']);
-  expect(settings(SLICE_SETTINGS)).toEqual(['MemoryMin=256M']);
+  expect(settings(unit)).toEqual(['MemoryMin=384M', 'MemoryLow=20%', 'MemorySwapMax=0']);
+  expect(settings(SLICE_SETTINGS)).toEqual(['MemoryMin=384M', 'MemoryLow=20%']);
 });
 
 it.skipIf(lacks('program:systemd-analyze'))('systemd accepts the unit', () => {

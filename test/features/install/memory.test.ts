@@ -41,7 +41,7 @@ describe("doctor's check of the unit's memory protection", () => {
       {
         status: 'warning',
         detail: expect.stringMatching(/not set for system.slice$/),
-        remedy: 'run task-org service update, or: systemctl set-property system.slice MemoryMin=256M',
+        remedy: 'run task-org service update, or: systemctl set-property system.slice MemoryMin=384M',
       },
     ]);
   });
