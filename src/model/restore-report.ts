@@ -23,7 +23,7 @@ export function describeRestore(
   previous: string,
   isSame: boolean,
 ): string {
-  if (source === 'replica') return 'continued from an in-sync copy of its volumes; no acknowledged writes are missing';
+  if (source === 'replica') return 'continued from an in-sync copy of its volumes; no flushed writes are missing';
   if (source === 'empty' && missingMs === 0) return `started with no data, as none was written on ${previous}`;
   if (source === 'empty') return `started with no data, as there was no backup; all writes on ${previous} are missing`;
   if (source === 'local' && isSame) return 'continued from its own local data; no backup was restored';

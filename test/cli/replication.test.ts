@@ -60,7 +60,7 @@ test('ps says why a volume is degraded', async () => {
 });
 
 test('what-if says what would be lost', async () => {
-  expect((await list(['what-if', 'n1'])).row).toMatchObject({ 'WOULD RUN ON': 'n2', 'WOULD LOSE': 'nothing' });
+  expect((await list(['what-if', 'n1'])).row).toMatchObject({ 'WOULD RUN ON': 'n2', 'WOULD LOSE': 'unflushed writes' });
   expect((await list(['what-if', 'n1'], { dead: [N2] })).row).toMatchObject({
     'WOULD RUN ON': 'nowhere',
     'WOULD LOSE': 'writes since the backup',

@@ -103,8 +103,8 @@ describe('each kind of data location', () => {
     ['a second replica never ran', () => withTask({ ...BACKED_UP, replicas: 2 }, 'saved'), /^backup /, 0, /is there/],
     ['a host path', () => withTask(PINNED), /^-$/, 0, /ALONE .*everything.*\n.*only n1 has \/srv\/x/],
     ['a host path, stopped', () => withTask(PINNED, 'stopped'), /^-$/, 0, /^No other machine .*t\.0/],
-    ['a share', () => withTask(shared), /^-$/, 0, /on a share +now +nothing/],
-    ["its group's replicated volume", () => withTask(member), /in sync 2\/2/, 0, /in sync +now +nothing/],
+    ['a share', () => withTask(shared), /^-$/, 0, /on a share +now +unflushed writes/],
+    ["its group's replicated volume", () => withTask(member), /in sync 2\/2/, 0, /in sync +now +unflushed writes/],
   ])('%s', (_, make, summary, atRisk, loss) => {
     const c = make();
     expect(summarizeData(c.taskView('t'))).toMatch(summary);
@@ -113,7 +113,7 @@ describe('each kind of data location', () => {
   });
 
   it.each<[string, Options, number, RegExp]>([
-    ['in sync, with too few copies of its backup', {}, 0, /n2 .*in sync +now +nothing .*has an in-sync copy/],
+    ['in sync, with too few copies of its backup', {}, 0, /n2 .*in sync +now +unflushed writes .*has an in-sync copy/],
     ['in sync, with a host path', { spec: PINNED }, 0, /in sync +now +its host paths.*\n.*only n1 has \/srv\/x/],
     ['in sync, but its copies differ', { status: { differingPieces: 1 } }, 1, /in sync/],
     ['degraded', { dead: [N2] }, 1, /nowhere .*NO IN-SYNC COPY .*writes since the backup/],

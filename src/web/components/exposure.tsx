@@ -18,10 +18,13 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   if (taskLosesNothing(task)) {
     const problem = task.slots.flatMap((slot) => (slot.replication ? replicationProblems(slot.replication) : []))[0];
     const caveat = problem ?? data?.error;
-    return caveat ? { tone: 'warn', text: `nothing; ${caveat}` } : { tone: 'good', text: 'nothing' };
+    return { tone: caveat ? 'warn' : 'good', text: `unflushed writes${caveat ? `; ${caveat}` : ''}` };
   }
   if (!data && !group && task.shares)
-    return { tone: 'plain', text: `nothing on ${[...new Set(task.shares.map(({ share }) => share))].join(', ')}` };
+    return {
+      tone: 'plain',
+      text: `unflushed writes on ${[...new Set(task.shares.map(({ share }) => share))].join(', ')}`,
+    };
   if (!data) return { tone: 'plain', text: group ? `see ${group}` : 'no volumes' };
   if (data.recoveryPointAt === null || data.copies === 0)
     return { tone: 'bad', text: 'everything: no backup elsewhere' };

@@ -101,7 +101,7 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     await cluster.kill(primary);
     await db.counts();
     expect((await db.inSync()).primary).toBe(replica);
-    expect(await db.cli('why', 'db')).toContain('no acknowledged writes are missing');
+    expect(await db.cli('why', 'db')).toContain('no flushed writes are missing');
     await cluster.restart(primary);
     await until('the old mount is gone', WAIT_MS, () => cluster.mounts().length === 1);
   });

@@ -143,7 +143,7 @@ describe('why', () => {
 
   it('reports that a replica continued from an in-sync copy', () => {
     expect(describeRestore({ source: 'replica', backup: null, previousNode: N1, missingMs: 0 }, 'n1', false)).toBe(
-      'continued from an in-sync copy of its volumes; no acknowledged writes are missing',
+      'continued from an in-sync copy of its volumes; no flushed writes are missing',
     );
   });
 });

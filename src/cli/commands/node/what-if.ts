@@ -38,7 +38,7 @@ function asOf({ data, recoveryPointAt }: LossView): string {
 
 function wouldLose({ data, hostPaths }: LossView): string {
   if (data === 'none') return '-';
-  if (data === 'in-sync' || data === 'shared') return hostPaths ? 'its host paths' : 'nothing';
+  if (data === 'in-sync' || data === 'shared') return hostPaths ? 'its host paths' : 'unflushed writes';
   return data === 'only-there' ? 'everything' : 'writes since the backup';
 }
 
