@@ -304,6 +304,7 @@ const service = struct({
 export type Service = ReturnType<typeof service>;
 
 const RESOURCE = { name: text, external: flag, labels, driver: text, driver_opts: labels };
+const plainResource = struct(RESOURCE);
 
 /** Also reads the older `external: {name}`. */
 const resources =
@@ -312,6 +313,15 @@ const resources =
     mapOf((value, at) =>
       read(isMap(value) && isMap(value.external) ? { ...value, ...value.external, external: true } : value, at),
     )(section ?? {}, cursor);
+
+/** Compose resolves the device of a bind only if the file names the driver. The path stays one of the machine. */
+const volume: Reader<ReturnType<typeof plainResource>> = (value, at) => {
+  const read = plainResource(value, at);
+  const options = read.driver_opts;
+  if (read.driver === 'local' && options?.o === 'bind' && options.device)
+    options.device = path(options.device, { ...at, relativePaths: new Set() });
+  return read;
+};
 
 export const composeFile = struct({
   'x-task-org': settings,
@@ -335,7 +345,7 @@ export const composeFile = struct({
       'x-task-org': struct({ dockerOn: anything, enforce: flag }),
     }),
   ),
-  volumes: resources(struct(RESOURCE)),
+  volumes: resources(volume),
   secrets: resources(struct({ ...RESOURCE, file: path, environment: text, template_driver: text })),
   configs: resources(struct({ ...RESOURCE, file: path, environment: text, template_driver: text, content: text })),
   models: anything,
