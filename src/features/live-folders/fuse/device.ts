@@ -3,15 +3,12 @@ import type { Socket } from 'node:net';
 import { constants as os } from 'node:os';
 import { frame } from '../../../model/framing.ts';
 import type { Folder } from '../model.ts';
-import { koffi, mountLocked } from './mount-point.ts';
+import { koffi, mountLocked, pageBytes } from './mount-point.ts';
 import * as fuse from './protocol.ts';
 
 /** A connection is closed once requests have waited this long without any reply. */
 const STALL_MS = 60_000;
-/** FUSE_ATOMIC_O_TRUNC, FUSE_BIG_WRITES and FUSE_MAX_PAGES. */
-const INIT_FLAGS = (1 << 3) | (1 << 5) | (1 << 22);
-/** `fuse_init_out`, with up to 16 background requests. */
-const INIT = fuse.struct(64, 7, 31, 0, INIT_FLAGS, 16 | (12 << 16), fuse.MAX_DATA_BYTES, 1, fuse.MAX_DATA_BYTES / 4096);
+const INIT = fuse.initReply(pageBytes());
 const buffer = Buffer.alloc(fuse.MAX_MESSAGE_BYTES);
 
 /** One mount. Passes the kernel's requests to a connection, and fails them while there is none. */

@@ -13,6 +13,7 @@ const libc = koffi.load(null);
 const mount = libc.func('int mount(str, str, str, unsigned long, str)');
 const umount2 = libc.func('int umount2(str, int)');
 const ioctl = libc.func('int ioctl(int, unsigned long, void *)');
+export const pageBytes: () => number = libc.func('int getpagesize()');
 
 const MS_NOSUID_NODEV_NOSYMFOLLOW = 2 | 4 | 256;
 const MNT_DETACH_NOFOLLOW = 2 | 8;

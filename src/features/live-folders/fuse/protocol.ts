@@ -22,6 +22,9 @@ export type Request = ReturnType<typeof parseRequest>;
 
 export const needsReply = ({ opcode }: Request): boolean => opcode !== OP.forget && opcode !== OP.batchForget;
 
+/** The opcodes of both fit in their first byte. */
+export const isDeletion = (message: Uint8Array): boolean => message[4] === OP.unlink || message[4] === OP.rmdir;
+
 /** A structure whose bigint fields have 64 bits, and whose other fields have 32. It is padded with zeros to `bytes`. */
 export function struct(bytes: number, ...fields: (number | bigint)[]): Buffer {
   const out = Buffer.alloc(bytes);
@@ -33,6 +36,13 @@ export function struct(bytes: number, ...fields: (number | bigint)[]): Buffer {
         : out.writeUInt32LE(field >>> 0, at);
   return out;
 }
+
+/** FUSE_ATOMIC_O_TRUNC, FUSE_BIG_WRITES and FUSE_MAX_PAGES. */
+const INIT_FLAGS = (1 << 3) | (1 << 5) | (1 << 22);
+
+/** `fuse_init_out`, with up to 16 background requests. The kernel limits a read in pages, whose size depends on the machine. */
+export const initReply = (pageBytes: number): Buffer =>
+  struct(64, 7, 31, 0, INIT_FLAGS, 16 | (12 << 16), MAX_DATA_BYTES, 1, MAX_DATA_BYTES / pageBytes);
 
 /** `fuse_out_header` and the body. */
 export const reply = (unique: bigint, errno: number, ...body: Buffer[]): Buffer =>
