@@ -19,7 +19,9 @@ export interface ExecFlags {
 async function* input(options: ExecFlags): AsyncGenerator<Uint8Array> {
   if (options.interactive) {
     const frames = new PassThrough({ objectMode: true });
-    process.stdin.on('data', (chunk: Buffer) => frames.write(encodeFrame(FRAME.stdin, chunk)));
+    // A dump that is piped in may be larger than the memory.
+    process.stdin.on('data', (chunk: Buffer) => frames.write(encodeFrame(FRAME.stdin, chunk)) || process.stdin.pause());
+    frames.on('drain', () => process.stdin.resume());
     process.stdin.on('end', () => frames.end());
     if (options.tty)
       process.stdout.on('resize', () => {
