@@ -89,6 +89,12 @@ export async function showLogs(
           const style = { prefix, isTerminal, color: isColored ? [...machines.keys()].indexOf(label) : undefined };
           const route = `/v1/tasks/${id}/logs?${query}`;
           const copy = (from: string) => copyLog(client, from, style, flags, AbortSignal.any([ended.signal]));
+          // A replica that was stopped between two restarts has left no container, only the output that the cluster keeps.
+          if (isFirst && !flags.lastRun && hasContainer && run === '' && !(await hasOutput(client, id, slot))) {
+            query.set('follow', 'false');
+            await copy(`/v1/tasks/${id}/logs?${query}&history=true`).catch(() => {});
+            continue;
+          }
           // What earlier machines kept comes first. A peer of an earlier release refuses the option.
           if (isFirst && !flags.lastRun && typeof flags.tail !== 'number')
             await copy(`${route}&elsewhere=true`).catch(() => {});
@@ -110,6 +116,16 @@ export async function showLogs(
     ended.abort();
   }
 }
+
+/** Whether the runtime still has the replica's container. Other errors are reported when its output is read. */
+const hasOutput = (client: ApiClient, id: string, slot: number): Promise<boolean> =>
+  client
+    .stream('GET', `/v1/tasks/${id}/logs?slot=${slot}&tail=0`)
+    .then((answer) => answer.toArray())
+    .then(
+      () => true,
+      (error: unknown) => !hasCode(error, 'not_found'),
+    );
 
 async function copyLog(
   client: ApiClient,
