@@ -1,5 +1,7 @@
 #!/usr/bin/env node
+import { existsSync } from 'node:fs';
 import { CommanderError } from 'commander';
+import { COMPOSE_FILE_NAMES } from '../model/compose-file-names.ts';
 import { endWithReader } from '../terminal/help.ts';
 import { createProgram } from './program.ts';
 import { shortHelp } from './short-help.ts';
@@ -34,6 +36,29 @@ async function defineCommands(typed: string | undefined): Promise<void> {
   for (const define of new Set(await Promise.all(needed.map(([, , load]) => load())))) define(program);
   (await import('../terminal/command.ts')).finish(program, 'task-org');
 }
+
+function isInProject(): boolean {
+  try {
+    const above = process
+      .cwd()
+      .split('/')
+      .map((_, i, names) => names.slice(0, i + 1).join('/'));
+    return above.some((directory) => COMPOSE_FILE_NAMES.some((name) => existsSync(`${directory}/${name}`)));
+  } catch {
+    // The working directory was deleted.
+    return false;
+  }
+}
+
+program.hook('preAction', async (_, command) => {
+  // The commands of Compose and of jobs have names of their own.
+  if (['compose', 'job'].includes(command.parent?.name() ?? '')) return;
+  const positions = command.registeredArguments.flatMap((one, i) =>
+    /^(task|from$|to$)/.test(one.name()) && command.args[i] ? i : [],
+  );
+  if (positions.length > 0 && (process.env.COMPOSE_FILE || isInProject()))
+    await (await import('./service-names.ts')).resolveServiceNames(command, positions);
+});
 
 try {
   await defineCommands(typedVerb(process.argv.slice(2)));

@@ -25,13 +25,15 @@ export function findTask(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
   throw new TaskOrgError('not_found', `no task ${text}`, { hint: 'task-org ps -a lists them' });
 }
 
-/** Like `findTask`, and then by the `container_name` of a Compose service. */
+/** Like `findTask`, and then by the name that the container of a Compose service has under Docker. */
 export function findTaskOrContainer(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
   try {
     return findTask(peer, text);
   } catch (error) {
     if (!hasCode(error, 'not_found')) throw error;
-    const [hit, ...others] = [...peer.state().tasks.values()].filter(({ spec }) => hasContainerName(spec, text));
+    const [hit, ...others] = [...peer.state().tasks.values()].filter(
+      ({ spec }) => hasContainerName(spec, text) || (spec.service !== undefined && `${spec.name}-1` === text),
+    );
     if (hit === undefined) throw error;
     if (others.length === 0) return hit;
     throw new TaskOrgError('invalid_input', `${text} is a name of ${others.length + 1} services`, {

@@ -30,6 +30,7 @@ import { withDefaultSocketView } from './default-socket-view.ts';
 import { socketWarnings } from '../../model/task-socket-view.ts';
 import { describeFault } from '../../model/machine-faults.ts';
 import { activeFault, delayFaults } from './fault-view.ts';
+import { findTaskOrContainer } from './find-task.ts';
 
 /** How long `why` looks for the last output. */
 const QUOTE_TIMEOUT_MS = 5000;
@@ -161,7 +162,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
 
   const desire = (verb: string, summary: string, desired: 'running' | 'stopped', restart: boolean): void => {
     app.post(`/tasks/:task/${verb}`, route('operator', summary, ChangeView, { params: TaskParam }), async (request) => {
-      const task = findTask(peer, request.params.task);
+      const task = findTaskOrContainer(peer, request.params.task);
       const pins = restart ? (await ctx.images.resolve(task.spec, task.spec)).imagePins : undefined;
       const changed = await proposeOrThrow(ctx, `${verb} ${task.spec.name}`, {
         type: 'task.desire',

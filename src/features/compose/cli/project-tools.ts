@@ -3,6 +3,7 @@ export { joinDockerNetworks } from '../translate/docker-networks.ts';
 export { declaredBindKind, kindLines } from '../loader/mount-kinds.ts';
 export { keepLiveBinds, withChoices } from '../translate/adoption.ts';
 export { serviceMounts, translateProject } from '../translate/stack.ts';
+export { taskNameOf } from '../translate/names.ts';
 export { sortMounts } from '../translate/mounts.ts';
 export { fetchAdoption } from './adoption.ts';
 export { provideImages } from './images-for-up.ts';

@@ -16,6 +16,7 @@ import {
 } from './normalize.ts';
 import { ProjectReader, type ReadFile, type Source } from './read-files.ts';
 import { isMap } from './readers.ts';
+import { COMPOSE_FILE_NAMES } from '../../../model/compose-file-names.ts';
 
 export interface LoadOptions {
   readonly cwd: string;
@@ -65,7 +66,6 @@ export interface Project {
   readonly diagnostics: Diagnostics;
 }
 
-const FILE_NAMES = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml'];
 const OVERRIDE_NAMES = [
   'compose.override.yml',
   'compose.override.yaml',
@@ -175,7 +175,7 @@ function locateProject(options: LoadOptions) {
 
 export function discoverFiles(start: string, readFile: ReadFile): string[] {
   for (let directory = start; ; directory = dirname(directory)) {
-    const [main, override] = [FILE_NAMES, OVERRIDE_NAMES].map((names) =>
+    const [main, override] = [COMPOSE_FILE_NAMES, OVERRIDE_NAMES].map((names) =>
       names.map((name) => join(directory, name)).find((path) => readFile(path) !== undefined),
     );
     if (main !== undefined) return override === undefined ? [main] : [main, override];
