@@ -44,6 +44,8 @@ export const HoldSchema = Closed({
   reason: Str(1024),
   /** Of a mismatch: the first finding, and the number of all. Since version 10. */
   damage: Type.Optional(Closed({ first: Str(512), count: Whole() })),
+  /** The live folder whose files were deleted after this backup. Since version 12. */
+  liveFolder: Type.Optional(Str(1024)),
 });
 export type Hold = Static<typeof HoldSchema>;
 

@@ -3,7 +3,7 @@ import { addEvent, putDataSet } from '../../core/state/change.ts';
 import { defineCommand } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
 import { BACKUP_CHECKS_VERSION, checkFailure, LiveCheckSchema, mayBeDamaged } from '../../model/backup-checks.ts';
-import { Closed, DataSetIdSchema } from '../../model/record-schemas.ts';
+import { ChunkIdSchema, Closed, DataSetIdSchema, Str } from '../../model/record-schemas.ts';
 import { CAUSES_VERSION } from '../../model/cause.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { damageOf, isHeldFor, mismatchText } from '../../model/released/causes.ts';
@@ -27,6 +27,28 @@ export const recordLiveCheck = defineCommand({
     const held = isHeld ? withHold(known, backup.root, { cause: 'mismatch', ...hold }) : known;
     putDataSet(change, { ...held, compared: check });
     if (failure !== '') addEvent(change, 'backup.mismatch', set, `${set}: backup and volume differ: ${failure}`);
+    return OK;
+  },
+});
+
+export const HOLD_VERSION = 12;
+
+/** Holds the backup from before the files of a live folder were deleted. Unlike a drop in size, that is known only to the peer that saw it. */
+export const holdBackup = defineCommand({
+  name: 'backup.hold',
+  since: HOLD_VERSION,
+  schema: Closed({ set: DataSetIdSchema, root: ChunkIdSchema, liveFolder: Str(1024) }),
+  apply: (change, { set, root, liveFolder }) => {
+    const known = change.state.dataSets.get(set);
+    const backup = known?.backups.find((one) => one.root === root);
+    if (known === undefined || backup === undefined) return refused('not_found', `${set} has no such backup`);
+    const reason = `files of the live folder ${liveFolder.slice(-900).toWellFormed()} were deleted with the project's folder`;
+    // This reason says more than that of a drop in size.
+    const backups = known.backups.map((one) =>
+      one === backup && one.held?.cause === 'shrunk' ? withoutHold(one) : one,
+    );
+    putDataSet(change, withHold({ ...known, backups }, root, { cause: 'shrunk', reason, liveFolder }));
+    addEvent(change, 'backup.shrunk', set, `${set}: backup ${root} is held: ${reason}`);
     return OK;
   },
 });

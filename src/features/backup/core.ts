@@ -8,7 +8,7 @@ import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { recordLiveCheck, releaseHolds } from './core-checks.ts';
+import { holdBackup, recordLiveCheck, releaseHolds } from './core-checks.ts';
 import { extendHandOver } from './core-hand-over.ts';
 import { importBackups } from './core-import.ts';
 import { chooseBackups } from './core-stack.ts';
@@ -23,6 +23,7 @@ export {
   type StagedBackup,
   VOLUME_IMPORT_VERSION,
 } from './core-import.ts';
+export { HOLD_VERSION, holdBackup } from './core-checks.ts';
 export { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from './core-stack.ts';
 
 // An exclusive replica whose machine died cannot start elsewhere until its lease has expired. Its data is restored on the next
@@ -92,6 +93,7 @@ export const backupCore: FeatureCore = {
   records: [replacements],
   commands: [
     recordLiveCheck,
+    holdBackup,
     releaseHolds,
     recordRestore,
     recordSaved,

@@ -7,6 +7,7 @@ export const Nullable = <T extends Parameters<typeof Type.Union>[0][number]>(t: 
 const HeldView = Type.Object({
   backup: Type.String(),
   cause: Type.String({ description: 'shrunk | mismatch' }),
+  liveFolder: Type.Optional(Type.String({ description: 'whose files were deleted after this backup' })),
   reason: Type.String(),
 });
 
@@ -47,7 +48,7 @@ export type TaskDataView = Static<typeof TaskDataView>;
 export const ReplicationView = Type.Object({
   state: Type.String({ description: 'starting | in-sync | catching-up | degraded' }),
   primary: Nullable(Type.String({ description: 'the machine that mounts the volume, or did so last' })),
-  inSync: Type.Array(Type.String(), { description: 'live machines that have every acknowledged write' }),
+  inSync: Type.Array(Type.String(), { description: 'live machines that have every flushed write' }),
   copies: Type.Number({ description: 'copies wanted, including the primary' }),
   minCopies: Type.Number(),
   catchingUp: Type.Array(Type.Object({ node: Type.String(), percent: Type.Number() })),

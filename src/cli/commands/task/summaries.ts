@@ -7,7 +7,7 @@ import {
 import { describeCopies } from '../../../services/api/copies-text.ts';
 import { describeRecovery } from '../../../services/api/outage-text.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
-import { age } from '../../../terminal/output.ts';
+import { age, shortId } from '../../../terminal/output.ts';
 import { replicaCauseOf } from '../../../model/released/causes.ts';
 
 // A task's state and the protection of its data, in brief: for `status`, and for `ps` on a terminal.
@@ -50,6 +50,12 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
   if (unprotected.length > 0) {
     const next = data === null ? `backup policy ${name} --every 10s` : `inspect ${task.name}`;
     return risk('UNPROTECTED', `no backup of ${unprotected.join(', ')}`, next);
+  }
+  // The sooner it is restored, the fewer later writes are set aside.
+  const deleted = data?.held?.findLast(({ liveFolder }) => liveFolder !== undefined);
+  if (deleted !== undefined) {
+    const next = `backup restore ${name} ${shortId(deleted.backup)}; if you meant that: task-org backup release ${name}`;
+    return risk('FILES DELETED', deleted.reason, next);
   }
   const worst = worstReplication(task);
   if (worst !== undefined) {

@@ -12,7 +12,7 @@ import { taskNamed } from '../../../core/state/task-named.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { ignoreEnoent, TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import { frame } from '../../../model/framing.ts';
+import { frame, splitFrames } from '../../../model/framing.ts';
 import { allowAdvice, bindGrants, missingGrants } from '../../../model/host-access.ts';
 import { overlaps } from '../../../model/host-paths.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
@@ -36,6 +36,8 @@ import {
 } from '../model.ts';
 import { readFolders } from './list-file.ts';
 import { findVolume } from './serve.ts';
+import { isDeletion, MAX_MESSAGE_BYTES } from '../fuse/protocol.ts';
+import { DeletionGuard } from './deletions.ts';
 
 const PROGRAM = new URL(
   import.meta.url.endsWith('.ts') ? '../fuse/mount-main.ts' : './folder-mounts.js',
@@ -46,6 +48,7 @@ const RETRY_MS = 500;
 interface Entry {
   readonly folder: Folder;
   readonly stopping: AbortController;
+  readonly guard: DeletionGuard;
   /** Undefined while it is connected. */
   problem: string | undefined;
 }
@@ -180,7 +183,8 @@ export class Folders {
   }
 
   #start(folder: Folder): void {
-    const entry: Entry = { folder, stopping: new AbortController(), problem: 'connecting' };
+    const guard = new DeletionGuard(this.#api, folder);
+    const entry: Entry = { folder, guard, stopping: new AbortController(), problem: 'connecting' };
     this.#entries.get(folder.directory)?.stopping.abort();
     this.#entries.set(folder.directory, entry);
     void (async () => {
@@ -244,9 +248,10 @@ export class Folders {
       await Promise.race([
         pipeline({ [Symbol.asyncIterator]: () => replies }, socket),
         pipeline(socket, async (requests) => {
-          for await (const chunk of requests) {
+          for await (const { body } of splitFrames(requests, { prefixBytes: 0, maxBodyBytes: MAX_MESSAGE_BYTES })) {
             entry.problem = undefined;
-            await stream.write(chunk);
+            if (isDeletion(body)) await entry.guard.beforeDeletion(node);
+            await stream.write(frame(body));
           }
         }),
       ]);

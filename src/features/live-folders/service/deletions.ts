@@ -1,0 +1,76 @@
+import { existsSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { groupOwner } from '../../../core/state/groups.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import { type ChunkId, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { isWithin } from '../../../model/host-access.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
+import { HOLD_VERSION, holdBackup } from '../../backup/core.ts';
+import { stacks } from '../../compose/model.ts';
+import type { Folder } from '../model.ts';
+
+// An `rm -r` of a project's folder also deletes the application's files in its live folders. Nothing tells it from a wanted
+// deletion until the Compose file is gone too, so a backup is taken before each series of deletions, and held if that happens.
+
+/** Deletions that follow each other within this time are one series. */
+const SERIES_GAP_MS = 10_000;
+/** Then the newest backup has to do. The mount gives up on a request after a minute. */
+const BACKUP_WAIT_MS = 20_000;
+const POLL_MS = 500;
+
+export class DeletionGuard {
+  readonly #api: ApiContext;
+  readonly #folder: Folder;
+  #lastAt = 0;
+  #isWatching = false;
+  /** Until the Compose file is back, later deletions are the user's own. */
+  #isReported = false;
+
+  constructor(api: ApiContext, folder: Folder) {
+    this.#api = api;
+    this.#folder = folder;
+  }
+
+  /** Resolves once a deletion may be passed on to `node`, which runs the task. Never rejects. */
+  async beforeDeletion(node: NodeId): Promise<void> {
+    const { driver, data, clock, log } = this.#api;
+    const { directory, task, stack = '' } = this.#folder;
+    this.#lastAt = clock.mono();
+    if (this.#isWatching) return;
+    const state = driver.peer.state();
+    const [file = ''] = stacks.get(state, stack)?.source.split(',') ?? [];
+    const spec = taskNamed(state, task)?.spec;
+    const holder = spec && (groupOwner(state, spec)?.spec ?? spec);
+    if (!file.startsWith('/') || !isWithin(directory, dirname(file)) || !holder?.backup) return;
+    this.#isReported &&= !existsSync(file);
+    if (this.#isReported || !clusterSupports(state, HOLD_VERSION)) return;
+    const set = dataSetOf(holder.name, 0);
+    const root = await data
+      .backUpNow(set, node, AbortSignal.timeout(BACKUP_WAIT_MS))
+      .catch(() => newestBackup(driver.peer.state().dataSets.get(set))?.root);
+    if (root === undefined) return;
+    this.#lastAt = clock.mono();
+    this.#isWatching = true;
+    this.#watch(file, set, root)
+      .catch((error: unknown) => log.warn({ directory, error: String(error) }, 'no backup was held after deletions'))
+      .finally(() => (this.#isWatching = false));
+  }
+
+  async #watch(file: string, set: DataSetId, root: ChunkId): Promise<void> {
+    const { clock } = this.#api;
+    while (clock.mono() - this.#lastAt < SERIES_GAP_MS) {
+      await delay(POLL_MS, undefined, { ref: false });
+      if (this.#isReported || existsSync(file)) continue;
+      const liveFolder = this.#folder.directory.slice(0, 1024);
+      await commitAndApply(
+        this.#api,
+        'the hold of a backup',
+        holdBackup.create(metaOf(this.#api), { set, root, liveFolder }),
+      );
+      this.#isReported = true;
+    }
+  }
+}
