@@ -11,7 +11,7 @@ import { type EngineApi, EngineError, runtimeFailed } from './engine-api.ts';
 import { subPathLinks, withSubPathsMounted } from './sub-path-mounts.ts';
 
 /** The engine reports a file's type in the bits of Go's `fs.FileMode`. */
-const MODE = { directory: 0x8000_0000, link: 0x0800_0000, anyType: 0x8f28_0000 };
+export const MODE = { directory: 0x8000_0000, link: 0x0800_0000, anyType: 0x8f28_0000 };
 
 export function containerAccess(api: EngineApi, id: string, target: KillTarget): ContainerAccess {
   const archivePath = `/containers/${id}/archive`;

@@ -75,7 +75,7 @@ const BRANCH = 'taskorg-branch-';
  */
 export const branchName = (replicaId: ReplicaId, containerId: string): string =>
   `${BRANCH}${replicaId.replaceAll(/[^A-Za-z0-9_.-]/g, '-')}-${containerId.slice(0, 12)}`;
-export const isBranch = (summary: ContainerSummary): boolean =>
+export const isBranch = (summary: Pick<ContainerSummary, 'Names'>): boolean =>
   summary.Names?.some((name) => name.startsWith(`/${BRANCH}`)) === true;
 
 /** Volumes belong to a slot of a cluster's task: they move with it, and two clusters on one engine do not meet. */

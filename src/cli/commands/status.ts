@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { readCapacity } from '../../features/capacity/client.ts';
 import type { CapacityView } from '../../features/capacity/model.ts';
 import { ADDRESS_OFFER, ADDRESS_TASK, readClusterAddress } from '../../features/domains/client.ts';
-import { describeFault } from '../../model/machine-faults.ts';
+import { describeFault, isAboutOriginals } from '../../model/machine-faults.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
 import { describeRecovery } from '../../services/api/outage-text.ts';
 import type { ClusterView, NodeView, SlotView, TaskList, TaskView } from '../../services/api/schemas.ts';
@@ -81,7 +81,12 @@ function machineProblems({ name, status, condition, faults = [] }: NodeView, has
   if (status === 'agent-down') return [{ ...about, problem, next: `on ${name}: task-org doctor` }];
   const removal = hasQuorum && status === 'dead' ? `; if it is gone for good: task-org node rm ${name}` : '';
   if (status !== 'alive') return [{ ...about, problem, next: `check its power, network and peer${removal}` }];
-  if (faults.length > 0) return faults.map((fault) => ({ ...about, problem: describeFault(fault) }));
+  if (faults.length > 0)
+    return faults.map((fault) =>
+      isAboutOriginals(fault) && !fault.recovering
+        ? { ...about, problem: fault.cause, next: fault.remedy }
+        : { ...about, problem: describeFault(fault) },
+    );
   return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
 }
 

@@ -1,7 +1,7 @@
 import { backoffMs } from '../../model/backoff.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
-import { isDelayFault, isAffected } from '../../model/machine-faults.ts';
+import { isAboutOriginals, isDelayFault, isAffected } from '../../model/machine-faults.ts';
 import { NEEDS_VERSION } from '../../model/needs.ts';
 import type { PeerRecord } from '../../model/records.ts';
 import {
@@ -41,7 +41,8 @@ export function hasBetterVoter(known: Known, self: NodeId, voters: readonly Node
   const own = known.state.peers.get(self);
   return voters.some((id) => {
     const peer = known.state.peers.get(id);
-    const isHealthy = known.members.get(id)?.status === 'alive' && known.facts.get(id)?.faults === undefined;
+    const isHealthy =
+      known.members.get(id)?.status === 'alive' && (known.facts.get(id)?.faults ?? []).every(isAboutOriginals);
     return own && peer && isHealthy && peer.maintenance === undefined && rankOf(known, peer) > rankOf(known, own);
   });
 }

@@ -15,3 +15,16 @@ export const Holders = Type.Object({
   volumes: Type.Array(Type.Object({ task: Type.String(), volume: Type.String(), directory: Type.String() })),
 });
 export type Holders = Static<typeof Holders>;
+
+export const OriginalsList = Type.Object({
+  items: Type.Array(
+    Type.Object({ stack: Type.String(), path: Type.String(), dockerVolume: Type.Optional(Type.String()) }),
+  ),
+});
+export type OriginalsList = Static<typeof OriginalsList>;
+
+export const ChangeList = Type.Object({
+  items: Type.Array(Type.Object({ path: Type.String(), at: Type.Number(), remedy: Type.String() })),
+  isComplete: Type.Boolean({ description: 'false if there may be more' }),
+});
+export type ChangeList = Static<typeof ChangeList>;

@@ -3,7 +3,7 @@ import { Type } from 'typebox';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { Adoption, Attempt, adoptions } from '../../core/state/adoptions.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../services/api/context.ts';
-import { fields, route, type Routes } from '../../services/api/openapi.ts';
+import { fields, flag, route, type Routes } from '../../services/api/openapi.ts';
 import { whileWaited } from '../../services/api/streaming.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
@@ -16,7 +16,12 @@ import { endAdoption, Outcome } from './core.ts';
 import { ejectRoutes } from './eject/routes.ts';
 import { movesDir } from './moves/directory.ts';
 import type { MoveWatcher } from './moves/watcher.ts';
-import { Holders, LocalPeer } from './schemas.ts';
+import { ChangeList, Holders, LocalPeer, OriginalsList } from './schemas.ts';
+import { ORIGINAL_FAULTS } from '../../model/machine-faults.ts';
+import { findTaskOrContainer } from '../../services/api/find-task.ts';
+import type { OriginalsWatch } from './originals/watch.ts';
+
+const CHECK_MS = 10_000;
 
 type WithDataRoot = (replica: DesiredReplica) => DesiredReplica;
 
@@ -34,8 +39,52 @@ export function createAdoptService(
     watcher = await loading;
     await watcher.start();
   };
+  const { peer } = ctx.driver;
+  let originals: Promise<OriginalsWatch> | undefined;
+  /** Undefined unless a stack was adopted from this machine. */
+  const watchOriginals = async (): Promise<OriginalsWatch | undefined> => {
+    if (![...adoptions.all(peer.state()).values()].some(({ phase, node }) => phase === 'adopted' && node === peer.self))
+      return undefined;
+    originals ??= Promise.all([import('./originals/watch.ts'), import('./docker/inventory.ts')]).then(
+      ([{ OriginalsWatch }, { listContainers }]) =>
+        new OriginalsWatch({ ...ctx, self: peer.self, state: () => peer.state(), listContainers }),
+    );
+    return await originals;
+  };
+  const timing = { everyMs: CHECK_MS, raiseAfterMs: 0 };
   return {
+    checks: [
+      {
+        kind: ORIGINAL_FAULTS.containers,
+        ...timing,
+        run: async () => (await watchOriginals())?.checkContainers() ?? 'healthy',
+      },
+      {
+        kind: ORIGINAL_FAULTS.files,
+        ...timing,
+        run: async () => (await watchOriginals())?.checkFolders() ?? 'healthy',
+      },
+    ],
     routes: (app, api) => {
+      app.get(
+        '/moves/originals',
+        route('admin', 'The folders and volumes that adopted stacks have left on this machine', OriginalsList, {}),
+        async () => ({ items: (await (await watchOriginals())?.list()) ?? [] }),
+      );
+      app.get(
+        '/moves/changes',
+        route('admin', "This machine's files that have changed, and which an adopted stack lacks", ChangeList, {
+          querystring: fields({
+            stack: Type.Optional(Type.String()),
+            task: Type.Optional(Type.String({ description: 'in place of its stack' })),
+            all: flag('examine every file, which may take minutes'),
+          }),
+        }),
+        async ({ query: { task, stack = '', all = false } }, reply) => {
+          const name = task === undefined ? stack : (findTaskOrContainer(peer, task).spec.stack ?? '');
+          return (await watchOriginals())?.changes(name, all, whileWaited(reply)) ?? { items: [], isComplete: true };
+        },
+      );
       app.get('/moves/peer', route('admin', 'This peer, for commands that run on its machine', LocalPeer, {}), () => {
         const { driver, name, dataDir } = ctx;
         return { id: driver.peer.self, name, dataDir };
@@ -50,7 +99,10 @@ export function createAdoptService(
     },
     onApiReady: async () => (existsSync(movesDir(ctx.dataDir)) ? await watch() : undefined),
     problems: () => watcher?.problems() ?? [],
-    stop: async () => (await loading)?.stop(),
+    stop: async () => {
+      (await originals)?.stop();
+      await (await loading)?.stop();
+    },
   };
 }
 

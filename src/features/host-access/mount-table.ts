@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { type MountEntry, readTable } from '../../adapters/host/mounts.ts';
+import { type MountEntry, readMounts, readTable } from '../../adapters/host/mounts.ts';
 import { isWithin } from '../../model/host-access.ts';
 
 // What the mount table and /etc/fstab say about shares.
@@ -28,6 +28,11 @@ export const isNetwork = ({ type, source, point }: MountEntry): boolean =>
 /** Whether a system call on it depends on a server or another process. */
 export const mayHang = ({ type, point }: MountEntry): boolean =>
   point !== '/' && (NETWORK_TYPE.test(type) || /^(autofs|9p|virtiofs|gfs2|ocfs2|fuse(\..*)?)$/.test(type));
+
+export function mayHangAt(path: string): boolean {
+  const mount = mountOf(readMounts(), path);
+  return mount !== undefined && mayHang(mount);
+}
 
 /**
  * Names the files at `path` alike on all machines, whether they mount the whole share or a directory of it. The device of any other

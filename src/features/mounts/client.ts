@@ -6,6 +6,7 @@ import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
 import {
   CHECKOUT_FILE,
   type DeployedTask,
+  hasDigest,
   importSeed,
   isBindVolume,
   MOUNTED,
@@ -22,7 +23,14 @@ import type { ConflictView, Missing } from './routes.ts';
 import { type Progress, upload } from './upload.ts';
 
 export { type EngineFindings, type FoundVolume, inspectEngine, locate } from './engine-findings.ts';
-export { checkImportable, expectUnused, hasChangedSince, isLiveFolder } from './host-files.ts';
+export {
+  changesSince,
+  checkImportable,
+  expectUnused,
+  type FileChange,
+  hasChangedSince,
+  isLiveFolder,
+} from './host-files.ts';
 export { Shipment } from './shipment.ts';
 export { expectCopyable, expectImportable, hasImportRoute, importVolumes } from './volume-import.ts';
 
@@ -53,6 +61,10 @@ async function readBind(path: string, isWritten: boolean): Promise<{ digest: str
     });
   }
 }
+
+/** Whether `up` would find nothing to deliver. */
+export const isSeedOf = async (seed: string, path: string): Promise<boolean> =>
+  hasDigest(seed, (await readBind(path, true)).digest);
 
 /** Plans the mounts with the files as they are now. Needs no peer. Only the seeds of volumes that `reads` accepts are valid. */
 export async function prepareMounts(

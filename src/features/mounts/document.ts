@@ -117,8 +117,10 @@ const validName = (text: string): string =>
 export const importSeed = (project: string, path: string): string =>
   `${seedPrefix(project)}${digest(path, 8)}-${digest(path, 32)}`;
 
+export const hasDigest = (seed: string, ofFiles: string): boolean => seed.endsWith(`-${digest(ofFiles, 32)}`);
+
 /** Whether it stands for a folder that did not exist. */
-export const isEmptySeed = (seed = ''): boolean => seed.endsWith(`-${digest('', 32)}`);
+export const isEmptySeed = (seed = ''): boolean => hasDigest(seed, '');
 
 /** `path`: relative to the project's directory if the files write it so. */
 export const bindVolume = (project: string, path: string): string => validName(`${project}/${path}`);

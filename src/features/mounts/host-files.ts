@@ -1,12 +1,12 @@
-import { lstat, readdir, realpath } from 'node:fs/promises';
+import { lstat, opendir, readdir, realpath, stat } from 'node:fs/promises';
 import { join, relative } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { liveMounts } from '../../adapters/host/mounts.ts';
+import { liveMounts, readMounts } from '../../adapters/host/mounts.ts';
 import { ignoreEnoent, TaskOrgError } from '../../model/errors.ts';
 import { isWithin } from '../../model/host-access.ts';
 import { overlaps } from '../../model/host-paths.ts';
 import { quoteWord } from '../../model/shell-words.ts';
-import { resolveLocalLinks } from '../host-access/client.ts';
+import { mayHang, mayHangAt, resolveLocalLinks } from '../host-access/client.ts';
 import { directoryTree, readManifest } from './manifest.ts';
 
 // Checks of this machine's files before and while they are copied into the cluster.
@@ -129,18 +129,54 @@ export async function* whileUnused<T>(
 
 /** The sum of the change times at and below a path, which needs no clock to compare with. */
 async function changeTimes(path: Buffer): Promise<bigint> {
-  const stat = await lstat(path, { bigint: true }).catch(ignoreEnoent);
-  let sum = stat?.ctimeNs ?? 0n;
-  for (const name of stat?.isDirectory() ? await readdir(path, 'buffer') : [])
+  const found = await lstat(path, { bigint: true }).catch(ignoreEnoent);
+  let sum = found?.ctimeNs ?? 0n;
+  for (const name of found?.isDirectory() ? await readdir(path, 'buffer') : [])
     sum += await changeTimes(Buffer.concat([path, Buffer.from('/'), name]));
   return sum;
 }
 
 /** Whether anything at or below a path has changed after that time. */
 export async function hasChangedSince(path: Buffer, sinceMs: number): Promise<boolean> {
-  const stat = await lstat(path);
-  if (stat.ctimeMs > sinceMs) return true;
-  for (const name of stat.isDirectory() ? await readdir(path, 'buffer') : [])
+  const found = await lstat(path);
+  if (found.ctimeMs > sinceMs) return true;
+  for (const name of found.isDirectory() ? await readdir(path, 'buffer') : [])
     if (await hasChangedSince(Buffer.concat([path, Buffer.from('/'), name]), sinceMs)) return true;
   return false;
+}
+
+/** `isDirectory`: an entry was removed from it, or it was moved here. */
+export interface FileChange {
+  readonly path: string;
+  readonly at: number;
+  readonly isDirectory: boolean;
+}
+
+/**
+ * What has changed at or below `root` after that time, from the top down. It skips Git's files, and mounts that may hang, such as live
+ * folders. It ends once `walk.examined` has reached `walk.limit`.
+ */
+export async function* changesSince(
+  root: string,
+  sinceMs: number,
+  walk: { examined: number; readonly limit: number; readonly signal?: AbortSignal },
+): AsyncGenerator<FileChange> {
+  const skipped = readMounts().flatMap((mount) => (mayHang(mount) ? mount.point : []));
+  const top = mayHangAt(root) ? undefined : await stat(root).catch(() => undefined);
+  if (top?.isDirectory() === false && top.ctimeMs > sinceMs) yield { path: root, at: top.ctimeMs, isDirectory: false };
+  // An eject that is undone renames the top directory, which is no change of its files.
+  const directories = top?.isDirectory() ? [{ path: root, at: top.mtimeMs }] : [];
+  for (const directory of directories) {
+    let isExplained = directory.at <= sinceMs;
+    for await (const { name } of await opendir(directory.path).catch(() => [])) {
+      if (++walk.examined > walk.limit || walk.signal?.aborted) return;
+      const path = join(directory.path, name);
+      const found = skipped.includes(path) ? undefined : await lstat(path).catch(() => undefined);
+      isExplained ||= (found?.ctimeMs ?? 0) > sinceMs;
+      if (found === undefined || name.startsWith('.git')) continue;
+      if (found.isDirectory()) directories.push({ path, at: found.ctimeMs });
+      else if (found.ctimeMs > sinceMs) yield { path, at: found.ctimeMs, isDirectory: false };
+    }
+    if (!isExplained) yield { ...directory, isDirectory: true };
+  }
 }

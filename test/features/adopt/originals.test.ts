@@ -10,9 +10,16 @@ describe('a folder of an adopted project', () => {
   const [data, clone, link] = ['däta', 'clone', 'link'].map((name) => join(dir, name)) as [string, string, string];
   for (const path of [data, clone]) mkdirSync(path);
   symlinkSync(data, link);
-  const mounting = (Source: string) => [{ Names: ['/c'], Mounts: [{ Source }] }] as never;
+  const mounting = (Source: string) => [{ Names: ['/c'], Mounts: [{ Source }] }] as never[];
   const folder = (path: string) => ({ name: path, path });
-  const originals = { adoptedAt: Date.now() + 60_000, adopted: mounting(link), others: [] };
+  const originals = {
+    adoptedAt: Date.now() + 60_000,
+    adopted: mounting(link),
+    others: [],
+    files: [join(dir, 'compose.yaml')],
+    inCluster: [link, clone],
+  };
+  const using = (realPath: string) => [{ who: 'the container c', realPath, isWritten: false, isRunning: false }];
 
   it('may be deleted if an adopted container mounts it', async () => {
     expect(await reasonToKeep(folder(data), originals, ['/', dir])).toBeUndefined();
@@ -23,10 +30,10 @@ describe('a folder of an adopted project', () => {
     expect(await reasonToKeep({ name: 'a1', path: data }, { ...originals, adopted })).toBeUndefined();
   });
 
-  it('may be deleted if the mount of another container has a file in place of a directory', async () => {
+  it('may be deleted if the mount of a container has a file in place of a directory', async () => {
     writeFileSync(join(dir, 'file'), '');
-    const others = mounting(join(dir, 'file', 'content'));
-    expect(await reasonToKeep(folder(data), { ...originals, others })).toBeUndefined();
+    const adopted = [...mounting(join(dir, 'file', 'content')), ...originals.adopted];
+    expect(await reasonToKeep(folder(data), { ...originals, adopted })).toBeUndefined();
   });
 
   it('stays if it is in another clone, or the containers are gone', async () => {
@@ -35,10 +42,17 @@ describe('a folder of an adopted project', () => {
     expect([99, 101].map((Created) => existedAt({ Created } as never, 100_000))).toEqual([true, false]);
   });
 
-  it('stays if another container mounts it, also through a link', async () => {
-    expect(await reasonToKeep(folder(data), { ...originals, others: mounting(link) })).toBe(
-      'the container c mounts it',
-    );
+  it('stays if another container mounts it, a part of it, or a folder of data above it', async () => {
+    const reason = (path: string, files = originals.files) =>
+      reasonToKeep(folder(link), { ...originals, files, others: using(path) });
+    expect(await reason(data)).toBe('the container c mounts it');
+    expect(await reason(join(data, 'part'))).toBe('the container c mounts it');
+    expect(await reason(dir, ['/elsewhere/compose.yaml'])).toBe('the container c mounts it');
+    expect(await reason(dir)).toBeUndefined();
+  });
+
+  it('stays if the cluster no longer uses its copy', async () => {
+    expect(await reasonToKeep(folder(data), { ...originals, inCluster: [] })).toContain('no service in the cluster');
   });
 
   it('stays if a file system is mounted in it', async () => {

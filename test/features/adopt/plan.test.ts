@@ -39,7 +39,10 @@ describe('the fate of a bind', () => {
     });
     return binds.map((one) => all.find((fate) => fate.bind === one)?.as).join();
   };
-  const other = (realPath: string, isWritten: boolean) => ({ others: [{ container: 'c', realPath, isWritten }] });
+  const other = (realPath: string, isWritten: boolean, fields = {}) => ({
+    others: [{ who: 'the container c', realPath, isWritten, isRunning: true, ...fields }],
+  });
+  const stopped = { isRunning: false, project: 'tv' };
 
   it.each<[string, FoundBind[], string, Partial<BindContext>?]>([
     [
@@ -68,6 +71,25 @@ describe('the fate of a bind', () => {
     ['a folder that another container writes', [bind('certs', read)], 'host', other('/shop/certs', true)],
     ['a folder in one that another container writes', [bind('/srv/certs/a', read)], 'host', other('/srv/certs', true)],
     ['a folder that both only read', [bind('conf', read)], 'copied', other('/shop/conf', false)],
+    ['a folder in one that another container reads', [bind('/data/media/new')], 'host', other('/data/media', false)],
+    ['a folder in a library at /media', [bind('/media/new')], 'host', other('/media', true)],
+    ['a folder in one of a stopped project', [bind('/data/media/new')], 'host', other('/data/media', true, stopped)],
+    ['a folder with one of a stopped project', [bind('/data/media')], 'host', other('/data/media/new', true, stopped)],
+    [
+      'a folder of a stray stopped container',
+      [bind('data')],
+      'replicated',
+      other('/shop/data', true, { isRunning: false }),
+    ],
+    ['a folder in one that an editor has', [bind('data')], 'replicated', other('/shop', true)],
+    ['a folder in one that a monitor has', [bind('/home/a/b')], 'replicated', other('/home', false)],
+    [
+      'a folder that is split on purpose',
+      [bind('/data/media/new', { chosen: 'replicated' })],
+      'replicated',
+      other('/data/media', true),
+    ],
+    ['a folder with a share that no service binds', [bind('data', { hasShare: true })], 'host'],
     ['a link that leaves its folder', [bind('data'), bind('data/a', { realPath: '/disk/a' })], 'replicated,replicated'],
     ['two ways to one folder', [bind('data'), bind('link', { realPath: '/shop/data/a' })], 'host,host'],
   ])('%s', async (_, binds, expected, ctx) => expect(await fates(binds, ctx)).toBe(expected));

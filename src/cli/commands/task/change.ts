@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { warnOfChanges } from '../../../features/adopt/client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ChangeView, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples } from '../../../terminal/command.ts';
@@ -15,7 +16,11 @@ export function changeCommands(program: Command): void {
     const command = program.command(`${verb} <task...>`).description(what);
     command.addHelpText('after', examples(`task-org ${verb} web`));
     clientAction(command, (client, tasks: string[]) =>
-      each(tasks, (t) => client.json<ChangeView>('POST', `/v1/tasks/${encodeURIComponent(t)}/${verb}`)),
+      each(tasks, async (t) => {
+        const change = await client.json<ChangeView>('POST', `/v1/tasks/${encodeURIComponent(t)}/${verb}`);
+        if (verb !== 'stop') await warnOfChanges(client, { task: t });
+        return change;
+      }),
     );
   }
   const rm = program

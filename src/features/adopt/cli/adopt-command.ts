@@ -4,6 +4,9 @@ import { storageOption } from '../../../terminal/storage-option.ts';
 import { wholeSeconds } from '../../../terminal/time-options.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 
+/** Options that apply only to a move. */
+const MOVING = ['all', 'storage', 'volume', 'replaceData', 'address', 'priority'];
+
 function collectPriority(text: string, earlier: AdoptFlags['priority'] = []): AdoptFlags['priority'] {
   const [, project, number] = /^(?:([^=]+)=)?([+-]?\d+)$/.exec(text.trim()) ?? [];
   const priority = Number(number);
@@ -21,6 +24,12 @@ export function adoptCommand(program: Command): void {
     .option('-f, --file <file>', "Compose file, instead of those that Docker's labels name (repeatable)", collect, [])
     .option('--env-file <file>', 'variables to use instead of .env (repeatable)', collect, [])
     .addOption(storageOption().conflicts('all'))
+    .addOption(
+      new Option('--volume <service:path>', 'take a directory of the container itself along as a volume (repeatable)')
+        .argParser(collect)
+        .default([])
+        .conflicts('all'),
+    )
     .option('--replace-data', "replace data that the cluster has of this project by Docker's; the former is kept")
     .option('--address <ip>', 'also give the cluster this floating address, for all ports and domains')
     .option(
@@ -30,20 +39,22 @@ export function adoptCommand(program: Command): void {
     )
     .option('--wait-timeout <duration>', 'go back to Docker if the services are not healthy by then', wholeSeconds(1))
     .addOption(
-      new Option('--remove-originals', "instead, delete Docker's containers and data of an adopted project").conflicts([
-        'all',
-        'storage',
-        'replaceData',
-        'address',
-        'priority',
-      ]),
+      new Option('--remove-originals', "instead, delete Docker's containers and data of an adopted project").conflicts(
+        MOVING,
+      ),
+    )
+    .addOption(
+      new Option(
+        '--changes',
+        'instead, list the files that have changed here since, and which the services lack',
+      ).conflicts([...MOVING, 'removeOriginals']),
     )
     .option('-y, --yes', 'do not ask')
     .addOption(formatOption('table, or json (one object for each project)'))
     .addHelpText('after', examples('sudo task-org adopt', 'sudo task-org adopt --all --dry-run'));
-  clientAction(command, async (client, project: string | undefined, flags: AdoptFlags) =>
-    flags.removeOriginals
-      ? (await import('./remove-originals.ts')).removeOriginals(client, project, flags)
-      : (await import('./adopt.ts')).adopt(client, project, flags),
-  );
+  clientAction(command, async (client, project: string | undefined, flags: AdoptFlags) => {
+    if (flags.changes) return (await import('./changes.ts')).reviewChanges(client, project, flags);
+    if (flags.removeOriginals) return (await import('./remove-originals.ts')).removeOriginals(client, project, flags);
+    return (await import('./adopt.ts')).adopt(client, project, flags);
+  });
 }

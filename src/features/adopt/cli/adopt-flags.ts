@@ -4,6 +4,7 @@ export interface AdoptFlags {
   readonly file: readonly string[];
   readonly envFile: readonly string[];
   readonly storage: readonly string[];
+  readonly volume: readonly string[];
   readonly replaceData?: boolean;
   readonly address?: string;
   /** In the order given. Without `project`, it applies to every project that has no entry of its own. */
@@ -11,6 +12,7 @@ export interface AdoptFlags {
   /** Seconds. */
   readonly waitTimeout?: number;
   readonly removeOriginals?: boolean;
+  readonly changes?: boolean;
   readonly yes?: boolean;
   readonly format: string;
 }

@@ -14,7 +14,8 @@ import type { LocalPeer } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { requireLocalPeer, say, withJournal } from './local-move.ts';
 import { moveIn } from './move-in.ts';
-import { printPlan } from './print-plan.ts';
+import { printPlan, printScripts } from './print-plan.ts';
+import { programForScripts } from '../plan/host-scripts.ts';
 
 export async function adopt(client: ApiClient, wanted: string | undefined, flags: AdoptFlags): Promise<void> {
   if (flags.all && wanted !== undefined)
@@ -28,7 +29,7 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
     throw new TaskOrgError('invalid_input', `--priority: ${stray.project} is not among the projects to adopt`, {
       hint: 'correct the name; for a project that is in the cluster, set x-task-org.priority in its file and run task-org up',
     });
-  const views = await Promise.all(plans.map(viewPlan));
+  const views = await Promise.all(plans.map((plan) => viewPlan(plan, programForScripts(peer.dataDir))));
   const isJson = flags.format === 'json';
   for (const [i, view] of views.entries()) {
     if (!isJson && i > 0) print('');
@@ -60,6 +61,8 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
         hint: "to go on with the cluster's data, run task-org up; to go on with Docker's, add --replace-data",
       },
     );
+  const risky = views.flatMap(({ project, risks, scripts }) => (risks.length + scripts.length > 0 ? project : []));
+  if (risky.length > 0) say(`See the top of the plan of ${risky.join(', ')} for what will be lost or stop working.`);
   await confirm(`Adopt ${plans.map(({ name }) => name).join(', ')}?`, flags.yes);
   if (flags.address !== undefined)
     say(`the cluster has the address ${(await setClusterAddress(client, flags.address)).address}`);
@@ -78,6 +81,7 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
     note(
       `Docker's containers and data stay, and do not start by themselves. To delete them: task-org adopt --remove-originals ${plan.name}`,
     );
+    if (!isJson && views[i]) printScripts('Now change these jobs:', views[i]);
     const rest = plans.slice(i + 1).map(({ name }) => name);
     if (isInterrupted && rest.length > 0)
       throw new TaskOrgError('aborted', `interrupted; still under Docker: ${rest.join(', ')}`);

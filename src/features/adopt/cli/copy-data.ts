@@ -17,6 +17,7 @@ import type { Plan } from '../plan/plan.ts';
 import { freeBytesAt, RESERVE_BYTES } from '../plan/space.ts';
 import type { Holders, LocalPeer } from '../schemas.ts';
 import { say, whileUnavailable } from './local-move.ts';
+import { copyOut } from '../docker/container-files.ts';
 
 // Fills the volumes of an adoption's holders from Docker's directories.
 
@@ -65,6 +66,11 @@ export async function copyAhead(
       const timeoutMs = LAST_COPY.baseMs + LAST_COPY.passes * ms;
       for (const { mirror } of mirrors)
         await whileDiskLasts(peer.dataDir, signal, (within) => mirror.finish(within), timeoutMs);
+      for (const { task, volume, inContainer } of plan.copies)
+        if (inContainer !== undefined)
+          await whileDiskLasts(peer.dataDir, signal, (within) =>
+            copyOut(inContainer.id, inContainer.path, directoryOf(mounted, task, volume), within),
+          );
       await backUpUnreplicated(client, plan, signal);
     };
     return { basis, finish };
@@ -100,12 +106,17 @@ async function awaitHolders(holders: () => Promise<Holders>, stack: () => Promis
   }
 }
 
+function directoryOf({ volumes }: Holders, task: string, volume: string): string {
+  const directory = volumes.find((one) => one.task === task && one.volume === volume)?.directory;
+  if (directory === undefined) throw new TaskOrgError('internal', `${task} has not mounted its volume ${volume}`);
+  return directory;
+}
+
 /** Also removes whatever else the volumes hold, which is from the cluster's earlier data. */
-async function openMirrors({ copies }: Plan, { volumes }: Holders): Promise<{ mirror: Mirror; bytes: number }[]> {
+async function openMirrors({ copies }: Plan, holders: Holders): Promise<{ mirror: Mirror; bytes: number }[]> {
   const mirrors = [];
   for (const { task, volume, source, dockerVolume, size } of copies) {
-    const directory = volumes.find((one) => one.task === task && one.volume === volume)?.directory;
-    if (directory === undefined) throw new TaskOrgError('internal', `${task} has not mounted its volume ${volume}`);
+    const directory = directoryOf(holders, task, volume);
     const hasSource = source !== undefined && (size?.files !== 0 || existsSync(source));
     for (const name of dockerVolume === undefined ? await readdir(directory) : [])
       if (name !== SEED_CONTENT || !hasSource) await rm(join(directory, name), { recursive: true });

@@ -22,15 +22,29 @@ const CLUSTER_DATA: Readonly<Record<PlanView['clusterData'], string>> = {
     "The cluster has data of this project that may be newer than Docker's. With --replace-data it is replaced, and kept as a backup.",
 };
 
+const line = (text: string): void => print(escapeLine(text));
+
+function section(title: string, lines: readonly string[]): void {
+  if (lines.length > 0) print(`\n${title}`);
+  for (const text of lines) line(`  ${text}`);
+}
+
+export const printScripts = (title: string, { scripts }: PlanView): void =>
+  section(
+    title,
+    scripts.flatMap(({ file, line: number, text, replacement, notes }) => [
+      `${file}:${number}: ${text}`,
+      ...[...(replacement ? [`use: ${replacement}`] : []), ...notes].map((one) => `  ${one}`),
+    ]),
+  );
+
 export function printPlan(view: PlanView, generatedFile: string | undefined): void {
-  const line = (text: string): void => print(escapeLine(text));
-  const section = (title: string, lines: readonly string[]): void => {
-    if (lines.length > 0) print(`\n${title}`);
-    for (const text of lines) line(`  ${text}`);
-  };
   line(
     `Project ${view.project}, from ${view.files.join(', ')}${generatedFile ? ', which adopt writes from its containers' : ''}`,
   );
+  section('THIS WILL BE LOST OR MAY STOP WORKING:', view.risks);
+  printScripts('THESE JOBS OF THIS MACHINE MUST BE CHANGED:', view);
+  if (view.risks.length + view.scripts.length > 0) print('');
   if (view.memoryBytes > 0) line(`It needs about ${formatBytes(view.memoryBytes)} of memory.`);
   if (view.priority !== undefined)
     line(`Its priority is ${view.priority}; after a failover, higher ones are back first.`);
@@ -71,7 +85,7 @@ export function printPlan(view: PlanView, generatedFile: string | undefined): vo
     'These do not fail over, and wait for their machine:',
     view.waiting.map(({ service, reason }) => `${service}: ${reason}`),
   );
-  section('This works differently afterwards:', view.differences);
+  section('This works differently afterwards:', view.differences.slice(view.risks.length));
   const optedOut = view.allow.machines.filter((machine) => machine.optedOut);
   section('Access that adopt allows on all machines, for any task:', [
     ...view.allow.missing,

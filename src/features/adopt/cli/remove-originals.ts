@@ -16,6 +16,9 @@ import { findProject } from '../plan/find-project.ts';
 import { existedAt, reasonToKeep } from '../plan/originals.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { requireLocalPeer, say, withJournal } from './local-move.ts';
+import { findOwnFiles, keepOwnFiles } from '../docker/container-files.ts';
+import { findOtherUsers } from '../plan/other-users.ts';
+import type { OriginalsList } from '../schemas.ts';
 
 // `adopt --remove-originals`: deletes what Docker has left of an adopted project, if the cluster has all of it.
 
@@ -36,6 +39,11 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     if (unprotected !== undefined)
       throw new TaskOrgError('refused', `${unprotected.name} has no backup yet`, {
         hint: `task-org backup now ${unprotected.name}`,
+      });
+    const held = stack.tasks.find(({ data }) => data?.held !== undefined);
+    if (held !== undefined)
+      throw new TaskOrgError('refused', `${held.name} may have lost data in the cluster, since a backup is held`, {
+        hint: `task-org backup ls ${held.name}`,
       });
     const project = loadProject({ ...found.options, profiles: ['*'] });
     const own = all.filter(({ Id }) =>
@@ -63,19 +71,33 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       ),
       ...folders.map((path) => ({ kind: 'folder', name: path, path })),
     ];
+    const { items: moved } = await client.get<OriginalsList>('/v1/moves/originals');
+    const evidence = {
+      adoptedAt: adoption.at,
+      adopted,
+      others: await findOtherUsers(client, project, others),
+      files: project.files,
+      inCluster: moved.flatMap((one) => (one.stack === name ? one.path : [])),
+    };
     const data = [];
     for (const candidate of candidates) {
       if (!existsSync(candidate.path)) continue;
-      const reason = await reasonToKeep(candidate, { adoptedAt: adoption.at, adopted, others });
+      const reason = await reasonToKeep(candidate, evidence);
       if (reason !== undefined) printWarnings([`${candidate.name} stays: ${reason}`]);
       else data.push({ ...candidate, path: await realPathOf(candidate.path) });
     }
     const items = [...adopted.map((info) => ({ kind: 'container', name: nameOf(info) })), ...data];
     for (const { kind, name: item } of items)
       print(flags.format === 'json' ? JSON.stringify({ kind, name: item }) : escapeLine(`${kind} ${item}`));
+    for (const info of adopted)
+      for (const { path } of await findOwnFiles(info.Id))
+        printWarnings([
+          `${path} of ${nameOf(info)} is not in the cluster, so it is first copied into ${project.directory}`,
+        ]);
     if (flags.dryRun || items.length === 0) return;
     await confirm(`Delete these? The cluster then has the only data of ${name}.`, flags.yes);
     interrupted.throwIfAborted();
+    for (const info of adopted) await keepOwnFiles(info, project.directory, say);
     for (const { Id } of adopted) await engine().getContainer(Id).remove();
     for (const { kind, name: item, path } of data)
       await (kind === 'volume' ? engine().getVolume(item).remove() : rm(path, { recursive: true }));

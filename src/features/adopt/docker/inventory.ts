@@ -1,4 +1,5 @@
 import type Docker from 'dockerode';
+import { ignoreMissing } from '../../../adapters/docker/engine-api.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { COMPOSE, engine, isOurs } from './containers.ts';
 
@@ -11,6 +12,8 @@ export interface ServiceContainer {
   readonly container: Docker.ContainerInspectInfo & { readonly SizeRw?: number };
   /** The image that it runs, which its tag may no longer name. */
   readonly image: Docker.ImageInspectInfo;
+  /** The engine no longer has that image, so `image` is what its tag names now, or empty. */
+  readonly isImageGone?: boolean;
 }
 
 /** An image that Compose has built passes the project's label on to every container, but not these others. */
@@ -53,8 +56,12 @@ export async function inspectAll(
     const container = await engine()
       .getContainer(Id)
       .inspect({ size: true } as Docker.ContainerInspectOptions);
-    const image = await engine().getImage(container.Image).inspect();
-    inspected.push({ service: service ?? Labels[`${COMPOSE}service`] ?? '', container, image });
+    // With containerd's store, a rebuild drops the record of an image that a container still runs.
+    const inspectImage = (name: string) => engine().getImage(name).inspect().catch(ignoreMissing);
+    const own = await inspectImage(container.Image);
+    const image = own ?? (await inspectImage(container.Config.Image)) ?? ({} as Docker.ImageInspectInfo);
+    const name = service ?? Labels[`${COMPOSE}service`] ?? '';
+    inspected.push({ service: name, container, image, ...(own === undefined && { isImageGone: true }) });
   }
   return inspected.sort((a, b) => a.container.Name.localeCompare(b.container.Name, 'en', { numeric: true }));
 }

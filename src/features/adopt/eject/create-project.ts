@@ -5,24 +5,26 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import type { Project } from '../../compose/client.ts';
 import { expectUnused } from '../../mounts/client.ts';
-import { engine } from '../docker/containers.ts';
-import { isRunning, isServiceOf, listContainers, nameOf } from '../docker/inventory.ts';
+import { engine, isOurs } from '../docker/containers.ts';
+import { isRunning, isServiceOf, listContainers, nameOf, projectOf } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { arrange, type Place, placeOfPath, placeOfVolume } from './destinations.ts';
 import { containersOf, runCompose } from './docker-project.ts';
 import type { EjectPlan } from './plan.ts';
 import type { EjectMove } from './schemas.ts';
+import { isBranch } from '../../../adapters/docker/container-spec.ts';
+import { keepOwnFiles } from '../docker/container-files.ts';
 
 // Has Compose create the containers while the cluster still runs the stack. Docker never starts such a container by itself.
 
-/** The project's containers from earlier, and others that have the name of one. Throws if one is running. */
+/** The project's containers from earlier, others that have the name of one, and the cluster's branch containers. Throws if one is running. */
 export async function findOldContainers({ name, services }: Project): Promise<Docker.ContainerInfo[]> {
   const names = [...services].map(([service, { container_name }]) => container_name ?? `${name}-${service}-1`);
   const own = await containersOf(name, [...services.keys()]);
-  const old = [
-    ...own,
-    ...(await listContainers()).filter((one) => !isServiceOf(name, one) && names.includes(nameOf(one))),
-  ];
+  // Compose would start a branch container too, which the cluster has set aside and does not remove with the stack.
+  const isInTheWay = (one: Docker.ContainerInfo): boolean =>
+    isOurs(one) ? projectOf(one) === name && isBranch(one) : !isServiceOf(name, one) && names.includes(nameOf(one));
+  const old = [...own, ...(await listContainers()).filter(isInTheWay)];
   const running = old.filter(isRunning).map(nameOf);
   if (running.length > 0)
     throw new TaskOrgError(
@@ -65,7 +67,8 @@ export async function createProject(
   for (const { destination } of places.filter(({ isNew }) => isNew)) await mkdir(destination, { recursive: true });
   for (const old of await findOldContainers(project)) {
     const [name, container] = [nameOf(old), engine().getContainer(old.Id)];
-    if (isServiceOf(project.name, old)) {
+    if (isServiceOf(project.name, old) || isOurs(old)) {
+      await keepOwnFiles(old, project.directory, say);
       await container.remove();
       for (const { Name = '', Destination } of old.Mounts)
         if (/^[0-9a-f]{64}$/.test(Name)) say(`the older files of ${Destination} in ${name} stay in the volume ${Name}`);

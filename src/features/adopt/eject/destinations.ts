@@ -1,5 +1,5 @@
 import { lstat, mkdir, readdir, realpath, rm } from 'node:fs/promises';
-import { basename, dirname, join } from 'node:path';
+import { basename, dirname, join, relative } from 'node:path';
 import type Docker from 'dockerode';
 import { imageVolumeAt } from '../../../model/data-paths.ts';
 import { ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
@@ -10,6 +10,7 @@ import { mountPoints } from '../../../storage/snapshots/live-comparison.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
 import { hasContent, type PlannedCopy, refusalFor, unmounted } from './plan.ts';
 import type { Copy } from './schemas.ts';
+import { outermost } from '../../../model/host-paths.ts';
 
 // Where on this machine each copy goes, and where its files wait before and the former ones after the switch.
 
@@ -54,7 +55,12 @@ export async function placeOfVolume(
               : imageVolumeAt(cleanPath(Destination)).name === from.volume,
           )?.Name;
   if (name === undefined && from.isEmpty) return undefined;
-  if (name === undefined) throw refusalFor([unmounted(from)]);
+  if (name === undefined) {
+    const target = to.kind === 'anonymous' && to.target;
+    const reason =
+      target && `has no place in Docker's container; add ${target} to the volumes of ${to.service} in the Compose file`;
+    throw refusalFor([{ ...unmounted(from), ...(reason && { reason }) }]);
+  }
   const { Driver, Options, Mountpoint } = await engine().getVolume(name).inspect();
   const isBind = Options?.o?.split(',').includes('bind') === true;
   if (Driver !== 'local' || (Options?.device !== undefined && !isBind))
@@ -88,6 +94,24 @@ export async function arrange(places: readonly Place[], kept: readonly string[],
     copies.push({ label, set: from.set, part, staging, source, destination, aside, onlyMissing, isNew });
   }
   const resolved = await Promise.all(kept.map((path) => realpath(path).catch(ignoreEnoent)));
+  const taken = [...resolved.flatMap((path) => path ?? []), ...copies.map(({ destination }) => destination)];
+  // It grows while it is walked, since a disk may have another mounted in it.
+  for (const outer of copies) {
+    const inside = (paths: readonly string[]) =>
+      paths.filter((path) => path !== outer.destination && isWithin(path, outer.destination));
+    for (const point of outermost(inside([...mounts, ...taken])).filter(
+      (one) => !taken.includes(one) && !outer.onlyMissing,
+    )) {
+      if (!(await lstat(point)).isDirectory())
+        throw new TaskOrgError('refused', `${point} is a mount point inside ${outer.label}`, {
+          hint: 'unmount it for the eject',
+        });
+      const [staging, aside] = [join(point, `.eject-${stamp}`), join(point, `.before-eject-${stamp}`)];
+      const copiedFrom = join(outer.copiedFrom ?? outer.source, relative(outer.destination, point));
+      const place = { label: point, destination: point, source: join(staging, 'files'), isNew: false };
+      copies.push({ ...outer, ...place, staging, aside, copiedFrom });
+    }
+  }
   const all = [
     ...resolved.flatMap((path) => path ?? []),
     ...copies.flatMap((one) => [one.destination, one.staging, one.aside]),
@@ -95,17 +119,12 @@ export async function arrange(places: readonly Place[], kept: readonly string[],
   return copies.map((copy) => {
     const isInside = (path: string): boolean => path !== copy.destination && isWithin(path, copy.destination);
     const keep = all.filter(isInside);
-    const mount = mounts.find((path) => isInside(path) && !keep.some((one) => isWithin(path, one)));
     const twin = copies.find((other) => other !== copy && other.destination === copy.destination);
     if (twin !== undefined)
       throw new TaskOrgError(
         'refused',
         `${copy.label} and ${twin.label} are one directory here, and two in the cluster`,
       );
-    if (mount !== undefined && !copy.onlyMissing)
-      throw new TaskOrgError('refused', `${mount} is a mount point inside ${copy.label}`, {
-        hint: 'unmount it for the eject',
-      });
     return { ...copy, keep };
   });
 }

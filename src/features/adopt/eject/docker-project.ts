@@ -7,7 +7,7 @@ import { pollUntil } from '../../../driver/retry.ts';
 import { hasErrno, TaskOrgError } from '../../../model/errors.ts';
 import { isLanDriver } from '../../network/model.ts';
 import { COMPOSE, engine, isOurs } from '../docker/containers.ts';
-import { isServiceOf, listContainers, projectOf } from '../docker/inventory.ts';
+import { isServiceOf, listContainers, nameOf, projectOf } from '../docker/inventory.ts';
 import { closePorts, publishedPorts } from './closed-ports.ts';
 import type { EjectMove } from './schemas.ts';
 
@@ -20,6 +20,8 @@ const REMOVAL_WAIT_MS = 60_000;
 const STEADY_MS = 2000;
 /** Services often exit and restart while their database starts. */
 const RESTARTS_MS = 30_000;
+/** Compose may pull an image, or wait for a dependency to become healthy. */
+const COMPOSE_MS = 900_000;
 const MAX_OUTPUT_BYTES = 16 * 1024 * 1024;
 
 type Container = Docker.ContainerInspectInfo;
@@ -31,13 +33,23 @@ export async function runCompose(
   signal?: AbortSignal,
 ) {
   const [program = '', ...first] = command;
-  await promisify(execFile)(program, [...first, ...args], { cwd, env, signal, maxBuffer: MAX_OUTPUT_BYTES }).catch(
-    (cause: Error & { stderr?: string }) => {
-      signal?.throwIfAborted();
-      const why = cause.stderr?.trim().split('\n').at(-1) || cause.message;
-      throw new TaskOrgError('refused', `docker compose ${args[0]} failed: ${why}`, { cause });
-    },
-  );
+  const options = {
+    cwd,
+    env,
+    signal,
+    maxBuffer: MAX_OUTPUT_BYTES,
+    timeout: COMPOSE_MS,
+    killSignal: 'SIGKILL',
+  } as const;
+  const running = promisify(execFile)(program, [...first, ...args], options);
+  // Compose asks before it deletes a volume whose options have changed. Without input, it keeps the volume.
+  running.child.stdin?.end();
+  await running.catch((cause: Error & { stderr?: string; killed?: boolean }) => {
+    signal?.throwIfAborted();
+    const last = cause.stderr?.trim().split('\n').at(-1) || cause.message;
+    const what = cause.killed ? `has not ended in ${COMPOSE_MS / 60_000} minutes` : 'failed';
+    throw new TaskOrgError('refused', `docker compose ${args[0]} ${what}: ${last}`, { cause });
+  });
 }
 
 export async function findCompose(): Promise<string[]> {
@@ -101,10 +113,11 @@ export async function startProject(stack: string, move: EjectMove, signal?: Abor
     )
       return `another program has the port ${port}`;
   // Compose would start the cluster's stopped containers too, which have its labels. The peer removes them.
-  const areGone = async (): Promise<boolean> =>
-    !(await listContainers()).some((one) => isOurs(one) && projectOf(one) === stack);
+  const left = async (): Promise<string[]> =>
+    (await listContainers()).filter((one) => isOurs(one) && projectOf(one) === stack).map(nameOf);
+  const areGone = async (): Promise<boolean> => (await left()).length === 0;
   if (!(await pollUntil(areGone, { everyMs: 50, timeoutMs: REMOVAL_WAIT_MS })))
-    return "the cluster's containers are still there";
+    return `the cluster's containers are still there: ${(await left()).join(', ')}`;
   if (isFirstStart) await closePorts(stack, containers);
   const failure = await runCompose(move.compose, ['start'], signal).catch((error: Error) => error.message);
   signal?.throwIfAborted();

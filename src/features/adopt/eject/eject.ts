@@ -16,6 +16,9 @@ import { findCompose } from './docker-project.ts';
 import { type EjectPlan, planEject } from './plan.ts';
 import type { EjectMove, Progress } from './schemas.ts';
 import { type EjectResult, settleEjection } from './settle.ts';
+import { listChanges } from '../client.ts';
+import { nameOf } from '../docker/inventory.ts';
+import { readHostScripts, wordsIn } from '../plan/host-scripts.ts';
 
 export interface EjectFlags {
   readonly file: readonly string[];
@@ -66,9 +69,10 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       env: { ...process.env } as Record<string, string>,
     };
     const old = await findOldContainers(project);
-    const plan = await planEject(client, project, flags.leave);
+    const planned = await planEject(client, project, flags.leave);
+    const plan = { ...planned, warnings: [...planned.warnings, ...(await habitWarnings(client, project))] };
     printWarnings(plan.warnings);
-    for (const line of describePlan(project, plan, old.length, flags)) (isJson ? say : print)(escapeLine(line));
+    for (const line of describePlan(project, plan, old.map(nameOf), flags)) (isJson ? say : print)(escapeLine(line));
     const data = plan.copies.map(({ label, from }) => ({ destination: label, sizeBytes: from.sizeBytes }));
     const summary = { project: name, data, images: plan.images, warnings: plan.warnings };
     if (ctx === undefined) return isJson ? print(JSON.stringify(summary)) : undefined;
@@ -93,6 +97,28 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     say(`the cluster keeps its backups; task-org compose -p ${name} down -v deletes them`);
   };
   await (flags.dryRun ? run() : withJournal(client, peer, name, run));
+}
+
+/** Files that were put here while the cluster had the project, and jobs that were changed for it. */
+async function habitWarnings(client: ApiClient, { name, directory, services }: Project): Promise<string[]> {
+  const { items } = await listChanges(client, { stack: name, all: true });
+  const more = items.length > 1 ? ` and ${items.length - 1} more` : '';
+  const names = [name, directory, ...[...services.keys()].map((service) => `${name}-${service}`)];
+  return [
+    ...items
+      .slice(0, 1)
+      .map(
+        ({ path }) =>
+          `the cluster lacks the change of ${path}${more}, so look among the older files before you delete those; task-org adopt --changes ${name} --dry-run lists them`,
+      ),
+    ...readHostScripts().flatMap(({ file, lines }) =>
+      lines.flatMap(({ number, text }) =>
+        text.includes('task-org') && wordsIn(text).some((word) => names.includes(word))
+          ? `${file}:${number} must use docker again: ${text}`
+          : [],
+      ),
+    ),
+  ];
 }
 
 /** Docker needs ordinary directories. They become live again if the stack stays in the cluster. */
@@ -136,7 +162,7 @@ const composeFlags = ({ file, projectName, profile, envFile }: EjectFlags): stri
 const describePlan = (
   { name }: Project,
   { copies, images }: EjectPlan,
-  oldContainers: number,
+  oldContainers: readonly string[],
   { start }: EjectFlags,
 ): string[] => [
   `${name} moves from the cluster to this machine's Docker.`,
@@ -148,7 +174,9 @@ const describePlan = (
     ({ image, formerAs }) =>
       `  use the image ${image}${formerAs ? `; the one that has this name now becomes ${formerAs}` : ''}`,
   ),
-  ...(oldContainers > 0 ? [`  replace ${oldContainers} of Docker's stopped containers; their volumes stay`] : []),
+  ...(oldContainers.length > 0
+    ? [`  replace the stopped containers ${oldContainers.join(', ')}; their volumes and files are kept`]
+    : []),
   'Older files are moved aside. The stack runs during the copy, and stops for its last changes.',
   `Then it leaves the cluster, and ${start ? 'runs only on this machine' : 'stays stopped'}.`,
 ];

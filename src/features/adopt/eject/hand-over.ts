@@ -10,6 +10,8 @@ import { dataVersion, ejectStack, stackDataSets } from '../core/ejection.ts';
 import type { Copy, EjectMove, Progress } from './schemas.ts';
 import { backUpRunning, type EjectContext, layoutOf, newestOf } from './survey.ts';
 import { moveFiles } from './switch-files.ts';
+import { Mirror } from '../copy/mirror.ts';
+import { hasContent } from './plan.ts';
 
 // The peer's part of an eject: it copies ahead, stops the stack, copies the rest, puts the files in place, and commits.
 
@@ -31,9 +33,27 @@ export interface HandOver extends EjectContext {
 
 export async function handOver(ctx: HandOver): Promise<void> {
   const { api, stack, signal, move, record, report } = ctx;
-  const bySet = Map.groupBy(move.copies, ({ set }) => set);
-  const copyAll = async (isFinal: boolean): Promise<void> => {
-    for (const [set, copies] of bySet) await stage(ctx, set, copies, isFinal);
+  const restored = move.copies.filter(({ copiedFrom }) => copiedFrom === undefined);
+  const disks = move.copies.flatMap((copy) =>
+    copy.copiedFrom === undefined
+      ? []
+      : { copy, from: copy.copiedFrom, mirror: new Mirror(copy.copiedFrom, copy.source) },
+  );
+  /** Returns what is to be put in place. A disk whose files the cluster does not have is left as it is. */
+  const copyAll = async (isFinal: boolean): Promise<Copy[]> => {
+    for (const [set, copies] of Map.groupBy(restored, ({ set }) => set)) await stage(ctx, set, copies, isFinal);
+    const ready = [...restored];
+    for (const { copy, from, mirror } of disks) {
+      if (!(await hasContent(from))) {
+        await rm(copy.staging, { recursive: true, force: true });
+        continue;
+      }
+      report({ text: `copying to the disk at ${copy.label}` });
+      await mkdir(copy.staging, { recursive: true, mode: 0o700 });
+      await (isFinal ? mirror.finish(signal) : mirror.copyAhead(signal, () => {}));
+      ready.push(copy);
+    }
+    return ready;
   };
   const ahead = async (): Promise<void> => {
     for (let pass = 0; pass < AHEAD.passes; pass++) {
@@ -64,13 +84,13 @@ export async function handOver(ctx: HandOver): Promise<void> {
         throw new TaskOrgError('refused', `stack ${stack} has changed since the plan`, {
           hint: 'run task-org eject again',
         });
-      await copyAll(true);
-      await expectUnused(move.copies.flatMap(({ destination, onlyMissing }) => (onlyMissing ? [] : destination)));
+      const copies = await copyAll(true);
+      await expectUnused(copies.flatMap(({ destination, onlyMissing }) => (onlyMissing ? [] : destination)));
       report({ text: 'putting the files in place' });
-      await record({ ...move, attempt, step: 'clearing' });
-      await moveFiles(move.copies, 'destination', 'aside');
-      await record({ ...move, attempt, step: 'filling' });
-      await moveFiles(move.copies, 'source', 'destination');
+      await record({ ...move, copies, attempt, step: 'clearing' });
+      await moveFiles(copies, 'destination', 'aside');
+      await record({ ...move, copies, attempt, step: 'filling' });
+      await moveFiles(copies, 'source', 'destination');
       signal.throwIfAborted();
       return [ejectStack.create(metaOf(api), { stack, attempt, basis })];
     },

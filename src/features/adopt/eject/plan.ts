@@ -16,6 +16,8 @@ import { isLiveFolder, prepareMounts } from '../../mounts/client.ts';
 import type { MountPlan } from '../../mounts/document.ts';
 import { engine } from '../docker/containers.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
+import { realDirectory } from '../../live-folders/client.ts';
+import { absentDisks } from './disks.ts';
 
 // Matches the cluster's data with the mounts of the project's files. Changes nothing.
 
@@ -93,6 +95,15 @@ export async function planEject(client: ApiClient, project: Project, leave: read
   }
   const open = obstacles.filter(({ name }) => !leave.includes(name));
   if (open.length > 0) throw refusalFor([...new Map(open.map((one) => [one.name, one])).values()]);
+  for (const { to } of copies.values())
+    for (const point of to.kind === 'path' ? absentDisks(await realDirectory(to.path)) : [])
+      throw new TaskOrgError(
+        'refused',
+        `${point} is not mounted, so its disk would hide the files after the next boot`,
+        {
+          hint: `run mount ${quoteWord(point)}, or remove its line from /etc/fstab; nothing was changed`,
+        },
+      );
   await expectSpace([...copies.values()]);
   const warnings = obstacles.map(({ name }) => `Docker starts without ${name}`);
   if (found.tasks.length === 0)

@@ -48,6 +48,8 @@ const Copy = Type.Object({
   keep: Type.Array(Text),
   /** Adds the files that the destination lacks, and replaces none. */
   onlyMissing: Type.Boolean(),
+  /** Of a disk that is mounted in another destination: its directory in that one's `source`, from which its own is copied. */
+  copiedFrom: Type.Optional(Text),
   /** The destination did not exist. */
   isNew: Type.Boolean(),
 });

@@ -5,6 +5,7 @@ import { isWithin } from '../../../model/host-access.ts';
 import { overlaps } from '../../../model/host-paths.ts';
 import type { MountKind } from '../../../model/mount-kinds.ts';
 import type { TreeSize } from '../copy/mirror.ts';
+import { isMeantFor, type OtherUser } from './other-users.ts';
 
 // Decides what becomes of each bind of a project. Pure, except that it asks for sizes as it needs them.
 
@@ -25,6 +26,8 @@ export interface FoundBind {
   readonly kind: 'directory' | 'file' | 'missing' | 'special';
   readonly isWritten: boolean;
   readonly isOnNetwork: boolean;
+  /** A network file system is mounted in it. */
+  readonly hasShare?: boolean;
   /** A global service has it, or it propagates mounts. */
   readonly isPerMachine: boolean;
 }
@@ -32,8 +35,7 @@ export interface FoundBind {
 export interface BindContext {
   /** The project's Compose files. */
   readonly files: readonly string[];
-  /** The mounts of running containers outside the project. */
-  readonly others: readonly { readonly container: string; readonly realPath: string; readonly isWritten: boolean }[];
+  readonly others: readonly OtherUser[];
   /** The most that a folder may hold to fit on this machine and on a second one. */
   readonly maxBytes: (storedAs: string) => number;
   readonly measure: (realPath: string) => Promise<TreeSize>;
@@ -127,18 +129,15 @@ function obstacleTo(bind: FoundBind, all: readonly FoundBind[], { files, others 
   const left = parts.find(({ chosen }) => staysOnHost(chosen));
   if (left !== undefined) return `${left.storedAs} in it is ${left.chosen}`;
   if (parts.some((one) => one.isOnNetwork) && bind.chosen === undefined) return 'it is on a network file system';
+  if (bind.hasShare && bind.chosen === undefined) return 'a network file system is mounted in it';
   if (parts.some((one) => one.isPerMachine)) return 'each machine has its own';
   if (parts.some((one) => one.kind === 'special')) return 'a socket or device in it is mounted';
-  // An editor or a backup tool may mount a folder above the data. A writer above files that are only read probably supplies them.
-  const other = others.find((one) =>
-    written
-      ? isWithin(one.realPath, bind.realPath)
-      : one.isWritten &&
-        overlaps(one.realPath, bind.realPath) &&
-        !isMachinePath(one.realPath) &&
-        !files.some((file) => isWithin(file, one.realPath)),
-  );
-  if (other !== undefined) return `the container ${other.container} uses it too`;
+  const users = others.filter((one) => (written || one.isWritten) && isMeantFor(one, bind.realPath, files));
+  // The user may choose to leave the others with the old files, unless a copy would be made while one of them has it in use.
+  const other =
+    users.find((one) => one.isRunning && (!written || isWithin(one.realPath, bind.realPath))) ??
+    users.find((one) => bind.chosen === undefined && (one.isRunning || one.project !== undefined));
+  if (other !== undefined) return `${other.who} uses it too`;
   const alias = all.find(
     (one) =>
       !contains(bind, one) &&

@@ -1,7 +1,8 @@
 import { ignoreMissing } from '../../../adapters/docker/engine-api.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
-import type { Prepared } from '../../compose/client.ts';
+import { loadProjectTools, type Prepared } from '../../compose/client.ts';
+import { anonymousVolume } from '../../mounts/document.ts';
 import type { TreeSize } from '../copy/mirror.ts';
 import { engine } from '../docker/containers.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
@@ -17,14 +18,19 @@ export interface Copy {
   /** Set if the source is a Docker volume. A folder goes into the volume's `content` instead. */
   readonly dockerVolume?: string;
   readonly size?: TreeSize;
+  /** In place of a source: a directory of this container itself. */
+  readonly inContainer?: { readonly id: string; readonly path: string };
 }
 
-/** Throws if some of the project's data cannot be copied. */
+/** Throws if some of the project's data cannot be copied. `taken`: directories of the containers that become volumes. */
 export async function planCopies(
-  { draft }: Prepared,
+  { draft, project }: Prepared,
   containers: readonly ServiceContainer[],
   { others, measure }: Pick<BindContext, 'others' | 'measure'>,
+  taken: readonly { service: string; target: string }[],
 ): Promise<Copy[]> {
+  const { kindLines } = await loadProjectTools();
+  const chosen = kindLines(project).flatMap(({ source = '' }) => project.model.volumes?.[source]?.name ?? []);
   const copies: Copy[] = [];
   for (const { task, volume, path, adoptedFrom, dockerName } of draft.holdings.filter(({ isData }) => isData)) {
     const users = draft.tasks.filter(({ spec }) => spec.name === task || spec.group === task).map(({ spec }) => spec);
@@ -39,7 +45,7 @@ export async function planCopies(
     const names = [...new Set([...(dockerName === undefined ? [] : [dockerName]), ...mounted])];
     const found: Copy[] = [];
     for (const name of path === undefined && adoptedFrom === undefined ? names : []) {
-      const source = await directoryOf(name, others);
+      const source = await directoryOf(name, others, chosen.includes(name));
       if (source !== undefined) found.push({ task, volume, source, dockerVolume: name, size: await measure(source) });
     }
     const holder = users.find(({ name }) => name === task);
@@ -55,7 +61,11 @@ export async function planCopies(
       );
     if (isPerReplica) continue;
     const source = adoptedFrom && (await realPathOf(adoptedFrom));
-    if (source) copies.push({ task, volume, source, size: await measure(source) });
+    const own = taken.find(({ service, target }) => anonymousVolume(project.name, service, target) === volume);
+    const { Id: id, SizeRw: bytes = 0 } = containers.find(({ service }) => service === own?.service)?.container ?? {};
+    const size = { files: 1, bytes, recentFiles: 1, recentBytes: bytes };
+    if (own && id) copies.push({ task, volume, source: undefined, size, inContainer: { id, path: own.target } });
+    else if (source) copies.push({ task, volume, source, size: await measure(source) });
     else copies.push(withFiles[0] ?? found[0] ?? { task, volume, source: undefined });
   }
   return copies;
@@ -81,7 +91,11 @@ export function expectData(name: string, { draft }: Prepared, copies: readonly C
 const isSamePath = (a: string, b: string): boolean => a.replace(/\/+$/, '') === b;
 
 /** Undefined if Docker has no such volume. */
-async function directoryOf(name: string, others: BindContext['others']): Promise<string | undefined> {
+async function directoryOf(
+  name: string,
+  others: BindContext['others'],
+  isChosen: boolean,
+): Promise<string | undefined> {
   const found = await engine().getVolume(encodeURIComponent(name)).inspect().catch(ignoreMissing);
   if (found === undefined) return undefined;
   if (found.Driver !== 'local' || found.Options?.device !== undefined)
@@ -89,13 +103,18 @@ async function directoryOf(name: string, others: BindContext['others']): Promise
       hint: 'mount its storage on this machine, bind that path in the Compose file, and run docker compose up -d',
     });
   const directory = await realPathOf(found.Mountpoint);
-  const user = others.find(({ realPath }) => isWithin(realPath, directory));
+  const users = others.filter(({ realPath, volume }) => volume === name || isWithin(realPath, directory));
+  const user =
+    users.find(({ isRunning }) => isRunning) ?? users.find(({ project }) => project !== undefined && !isChosen);
   if (user !== undefined)
     throw new TaskOrgError(
       'refused',
-      `the container ${user.container} uses the volume ${name} too, and would keep its old data`,
+      `${user.who} uses the volume ${name} too, and each would go on with a copy of its own`,
       {
-        hint: 'stop that container, or add it to this project',
+        hint:
+          user.project === undefined
+            ? 'stop that container, or add it to this project'
+            : 'to keep sharing it, bind one folder in both, or make them one project; to separate them, stop the other and add --storage SERVICE:PATH=replicated',
       },
     );
   return directory;

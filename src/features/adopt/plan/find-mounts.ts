@@ -1,12 +1,12 @@
 import { realpath, stat } from 'node:fs/promises';
 import { relative, resolve } from 'node:path';
-import type Docker from 'dockerode';
-import { LABEL } from '../../../adapters/docker/container-spec.ts';
 import { hasErrno, ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
-import { inspectPath, resolveLocalLinks } from '../../host-access/client.ts';
-import { isRunning, nameOf, type ServiceContainer } from '../docker/inventory.ts';
-import type { BindContext, FoundBind } from './bind-fates.ts';
+import { inspectPath, isNetwork } from '../../host-access/client.ts';
+import type { ServiceContainer } from '../docker/inventory.ts';
+import type { FoundBind } from './bind-fates.ts';
+import { readMounts } from '../../../adapters/host/mounts.ts';
+import { isWithin } from '../../../model/host-access.ts';
 
 // Where a project's data is on this machine, by its files and by what its containers mount.
 
@@ -39,33 +39,20 @@ export async function findBinds(project: Project): Promise<FoundBind[]> {
     if (failure !== undefined)
       throw new TaskOrgError('refused', `${path} is ${failure}`, { hint: 'if it is on a share, mount that first' });
     const entry = await stat(path).catch(ignoreEnoent);
+    const realPath = await realPathOf(path);
     found.push({
       path,
       storedAs: project.relativePaths.has(path) ? relative(project.directory, path) || '.' : path,
       chosen: declaredBindKind(project, path),
-      realPath: await realPathOf(path),
+      realPath,
       kind: entry === undefined ? 'missing' : entry.isDirectory() ? 'directory' : entry.isFile() ? 'file' : 'special',
       isWritten: own.some(({ readOnly }) => !readOnly),
       isOnNetwork: mount?.isNetwork === true,
+      hasShare: readMounts().some((one) => isNetwork(one) && isWithin(one.point, realPath)),
       isPerMachine: own.some(({ isPerMachine }) => isPerMachine),
     });
   }
   return found;
-}
-
-export async function mountsOfOthers(others: readonly Docker.ContainerInfo[]): Promise<BindContext['others']> {
-  const mounts = others
-    .filter((info) => isRunning(info) && !info.Labels?.[LABEL.relay])
-    .flatMap((info) => info.Mounts.map((mount) => ({ info, mount })));
-  return await Promise.all(
-    mounts
-      .filter(({ mount }) => mount.Source)
-      .map(async ({ info, mount }) => ({
-        container: nameOf(info),
-        realPath: await resolveLocalLinks(mount.Source),
-        isWritten: mount.RW,
-      })),
-  );
 }
 
 /**

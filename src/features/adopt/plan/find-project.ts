@@ -69,7 +69,7 @@ export async function findProject(
 }
 
 /** The labels come first, since the project may have been started with `-p` or `-f`. */
-async function nameOfThisFolder(all: readonly Docker.ContainerInfo[], files: Files): Promise<string> {
+export async function nameOfThisFolder(all: readonly Docker.ContainerInfo[], files: Files): Promise<string> {
   const { findProjectName, localOptions } = await loadProjectTools();
   const directory = files.file[0] === undefined ? process.cwd() : dirname(resolve(files.file[0]));
   const here = projectsIn(all.filter((info) => labelOf(info, 'working_dir') === directory));

@@ -3,14 +3,31 @@ import { ignoreEnoent } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { mountPoints } from '../../../storage/snapshots/live-comparison.ts';
 import { hasChangedSince } from '../../mounts/client.ts';
-import { nameOf } from '../docker/inventory.ts';
+import type { Originals } from '../originals/record.ts';
 import { realPathOf } from './find-mounts.ts';
+import { isMeantFor, type OtherUser } from './other-users.ts';
+import type { Plan } from './plan.ts';
 
-export interface Originals {
+/** The folders and volumes whose files the services will have from the cluster. */
+export async function originalPaths({ copies, prepared }: Plan): Promise<Originals['paths']> {
+  const paths = copies.flatMap(({ source: path, volume, dockerVolume }) =>
+    path === undefined ? [] : { path, volume, ...(dockerVolume && { dockerVolume }) },
+  );
+  for (const { path, volume } of prepared.draft.holdings)
+    if (path !== undefined && !paths.some((one) => one.volume === volume))
+      paths.push({ path: await realPathOf(path), volume });
+  return paths;
+}
+
+export interface Evidence {
   readonly adoptedAt: number;
   /** Those whose data was copied. */
   readonly adopted: readonly Docker.ContainerInfo[];
-  readonly others: readonly Docker.ContainerInfo[];
+  readonly others: readonly OtherUser[];
+  /** The project's Compose files. */
+  readonly files: readonly string[];
+  /** The paths whose files a service of the stack still mounts from the cluster. */
+  readonly inCluster: readonly string[];
 }
 
 /** A container that was created later may mount other data, such as that of another clone. */
@@ -19,22 +36,23 @@ export const existedAt = ({ Created }: Docker.ContainerInfo, at: number): boolea
 /** Why `adopt --remove-originals` must not delete a volume or folder, if there is a reason. */
 export async function reasonToKeep(
   { name, path }: { readonly name: string; readonly path: string },
-  { adoptedAt, adopted, others }: Originals,
+  { adoptedAt, adopted, others, files, inCluster }: Evidence,
   mounts: Iterable<string> = mountPoints(),
 ): Promise<string | undefined> {
   const realPath = await realPathOf(path);
-  const findUser = async (containers: Originals['others']): Promise<Docker.ContainerInfo | undefined> => {
-    // Docker may list an anonymous volume without its source.
-    for (const info of containers)
-      for (const { Name, Source } of info.Mounts)
-        if (Name === name || (Source && isWithin(await realPathOf(Source), realPath))) return info;
-    return undefined;
-  };
-  const user = await findUser(others);
-  if (user !== undefined) return `the container ${nameOf(user)} mounts it`;
-  if ((await findUser(adopted)) === undefined) return 'no container is left to show that this is the adopted data';
+  const user = others.find((one) => one.volume === name || isMeantFor(one, realPath, files));
+  if (user !== undefined) return `${user.who} mounts it`;
+  // Docker may list an anonymous volume without its source.
+  const used = await Promise.all(
+    adopted
+      .flatMap(({ Mounts }) => Mounts)
+      .map(async ({ Name, Source }) => Name === name || (Source && isWithin(await realPathOf(Source), realPath))),
+  );
+  if (!used.some(Boolean)) return 'no container is left to show that this is the adopted data';
   // Mount points are bytes, read as Latin-1.
   const raw = Buffer.from(realPath);
   if ([...mounts].some((point) => isWithin(point, raw.toString('latin1')))) return 'a file system is mounted there';
+  if (!(await Promise.all(inCluster.map(realPathOf))).includes(realPath))
+    return 'no service in the cluster mounts its copy';
   return (await hasChangedSince(raw, adoptedAt).catch(ignoreEnoent)) ? 'it has changed since the adoption' : undefined;
 }

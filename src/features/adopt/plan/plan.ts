@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { isAbsolute } from 'node:path';
+import { isAbsolute, posix } from 'node:path';
 import type Docker from 'dockerode';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { type Adoption, type AdoptionChoices, MAX_ADOPTED_MOUNTS } from '../../../core/state/adoptions.ts';
@@ -13,14 +13,17 @@ import type { AdoptFlags } from '../cli/adopt-flags.ts';
 import { measureTree, type TreeSize } from '../copy/mirror.ts';
 import { isOurs } from '../docker/containers.ts';
 import { driftOf } from '../docker/drift.ts';
-import { isRunning, nameOf, type ServiceContainer, usesNetworkOf } from '../docker/inventory.ts';
+import { isRunning, nameOf, projectOf, type ServiceContainer, usesNetworkOf } from '../docker/inventory.ts';
 import type { LocalPeer } from '../schemas.ts';
 import { type BindContext, type BindFate, decideFates } from './bind-fates.ts';
 import { type Copy, expectData, planCopies } from './copies.ts';
-import { compareMounts, findBinds, mountsOfOthers } from './find-mounts.ts';
+import { compareMounts, findBinds } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
 import { measureNeeds, type TaskNeed } from './needs.ts';
 import { freeBytesAt, listMachines, type Machine, machineName, maxFolderBytes, RESERVE_BYTES } from './space.ts';
+import { isWithin } from '../../../model/host-access.ts';
+import { isDirectoryIn } from '../docker/container-files.ts';
+import { findOtherUsers } from './other-users.ts';
 
 // Everything that can be decided and checked while Docker runs the project. Changes nothing.
 
@@ -70,13 +73,18 @@ export async function planAdoption(
   const project = loadProject({ ...found.options, services, storage: flags.storage });
   await expectStorable(project, enabled);
   keepLiveBinds(project, adoption?.choices);
-  const volumes = await compareMounts(project, containers);
+  const taken = await takenDirectories(flags.volume, containers);
+  const volumes = [...(await compareMounts(project, containers)), ...taken];
   const strangers = all.filter(({ Id }) => !containers.some(({ container }) => container.Id === Id));
   const machines = await listMachines(client, peer);
   const sizes = new Map<string, TreeSize>();
   const ctx: BindContext = {
     files: project.files,
-    others: await mountsOfOthers(strangers),
+    others: await findOtherUsers(
+      client,
+      project,
+      strangers.filter((info) => isRunning(info) || projectOf(info) !== found.name),
+    ),
     // The space for an earlier copy is taken already.
     maxBytes: (path) =>
       adoption?.choices?.binds.some((one) => one.path === path && one.as === 'replicated')
@@ -108,11 +116,13 @@ export async function planAdoption(
     );
   const prepared = await translate();
   expectVariablesSet(prepared, containers);
-  const copies = await planCopies(prepared, containers, ctx);
+  const copies = await planCopies(prepared, containers, ctx, taken);
   if (containers.length === 0) expectData(found.name, prepared, copies);
   if (earlier === 'none') await expectSpace(peer, copies);
   const request = {
-    imageIds: Object.fromEntries(containers.map(({ service, container }) => [service, container.Image])),
+    imageIds: Object.fromEntries(
+      containers.filter(({ isImageGone }) => !isImageGone).map(({ service, container }) => [service, container.Image]),
+    ),
     keepStopped: notToStart(prepared, containers, flags.all === true),
     ...(fates.some(({ as, bind }) => (as === 'host' || as === 'pinned') && bind.isWritten) && { bindsOn: peer.id }),
   };
@@ -192,6 +202,25 @@ function expectStoppable({ name, containers: all }: FoundProject, containers: re
         hint: 'run it without --rm first',
       },
     );
+}
+
+/** The directories that `--volume` names. */
+async function takenDirectories(texts: readonly string[], containers: readonly ServiceContainer[]) {
+  const taken: { service: string; target: string }[] = [];
+  for (const text of new Set(texts)) {
+    const refusal = (problem: string) => new TaskOrgError('invalid_input', `--volume ${text}: ${problem}`);
+    const [, service = '', path] = /^([^:]+):(\/[^:]*)$/.exec(text) ?? [];
+    const target = posix.resolve(path ?? '/');
+    if (target === '/') throw refusal('expected SERVICE:PATH, with a directory in the container');
+    const own = containers.filter((one) => one.service === service).map(({ container }) => container);
+    if (own[0] === undefined || own.length > 1)
+      throw refusal(`Docker has ${own.length} containers of a service ${service}; name a service that has one`);
+    if (own[0].Mounts.some(({ Destination }) => isWithin(target, Destination)))
+      throw refusal('that is in a mount already; leave out this option');
+    if (!(await isDirectoryIn(own[0].Id, target))) throw refusal('the container has no such directory');
+    taken.push({ service, target });
+  }
+  return taken;
 }
 
 /** `sudo` drops the variables of the user's shell. A service might then start with an empty password or key, and make a new one. */

@@ -1,18 +1,18 @@
 import { isAbsolute, join } from 'node:path';
 import { isWithin } from '../../../model/host-access.ts';
 import { isDataPath } from '../../../model/host-paths.ts';
-import { formatBytes } from '../../../model/human-units.ts';
 import { needOfTasks } from '../../../model/needs.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { isIngress } from '../../../model/task-network.ts';
 import { loadProjectTools } from '../../compose/client.ts';
 import { estimateLastPassMs, type TreeSize } from '../copy/mirror.ts';
-import { driftOf } from '../docker/drift.ts';
 import { type BindFate, staysOnHost } from './bind-fates.ts';
 import { isAnonymous } from './find-mounts.ts';
 import type { Plan } from './plan.ts';
 import { spaceNeeded } from './space.ts';
 import { waitingServices } from './waiting.ts';
+import { holdsDatabase } from '../../live-folders/client.ts';
+import { about, risksOf, scriptsOf } from './risks.ts';
 
 // A plan as the user sees it. This is also what `--format json` prints.
 
@@ -31,12 +31,14 @@ export interface MountView {
 
 export type PlanView = Awaited<ReturnType<typeof viewPlan>>;
 
-export async function viewPlan(plan: Plan) {
+/** `program`: how scripts call task-org. */
+export async function viewPlan(plan: Plan, program: string) {
   const { name, prepared, copies, containers, request, allow, earlier } = plan;
   const sizes = copies.flatMap(({ size }) => size ?? []);
   const bytes = sizes.reduce((sum, size) => sum + size.bytes, 0);
   const isRunning = containers.some(({ container }) => container.State.Running);
   const priority = Math.max(...prepared.draft.tasks.map(({ spec }) => spec.priority));
+  const risks = await risksOf(plan);
   return {
     project: name,
     files: prepared.project.files,
@@ -59,7 +61,10 @@ export async function viewPlan(plan: Plan) {
     space: spaceNeeded(plan.machines, bytes),
     allow,
     clusterData: earlier,
-    differences: await differencesOf(plan),
+    /** Those of `differences` that lose or break something. */
+    risks,
+    scripts: scriptsOf(plan, program),
+    differences: [...risks, ...(await differencesOf(plan, program))],
   };
 }
 
@@ -102,7 +107,7 @@ function viewBind(plan: Plan, { bind, as, reason, size }: BindFate): MountView {
 
 function viewVolumes(plan: Plan): MountView[] {
   const { tasks, holdings } = plan.prepared.draft;
-  return plan.copies.flatMap(({ task, volume, dockerVolume, size }) => {
+  return plan.copies.flatMap(({ task, volume, dockerVolume, size, inContainer }) => {
     const { path, adoptedFrom, dockerName } = holdings.find((one) => one.task === task && one.volume === volume) ?? {};
     if ((path ?? adoptedFrom) !== undefined) return [];
     const target = tasks
@@ -113,7 +118,11 @@ function viewVolumes(plan: Plan): MountView[] {
       source: isNamed ? `volume ${dockerName}` : `anonymous volume at ${target}`,
       services: servicesWith(plan, volume),
       fate: dataFate(plan, volume),
-      reason: dockerVolume === undefined ? 'Docker has no such volume, so it starts empty' : '',
+      reason: inContainer
+        ? 'from the container itself; eject needs this path under its volumes'
+        : dockerVolume === undefined
+          ? 'Docker has no such volume, so it starts empty'
+          : '',
       ...sizeFields(size),
     };
   });
@@ -144,13 +153,11 @@ export const foldByKey = (lines: Iterable<string>): string[] =>
 /** A live folder is slower than a disk, so it is not offered for a library. */
 const MAX_OFFERED_LIVE = { files: 1000, bytes: 1024 ** 3 };
 
-async function differencesOf(plan: Plan): Promise<string[]> {
+async function differencesOf(plan: Plan, program: string): Promise<string[]> {
   const { describeNotices } = await loadProjectTools();
-  const { prepared, containers, fates, machines, generated } = plan;
+  const { prepared, containers, fates, machines } = plan;
   const { project, draft } = prepared;
   const specs = draft.tasks.map(({ spec }) => spec);
-  const about = (subjects: readonly (string | undefined)[], text: string): string[] =>
-    subjects.length === 0 ? [] : [`${[...new Set(subjects)].join(', ')}: ${text}`];
   const live = fates.filter(({ bind }) => bind.chosen === 'live').map(({ bind }) => bind);
   const replicated = fates.filter(({ as, bind }) => as === 'replicated' && !live.includes(bind));
   const folders = replicated.map(({ bind }) => bind);
@@ -161,24 +168,20 @@ async function differencesOf(plan: Plan): Promise<string[]> {
         source === bind.path && !read_only ? `${service}:${target}=live` : [],
       ),
     );
-    return isSmall && flag ? `${shown(bind.storedAs)}: if other programs use it, add --storage ${quoteWord(flag)}` : [];
+    return isSmall && flag && !holdsDatabase(bind.realPath)
+      ? `${shown(bind.storedAs)}: if other programs use it, add --storage ${quoteWord(flag)}`
+      : [];
   });
-  const sources = plan.copies.flatMap(({ source }) => source ?? []);
-  const above = plan.others.filter(
-    ({ realPath }) => realPath !== '/' && sources.some((source) => isWithin(source, realPath)),
-  );
-  const withLayer = containers.filter(({ container }) => (container.SizeRw ?? 0) > 0);
+  const example = containers.find(({ container }) => container.State.Running) ?? containers[0];
+  const task = specs.find(({ service }) => service === example?.service)?.name;
   const hasData = draft.holdings.some(({ backedUp }) => backedUp);
   return [
-    ...(plan.dockerOn === undefined
-      ? []
-      : [
-          `Docker on ${plan.dockerOn} has NEWER DATA of ${plan.name}, which stays behind; stop the project there, or it runs twice`,
-        ]),
-    ...(containers.length === 0
-      ? [`Docker has no containers of ${plan.name} here; check that this is the machine with its data`]
-      : []),
     `use ${await composeCommand(plan)} in place of docker compose, which would start it on old data`,
+    ...(example && task
+      ? [
+          `the containers get other names: in place of docker exec ${example.container.Name.slice(1)}, scripts use ${program} exec ${task}`,
+        ]
+      : []),
     ...about(
       folders.map(({ storedAs }) => shown(storedAs)),
       'no longer used or updated; task-org compose cp reaches the files in the cluster',
@@ -186,24 +189,8 @@ async function differencesOf(plan: Plan): Promise<string[]> {
     ...offers,
     ...about(
       live.map(({ storedAs }) => shown(storedAs)),
-      'allowed on this machine, and mounted from the cluster; its present files are kept beside it',
+      'allowed on this machine, and mounted from the cluster; its present files are kept beside it. Unmount it before any rm -r above it',
     ),
-    ...about(
-      above.map(({ container }) => container),
-      'mounts a folder above the data, and will see only the old files there',
-    ),
-    ...about(plan.joiners, `uses the network of a container of ${plan.name}, and has none until you adopt it too`),
-    ...about(
-      withLayer.map(({ service, container }) => `${service} (${formatBytes(container.SizeRw ?? 0)})`),
-      'files outside the mounts stay behind, as when Docker recreates a container',
-    ),
-    ...containers.flatMap(({ service, container, image }) => {
-      const spec = specs.find((one) => one.service === service);
-      return spec === undefined || generated
-        ? []
-        : driftOf(spec, container, image).map((text) => `${service}: ${text}`);
-    }),
-    ...(generated?.differences ?? []),
     ...about(
       plan.orphans.map(({ container }) => container.Name.slice(1)),
       'not in the Compose file, so it stays under Docker',

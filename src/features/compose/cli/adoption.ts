@@ -1,10 +1,10 @@
-import { opendir, lstat } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
-import { liveMounts } from '../../../adapters/host/mounts.ts';
+import { resolve } from 'node:path';
 import type { ApiClient } from '../../../client/api-client.ts';
 import type { Adoption } from '../../../core/state/adoptions.ts';
 import { hasCode } from '../../../model/errors.ts';
 import { printWarnings } from '../../../terminal/output.ts';
+import { holdsDatabase } from '../../live-folders/client.ts';
+import { changesSince } from '../../mounts/client.ts';
 import type { Project } from '../loader/load-project.ts';
 import { liveBinds } from '../translate/mount-kinds.ts';
 import { stackRoute } from './project.ts';
@@ -23,25 +23,15 @@ export async function fetchAdoption(client: ApiClient, stack: string): Promise<A
 /** An adopted folder is no longer mounted, so an edit in it would otherwise be ignored without a word. */
 export async function warnOfEditedFolders(project: Project, adoption: Adoption | undefined): Promise<void> {
   if (adoption?.phase !== 'adopted') return;
-  const live = [...liveMounts(), ...liveBinds(project).map(({ source }) => source)];
+  const live = liveBinds(project).map(({ source }) => source);
   for (const { path } of adoption.choices?.binds.filter(({ as }) => as === 'replicated') ?? []) {
-    const edited = await findEdited(resolve(project.directory, path), adoption.at, live).catch(() => undefined);
-    if (edited !== undefined)
+    const root = resolve(project.directory, path);
+    if (live.includes(root)) continue;
+    for await (const change of changesSince(root, adoption.at, { examined: 0, limit: MAX_EXAMINED })) {
       printWarnings([
-        `${edited} is not delivered: ${path} became a volume when it was adopted; copy files into it with task-org compose cp, or give it the kind live`,
+        `${change.path} is not delivered: ${path} became a volume when it was adopted; copy files into it with task-org compose cp${holdsDatabase(root) ? '' : ', or give it the kind live'}`,
       ]);
-  }
-}
-
-async function findEdited(root: string, sinceMs: number, skipped: readonly string[]): Promise<string | undefined> {
-  let examined = 0;
-  const directories = [root];
-  for (const directory of directories)
-    for await (const entry of skipped.includes(directory) ? [] : await opendir(directory)) {
-      const path = join(directory, entry.name);
-      if (++examined > MAX_EXAMINED) return undefined;
-      if (entry.isDirectory()) directories.push(path);
-      else if (!entry.name.startsWith('.git') && (await lstat(path)).mtimeMs > sinceMs) return path;
+      break;
     }
-  return undefined;
+  }
 }

@@ -8,9 +8,10 @@ import type { StackDetail } from '../schemas.ts';
 import type { Binds } from '../service/lifecycle-schemas.ts';
 import { withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
-import { fetchAdoption } from './adoption.ts';
+import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
 import { planBinds } from './bind-plan.ts';
 import { stackRoute, unlessInvalid } from './project.ts';
+import { warnOfChanges } from '../../adopt/client.ts';
 
 // Under Docker a bind is live, so a service that starts reads the edits. Here they are uploaded first. Nothing else is taken from
 // the Compose file.
@@ -44,6 +45,15 @@ export async function uploadEditedBinds(
     deployed.some((one) => one.volume === volume && one.seed !== seed),
   );
   return { binds: edited.length > 0 ? edited.map(([volume, seed]) => ({ volume, seed })) : undefined, report };
+}
+
+/** Without the project's files, this machine's peer may know of an edit. */
+export async function warnOfAdoptedFolders(client: ApiClient, options: LoadOptions): Promise<void> {
+  const name = findProjectName(options);
+  const adoption = await fetchAdoption(client, name);
+  const project = adoption && unlessInvalid(() => loadProject(options));
+  if (project) await warnOfEditedFolders(withChoices(project, adoption.choices), adoption);
+  else if (adoption) await warnOfChanges(client, { stack: name });
 }
 
 async function readBinds(

@@ -9,6 +9,7 @@ import type { StackChange } from '../schemas.ts';
 import { loadOptions, projectName, stackRoute } from './project.ts';
 import { listServices } from './replicas.ts';
 import { waitForStack } from './wait.ts';
+import { warnOfChanges } from '../../adopt/client.ts';
 
 // The commands that stop, start, signal and remove deployed services.
 
@@ -73,7 +74,9 @@ async function start(
   const options = await loadOptions(compose);
   const name = findProjectName(options);
   const noDeps = deps === false || undefined;
-  const edits = await (await import('./edited-binds.ts')).uploadEditedBinds(client, options, verb, services, noDeps);
+  const { uploadEditedBinds, warnOfAdoptedFolders } = await import('./edited-binds.ts');
+  await warnOfAdoptedFolders(client, options);
+  const edits = await uploadEditedBinds(client, options, verb, services, noDeps);
   const tasks = await change(client, name, verb, { services, timeout, noDeps, binds: edits?.binds });
   await waitForStack(client, name, tasks, { healthy: wait, timeoutMs: waitTimeout ? waitTimeout * 1000 : undefined });
   await edits?.report();
@@ -91,6 +94,8 @@ function killCommand(compose: Command): void {
     const tasks = isDeployed ? await change(client, await projectName(compose), 'kill', { services, signal }) : [];
     for (const task of tasks) print(task);
     if (tasks.length === 0) note('no container to kill');
+    // Such a signal usually asks a service to read its configuration again.
+    else if (/HUP|USR|^1$/i.test(signal)) await warnOfChanges(client, { stack: await projectName(compose) });
   });
 }
 

@@ -8,6 +8,7 @@ import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import { hasUnnamedDevices } from '../translate/devices.ts';
 import type { StackDraft } from '../translate/stack.ts';
+import { holdsDatabase } from '../../live-folders/client.ts';
 
 // Differences from Docker that are no mistake in the file, and would otherwise show only later. Each is said once, when its
 // service is created.
@@ -38,7 +39,7 @@ export function describeNotices(project: Project, draft: StackDraft, tasks: read
         isCopied &&
         source !== project.directory &&
         statSync(source ?? '', { throwIfNoEntry: false })?.isFile() !== true;
-      return isFolder && !read_only ? `${target}: live` : [];
+      return isFolder && !read_only && !holdsDatabase(source ?? '') ? `${target}: live` : [];
     });
     const line = `x-task-org: {mounts: {${lines.join(', ')}}}`;
     return lines.length === 0

@@ -1,0 +1,60 @@
+import { mkdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import type Docker from 'dockerode';
+import { type Static, Type } from 'typebox';
+import { readOptionalText, writeWhole } from '../../../adapters/data-dir/data-dir.ts';
+import { parseJson } from '../../../model/json.ts';
+import { checker } from '../../../model/record-schemas.ts';
+import { SEED_CONTENT } from '../../../model/task-mounts.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { COMPOSE } from '../docker/containers.ts';
+import { isServiceOf } from '../docker/inventory.ts';
+
+// What an adoption has left on this machine. Like the journal it is a file, so that no API client can direct the peer at a path.
+
+const Originals = Type.Object({
+  version: Type.Literal(1),
+  /** Of the adoption that it describes. */
+  attempt: Type.String(),
+  /** Their names, because one from `docker run` has no labels. */
+  containers: Type.Array(Type.String()),
+  /** `volume` is the cluster's volume that has the files of `path`. */
+  paths: Type.Array(
+    Type.Object({ path: Type.String(), volume: Type.String(), dockerVolume: Type.Optional(Type.String()) }),
+  ),
+  /** The user has seen the changes up to this time. */
+  seenAt: Type.Optional(Type.Number()),
+});
+export type Originals = Static<typeof Originals>;
+const check = checker(Originals);
+
+const fileOf = (dataDir: string, stack: string): string => join(dataDir, 'adopted', `${stack}.json`);
+
+/** Undefined also if it is damaged, or of another adoption. */
+export async function readOriginals(dataDir: string, stack: string, attempt: string): Promise<Originals | undefined> {
+  const read = check(parseJson((await readOptionalText(fileOf(dataDir, stack))) ?? ''));
+  return read.ok && read.value.attempt === attempt ? read.value : undefined;
+}
+
+export async function writeOriginals(dataDir: string, stack: string, originals: Originals): Promise<void> {
+  await mkdir(dirname(fileOf(dataDir, stack)), { recursive: true, mode: 0o700 });
+  await writeWhole(fileOf(dataDir, stack), Buffer.from(JSON.stringify(originals)));
+}
+
+/** For a stack that an earlier release has adopted: what Docker's containers mount where its services have volumes. */
+export function pathsOfContainers(
+  specs: readonly TaskSpec[],
+  all: readonly Docker.ContainerInfo[],
+): Originals['paths'] {
+  const paths = specs.flatMap(({ stack = '', service, volumes }) =>
+    all
+      .filter((info) => isServiceOf(stack, info) && info.Labels[`${COMPOSE}service`] === service)
+      .flatMap(({ Mounts }) => Mounts)
+      .flatMap(({ Source: path, Name: dockerVolume, Destination }) => {
+        const { name: volume, subPath } = volumes.find((one) => one.path === Destination) ?? {};
+        if (!path || volume === undefined) return [];
+        return dockerVolume ? { path, volume, dockerVolume } : subPath === SEED_CONTENT ? { path, volume } : [];
+      }),
+  );
+  return [...new Map(paths.map((one) => [one.path, one])).values()];
+}

@@ -1,0 +1,205 @@
+import { stat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import type Docker from 'dockerode';
+import { adoptions } from '../../../core/state/adoptions.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { dataSetOf, newestBackup } from '../../../model/backups.ts';
+import { isWithin } from '../../../model/host-access.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { CheckResult } from '../../../model/machine-faults.ts';
+import { quoteWord } from '../../../model/shell-words.ts';
+import { SEED_CONTENT } from '../../../model/task-mounts.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import type { Clock } from '../../../ports/clock.ts';
+import { stackTasks } from '../../compose/model.ts';
+import { mayHangAt } from '../../host-access/client.ts';
+import { changesSince, type FileChange, isSeedOf } from '../../mounts/client.ts';
+import { COMPOSE, isOurs } from '../docker/containers.ts';
+import { isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
+import type { ChangeList, OriginalsList } from '../schemas.ts';
+import { type Originals, pathsOfContainers, readOriginals, writeOriginals } from './record.ts';
+
+// Notices when Docker's containers of an adopted project run again, or files change that its services no longer see.
+
+/** All folders together are examined at this rate, so a large one is due less often. A change at its top makes it due at once. */
+const ENTRIES_PER_SECOND = 50;
+const MAX_PAUSE_MS = 6 * 3_600_000;
+/** A check waits this long for its walks, which then go on in the background. */
+const WAIT_MS = 2000;
+/** Time for the `up` that follows an edit of copied files. */
+const EDIT_GRACE_MS = 60_000;
+const LIMITS = { quickEntries: 2000, listed: 1000 };
+
+export interface WatchDeps {
+  readonly dataDir: string;
+  readonly self: NodeId;
+  readonly clock: Pick<Clock, 'mono' | 'wall'>;
+  state(): ClusterState;
+  listContainers(): Promise<Docker.ContainerInfo[]>;
+}
+
+interface Folder extends Readonly<Originals['paths'][number]> {
+  readonly stack: string;
+  readonly specs: readonly TaskSpec[];
+  readonly sinceMs: number;
+  /** Set if `up` delivers its files. */
+  readonly seed: string | undefined;
+}
+
+interface Scan {
+  readonly key: string;
+  readonly dueAt: number;
+  readonly change: FileChange | undefined;
+}
+
+const andMore = (count: number): string => (count > 1 ? ` and ${count - 1} more` : '');
+
+export class OriginalsWatch {
+  readonly #deps: WatchDeps;
+  readonly #closing = new AbortController();
+  readonly #scans = new Map<string, Scan>();
+  /** By path of a copied folder: the version of its files that was last compared with the deployed ones. */
+  readonly #compared = new Map<string, { readonly key: string; readonly isDelivered: boolean }>();
+  #scanning: Promise<void> | undefined;
+
+  constructor(deps: WatchDeps) {
+    this.#deps = deps;
+  }
+
+  stop(): void {
+    this.#closing.abort();
+  }
+
+  async checkContainers(): Promise<CheckResult> {
+    const running = (await this.#deps.listContainers()).filter((info) => isRunning(info) && !isOurs(info));
+    const names = (await this.#stacks()).flatMap(({ stack, specs, originals }) =>
+      running
+        .filter((info) =>
+          isServiceOf(stack, info)
+            ? specs.some(({ service }) => service === info.Labels[`${COMPOSE}service`])
+            : originals.containers.includes(nameOf(info)),
+        )
+        .map(nameOf),
+    );
+    if (names.length === 0) return 'healthy';
+    const words = names.sort().slice(0, 5).join(' ');
+    return {
+      affects: [],
+      cause: `${names[0]}${andMore(names.length)} of an adopted project ${names.length > 1 ? 'run' : 'runs'} under Docker again, on old data`,
+      remedy: `on that machine: docker update --restart=no ${words}; docker stop ${words}`,
+    };
+  }
+
+  async checkFolders(): Promise<CheckResult> {
+    const folders = await this.#folders();
+    this.#scanning ??= this.#scanDue(folders).finally(() => (this.#scanning = undefined));
+    await Promise.race([this.#scanning, delay(WAIT_MS, undefined, { ref: false })]);
+    const found = folders.flatMap(({ path, stack, seed, sinceMs }) => {
+      const { change } = this.#scans.get(path) ?? {};
+      const isFresh = seed !== undefined && this.#deps.clock.wall() - (change?.at ?? 0) < EDIT_GRACE_MS;
+      return change && change.at > sinceMs && !isFresh ? { stack, path: change.path } : [];
+    });
+    const [first] = found;
+    if (first === undefined) return folders.every(({ path }) => this.#scans.has(path)) ? 'healthy' : 'unknown';
+    return {
+      affects: [],
+      cause: `${first.path}${andMore(found.length)} changed, and the adopted project ${first.stack} does not see that`,
+      remedy: `on that machine: sudo task-org adopt --changes ${first.stack}`,
+    };
+  }
+
+  /** The folders and volumes whose present files are in the cluster. */
+  async list(): Promise<OriginalsList['items']> {
+    return (await this.#folders()).flatMap(({ stack, path, dockerVolume, seed }) =>
+      seed || mayHangAt(path) ? [] : { stack, path, ...(dockerVolume && { dockerVolume }) },
+    );
+  }
+
+  /** Without `isAll`, it looks only at the top of each folder, and adds what the last walk has found. */
+  async changes(stack: string, isAll: boolean, signal: AbortSignal): Promise<ChangeList> {
+    const items: ChangeList['items'] = [];
+    for (const folder of (await this.#folders()).filter((one) => one.stack === stack)) {
+      const walk = { examined: 0, limit: isAll ? Infinity : LIMITS.quickEntries, signal };
+      const found = await this.#find(folder, walk, LIMITS.listed);
+      const known = walk.examined > walk.limit ? this.#scans.get(folder.path)?.change : undefined;
+      if (found.length === 0 && known !== undefined && known.at > folder.sinceMs) found.push(known);
+      items.push(...found.map((one) => ({ path: one.path, at: one.at, remedy: remedyFor(folder, one) })));
+    }
+    return { items: items.slice(0, LIMITS.listed), isComplete: isAll && items.length < LIMITS.listed };
+  }
+
+  async #stacks() {
+    const { dataDir, self, state, listContainers } = this.#deps;
+    const stacks = [];
+    for (const [stack, { phase, node, attempt, at }] of adoptions.all(state())) {
+      if (phase !== 'adopted' || node !== self) continue;
+      const specs = stackTasks(state(), stack).map(({ spec }) => spec);
+      let originals = await readOriginals(dataDir, stack, attempt);
+      if (originals === undefined && specs.length > 0) {
+        originals = { version: 1, attempt, containers: [], paths: pathsOfContainers(specs, await listContainers()) };
+        await writeOriginals(dataDir, stack, originals);
+      }
+      if (originals !== undefined) stacks.push({ stack, specs, originals, at });
+    }
+    return stacks;
+  }
+
+  async #folders(): Promise<Folder[]> {
+    const { dataSets } = this.#deps.state();
+    return (await this.#stacks()).flatMap(({ stack, specs, originals: { paths, seenAt = 0 }, at }) =>
+      paths.flatMap((original) => {
+        const mounts = specs.flatMap(({ volumes }) => volumes).filter(({ name }) => name === original.volume);
+        const seed = mounts.find((one) => one.seed)?.seed;
+        const deliveredAt = (seed && newestBackup(dataSets.get(dataSetOf(seed, 0)))?.at) || 0;
+        return mounts.length === 0
+          ? []
+          : { ...original, stack, specs, seed, sinceMs: Math.max(at, seenAt, deliveredAt) };
+      }),
+    );
+  }
+
+  async #scanDue(folders: readonly Folder[]): Promise<void> {
+    const { clock } = this.#deps;
+    for (const folder of folders) {
+      const top = mayHangAt(folder.path) ? undefined : await stat(folder.path).catch(() => undefined);
+      const [key, last] = [`${folder.sinceMs} ${folder.seed} ${top?.ctimeMs}`, this.#scans.get(folder.path)];
+      if (last?.key === key && clock.mono() < last.dueAt) continue;
+      const walk = { examined: 0, limit: Infinity, signal: this.#closing.signal };
+      const [change] = await this.#find(folder, walk, 1);
+      const pauseMs = Math.min(MAX_PAUSE_MS, (1000 * walk.examined * folders.length) / ENTRIES_PER_SECOND);
+      this.#scans.set(folder.path, { key, change, dueAt: clock.mono() + pauseMs });
+    }
+  }
+
+  async #find({ path, sinceMs, seed }: Folder, walk: Parameters<typeof changesSince>[2], max: number) {
+    const found: FileChange[] = [];
+    let lastAt = 0;
+    for await (const change of changesSince(path, sinceMs, walk)) {
+      lastAt = Math.max(lastAt, change.at);
+      if (found.length < max) found.push(change);
+      if (found.length === max && seed === undefined) break;
+    }
+    if (seed === undefined || found.length === 0) return found;
+    // A file that was only touched, or changed back, leaves nothing to deliver.
+    const key = `${seed} ${lastAt}`;
+    if (this.#compared.get(path)?.key !== key)
+      this.#compared.set(path, { key, isDelivered: await isSeedOf(seed, path).catch(() => false) });
+    return this.#compared.get(path)?.isDelivered ? [] : found;
+  }
+}
+
+function remedyFor({ stack, specs, path, volume, dockerVolume, seed }: Folder, change: FileChange): string {
+  if (seed !== undefined) return "task-org up, in the project's folder, delivers it";
+  const inVolume = posix.join('/', dockerVolume ? '' : SEED_CONTENT, posix.relative(path, change.path));
+  const [target] = specs.flatMap(({ service, volumes }) =>
+    volumes.flatMap(({ name, path: mountedAt, subPath = '', readOnly }) => {
+      const root = posix.join('/', subPath);
+      const isThere = service !== undefined && name === volume && !readOnly && isWithin(inVolume, root);
+      return isThere ? quoteWord(`${service}:${posix.join(mountedAt, posix.relative(root, inVolume))}`) : [];
+    }),
+  );
+  if (target === undefined) return 'no service can write to that place; copy it in with task-org volume cp';
+  if (change.isDirectory) return `entries were removed or moved there; compare it with ${target}`;
+  return `to copy it in: task-org compose -p ${stack} cp ${quoteWord(change.path)} ${target}`;
+}

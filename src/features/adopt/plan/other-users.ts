@@ -1,0 +1,127 @@
+import { existsSync, statSync } from 'node:fs';
+import { readdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import type Docker from 'dockerode';
+import { LABEL } from '../../../adapters/docker/container-spec.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { isMachinePath } from '../../../model/bind-imports.ts';
+import { isWithin } from '../../../model/host-access.ts';
+import { loadProjectTools, type Project } from '../../compose/client.ts';
+import { mayHangAt, resolveLocalLinks } from '../../host-access/client.ts';
+import { COMPOSE } from '../docker/containers.ts';
+import { isRunning, nameOf, projectOf } from '../docker/inventory.ts';
+import type { OriginalsList } from '../schemas.ts';
+
+// Who else on this machine uses a project's paths and volumes.
+
+/** Directories that are searched for projects without containers. */
+const MAX_NEIGHBOURS = 200;
+
+/** One mount of a container, or of a project's files. */
+export interface OtherUser {
+  /** Such as `the container web` or `the project shop`. */
+  readonly who: string;
+  readonly project?: string | undefined;
+  /** Empty for a volume that only a Compose file names. */
+  readonly realPath: string;
+  readonly volume?: string | undefined;
+  readonly isWritten: boolean;
+  readonly isRunning: boolean;
+  /** Its project was adopted, and has its present files in the cluster. */
+  readonly isMoved?: boolean;
+}
+
+/**
+ * Whether a mount is there for the files at `path`. An editor, a monitor or a backup tool mounts a directory of the system, or one
+ * that has the project's `files` too.
+ */
+export const isMeantFor = ({ realPath }: OtherUser, path: string, files: readonly string[]): boolean =>
+  realPath !== '' &&
+  (isWithin(realPath, path) ||
+    (isWithin(path, realPath) &&
+      (!isMachinePath(realPath) || ['/media', '/mnt'].includes(realPath)) &&
+      !files.some((file) => isWithin(file, realPath))));
+
+/** `strangers`: every container that is not part of the move. */
+export async function findOtherUsers(
+  client: ApiClient,
+  own: Project,
+  strangers: readonly Docker.ContainerInfo[],
+): Promise<OtherUser[]> {
+  const { items } = await client.get<OriginalsList>('/v1/moves/originals');
+  const users: OtherUser[] = [];
+  const counted = strangers.filter((info) => !info.Labels?.[LABEL.relay]);
+  for (const info of counted) {
+    const project = projectOf(info);
+    const who = project === undefined || isRunning(info) ? `the container ${nameOf(info)}` : `the project ${project}`;
+    for (const { Source, Name: volume, RW: isWritten } of info.Mounts)
+      users.push({ who, project, realPath: Source, volume, isWritten, isRunning: isRunning(info) });
+  }
+  const directories = strangers.flatMap(({ Labels }) => Labels?.[`${COMPOSE}project.working_dir`] ?? []);
+  const signature = signatureOf(own);
+  for (const other of await projectsBeside([own.directory, ...directories])) {
+    const hasContainers = counted.some((info) => projectOf(info) === other.name);
+    if (other.name === own.name || hasContainers || signatureOf(other) === signature) continue;
+    const common = { who: `the project in ${other.directory}`, project: other.name, isRunning: false };
+    users.push(...mountsOf(other).map((mount) => ({ ...common, ...mount })));
+  }
+  for (const { stack: project, path: realPath, dockerVolume: volume } of items.filter(
+    ({ stack }) => stack !== own.name,
+  ))
+    users.push({
+      who: `the project ${project}`,
+      project,
+      realPath,
+      volume,
+      isWritten: true,
+      isRunning: false,
+      isMoved: true,
+    });
+  return await Promise.all(
+    users.map(async (one) => ({ ...one, realPath: one.realPath && (await resolveLocalLinks(one.realPath)) })),
+  );
+}
+
+function mountsOf({ services, model }: Project): Pick<OtherUser, 'realPath' | 'volume' | 'isWritten'>[] {
+  return [...services.values()].flatMap(({ volumes = [] }) =>
+    volumes.flatMap(({ type, source = '', read_only }) => {
+      const { name: volume, driver_opts: options } = (type === 'volume' && model.volumes?.[source]) || {};
+      const realPath = type === 'bind' ? source : options?.device?.startsWith('/') ? options.device : '';
+      return realPath || volume ? { realPath, volume, isWritten: !read_only } : [];
+    }),
+  );
+}
+
+/** Equal for an old copy of a project, which is no other user of its data. */
+function signatureOf(project: Project): string {
+  const mounts = mountsOf(project).map(({ realPath, volume }) =>
+    (realPath || volume || '').replace(project.directory, '').replace(`${project.name}_`, ''),
+  );
+  return JSON.stringify([[...project.allServices.keys()].sort(), mounts.sort()]);
+}
+
+const neighbours = new Map<string, Project | undefined>();
+
+/** After `docker compose down` only a project's folder is left, usually beside those of the others. */
+async function projectsBeside(directories: readonly string[]): Promise<Project[]> {
+  const { loadProject, localOptions, unlessInvalid } = await loadProjectTools();
+  const options = localOptions({ file: [], profile: ['*'] });
+  const found: string[] = [];
+  for (const parent of new Set(directories.map((one) => dirname(one))))
+    for (const entry of mayHangAt(parent) ? [] : await readdir(parent, { withFileTypes: true }).catch(() => []))
+      if (entry.isDirectory() && !mayHangAt(join(parent, entry.name))) found.push(join(parent, entry.name));
+  return found.slice(0, MAX_NEIGHBOURS).flatMap((cwd) => {
+    // The search for a Compose file must not go on in the directories above.
+    const readFile = (path: string): string | undefined =>
+      (isWithin(path, cwd) || !path.includes('compose.')) && existsSync(path) && statSync(path).isFile()
+        ? options.readFile(path)
+        : undefined;
+    const environment = { HOME: process.env.HOME };
+    if (!neighbours.has(cwd))
+      neighbours.set(
+        cwd,
+        unlessInvalid(() => loadProject({ cwd, environment, files: [], profiles: ['*'], readFile })),
+      );
+    return neighbours.get(cwd) ?? [];
+  });
+}

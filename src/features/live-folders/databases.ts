@@ -1,0 +1,37 @@
+import { closeSync, openSync, readdirSync, readSync } from 'node:fs';
+import { join } from 'node:path';
+import { hasErrno } from '../../model/errors.ts';
+import { mayHangAt } from '../host-access/client.ts';
+
+const MAX_EXAMINED = 1000;
+const SQLITE = Buffer.from('SQLite format 3\0');
+/** Files of SQLite, PostgreSQL, MySQL, MongoDB, Redis, LMDB, LevelDB and their like. */
+const NAMES = /\.(db|sqlite3?|rdb|aof|mdb|ibd|wt|bolt)$|^(PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+)$/;
+
+function isSqlite(path: string): boolean {
+  const [head, fd] = [Buffer.alloc(SQLITE.length), openSync(path, 'r')];
+  try {
+    return readSync(fd, head) === head.length && head.equals(SQLITE);
+  } finally {
+    closeSync(fd);
+  }
+}
+
+/** File locks do not reach the application through a live folder, so such a folder is not offered as one. It looks from the top down. */
+export function holdsDatabase(root: string): boolean {
+  let examined = 0;
+  const directories = [root];
+  for (const directory of directories)
+    try {
+      for (const entry of mayHangAt(directory) ? [] : readdirSync(directory, { withFileTypes: true })) {
+        const path = join(directory, entry.name);
+        if (++examined > MAX_EXAMINED) return false;
+        if (entry.isDirectory()) directories.push(path);
+        else if (entry.isFile() && (NAMES.test(entry.name) || isSqlite(path))) return true;
+      }
+    } catch (error) {
+      // A database server usually closes its directory to other users.
+      if (hasErrno(error, 'EACCES')) return true;
+    }
+  return false;
+}
