@@ -11,7 +11,7 @@ import type { TaskSpec } from '../model/task-spec.ts';
 /** `TASK`, `TASK.SLOT`, `TASK:PATH` or `TASK=REPLICAS`. */
 const NAMED = /^([a-zA-Z0-9][\w.-]*?)(\.\d+)?([:=].*)?$/s;
 
-/** Replaces the names in the command's arguments at `positions`. A name that the cluster knows, also for removed data, stays. */
+/** Replaces the names in the command's arguments at `positions`, and in `--task`. A name that the cluster knows, also for removed data, stays. */
 export async function resolveServiceNames(command: Command, positions: readonly number[]): Promise<void> {
   const client = new ApiClient(resolveTarget(command.optsWithGlobals()));
   const family = command.parent?.parent ? command.parent.name() : command.name();
@@ -24,7 +24,9 @@ export async function resolveServiceNames(command: Command, positions: readonly 
   async function resolveName(text: string, needsPath: boolean): Promise<string> {
     const [, name = '', slot = '', rest = ''] = NAMED.exec(text) ?? [];
     if (name === '' || (needsPath && !rest.startsWith(':'))) return text;
-    if (!(await isUnknown(`/v1/tasks/${name}`)) || !(await isUnknown(`/v1/volumes/${name}${slot}`))) return text;
+    const query = ['exec', 'logs', 'mount'].includes(command.name()) ? '?containerName=true' : '';
+    if (!(await isUnknown(`/v1/tasks/${name}${query}`)) || !(await isUnknown(`/v1/volumes/${name}${slot}`)))
+      return text;
     const task = await taskOfService(name);
     if (task === undefined) return text;
     const { spec } =
@@ -32,6 +34,8 @@ export async function resolveServiceNames(command: Command, positions: readonly 
     // The owner of its group has its data.
     return spec?.group === undefined ? `${task}${slot}${rest}` : `${spec.group}${pathInOwner(spec, rest)}`;
   }
+  const { task: option } = command.opts<{ task?: string }>();
+  if (option !== undefined) command.setOptionValue('task', await resolveName(option, false));
   for (const i of positions) {
     const value: string | string[] | undefined = command.processedArgs[i];
     const needsPath = !command.registeredArguments[i]?.name().startsWith('task');

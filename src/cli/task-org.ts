@@ -56,7 +56,7 @@ program.hook('preAction', async (_, command) => {
   const positions = command.registeredArguments.flatMap((one, i) =>
     /^(task|from$|to$)/.test(one.name()) && command.args[i] ? i : [],
   );
-  if (positions.length > 0 && (process.env.COMPOSE_FILE || isInProject()))
+  if ((positions.length > 0 || command.opts().task) && (process.env.COMPOSE_FILE || isInProject()))
     await (await import('./service-names.ts')).resolveServiceNames(command, positions);
 });
 

@@ -135,7 +135,11 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     sidecar,
     domains,
     createSocketViewService(ctx),
-    createLiveFolderService(ctx, replication.withActiveRoot),
+    createLiveFolderService(
+      ctx,
+      replication.withActiveRoot,
+      (stack) => stacks.get(ctx.driver.peer.state(), stack)?.source.split(',')[0],
+    ),
     createWhatIfService(ctx),
     createKeyService(),
     createOperationService(ctx),

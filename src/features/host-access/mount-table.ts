@@ -29,8 +29,8 @@ export const isNetwork = ({ type, source, point }: MountEntry): boolean =>
 export const mayHang = ({ type, point }: MountEntry): boolean =>
   point !== '/' && (NETWORK_TYPE.test(type) || /^(autofs|9p|virtiofs|gfs2|ocfs2|fuse(\..*)?)$/.test(type));
 
-export function mayHangAt(path: string): boolean {
-  const mount = mountOf(readMounts(), path);
+export function mayHangAt(path: string, mounts = readMounts()): boolean {
+  const mount = mountOf(mounts, path);
   return mount !== undefined && mayHang(mount);
 }
 

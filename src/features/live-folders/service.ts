@@ -8,6 +8,7 @@ import { itemsOf } from '../../services/api/schemas.ts';
 import type { FeatureService, Leftover } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { DirectoryQuery, FILES, FolderView, METHOD_SERVE, MountRequest } from './model.ts';
+import type { ComposeFileOf } from './service/deletions.ts';
 import type { Folders } from './service/folders.ts';
 import { readFolders } from './service/list-file.ts';
 
@@ -15,10 +16,11 @@ import { readFolders } from './service/list-file.ts';
 export function createLiveFolderService(
   ctx: FeatureContext,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
+  fileOf: ComposeFileOf,
 ): FeatureService {
   let folders: Promise<Folders> | undefined;
   const open = (api: ApiContext): Promise<Folders> =>
-    (folders ??= import('./service/folders.ts').then(({ Folders }) => new Folders(ctx, api)));
+    (folders ??= import('./service/folders.ts').then(({ Folders }) => new Folders(ctx, api, fileOf)));
   const list = async () => ({ items: (await folders)?.list() ?? [] });
   return {
     routes: (app, api) => {

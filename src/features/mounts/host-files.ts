@@ -161,11 +161,13 @@ export async function* changesSince(
   sinceMs: number,
   walk: { examined: number; readonly limit: number; readonly signal?: AbortSignal },
 ): AsyncGenerator<FileChange> {
-  const skipped = readMounts().flatMap((mount) => (mayHang(mount) ? mount.point : []));
-  const top = mayHangAt(root) ? undefined : await stat(root).catch(() => undefined);
+  const mounts = readMounts();
+  const skipped = mounts.flatMap((mount) => (mayHang(mount) ? mount.point : []));
+  const top = mayHangAt(root, mounts) ? undefined : await stat(root).catch(() => undefined);
   if (top?.isDirectory() === false && top.ctimeMs > sinceMs) yield { path: root, at: top.ctimeMs, isDirectory: false };
   // An eject that is undone renames the top directory, which is no change of its files.
   const directories = top?.isDirectory() ? [{ path: root, at: top.mtimeMs }] : [];
+  const before = walk.examined;
   for (const directory of directories) {
     let isExplained = directory.at <= sinceMs;
     for await (const { name } of await opendir(directory.path).catch(() => [])) {
@@ -177,6 +179,7 @@ export async function* changesSince(
       if (found.isDirectory()) directories.push({ path, at: found.ctimeMs });
       else if (found.ctimeMs > sinceMs) yield { path, at: found.ctimeMs, isDirectory: false };
     }
-    if (!isExplained) yield { ...directory, isDirectory: true };
+    // A folder that was emptied, or made anew, has nothing that could be missed.
+    if (!isExplained && walk.examined > before) yield { ...directory, isDirectory: true };
   }
 }

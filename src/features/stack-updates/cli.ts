@@ -12,6 +12,7 @@ import { note, print, printTable, printWarnings } from '../../terminal/output.ts
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '../../terminal/schedule-options.ts';
 import { wholeSeconds } from '../../terminal/time-options.ts';
 import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
+import { warnOfChanges } from '../../terminal/unapplied-changes.ts';
 
 const POLL_MS = 300;
 /** The peer may be restarting. */
@@ -120,6 +121,7 @@ async function update(client: ApiClient, stack: string, services: string[], opti
   if (!options.rollback && services.length === 0) printNotes(view);
   const [begun] = view.items;
   if (begun === undefined) return;
+  await warnOfChanges(client, { stack });
   if (!options.detach) note('this goes on if you interrupt the command; --status shows it');
   const result = options.detach ? begun : await follow(client, path, begun);
   if (format === 'json') print(JSON.stringify(result));

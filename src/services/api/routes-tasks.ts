@@ -127,8 +127,13 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
 
   submitRoutes(app, ctx);
 
-  app.get('/tasks/:task', route('viewer', 'Inspect a task', TaskDetail, { params: TaskParam }), async (request) => {
-    const task = findTask(peer, request.params.task);
+  // Any other parameter is ignored.
+  const inspecting = {
+    params: TaskParam,
+    querystring: Type.Object({ containerName: flag("also by a container's name") }),
+  };
+  app.get('/tasks/:task', route('viewer', 'Inspect a task', TaskDetail, inspecting), async (request) => {
+    const task = (request.query.containerName ? findTaskOrContainer : findTask)(peer, request.params.task);
     const l = await lookAtOne(task);
     return {
       ...viewTask(l, task),

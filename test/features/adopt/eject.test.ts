@@ -15,6 +15,7 @@ import { metaOf } from '../../../src/services/api/context.ts';
 import { assign, commit, taken } from '../../core/state/fixtures.ts';
 import { recordsApi } from '../../fixtures/records-api.ts';
 import { load } from '../compose/project.ts';
+import { runCompose } from '../../../src/features/adopt/eject/docker-project.ts';
 
 const FILE = `services:
   db: {image: pg, ports: ["5432:5432"], volumes: [/data]}
@@ -177,4 +178,9 @@ describe('the switch of files', () => {
       { numRuns: 30 },
     );
   });
+});
+
+it('gives Compose no input to wait for', async () => {
+  const compose = { command: ['sh', '-c', 'read answer || echo kept >&2; exit 1'], cwd: '/', env: {} };
+  await expect(runCompose(compose, ['create'])).rejects.toThrow('docker compose create failed: kept');
 });

@@ -13,7 +13,7 @@ describe('a folder of an adopted project', () => {
   const mounting = (Source: string) => [{ Names: ['/c'], Mounts: [{ Source }] }] as never[];
   const folder = (path: string) => ({ name: path, path });
   const originals = {
-    adoptedAt: Date.now() + 60_000,
+    copiedAt: Date.now() + 60_000,
     adopted: mounting(link),
     others: [],
     files: [join(dir, 'compose.yaml')],
@@ -61,6 +61,6 @@ describe('a folder of an adopted project', () => {
   });
 
   it('stays if it has changed', async () => {
-    expect(await reasonToKeep(folder(data), { ...originals, adoptedAt: 0 })).toBe('it has changed since the adoption');
+    expect(await reasonToKeep(folder(data), { ...originals, copiedAt: 0 })).toBe('it has changed since the adoption');
   });
 });

@@ -171,6 +171,15 @@ describe('a volume with driver_opts', () => {
     );
   const specOf = (options: object) => translateProject(projectWith(options)).tasks[0]?.spec as TaskSpec;
 
+  it('binds a relative device of the local driver as a path of the machine', () => {
+    const volume = { driver: 'local', driver_opts: { type: 'none', o: 'bind', device: './films' } };
+    const file = JSON.stringify({ services: { app: { image: 'a', volumes: ['v:/v'] } }, volumes: { v: volume } });
+    expect(translateProject(load(file)).tasks[0]?.spec).toMatchObject({
+      volumes: [],
+      binds: [{ source: '/shop/films' }],
+    });
+  });
+
   it('is an NFS share without a backup, a pin or a drill', () => {
     const { tasks, mounts } = translateProject(projectWith({ type: 'nfs', o: 'addr=nas,vers=4', device: ':/films' }));
     const spec = tasks[0]?.spec as TaskSpec;

@@ -4,7 +4,7 @@ import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openFileSystem } from '../../../src/features/live-folders/fuse/file-system.ts';
-import { OP, ROOT_ID, struct } from '../../../src/features/live-folders/fuse/protocol.ts';
+import { initReply, MAX_DATA_BYTES, OP, ROOT_ID, struct } from '../../../src/features/live-folders/fuse/protocol.ts';
 import type { ServerConfig } from '../../../src/features/live-folders/model.ts';
 import { createRng } from '../../../src/model/random.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -132,3 +132,10 @@ describe.skipIf(lacks('linux'))('the file server of a live folder', () => {
     },
   );
 });
+
+test.each([4096, 16_384, 65_536])(
+  'with pages of %i bytes, the kernel asks for no more than a read returns',
+  (bytes) => {
+    expect(initReply(bytes).readUInt16LE(28) * bytes).toBe(MAX_DATA_BYTES);
+  },
+);

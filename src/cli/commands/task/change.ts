@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
-import { warnOfChanges } from '../../../features/adopt/client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ChangeView, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples } from '../../../terminal/command.ts';
 import { note, print, printError, printWarnings } from '../../../terminal/output.ts';
+import { warnOfChanges } from '../../../terminal/unapplied-changes.ts';
 
 /** stop, start, restart, rm: each takes several tasks, goes on after an error, and says with its exit code. */
 export function changeCommands(program: Command): void {

@@ -4,12 +4,11 @@ import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { print } from '../../../terminal/output.ts';
 import { loadProjectTools } from '../../compose/client.ts';
-import { listChanges } from '../client.ts';
 import { listContainers } from '../docker/inventory.ts';
 import { readOriginals, writeOriginals } from '../originals/record.ts';
 import { nameOfThisFolder } from '../plan/find-project.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
-import { requireLocalPeer, say } from './local-move.ts';
+import { listChanges, requireLocalPeer, say } from './local-move.ts';
 
 /** `adopt --changes`: lists what has changed in the folders that an adoption has left, and marks it as seen. */
 export async function reviewChanges(client: ApiClient, wanted: string | undefined, flags: AdoptFlags): Promise<void> {
@@ -21,7 +20,7 @@ export async function reviewChanges(client: ApiClient, wanted: string | undefine
       hint: 'run this on the machine that task-org status names',
     });
   const seenAt = Date.now();
-  const { items, isComplete } = await listChanges(client, { stack, all: true });
+  const { items, isComplete } = await listChanges(client, stack);
   for (const item of items)
     if (flags.format === 'json') print(JSON.stringify(item));
     else for (const line of [item.path, `  ${item.remedy}`]) print(escapeLine(line));
@@ -29,6 +28,7 @@ export async function reviewChanges(client: ApiClient, wanted: string | undefine
   if (!isComplete) say('there are more');
   say("Never copy a database's files over those that a service has open.");
   if (flags.dryRun) return;
+  if (!flags.yes && !process.stdin.isTTY) return say('to stop reporting these, add --yes');
   await confirm('Stop reporting these? They stay where they are.', flags.yes);
   const originals = await readOriginals(peer.dataDir, stack, adoption.attempt);
   if (originals !== undefined) await writeOriginals(peer.dataDir, stack, { ...originals, seenAt });

@@ -8,7 +8,7 @@ import type { ClusterView } from '../../../services/api/schemas.ts';
 import { note } from '../../../terminal/output.ts';
 import { Journal } from '../moves/journal.ts';
 import { type SettleContext, settle } from '../moves/settle.ts';
-import type { LocalPeer } from '../schemas.ts';
+import type { ChangeList, LocalPeer } from '../schemas.ts';
 
 // What `adopt` and `eject` both need before they change anything.
 
@@ -18,6 +18,9 @@ const UNAVAILABLE_MS = 60_000;
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
 export const say = (text: string): void => note(escapeLine(text));
+
+export const listChanges = (client: ApiClient, stack: string): Promise<ChangeList> =>
+  client.get(`/v1/moves/changes?stack=${encodeURIComponent(stack)}&all=true`);
 
 /** Throws unless the command runs as root beside its peer, in a cluster that knows moves. */
 export async function requireLocalPeer(client: ApiClient, verb: 'adopt' | 'eject'): Promise<LocalPeer> {

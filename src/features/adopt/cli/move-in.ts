@@ -20,8 +20,7 @@ import type { LocalPeer } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { type CopiedData, copyAhead } from './copy-data.ts';
 import { say, whileUnavailable } from './local-move.ts';
-import { writeOriginals } from '../originals/record.ts';
-import { originalPaths } from '../plan/originals.ts';
+import { recordOriginals } from '../plan/originals.ts';
 
 // Carries out a plan. README.md has the steps, and what an interruption of each leaves.
 
@@ -41,13 +40,6 @@ export async function moveIn(
   const { planLiveBinds } = await loadProjectTools();
   const ahead = async () => {
     await begin(client, plan, attempt);
-    const containers = plan.containers.map(({ container }) => container.Name.slice(1));
-    await writeOriginals(peer.dataDir, plan.name, {
-      version: 1,
-      attempt,
-      containers,
-      paths: await originalPaths(plan),
-    });
     const data = await copyAhead(client, peer, plan, signal);
     await provideImages(client, plan);
     const mountLive = await planLiveBinds(client, plan.prepared, { since: Date.now(), isAdopting: true });
@@ -66,6 +58,7 @@ export async function moveIn(
   try {
     say("stopping Docker's containers");
     await retireContainers(waves.toReversed());
+    await recordOriginals(peer.dataDir, plan, attempt);
     const prepared = await lastCopy(client, plan, data);
     signal.throwIfAborted();
     await journal.write({ ...move, step: 'asked' });

@@ -19,6 +19,7 @@ import { requireLocalPeer, say, withJournal } from './local-move.ts';
 import { findOwnFiles, keepOwnFiles } from '../docker/container-files.ts';
 import { findOtherUsers } from '../plan/other-users.ts';
 import type { OriginalsList } from '../schemas.ts';
+import { readOriginals } from '../originals/record.ts';
 
 // `adopt --remove-originals`: deletes what Docker has left of an adopted project, if the cluster has all of it.
 
@@ -73,7 +74,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     ];
     const { items: moved } = await client.get<OriginalsList>('/v1/moves/originals');
     const evidence = {
-      adoptedAt: adoption.at,
+      copiedAt: (await readOriginals(peer.dataDir, name, adoption.attempt))?.copiedAt ?? adoption.at,
       adopted,
       others: await findOtherUsers(client, project, others),
       files: project.files,

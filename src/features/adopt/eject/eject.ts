@@ -8,7 +8,7 @@ import { bytes, print, printWarnings } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
 import { mountedHere, mountFolder, unmountFolder } from '../../live-folders/client.ts';
-import { requireLocalPeer, say, whileUnavailable, withJournal } from '../cli/local-move.ts';
+import { listChanges, requireLocalPeer, say, whileUnavailable, withJournal } from '../cli/local-move.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { machineName } from '../plan/space.ts';
 import { createProject, findOldContainers } from './create-project.ts';
@@ -16,7 +16,6 @@ import { findCompose } from './docker-project.ts';
 import { type EjectPlan, planEject } from './plan.ts';
 import type { EjectMove, Progress } from './schemas.ts';
 import { type EjectResult, settleEjection } from './settle.ts';
-import { listChanges } from '../client.ts';
 import { nameOf } from '../docker/inventory.ts';
 import { readHostScripts, wordsIn } from '../plan/host-scripts.ts';
 
@@ -101,7 +100,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
 
 /** Files that were put here while the cluster had the project, and jobs that were changed for it. */
 async function habitWarnings(client: ApiClient, { name, directory, services }: Project): Promise<string[]> {
-  const { items } = await listChanges(client, { stack: name, all: true });
+  const { items } = await listChanges(client, name);
   const more = items.length > 1 ? ` and ${items.length - 1} more` : '';
   const names = [name, directory, ...[...services.keys()].map((service) => `${name}-${service}`)];
   return [

@@ -7,7 +7,7 @@ import { parseJson } from '../../../model/json.ts';
 import { checker } from '../../../model/record-schemas.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { COMPOSE } from '../docker/containers.ts';
+import { COMPOSE, engine } from '../docker/containers.ts';
 import { isServiceOf } from '../docker/inventory.ts';
 
 // What an adoption has left on this machine. Like the journal it is a file, so that no API client can direct the peer at a path.
@@ -22,6 +22,8 @@ const Originals = Type.Object({
   paths: Type.Array(
     Type.Object({ path: Type.String(), volume: Type.String(), dockerVolume: Type.Optional(Type.String()) }),
   ),
+  /** When the last copy began. Absent after an adoption by an earlier release. */
+  copiedAt: Type.Optional(Type.Number()),
   /** The user has seen the changes up to this time. */
   seenAt: Type.Optional(Type.Number()),
 });
@@ -42,19 +44,26 @@ export async function writeOriginals(dataDir: string, stack: string, originals: 
 }
 
 /** For a stack that an earlier release has adopted: what Docker's containers mount where its services have volumes. */
-export function pathsOfContainers(
+export async function pathsOfContainers(
   specs: readonly TaskSpec[],
   all: readonly Docker.ContainerInfo[],
-): Originals['paths'] {
-  const paths = specs.flatMap(({ stack = '', service, volumes }) =>
-    all
-      .filter((info) => isServiceOf(stack, info) && info.Labels[`${COMPOSE}service`] === service)
-      .flatMap(({ Mounts }) => Mounts)
-      .flatMap(({ Source: path, Name: dockerVolume, Destination }) => {
-        const { name: volume, subPath } = volumes.find((one) => one.path === Destination) ?? {};
-        if (!path || volume === undefined) return [];
-        return dockerVolume ? { path, volume, dockerVolume } : subPath === SEED_CONTENT ? { path, volume } : [];
-      }),
-  );
-  return [...new Map(paths.map((one) => [one.path, one])).values()];
+): Promise<Originals['paths']> {
+  const paths = new Map<string, Originals['paths'][number]>();
+  for (const { stack = '', service, volumes } of specs) {
+    const own = all.filter((info) => isServiceOf(stack, info) && info.Labels[`${COMPOSE}service`] === service);
+    for (const { Source, Name: dockerVolume, Destination } of own.flatMap(({ Mounts }) => Mounts)) {
+      const { name: volume, subPath } = volumes.find((one) => one.path === Destination) ?? {};
+      if (volume === undefined || (!dockerVolume && subPath !== SEED_CONTENT)) continue;
+      // The engine lists no source for a volume that only the image declares.
+      const path =
+        Source ||
+        (
+          await engine()
+            .getVolume(dockerVolume ?? '')
+            .inspect()
+        ).Mountpoint;
+      paths.set(path, { path, volume, ...(dockerVolume && { dockerVolume }) });
+    }
+  }
+  return [...paths.values()];
 }

@@ -19,11 +19,14 @@ import { COMPOSE, isOurs } from '../docker/containers.ts';
 import { isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
 import type { ChangeList, OriginalsList } from '../schemas.ts';
 import { type Originals, pathsOfContainers, readOriginals, writeOriginals } from './record.ts';
+import { readMounts } from '../../../adapters/host/mounts.ts';
 
 // Notices when Docker's containers of an adopted project run again, or files change that its services no longer see.
 
 /** All folders together are examined at this rate, so a large one is due less often. A change at its top makes it due at once. */
 const ENTRIES_PER_SECOND = 50;
+/** Beginning a walk costs as much as this many entries. */
+const WALK_COST = 20;
 const MAX_PAUSE_MS = 6 * 3_600_000;
 /** A check waits this long for its walks, which then go on in the background. */
 const WAIT_MS = 2000;
@@ -75,10 +78,10 @@ export class OriginalsWatch {
     const running = (await this.#deps.listContainers()).filter((info) => isRunning(info) && !isOurs(info));
     const names = (await this.#stacks()).flatMap(({ stack, specs, originals }) =>
       running
-        .filter((info) =>
-          isServiceOf(stack, info)
-            ? specs.some(({ service }) => service === info.Labels[`${COMPOSE}service`])
-            : originals.containers.includes(nameOf(info)),
+        .filter(
+          (info) =>
+            originals.containers.includes(nameOf(info)) ||
+            (isServiceOf(stack, info) && specs.some(({ service }) => service === info.Labels[`${COMPOSE}service`])),
         )
         .map(nameOf),
     );
@@ -137,7 +140,12 @@ export class OriginalsWatch {
       const specs = stackTasks(state(), stack).map(({ spec }) => spec);
       let originals = await readOriginals(dataDir, stack, attempt);
       if (originals === undefined && specs.length > 0) {
-        originals = { version: 1, attempt, containers: [], paths: pathsOfContainers(specs, await listContainers()) };
+        originals = {
+          version: 1,
+          attempt,
+          containers: [],
+          paths: await pathsOfContainers(specs, await listContainers()),
+        };
         await writeOriginals(dataDir, stack, originals);
       }
       if (originals !== undefined) stacks.push({ stack, specs, originals, at });
@@ -147,27 +155,31 @@ export class OriginalsWatch {
 
   async #folders(): Promise<Folder[]> {
     const { dataSets } = this.#deps.state();
-    return (await this.#stacks()).flatMap(({ stack, specs, originals: { paths, seenAt = 0 }, at }) =>
+    return (await this.#stacks()).flatMap(({ stack, specs, at, originals: { paths, copiedAt = at, seenAt = 0 } }) =>
       paths.flatMap((original) => {
         const mounts = specs.flatMap(({ volumes }) => volumes).filter(({ name }) => name === original.volume);
         const seed = mounts.find((one) => one.seed)?.seed;
         const deliveredAt = (seed && newestBackup(dataSets.get(dataSetOf(seed, 0)))?.at) || 0;
         return mounts.length === 0
           ? []
-          : { ...original, stack, specs, seed, sinceMs: Math.max(at, seenAt, deliveredAt) };
+          : { ...original, stack, specs, seed, sinceMs: Math.max(copiedAt, seenAt, deliveredAt) };
       }),
     );
   }
 
   async #scanDue(folders: readonly Folder[]): Promise<void> {
     const { clock } = this.#deps;
+    const mounts = readMounts();
     for (const folder of folders) {
-      const top = mayHangAt(folder.path) ? undefined : await stat(folder.path).catch(() => undefined);
+      const top = mayHangAt(folder.path, mounts) ? undefined : await stat(folder.path).catch(() => undefined);
       const [key, last] = [`${folder.sinceMs} ${folder.seed} ${top?.ctimeMs}`, this.#scans.get(folder.path)];
       if (last?.key === key && clock.mono() < last.dueAt) continue;
       const walk = { examined: 0, limit: Infinity, signal: this.#closing.signal };
       const [change] = await this.#find(folder, walk, 1);
-      const pauseMs = Math.min(MAX_PAUSE_MS, (1000 * walk.examined * folders.length) / ENTRIES_PER_SECOND);
+      const pauseMs = Math.min(
+        MAX_PAUSE_MS,
+        (1000 * (WALK_COST + walk.examined) * folders.length) / ENTRIES_PER_SECOND,
+      );
       this.#scans.set(folder.path, { key, change, dueAt: clock.mono() + pauseMs });
     }
   }

@@ -1,7 +1,7 @@
 import { ignoreMissing } from '../../../adapters/docker/engine-api.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
-import { loadProjectTools, type Prepared } from '../../compose/client.ts';
+import type { Prepared } from '../../compose/client.ts';
 import { anonymousVolume } from '../../mounts/document.ts';
 import type { TreeSize } from '../copy/mirror.ts';
 import { engine } from '../docker/containers.ts';
@@ -22,15 +22,14 @@ export interface Copy {
   readonly inContainer?: { readonly id: string; readonly path: string };
 }
 
-/** Throws if some of the project's data cannot be copied. `taken`: directories of the containers that become volumes. */
+/** Throws if some of the project's data cannot be copied. `taken`: directories of the containers that become volumes. `chosen`: the Docker volumes that have a kind. */
 export async function planCopies(
   { draft, project }: Prepared,
   containers: readonly ServiceContainer[],
   { others, measure }: Pick<BindContext, 'others' | 'measure'>,
   taken: readonly { service: string; target: string }[],
+  chosen: readonly string[],
 ): Promise<Copy[]> {
-  const { kindLines } = await loadProjectTools();
-  const chosen = kindLines(project).flatMap(({ source = '' }) => project.model.volumes?.[source]?.name ?? []);
   const copies: Copy[] = [];
   for (const { task, volume, path, adoptedFrom, dockerName } of draft.holdings.filter(({ isData }) => isData)) {
     const users = draft.tasks.filter(({ spec }) => spec.name === task || spec.group === task).map(({ spec }) => spec);

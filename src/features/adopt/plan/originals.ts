@@ -3,24 +3,26 @@ import { ignoreEnoent } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { mountPoints } from '../../../storage/snapshots/live-comparison.ts';
 import { hasChangedSince } from '../../mounts/client.ts';
-import type { Originals } from '../originals/record.ts';
+import { writeOriginals } from '../originals/record.ts';
 import { realPathOf } from './find-mounts.ts';
 import { isMeantFor, type OtherUser } from './other-users.ts';
 import type { Plan } from './plan.ts';
 
-/** The folders and volumes whose files the services will have from the cluster. */
-export async function originalPaths({ copies, prepared }: Plan): Promise<Originals['paths']> {
+/** Call it just before the last copy. */
+export async function recordOriginals(dataDir: string, plan: Plan, attempt: string): Promise<void> {
+  const { name, copies, prepared } = plan;
   const paths = copies.flatMap(({ source: path, volume, dockerVolume }) =>
     path === undefined ? [] : { path, volume, ...(dockerVolume && { dockerVolume }) },
   );
   for (const { path, volume } of prepared.draft.holdings)
     if (path !== undefined && !paths.some((one) => one.volume === volume))
       paths.push({ path: await realPathOf(path), volume });
-  return paths;
+  const containers = plan.containers.map(({ container }) => container.Name.slice(1));
+  await writeOriginals(dataDir, name, { version: 1, attempt, containers, paths, copiedAt: Date.now() });
 }
 
 export interface Evidence {
-  readonly adoptedAt: number;
+  readonly copiedAt: number;
   /** Those whose data was copied. */
   readonly adopted: readonly Docker.ContainerInfo[];
   readonly others: readonly OtherUser[];
@@ -36,7 +38,7 @@ export const existedAt = ({ Created }: Docker.ContainerInfo, at: number): boolea
 /** Why `adopt --remove-originals` must not delete a volume or folder, if there is a reason. */
 export async function reasonToKeep(
   { name, path }: { readonly name: string; readonly path: string },
-  { adoptedAt, adopted, others, files, inCluster }: Evidence,
+  { copiedAt, adopted, others, files, inCluster }: Evidence,
   mounts: Iterable<string> = mountPoints(),
 ): Promise<string | undefined> {
   const realPath = await realPathOf(path);
@@ -54,5 +56,5 @@ export async function reasonToKeep(
   if ([...mounts].some((point) => isWithin(point, raw.toString('latin1')))) return 'a file system is mounted there';
   if (!(await Promise.all(inCluster.map(realPathOf))).includes(realPath))
     return 'no service in the cluster mounts its copy';
-  return (await hasChangedSince(raw, adoptedAt).catch(ignoreEnoent)) ? 'it has changed since the adoption' : undefined;
+  return (await hasChangedSince(raw, copiedAt).catch(ignoreEnoent)) ? 'it has changed since the adoption' : undefined;
 }

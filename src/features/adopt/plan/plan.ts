@@ -62,7 +62,7 @@ export async function planAdoption(
   all: readonly Docker.ContainerInfo[],
   flags: AdoptFlags,
 ): Promise<Plan> {
-  const { fetchAdoption, joinDockerNetworks, keepLiveBinds, loadProject, prepare, stackRoute } =
+  const { fetchAdoption, joinDockerNetworks, keepLiveBinds, kindLines, loadProject, prepare, stackRoute } =
     await loadProjectTools();
   const adoption = await fetchAdoption(client, found.name);
   const earlier = await earlierData(client, peer, found.name, adoption);
@@ -116,7 +116,8 @@ export async function planAdoption(
     );
   const prepared = await translate();
   expectVariablesSet(prepared, containers);
-  const copies = await planCopies(prepared, containers, ctx, taken);
+  const chosen = kindLines(project).flatMap(({ source = '' }) => project.model.volumes?.[source]?.name ?? []);
+  const copies = await planCopies(prepared, containers, ctx, taken, chosen);
   if (containers.length === 0) expectData(found.name, prepared, copies);
   if (earlier === 'none') await expectSpace(peer, copies);
   const request = {

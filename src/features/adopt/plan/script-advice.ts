@@ -2,13 +2,15 @@ import { basename } from 'node:path';
 import { isWithin } from '../../../model/host-access.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { type HostScript, wordsIn } from './host-scripts.ts';
+import { overlaps } from '../../../model/host-paths.ts';
 
 // Which lines of a machine's scripts concern a project, and what to write in their place. Pure.
 
 const COMPOSE = /(?:\/[\w/.-]*\/)?\bdocker[ -]compose(?=\s|$)/g;
 /** A call of Docker, up to the end of its command. */
 const DOCKER = /(?:\/[\w/.-]*\/)?\bdocker\s+(?:container\s+)?(?!compose\b)([a-z]+)([^;|&<>)`]*)/g;
-const SAME_VERBS = ['exec', 'logs', 'restart', 'start', 'stop'];
+const EXEC_OPTIONS = /^(\s+((-[dit]*[euw]|--env|--env-file|--user|--workdir)\s+("[^"]*"|'[^']*'|[^\s'"])+|-\S+))*/;
+const STATE_VERBS = ['restart', 'start', 'stop'];
 /** Too many scripts name these for other reasons. */
 const COMMON = ['/', '/tmp', '/var', '/var/lib'];
 
@@ -36,63 +38,85 @@ export interface ScriptAdvice {
 }
 
 export function adviseScripts(scripts: readonly HostScript[], subject: ScriptSubject): ScriptAdvice[] {
-  const { name, directory, program, containers, data } = subject;
-  const containerIn = (text: string) => containers.find((one) => wordsIn(text).includes(one.name));
+  const { name, directory, program, containers } = subject;
   const namesProject = (text: string): boolean =>
-    wordsIn(text).some((word) => isWithin(word, directory)) ||
+    wordsIn(text).includes(directory) ||
     text.includes(`${directory}/`) ||
     new RegExp(`\\s(-p|--project-name)[ =]${name}(\\s|$)`).test(text);
-  const dataIn = (text: string) =>
-    data.find(
-      ({ path, dockerVolume }) =>
-        (text.includes(path) && wordsIn(text).some((word) => isWithin(word, path) || path.includes(' '))) ||
-        wordsIn(text).some((word) =>
-          word === dockerVolume
-            ? text.includes('docker')
-            : word.startsWith('/') && !COMMON.includes(word) && isWithin(path, word.replace(/\/\*?$/, '') || word),
-        ),
-    );
+  const setsName = ({ text }: { text: string }): boolean =>
+    /^(export |local )?\w+=|^for /.test(text) && containers.some((one) => wordsIn(text).includes(one.name));
   return scripts.flatMap(({ file, kind, lines }) => {
-    const isOwnFile = kind !== 'table' && (isWithin(file, directory) || lines.some(({ text }) => namesProject(text)));
-    const hasVariable = lines.some(({ text }) => /^(export )?\w+=/.test(text) && containerIn(text));
-    let isElsewhere = false;
-    return lines.flatMap(({ number, text, isAtBoot }): ScriptAdvice[] => {
+    const hasVariable = lines.some(setsName);
+    let isHere = kind !== 'table' && (isWithin(file, directory) || lines.some(({ text }) => namesProject(text)));
+    return lines.flatMap(({ number: line, text, isAtBoot }): ScriptAdvice[] => {
       // A script may visit the folders of several projects.
-      if (/(\bcd\s+|\s-f\s+)['"]?\//.test(text) || kind === 'table') isElsewhere = !namesProject(text);
-      const isCompose = text.search(COMPOSE) >= 0 && (namesProject(text) || (isOwnFile && !isElsewhere));
+      if (/(\bcd\s+|compose\s+-f\s+)['"]?\//.test(text) || kind === 'table') isHere = namesProject(text);
+      const composeAt = text.search(COMPOSE);
+      const isCompose = composeAt >= 0 && (isHere || namesProject(text));
       const notes: string[] = [];
-      let replacement = text.replaceAll(DOCKER, (call, verb: string, rest: string) => {
-        const container = containerIn(rest);
-        if (container === undefined && !(hasVariable && rest.includes('$'))) return call;
-        const renamed = (to = ''): string =>
-          rest.replace(new RegExp(`(?<=[\\s'"])${container?.name.replaceAll('.', '\\.')}(?=[\\s'":]|$)`), to);
-        if (SAME_VERBS.includes(verb)) return `${program} ${verb}${renamed(container?.task)}`;
-        if (verb === 'cp' && container) return `${program} compose -p ${name} cp${renamed(container.service)}`;
-        notes.push(`it would act on the old container; task-org knows it as ${container?.task ?? `a task of ${name}`}`);
-        return call;
-      });
-      if (isAtBoot && (isCompose || /\bdocker\s+(re)?start\b/.test(text)) && (isCompose || replacement !== text)) {
+      let replacement = replaceDocker(text, subject, hasVariable || isCompose, notes);
+      if (isAtBoot && (isCompose || replacement !== text || notes.length > 0)) {
         const how = kind === 'unit' ? `systemctl disable ${quoteWord(basename(file))}` : 'remove this line';
-        const isStart = /\s(up|start|restart)(\s|$)/.test(text);
         const note = `it starts the old containers at each boot, and the cluster needs no such step: ${how}`;
-        if (isStart) return [{ file, line: number, text, notes: [note] }];
-        if (kind === 'unit') return [];
+        if (/\s(up|start|restart)(\s|$)/.test(text)) return [{ file, line, text, notes: [note] }];
+        if (/^Exec(Stop|Reload)/.test(text)) return [];
       }
-      const flag = /\s(-p|--project-name)[ =]/.test(text.slice(text.search(COMPOSE)).split(/\s(?:exec|run)\s/)[0] ?? '')
-        ? ''
-        : ` -p ${name}`;
-      if (isCompose) replacement = replacement.replaceAll(COMPOSE, () => `${program} compose${flag}`);
-      // The project's directory before a Compose command is only where that runs.
-      const rest = text.replace(/\s(-f|--file|--project-directory)[ =]\S+/g, '').replace(/^WorkingDirectory=.*/, '');
-      const used = dataIn(isCompose ? rest.replace(/\bcd\s+\S+/, '') : rest);
-      if (used !== undefined) {
-        const [cp, place] = [`${program} compose -p ${name} cp`, quoteWord(used.place)];
-        notes.push(
-          `${used.path} keeps its old files; read the present ones with ${cp} ${place} - >FILE.tar, and add one with ${cp} FILE ${place}`,
-        );
-      }
+      const hasName = /\s(-p|--project-name)[ =]/.test(text.slice(composeAt).split(/\s(?:exec|run)\s/)[0] ?? '');
+      if (isCompose)
+        replacement = replacement.replaceAll(COMPOSE, () => `${program} compose${hasName ? '' : ` -p ${name}`}`);
+      // Before a Compose command, the project's directory only says where that runs.
+      notes.push(...describeData(isCompose ? text.replace(/\b(cd|project-directory)[\s=]+\S+/g, '') : text, subject));
       if (replacement === text && notes.length === 0) return [];
-      return [{ file, line: number, text, notes, ...(replacement !== text && { replacement }) }];
+      return [{ file, line, text, notes, ...(replacement !== text && { replacement }) }];
     });
   });
+}
+
+/** Replaces the calls of Docker that name one of the containers, and adds a note for those that have no equivalent. */
+function replaceDocker(
+  text: string,
+  { name, program, containers }: ScriptSubject,
+  hasVariable: boolean,
+  notes: string[],
+): string {
+  const named = (word: string) => containers.find((one) => one.name === word.replace(/^['"]|(:.*|['"])$/g, ''));
+  const isOwn = (word: string): boolean => named(word) !== undefined || (hasVariable && /^"?\$/.test(word));
+  return text.replaceAll(DOCKER, (call, verb: string, rest: string) => {
+    const at = verb === 'exec' ? (EXEC_OPTIONS.exec(rest)?.[0].length ?? 0) : 0;
+    // Only the first operand of exec is a container.
+    const operands = rest.slice(at).match(verb === 'exec' ? /\S+/ : /\S+/g) ?? [];
+    const own = operands.filter(isOwn);
+    if (own.length === 0) return call;
+    const renamed = (to: 'task' | 'service'): string =>
+      rest.slice(0, at) +
+      rest.slice(at).replace(verb === 'exec' ? /\S+/ : /\S+/g, (word) => {
+        const container = named(word);
+        return container ? word.replace(container.name, container[to]) : word;
+      });
+    if (verb === 'cp' && own.some(named)) return `${program} compose -p ${name} cp${renamed('service')}`;
+    if (verb === 'exec' || verb === 'logs' || (STATE_VERBS.includes(verb) && own.length === operands.length))
+      return `${program} ${verb}${renamed('task')}`;
+    notes.push(
+      `it would act on the old container; task-org knows it as ${named(own[0] ?? '')?.task ?? `a task of ${name}`}`,
+    );
+    return call;
+  });
+}
+
+function describeData(text: string, { name, program, data }: ScriptSubject): string[] {
+  const words = text.startsWith('WorkingDirectory=')
+    ? []
+    : wordsIn(text).map((word) => word.replace(/(?<=.)\/\*?$/, ''));
+  const used = data.find(({ path, dockerVolume }) =>
+    words.some((word) =>
+      word.startsWith('/')
+        ? overlaps(word, path) && !COMMON.includes(word)
+        : word === dockerVolume && text.includes('docker'),
+    ),
+  );
+  if (used === undefined) return [];
+  const [cp, place] = [`${program} compose -p ${name} cp`, quoteWord(used.place)];
+  return [
+    `${used.path} keeps its old files; read the present ones with ${cp} ${place} - >FILE.tar, and add one with ${cp} FILE ${place}`,
+  ];
 }

@@ -1,3 +1,4 @@
+import { relative } from 'node:path';
 import { liveMounts } from '../../../adapters/host/mounts.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
@@ -10,8 +11,9 @@ import { withChoices } from '../translate/adoption.ts';
 import { serviceMounts } from '../translate/stack.ts';
 import { fetchAdoption, warnOfEditedFolders } from './adoption.ts';
 import { planBinds } from './bind-plan.ts';
-import { stackRoute, unlessInvalid } from './project.ts';
-import { warnOfChanges } from '../../adopt/client.ts';
+import { fetchProject, stackRoute, unlessInvalid } from './project.ts';
+import { warnOfChanges } from '../../../terminal/unapplied-changes.ts';
+import { regularFile } from './kept-files.ts';
 
 // Under Docker a bind is live, so a service that starts reads the edits. Here they are uploaded first. Nothing else is taken from
 // the Compose file.
@@ -47,13 +49,22 @@ export async function uploadEditedBinds(
   return { binds: edited.length > 0 ? edited.map(([volume, seed]) => ({ volume, seed })) : undefined, report };
 }
 
-/** Without the project's files, this machine's peer may know of an edit. */
-export async function warnOfAdoptedFolders(client: ApiClient, options: LoadOptions): Promise<void> {
-  const name = findProjectName(options);
-  const adoption = await fetchAdoption(client, name);
-  const project = adoption && unlessInvalid(() => loadProject(options));
-  if (project) await warnOfEditedFolders(withChoices(project, adoption.choices), adoption);
-  else if (adoption) await warnOfChanges(client, { stack: name });
+/** Under Docker a start also reads the files of secrets, configs and adopted folders. Without the project's files, the peer may know of an edit. */
+export async function warnOfOtherEdits(client: ApiClient, options: LoadOptions): Promise<void> {
+  const stack = findProjectName(options);
+  const project = unlessInvalid(() => loadProject(options));
+  if (project === undefined) return await warnOfChanges(client, { stack });
+  const adoption = await fetchAdoption(client, stack);
+  await warnOfEditedFolders(withChoices(project, adoption?.choices), adoption);
+  const files = [project.model.secrets, project.model.configs].flatMap((all) =>
+    Object.values(all ?? {}).flatMap(({ file }) => file ?? []),
+  );
+  const stored = files.length > 0 ? await fetchProject(client, stack).catch(() => undefined) : undefined;
+  for (const file of files) {
+    const deployed = stored?.project.resources[relative(project.directory, file)];
+    if (deployed !== undefined && deployed !== (regularFile(file)?.toString('base64') ?? deployed))
+      printWarnings([`the edit of ${file} is not applied; task-org up delivers it`]);
+  }
 }
 
 async function readBinds(

@@ -24,7 +24,7 @@ export const fetchRevisions = (client: ApiClient, name: string): Promise<Revisio
     if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
   });
 
-const regularFile = (path: string): Buffer | undefined => {
+export const regularFile = (path: string): Buffer | undefined => {
   try {
     return statSync(path).isFile() ? readFileSync(path) : undefined;
   } catch {

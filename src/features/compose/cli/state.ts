@@ -9,7 +9,7 @@ import type { StackChange } from '../schemas.ts';
 import { loadOptions, projectName, stackRoute } from './project.ts';
 import { listServices } from './replicas.ts';
 import { waitForStack } from './wait.ts';
-import { warnOfChanges } from '../../adopt/client.ts';
+import { warnOfChanges } from '../../../terminal/unapplied-changes.ts';
 
 // The commands that stop, start, signal and remove deployed services.
 
@@ -74,8 +74,8 @@ async function start(
   const options = await loadOptions(compose);
   const name = findProjectName(options);
   const noDeps = deps === false || undefined;
-  const { uploadEditedBinds, warnOfAdoptedFolders } = await import('./edited-binds.ts');
-  await warnOfAdoptedFolders(client, options);
+  const { uploadEditedBinds, warnOfOtherEdits } = await import('./edited-binds.ts');
+  await warnOfOtherEdits(client, options);
   const edits = await uploadEditedBinds(client, options, verb, services, noDeps);
   const tasks = await change(client, name, verb, { services, timeout, noDeps, binds: edits?.binds });
   await waitForStack(client, name, tasks, { healthy: wait, timeoutMs: waitTimeout ? waitTimeout * 1000 : undefined });

@@ -47,7 +47,7 @@ export function shareOf(project: Volumes, mount: Mount): { share: Share; passwor
   if (type === undefined || unknown !== undefined) {
     diagnostics.error(
       diagnostics.locate(options.given, unknown),
-      `expected type (${SHARE_TYPES.join(', ')}), device and o; or o: bind with a path as device, which must be absolute unless you add driver: local`,
+      `expected type (${SHARE_TYPES.join(', ')}), device and o; or o: bind with an absolute path as device, or a relative one and driver: local`,
     );
     return undefined;
   }

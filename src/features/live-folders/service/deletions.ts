@@ -9,7 +9,6 @@ import { isWithin } from '../../../model/host-access.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
 import { HOLD_VERSION, holdBackup } from '../../backup/core.ts';
-import { stacks } from '../../compose/model.ts';
 import type { Folder } from '../model.ts';
 
 // An `rm -r` of a project's folder also deletes the application's files in its live folders. Nothing tells it from a wanted
@@ -21,15 +20,20 @@ const SERIES_GAP_MS = 10_000;
 const BACKUP_WAIT_MS = 20_000;
 const POLL_MS = 500;
 
+/** The path of the Compose file that a stack was deployed from. */
+export type ComposeFileOf = (stack: string) => string | undefined;
+
 export class DeletionGuard {
   readonly #api: ApiContext;
   readonly #folder: Folder;
+  readonly #fileOf: ComposeFileOf;
   #lastAt = 0;
   #isWatching = false;
   /** Until the Compose file is back, later deletions are the user's own. */
   #isReported = false;
 
-  constructor(api: ApiContext, folder: Folder) {
+  constructor(api: ApiContext, folder: Folder, fileOf: ComposeFileOf) {
+    this.#fileOf = fileOf;
     this.#api = api;
     this.#folder = folder;
   }
@@ -41,7 +45,7 @@ export class DeletionGuard {
     this.#lastAt = clock.mono();
     if (this.#isWatching) return;
     const state = driver.peer.state();
-    const [file = ''] = stacks.get(state, stack)?.source.split(',') ?? [];
+    const file = this.#fileOf(stack) ?? '';
     const spec = taskNamed(state, task)?.spec;
     const holder = spec && (groupOwner(state, spec)?.spec ?? spec);
     if (!file.startsWith('/') || !isWithin(directory, dirname(file)) || !holder?.backup) return;

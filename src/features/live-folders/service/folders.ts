@@ -37,7 +37,7 @@ import {
 import { readFolders } from './list-file.ts';
 import { findVolume } from './serve.ts';
 import { isDeletion, MAX_MESSAGE_BYTES } from '../fuse/protocol.ts';
-import { DeletionGuard } from './deletions.ts';
+import { type ComposeFileOf, DeletionGuard } from './deletions.ts';
 
 const PROGRAM = new URL(
   import.meta.url.endsWith('.ts') ? '../fuse/mount-main.ts' : './folder-mounts.js',
@@ -57,11 +57,13 @@ interface Entry {
 export class Folders {
   readonly #ctx: FeatureContext;
   readonly #api: ApiContext;
+  readonly #fileOf: ComposeFileOf;
   readonly #entries = new Map<string, Entry>();
   #link: HelperLink<MountConfig, MountStatus> | undefined;
   #queue: Promise<unknown> = Promise.resolve();
 
-  constructor(ctx: FeatureContext, api: ApiContext) {
+  constructor(ctx: FeatureContext, api: ApiContext, fileOf: ComposeFileOf) {
+    this.#fileOf = fileOf;
     this.#ctx = ctx;
     this.#api = api;
     for (const folder of readFolders(ctx.dataDir)) this.#start(folder);
@@ -183,7 +185,7 @@ export class Folders {
   }
 
   #start(folder: Folder): void {
-    const guard = new DeletionGuard(this.#api, folder);
+    const guard = new DeletionGuard(this.#api, folder, this.#fileOf);
     const entry: Entry = { folder, guard, stopping: new AbortController(), problem: 'connecting' };
     this.#entries.get(folder.directory)?.stopping.abort();
     this.#entries.set(folder.directory, entry);

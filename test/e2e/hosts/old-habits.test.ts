@@ -1,0 +1,177 @@
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { BUSYBOX_IMAGE, busyboxImage } from '../../../src/chaos/scenario/hosts/image.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
+import { OurCluster } from '../../bench/ours.ts';
+import { ExampleApp } from '../../fixtures/example-app.ts';
+import { createHostLab } from '../../fixtures/host-lab.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+
+// An owner adopts projects on one machine, and keeps the habits of Docker. The tests of `shop` build on each other.
+
+const WAIT_MS = 90_000;
+
+describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'))(
+  'old habits',
+  { timeout: 300_000 },
+  () => {
+    const prefix = 'tohabit';
+    const lab = createHostLab({ hosts: 1, dir: join(tmpdir(), prefix), prefix, subnet: '10.237.0.0/24', docker: true });
+    const cluster = new OurCluster(lab, [1]);
+    const app = new ExampleApp(lab);
+    const sh = async (project: string, lines: string): Promise<string> =>
+      (await app.script(1, `mkdir -p ${project}; cd ${project}\n${lines}`, lab.homeInside)).trim();
+    const box = (fields: object) => ({
+      image: BUSYBOX_IMAGE,
+      command: 'sleep 9999',
+      stop_signal: 'SIGKILL',
+      ...fields,
+    });
+    const create = (project: string, services: object, more = {}) =>
+      sh(project, `cat >compose.yaml <<'END'\n${JSON.stringify({ services, ...more })}\nEND\ndocker compose up -d`);
+    const untilStatus = (pattern: RegExp) =>
+      until(
+        `status matches ${pattern}`,
+        WAIT_MS,
+        async () => pattern.exec(await sh('.', 'task-org status')) ?? undefined,
+        1000,
+      );
+
+    beforeAll(async () => {
+      await lab.up();
+      await Promise.all([lab.loadImage(1, busyboxImage()), cluster.form()]);
+    }, 300_000);
+    afterAll(async () => {
+      cluster.close();
+      await lab.down();
+    });
+
+    it('the plan begins with what only a container has and with the jobs, and both come along', async () => {
+      await sh(
+        'shop',
+        'mkdir -p data docs conf; echo row >data/rows; echo paper >docs/a; echo one >conf/a; echo one >key',
+      );
+      await create(
+        'shop',
+        {
+          db: box({
+            container_name: 'shopdb',
+            volumes: ['./data:/data', './docs:/docs', './conf:/conf:ro'],
+            configs: ['key'],
+          }),
+        },
+        { configs: { key: { file: './key' } } },
+      );
+      const plan = await sh(
+        'shop',
+        `docker exec shopdb sh -c 'mkdir -p /var/lib/graph; echo edges >/var/lib/graph/db; chown -R 7:8 /var/lib/graph; echo key >/licence'
+      mkdir -p /etc/cron.d; echo "@daily root echo more | docker exec -i shopdb sh -c 'cat /data/rows -; exit 3'" >/etc/cron.d/shop
+      task-org adopt --dry-run`,
+      );
+      expect(plan).toMatch(
+        /LOST.*\n.*only the container has \/var\/lib\/graph\/db.* --volume db:\/var\/lib\/graph .*\n.*\/licence/,
+      );
+      await sh('shop', 'task-org adopt -y --volume db:/var/lib/graph --storage db:/docs=live');
+      expect(await sh('shop', "task-org exec db sh -c 'cd /var/lib/graph; cat db; stat -c %u:%g . db'")).toBe(
+        'edges\n7:8\n7:8',
+      );
+      const [, job] = /use: @daily root (.*)/.exec(plan) ?? [];
+      expect(await sh('.', `cat >job <<'END'\n${job}\nEND\nenv -i /bin/sh job || echo $?`)).toBe('row\nmore\n3');
+    });
+
+    it('an old container, a dropped file and an edit are reported, with remedies that work', async () => {
+      await sh('shop', 'docker start shopdb; echo invoice >data/scan; echo two >conf/a');
+      const [, stop = ''] = await untilStatus(/shopdb .*under Docker again.*\n.*machine: (.*)/);
+      await untilStatus(/data\/scan changed.*\n.*adopt --changes shop/);
+      expect(await sh('shop', 'task-org restart db')).toMatch(
+        /(?=.*conf\/a is not applied)(?=.*data\/scan is not applied)/s,
+      );
+      expect(await sh('shop', 'echo two >key; task-org compose restart')).toMatch(
+        /data\/scan is not delivered.*\n.*key is not applied/,
+      );
+      const [, copy] = /to copy it in: (.*)/.exec(await sh('shop', `${stop}; task-org adopt --changes -y`)) ?? [];
+      expect(await sh('shop', `${copy} 2>/dev/null; task-org exec shopdb cat /data/scan /conf/a`)).toBe('invoice\ntwo');
+      expect(await sh('shop', 'task-org adopt --changes')).toContain('no file of shop has changed');
+    });
+
+    it('--remove-originals keeps the files of a container, and a folder that has changed', async () => {
+      await sh('shop', 'task-org backup now db; task-org adopt --remove-originals -y');
+      expect(await sh('shop', 'docker ps -aqf name=shopdb; cat shopdb.files-*/licence data/scan')).toBe('key\ninvoice');
+    });
+
+    it("the command that status names undoes an rm -r of the project's folder, with the last file", async () => {
+      await until('the folder answers', WAIT_MS, () => sh('shop', 'cat docs/a').catch(() => ''));
+      await sh('.', 'echo last >shop/docs/b; rm -rf shop || true');
+      const [, restore] = await untilStatus(/live folder .*\n {2}next: ([^;]*)/);
+      await sh('.', `${restore} -y; task-org compose -p shop start --wait`);
+      expect(await sh('.', 'task-org exec shop-db cat /docs/a /docs/b')).toBe('paper\nlast');
+      expect(await sh('.', 'task-org volume unmount shop/docs; task-org status')).not.toContain('live folder');
+    });
+
+    describe.skipIf(lacks('soak'))('with more projects', () => {
+      it('a project that is down keeps a shared folder on the machine, and a shared volume is refused', async () => {
+        const media = `${lab.homeInside}/media`;
+        await sh('.', 'mkdir -p media/new; docker volume create both');
+        const both = { volumes: { both: { external: true } } };
+        await create('get', { get: box({ volumes: [`${media}/new:/new`, 'both:/both'] }) }, both);
+        await sh('get', 'docker compose down');
+        await create('tv', { tv: box({ volumes: [`${media}:/media`, 'both:/both'] }) }, both);
+        await expect(sh('tv', 'task-org adopt -y')).rejects.toThrow(/get uses the volume both too/);
+        await sh(
+          'tv',
+          'task-org adopt -y --storage /both=replicated; task-org backup now tv; task-org adopt --remove-originals -y',
+        );
+        await sh('get', 'docker compose up -d; docker compose exec -T get touch /new/film');
+        expect(await sh('tv', 'task-org exec tv ls /media/new; docker volume ls -qf name=^both')).toBe('film\nboth');
+      });
+
+      it('eject writes to a disk in a folder, keeps the files of old containers, and names what it needs', async () => {
+        await sh('disk', 'mkdir -p data/big; mount -t tmpfs none data/big; echo old >data/big/a; echo old >data/a');
+        await create('disk', { app: box({ volumes: ['./data:/data'] }) });
+        const fill = "sh -c 'mkdir -p /own /left; echo $0 | tee /own/a /left/a /data/a /data/big/a'";
+        await sh(
+          'disk',
+          `docker compose exec -T app ${fill} docker; task-org adopt -y --volume app:/own; task-org exec app ${fill} cluster`,
+        );
+        const labels = ['project=disk', 'service=app'].map((label) => `-l com.docker.compose.${label}`).join(' ');
+        await sh(
+          'disk',
+          `docker run --name taskorg-branch-1 -l org.task-org.task=t ${labels} ${BUSYBOX_IMAGE} sh -c 'echo branch >/b'`,
+        );
+        await expect(
+          sh('disk', 'echo "none $PWD/data/other tmpfs defaults" >/etc/fstab; task-org eject -y'),
+        ).rejects.toThrow('data/other is not mounted');
+        await expect(sh('disk', ': >/etc/fstab; task-org eject -y')).rejects.toThrow('add /own to the volumes of app');
+        await sh('disk', `sed -i 's|"./data:/data"|&,"/own"|' compose.yaml; task-org eject -y`);
+        const read =
+          'docker compose exec -T app cat /own/a /data/a /data/big/a; cat disk-app-1.files-*/left/a taskorg-branch-1.files-*/b';
+        expect((await sh('disk', read)).split('\n')).toEqual(['cluster', 'cluster', 'cluster', 'docker', 'branch']);
+        expect(
+          await sh('disk', 'docker compose down; cat data/big/.before-eject-*/a; umount data/big; ls -A data/big'),
+        ).toMatch(/\ndocker$/);
+      });
+
+      it('the command that a failed adoption names shows the error', async () => {
+        await create('bad', { app: box({ restart: 'always', command: ['sh', '-c', 'cat /key && sleep 9999'] }) });
+        await sh('bad', 'echo k >key; docker cp key bad-app-1:/key; docker compose restart -t 0');
+        await expect(sh('bad', 'task-org adopt -y --wait-timeout 6s')).rejects.toThrow(
+          'task-org compose -p bad logs shows why',
+        );
+        expect(await sh('.', 'task-org compose -p bad logs')).toContain("can't open '/key'");
+      });
+
+      it('a member of a group has its backups and files under the name of its service', async () => {
+        await create('pair', { a: box({ volumes: ['./in:/in'] }), b: box({ volumes: ['./in:/work'] }) });
+        await sh(
+          'pair',
+          'echo shared >in/f; task-org adopt -y; task-org backup now b; mkdir out; task-org volume cp b:/work/f out',
+        );
+        expect(await sh('pair', 'cat out/f')).toBe('shared');
+        await sh('other', `echo 'services: {shopdb: {image: a}}' >compose.yaml`);
+        expect(await sh('other', 'task-org exec shopdb cat /docs/a')).toBe('paper');
+        expect(await sh('pair/out', 'task-org backup ls a')).toContain('pair-a.volumes');
+      });
+    });
+  },
+);

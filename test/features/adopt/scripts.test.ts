@@ -1,0 +1,114 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import fc from 'fast-check';
+import { expect, it, onTestFinished } from 'vitest';
+import { readHostScripts } from '../../../src/features/adopt/plan/host-scripts.ts';
+import { adviseScripts } from '../../../src/features/adopt/plan/script-advice.ts';
+
+const subject = {
+  name: 'shop',
+  directory: '/srv/shop',
+  program: '/bin/T',
+  containers: [{ name: 'shopdb', service: 'db', task: 'shop-db' }],
+  data: [
+    { path: '/srv/shop/data', place: 'db:/data' },
+    { path: '/var/lib/docker/volumes/shop_files/_data', dockerVolume: 'shop_files', place: 'db:/files' },
+  ],
+};
+
+/** ROOT in a text stands for the machine's root directory. */
+function advise(files: Record<string, string>) {
+  const root = mkdtempSync(join(tmpdir(), 'task-org-scripts-'));
+  onTestFinished(() => rmSync(root, { recursive: true }));
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(root, name)), { recursive: true });
+    writeFileSync(join(root, name), text.replaceAll('ROOT', root));
+  }
+  return adviseScripts(readHostScripts(root), subject).map((one) => ({ ...one, file: one.file.slice(root.length) }));
+}
+const inCron = (command: string) => advise({ 'etc/cron.d/jobs': `# nightly\n0 3 * * * root ${command}\n` });
+
+it.each([
+  ['docker exec shopdb pg_dump | gzip >/b/d.gz', '/bin/T exec shop-db pg_dump | gzip >/b/d.gz'],
+  ['/usr/bin/docker exec -i -u pg "shopdb" psql <f', '/bin/T exec -i -u pg "shop-db" psql <f'],
+  ['docker exec shopdb pg_dump shopdb', '/bin/T exec shop-db pg_dump shopdb'],
+  ['docker stop shopdb; docker container start shopdb', '/bin/T stop shop-db; /bin/T start shop-db'],
+  ['docker exec other true && docker restart shopdb', 'docker exec other true && /bin/T restart shop-db'],
+  ["docker exec -e 'A=b c' -itu pg shopdb true", "/bin/T exec -e 'A=b c' -itu pg shop-db true"],
+  ['docker cp shopdb:/data/dump /b', '/bin/T compose -p shop cp db:/data/dump /b'],
+  [
+    'cd /srv/shop && docker compose exec -T db mysqldump -p x',
+    'cd /srv/shop && /bin/T compose -p shop exec -T db mysqldump -p x',
+  ],
+  ['docker-compose -p shop restart', '/bin/T compose -p shop restart'],
+  ['docker compose -f /srv/shop/compose.yaml pull', '/bin/T compose -p shop -f /srv/shop/compose.yaml pull'],
+])('replaces %s', (command, expected) => {
+  expect(inCron(command)).toMatchObject([{ line: 2, replacement: `0 3 * * * root ${expected}`, notes: [] }]);
+});
+
+it.each([
+  ['tar cf /b/a.tar /srv/shop/data', 'cp db:/data - >FILE.tar'],
+  ['cd /srv/shop && tar cf /b/a.tar data', 'cp db:/data - >FILE.tar'],
+  ['restic backup /srv/', 'cp db:/data - >FILE.tar'],
+  ['mv /in/* /srv/shop/data/inbox/', 'cp FILE db:/data'],
+  ['docker run --rm -v shop_files:/v busybox tar c /v', 'cp db:/files - >FILE.tar'],
+  ['docker stop -t 5 shopdb other', 'task-org knows it as shop-db'],
+  ['docker inspect shopdb', 'task-org knows it as shop-db'],
+])('explains %s', (command, note) => {
+  expect(inCron(command)).toEqual([expect.objectContaining({ notes: [expect.stringContaining(note)] })]);
+  expect(inCron(command)[0]?.replacement).toBeUndefined();
+});
+
+it.each([
+  'docker exec shopdb2 true',
+  'docker exec other pg_dump shopdb',
+  'systemctl reload shopdb',
+  'cd /srv/shop2 && docker compose pull',
+  'tar cf /b/a.tar /srv/shopping /tmp',
+  'cd / && run-parts /etc/cron.daily',
+])('leaves %s alone', (command) => expect(inCron(command)).toEqual([]));
+
+it('follows the scripts that jobs run, with their variables, directories and continued lines', () => {
+  const found = advise({
+    'var/spool/cron/crontabs/root': '@daily ~/bin/nightly\n',
+    'root/bin/nightly':
+      '#!/bin/sh\nROOT/opt/dump.sh\ncd /srv/shop\ndocker compose \\\n  stop\ncd /srv/wiki\ndocker compose stop\n',
+    'opt/dump.sh': '# docker exec shopdb old\nDB=shopdb\ndocker exec $DB pg_dump\n',
+    'opt/unused.sh': 'docker exec shopdb true\n',
+  });
+  expect(found.flatMap(({ file, line, replacement }) => (replacement ? `${file}:${line} ${replacement}` : []))).toEqual(
+    ['/root/bin/nightly:4 /bin/T compose -p shop stop', '/opt/dump.sh:3 /bin/T exec $DB pg_dump'],
+  );
+});
+
+it('says to disable what starts the project at boot, but not a unit that a timer runs', () => {
+  const unit = (command: string) =>
+    `[Service]\nWorkingDirectory=/srv/shop\nExecStart=/usr/bin/docker compose ${command}\n`;
+  const found = advise({
+    'etc/crontab': '@reboot root docker start shopdb\n',
+    'etc/systemd/system/shop.service': `${unit('up -d')}ExecStop=/usr/bin/docker compose down\n`,
+    'etc/systemd/system/update.service': unit('up -d'),
+    'etc/systemd/system/update.timer': '',
+  });
+  expect(found.map(({ replacement, notes }) => replacement ?? notes[0]?.replace(/.*: /, ''))).toEqual([
+    'remove this line',
+    'systemctl disable shop.service',
+    'ExecStart=/bin/T compose -p shop up -d',
+  ]);
+});
+
+it('takes any text, and replaces only lines that call Docker', () => {
+  const word = fc.oneof(
+    fc.string({ maxLength: 5 }),
+    fc.constantFrom('docker', 'exec', 'compose', 'shopdb', '/srv/shop', '$&'),
+  );
+  fc.assert(
+    fc.property(fc.array(word), (words) => {
+      const lines = [{ number: 1, text: words.join(' '), isAtBoot: false }];
+      for (const { text, replacement } of adviseScripts([{ file: '/a', kind: 'script', lines }], subject))
+        expect(replacement === undefined || (text.includes('docker') && replacement.includes('/bin/T '))).toBe(true);
+    }),
+    { seed: 92, numRuns: 500 },
+  );
+});
