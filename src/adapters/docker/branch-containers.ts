@@ -1,3 +1,4 @@
+import type Docker from 'dockerode';
 import { type ContainerSummary, isBranch, type Owner, ownLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
@@ -15,6 +16,12 @@ export interface BranchContainers {
   list(signal: AbortSignal): Promise<BranchContainer[]>;
   /** Its volumes stay. */
   remove(id: string, signal: AbortSignal): Promise<void>;
+}
+
+/** Without changes the engine answers `null`, which the client library passes on as bytes. */
+export async function changesOf(container: Docker.Container): Promise<{ Path: string; Kind: number }[]> {
+  const answer: unknown = await container.changes();
+  return Array.isArray(answer) ? answer : [];
 }
 
 /** The containers of this peer's replicas that lost against another replica of their slot. */
@@ -36,8 +43,8 @@ export function branchContainers(api: EngineApi, owner: Owner): BranchContainers
           Mounts.some(({ Destination }) => `${Destination}/`.startsWith(`${path}/`));
         const hasFiles =
           compared.get(`${id} ${stoppedAt}`) ??
-          (await container.changes().then(
-            (changes: { Path: string }[] | null) => (changes ?? []).some(({ Path }) => !isMountPoint(Path)),
+          (await changesOf(container).then(
+            (changes) => changes.some(({ Path }) => !isMountPoint(Path)),
             () => true,
           ));
         compared.set(`${id} ${stoppedAt}`, hasFiles);

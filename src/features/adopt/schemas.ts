@@ -18,7 +18,13 @@ export type Holders = Static<typeof Holders>;
 
 export const OriginalsList = Type.Object({
   items: Type.Array(
-    Type.Object({ stack: Type.String(), path: Type.String(), dockerVolume: Type.Optional(Type.String()) }),
+    Type.Object({
+      stack: Type.String(),
+      path: Type.String(),
+      dockerVolume: Type.Optional(Type.String()),
+      copiedAt: Type.Number(),
+      sinceMs: Type.Number({ description: 'changes after this time are reported' }),
+    }),
   ),
 });
 export type OriginalsList = Static<typeof OriginalsList>;

@@ -145,11 +145,11 @@ export async function hasChangedSince(path: Buffer, sinceMs: number): Promise<bo
   return false;
 }
 
-/** `isDirectory`: an entry was removed from it, or it was moved here. */
 export interface FileChange {
   readonly path: string;
   readonly at: number;
-  readonly isDirectory: boolean;
+  /** `directory`: a new one, for each file in it. `entries`: one was removed from this directory, or the directory was moved here. */
+  readonly kind: 'file' | 'directory' | 'entries';
 }
 
 /**
@@ -164,11 +164,16 @@ export async function* changesSince(
   const mounts = readMounts();
   const skipped = mounts.flatMap((mount) => (mayHang(mount) ? mount.point : []));
   const top = mayHangAt(root, mounts) ? undefined : await stat(root).catch(() => undefined);
-  if (top?.isDirectory() === false && top.ctimeMs > sinceMs) yield { path: root, at: top.ctimeMs, isDirectory: false };
+  if (top?.isDirectory() === false && top.ctimeMs > sinceMs) yield { path: root, at: top.ctimeMs, kind: 'file' };
   // An eject that is undone renames the top directory, which is no change of its files.
-  const directories = top?.isDirectory() ? [{ path: root, at: top.mtimeMs }] : [];
+  const directories: { path: string; at: number; newTop?: string | undefined }[] = top?.isDirectory()
+    ? [{ path: root, at: top.mtimeMs }]
+    : [];
   const before = walk.examined;
   for (const directory of directories) {
+    const { newTop } = directory;
+    const change = (path: string, at: number, kind: FileChange['kind']): FileChange =>
+      newTop ? { path: newTop, at, kind: 'directory' } : { path, at, kind };
     let isExplained = directory.at <= sinceMs;
     for await (const { name } of await opendir(directory.path).catch(() => [])) {
       if (++walk.examined > walk.limit || walk.signal?.aborted) return;
@@ -176,10 +181,15 @@ export async function* changesSince(
       const found = skipped.includes(path) ? undefined : await lstat(path).catch(() => undefined);
       isExplained ||= (found?.ctimeMs ?? 0) > sinceMs;
       if (found === undefined || name.startsWith('.git')) continue;
-      if (found.isDirectory()) directories.push({ path, at: found.ctimeMs });
-      else if (found.ctimeMs > sinceMs) yield { path, at: found.ctimeMs, isDirectory: false };
+      if (found.isDirectory())
+        directories.push({
+          path,
+          at: found.ctimeMs,
+          newTop: newTop ?? (found.birthtimeMs > sinceMs ? path : undefined),
+        });
+      else if (found.ctimeMs > sinceMs) yield change(path, found.ctimeMs, 'file');
     }
     // A folder that was emptied, or made anew, has nothing that could be missed.
-    if (!isExplained && walk.examined > before) yield { ...directory, isDirectory: true };
+    if (!isExplained && walk.examined > before) yield change(directory.path, directory.at, 'entries');
   }
 }

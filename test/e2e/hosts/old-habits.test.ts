@@ -55,6 +55,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       await create(
         'shop',
         {
+          idle: box({}),
           db: box({
             container_name: 'shopdb',
             volumes: ['./data:/data', './docs:/docs', './conf:/conf:ro'],
@@ -81,7 +82,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
     });
 
     it('an old container, a dropped file and an edit are reported, with remedies that work', async () => {
-      await sh('shop', 'docker start shopdb; echo invoice >data/scan; echo two >conf/a');
+      await sh('shop', 'docker start shopdb; mkdir data/scan; echo invoice >data/scan/a; echo two >conf/a');
       const [, stop = ''] = await untilStatus(/shopdb .*under Docker again.*\n.*machine: (.*)/);
       await untilStatus(/data\/scan changed.*\n.*adopt --changes shop/);
       expect(await sh('shop', 'task-org restart db')).toMatch(
@@ -91,13 +92,18 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         /data\/scan is not delivered.*\n.*key is not applied/,
       );
       const [, copy] = /to copy it in: (.*)/.exec(await sh('shop', `${stop}; task-org adopt --changes -y`)) ?? [];
-      expect(await sh('shop', `${copy} 2>/dev/null; task-org exec shopdb cat /data/scan /conf/a`)).toBe('invoice\ntwo');
+      expect(await sh('shop', `${copy} 2>/dev/null; task-org exec shopdb cat /data/scan/a /conf/a`)).toBe(
+        'invoice\ntwo',
+      );
       expect(await sh('shop', 'task-org adopt --changes')).toContain('no file of shop has changed');
+      expect(await sh('shop', 'task-org up --dry-run')).not.toContain('is not delivered');
     });
 
     it('--remove-originals keeps the files of a container, and a folder that has changed', async () => {
       await sh('shop', 'task-org backup now db; task-org adopt --remove-originals -y');
-      expect(await sh('shop', 'docker ps -aqf name=shopdb; cat shopdb.files-*/licence data/scan')).toBe('key\ninvoice');
+      expect(await sh('shop', 'docker ps -aqf name=shopdb; cat shopdb.files-*/licence data/scan/a')).toBe(
+        'key\ninvoice',
+      );
     });
 
     it("the command that status names undoes an rm -r of the project's folder, with the last file", async () => {
@@ -106,6 +112,9 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       const [, restore] = await untilStatus(/live folder .*\n {2}next: ([^;]*)/);
       await sh('.', `${restore} -y; task-org compose -p shop start --wait`);
       expect(await sh('.', 'task-org exec shop-db cat /docs/a /docs/b')).toBe('paper\nlast');
+      expect(await sh('.', 'task-org compose -p shop checkout shop; cat shop/conf/a shop/docs/b')).toMatch(
+        /\ntwo\nlast$/,
+      );
       expect(await sh('.', 'task-org volume unmount shop/docs; task-org status')).not.toContain('live folder');
     });
 
@@ -134,6 +143,8 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
           'disk',
           `docker compose exec -T app ${fill} docker; task-org adopt -y --volume app:/own; task-org exec app ${fill} cluster`,
         );
+        await sh('disk', `printf 'C=disk-app-1\\n@daily root task-org exec $C true\\n' >/etc/cron.d/disk`);
+        expect(await sh('disk', 'task-org eject --dry-run')).toContain('/etc/cron.d/disk:2 must use docker again');
         const labels = ['project=disk', 'service=app'].map((label) => `-l com.docker.compose.${label}`).join(' ');
         await sh(
           'disk',

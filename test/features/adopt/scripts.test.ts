@@ -36,13 +36,14 @@ it.each([
   ['docker stop shopdb; docker container start shopdb', '/bin/T stop shop-db; /bin/T start shop-db'],
   ['docker exec other true && docker restart shopdb', 'docker exec other true && /bin/T restart shop-db'],
   ["docker exec -e 'A=b c' -itu pg shopdb true", "/bin/T exec -e 'A=b c' -itu pg shop-db true"],
+  ['docker kill -s HUP shopdb', '/bin/T compose -p shop kill -s HUP db'],
   ['docker cp shopdb:/data/dump /b', '/bin/T compose -p shop cp db:/data/dump /b'],
   [
     'cd /srv/shop && docker compose exec -T db mysqldump -p x',
-    'cd /srv/shop && /bin/T compose -p shop exec -T db mysqldump -p x',
+    'cd /srv/shop && /bin/T compose exec -T db mysqldump -p x',
   ],
   ['docker-compose -p shop restart', '/bin/T compose -p shop restart'],
-  ['docker compose -f /srv/shop/compose.yaml pull', '/bin/T compose -p shop -f /srv/shop/compose.yaml pull'],
+  ['docker compose -f /srv/shop/compose.yaml pull', '/bin/T compose -f /srv/shop/compose.yaml pull'],
 ])('replaces %s', (command, expected) => {
   expect(inCron(command)).toMatchObject([{ line: 2, replacement: `0 3 * * * root ${expected}`, notes: [] }]);
 });
@@ -64,6 +65,8 @@ it.each([
   'docker exec shopdb2 true',
   'docker exec other pg_dump shopdb',
   'systemctl reload shopdb',
+  'cd /srv/shop && docker compose -p wiki pull',
+  'cd /srv && docker compose pull',
   'cd /srv/shop2 && docker compose pull',
   'tar cf /b/a.tar /srv/shopping /tmp',
   'cd / && run-parts /etc/cron.daily',
@@ -78,8 +81,54 @@ it('follows the scripts that jobs run, with their variables, directories and con
     'opt/unused.sh': 'docker exec shopdb true\n',
   });
   expect(found.flatMap(({ file, line, replacement }) => (replacement ? `${file}:${line} ${replacement}` : []))).toEqual(
-    ['/root/bin/nightly:4 /bin/T compose -p shop stop', '/opt/dump.sh:3 /bin/T exec $DB pg_dump'],
+    ['/root/bin/nightly:4 /bin/T compose stop', '/opt/dump.sh:3 /bin/T exec $DB pg_dump'],
   );
+});
+
+it('follows constants, and lists no line that only sets one', () => {
+  const script = `TOP=/srv; export A=1
+    STACKS="$TOP"
+    cd "$STACKS/shop" || exit
+    docker compose exec -T db dump data >$OUT/dump
+    tar czf "$OUT/a.tgz" data
+    cd "\${STACKS}/wiki"
+    tar czf b.tgz data
+    tar czf c.tgz -C $STACKS/shop/data .
+    X=$X$X`;
+  expect(advise({ 'etc/cron.daily/backup': script }).map(({ line, notes }) => [line, notes.length])).toEqual([
+    [4, 0],
+    [5, 1],
+    [8, 1],
+  ]);
+});
+
+it('names no project in the replacement of a loop over folders', () => {
+  const loop = 'for d in /srv/*/; do (cd "$d" && docker compose up -d); done';
+  expect(advise({ 'etc/cron.daily/update': loop })).toMatchObject([
+    { replacement: loop.replace('docker', '/bin/T'), notes: [expect.stringContaining('several folders')] },
+  ]);
+});
+
+it('reads any file, and follows only shell scripts', () => {
+  const piece = fc.constantFrom(
+    'A=',
+    '$A',
+    '${A}',
+    'for A in ',
+    'cd ',
+    '/srv/*',
+    ' ',
+    ';',
+    '\n',
+    '\\',
+    '"',
+    '(',
+    'docker exec ',
+    'shopdb',
+  );
+  for (const pieces of fc.sample(fc.array(piece, { maxLength: 60, size: 'max' }), { seed: 92, numRuns: 100 }))
+    for (const { text } of advise({ 'etc/rc.local': pieces.join('') })) expect(text).toMatch(/docker|\/srv|\$/);
+  expect(advise({ 'etc/crontab': 'ROOT/a.js', 'a.js': '#!/usr/bin/env node\ndocker exec shopdb x' })).toEqual([]);
 });
 
 it('says to disable what starts the project at boot, but not a unit that a timer runs', () => {
@@ -94,7 +143,7 @@ it('says to disable what starts the project at boot, but not a unit that a timer
   expect(found.map(({ replacement, notes }) => replacement ?? notes[0]?.replace(/.*: /, ''))).toEqual([
     'remove this line',
     'systemctl disable shop.service',
-    'ExecStart=/bin/T compose -p shop up -d',
+    'ExecStart=/bin/T compose up -d',
   ]);
 });
 
@@ -105,8 +154,11 @@ it('takes any text, and replaces only lines that call Docker', () => {
   );
   fc.assert(
     fc.property(fc.array(word), (words) => {
-      const lines = [{ number: 1, text: words.join(' '), isAtBoot: false }];
-      for (const { text, replacement } of adviseScripts([{ file: '/a', kind: 'script', lines }], subject))
+      const text = words.join(' ');
+      const lines = [
+        { file: '/a', number: 1, text, isAtBoot: false, variables: new Map(), directories: ['/srv/shop'] },
+      ];
+      for (const { replacement } of adviseScripts(lines, subject))
         expect(replacement === undefined || (text.includes('docker') && replacement.includes('/bin/T '))).toBe(true);
     }),
     { seed: 92, numRuns: 500 },

@@ -29,6 +29,7 @@ async function adopted() {
   const container = (name: string, service: string, State: string) => ({
     Names: [`/${name}`],
     State,
+    Created: 0,
     Labels: composeLabels('shop', service),
     Mounts: ['data', 'conf'].map((one) => ({ Source: join(dir, one), Destination: `/${one}` })),
   });
@@ -76,11 +77,18 @@ it('reports an old file that is moved in at once, also without containers, until
   expect(await changes()).toMatchObject([
     { remedy: expect.stringContaining(`cp '${dir}/data/my scan' 'db:/data/my scan'`) },
   ]);
-  expect(await watch.list()).toEqual([{ stack: 'shop', path: join(dir, 'data') }]);
+  expect(await watch.list()).toMatchObject([{ stack: 'shop', path: join(dir, 'data') }]);
   await tick();
   const originals = (await readOriginals(dir, 'shop', 'a')) ?? expect.unreachable();
   await writeOriginals(dir, 'shop', { ...originals, seenAt: Date.now() });
   expect(await after(0)).toBe('healthy');
+});
+
+it('gives one command for a new directory, whose parent the service has', async () => {
+  const { dir, write, changes } = await adopted();
+  fs.mkdirSync(join(dir, 'data/new/er'), { recursive: true });
+  for (const name of ['data/new/a', 'data/new/er/b']) write(name);
+  expect(await changes()).toMatchObject([{ remedy: expect.stringContaining(`cp ${dir}/data/new/. db:/data/new`) }]);
 });
 
 it('reports a deletion further down when the next walk is due', async () => {

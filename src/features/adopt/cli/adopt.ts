@@ -112,6 +112,15 @@ async function planAll(
     ? all.filter((info) => isRunning(info) && !isOurs(info) && !projectOf(info)).map(nameOf)
     : [];
   if (single.length > 0) say(`${single.join(', ')}: in no project; to adopt one: task-org adopt CONTAINER`);
+  const down = new Set(
+    plans.flatMap(({ others }) =>
+      others.flatMap(({ directory, project }) =>
+        others.some((one) => one.isMoved && one.project === project) ? [] : (directory ?? []),
+      ),
+    ),
+  );
+  if (flags.all && down.size > 0)
+    say(`${[...down].join(', ')}: left out, for lack of containers; to adopt one, run task-org adopt there`);
   if (flags.all && plans.length === 0) say('there is no project to adopt');
   return plans;
 }

@@ -1,6 +1,5 @@
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
-import { resolve } from 'node:path';
 import { ignoreEngineError } from '../../../adapters/docker/engine-api.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
@@ -13,13 +12,11 @@ import { COMPOSE, engine } from '../docker/containers.ts';
 import { isRunning, listContainers, nameOf } from '../docker/inventory.ts';
 import { realPathOf } from '../plan/find-mounts.ts';
 import { findProject } from '../plan/find-project.ts';
-import { existedAt, reasonToKeep } from '../plan/originals.ts';
+import { reasonToKeep } from '../plan/originals.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { requireLocalPeer, say, withJournal } from './local-move.ts';
 import { findOwnFiles, keepOwnFiles } from '../docker/container-files.ts';
-import { findOtherUsers } from '../plan/other-users.ts';
-import type { OriginalsList } from '../schemas.ts';
-import { readOriginals } from '../originals/record.ts';
+import { findOtherUsers, listOriginals } from '../plan/other-users.ts';
 
 // `adopt --remove-originals`: deletes what Docker has left of an adopted project, if the cluster has all of it.
 
@@ -57,40 +54,24 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       throw new TaskOrgError('refused', `Docker runs ${nameOf(running)} again, and may have newer data`, {
         hint: 'find out which side has the data that you want',
       });
-    const adopted = own.filter((info) => existedAt(info, adoption.at));
-    const others = all.filter((info) => !adopted.includes(info));
-    const volumes = [...new Set(adopted.flatMap(({ Mounts }) => Mounts.flatMap(({ Name }) => Name ?? [])))];
-    const folders =
-      adoption.choices?.binds.flatMap(({ path, as }) =>
-        as === 'replicated' ? resolve(project.directory, path) : [],
-      ) ?? [];
-    const inspected = await Promise.all(volumes.map((volume) => engine().getVolume(volume).inspect()));
-    const candidates = [
-      // A volume with a device stands for a share or a path, which the cluster may still use.
-      ...inspected.flatMap(({ Name, Mountpoint, Options }) =>
-        Options?.device === undefined ? { kind: 'volume', name: Name, path: Mountpoint } : [],
-      ),
-      ...folders.map((path) => ({ kind: 'folder', name: path, path })),
-    ];
-    const { items: moved } = await client.get<OriginalsList>('/v1/moves/originals');
-    const evidence = {
-      copiedAt: (await readOriginals(peer.dataDir, name, adoption.attempt))?.copiedAt ?? adoption.at,
-      adopted,
-      others: await findOtherUsers(client, project, others),
-      files: project.files,
-      inCluster: moved.flatMap((one) => (one.stack === name ? one.path : [])),
-    };
+    const others = all.filter((info) => !own.includes(info));
+    const users = await findOtherUsers(client, project, others);
     const data = [];
-    for (const candidate of candidates) {
-      if (!existsSync(candidate.path)) continue;
-      const reason = await reasonToKeep(candidate, evidence);
-      if (reason !== undefined) printWarnings([`${candidate.name} stays: ${reason}`]);
-      else data.push({ ...candidate, path: await realPathOf(candidate.path) });
+    for (const original of (await listOriginals(client)).filter((one) => one.stack === name && existsSync(one.path))) {
+      const { path, dockerVolume } = original;
+      const reason = await reasonToKeep(original, users, project.files);
+      if (reason !== undefined) printWarnings([`${dockerVolume ?? path} stays: ${reason}`]);
+      else
+        data.push({
+          kind: dockerVolume ? 'volume' : 'folder',
+          name: dockerVolume ?? path,
+          path: await realPathOf(path),
+        });
     }
-    const items = [...adopted.map((info) => ({ kind: 'container', name: nameOf(info) })), ...data];
+    const items = [...own.map((info) => ({ kind: 'container', name: nameOf(info) })), ...data];
     for (const { kind, name: item } of items)
       print(flags.format === 'json' ? JSON.stringify({ kind, name: item }) : escapeLine(`${kind} ${item}`));
-    for (const info of adopted)
+    for (const info of own)
       for (const { path } of await findOwnFiles(info.Id))
         printWarnings([
           `${path} of ${nameOf(info)} is not in the cluster, so it is first copied into ${project.directory}`,
@@ -98,8 +79,8 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     if (flags.dryRun || items.length === 0) return;
     await confirm(`Delete these? The cluster then has the only data of ${name}.`, flags.yes);
     interrupted.throwIfAborted();
-    for (const info of adopted) await keepOwnFiles(info, project.directory, say);
-    for (const { Id } of adopted) await engine().getContainer(Id).remove();
+    for (const info of own) await keepOwnFiles(info, project.directory, say);
+    for (const { Id } of own) await engine().getContainer(Id).remove();
     for (const { kind, name: item, path } of data)
       await (kind === 'volume' ? engine().getVolume(item).remove() : rm(path, { recursive: true }));
     // The engine refuses to remove one that is in use.

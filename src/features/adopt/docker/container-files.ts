@@ -13,6 +13,7 @@ import { nameOf } from './inventory.ts';
 import type Docker from 'dockerode';
 import { MODE } from '../../../adapters/docker/container-access.ts';
 import { bytesOfName, printableOf } from '../../../model/file-names.ts';
+import { changesOf } from '../../../adapters/docker/branch-containers.ts';
 
 // The files that a container has written outside its mounts. They exist only in that container.
 
@@ -81,13 +82,13 @@ export const isDirectoryIn = async (id: string, path: string): Promise<boolean> 
 const mountsOf = async (id: string): Promise<string[]> =>
   (await engine().getContainer(id).inspect()).Mounts.map(({ Destination }) => Destination);
 
-const changesOf = async (id: string): Promise<OwnFiles[]> =>
-  groupChanges((await engine(TIMEOUT_MS).getContainer(id).changes()) ?? [], await mountsOf(id));
+const placesOf = async (id: string): Promise<OwnFiles[]> =>
+  groupChanges(await changesOf(engine(TIMEOUT_MS).getContainer(id)), await mountsOf(id));
 
 /** Only places that may have a file with content. The engine cannot look at a file while the source of a mount is missing. */
 export async function findOwnFiles(id: string): Promise<OwnFiles[]> {
   const found: OwnFiles[] = [];
-  for (const place of await changesOf(id)) {
+  for (const place of await placesOf(id)) {
     const files = place.files.length > MAX_EXAMINED ? [...place.files] : [];
     for (const file of files.length > 0 ? [] : place.files) {
       const { size = 0, mode = 0 } = (await statIn(id, file).catch(() => ({ size: 1, mode: 0 }))) ?? {};
@@ -134,7 +135,7 @@ export async function keepOwnFiles(
 ): Promise<void> {
   if ((await findOwnFiles(info.Id)).length === 0) return;
   const wanted = new Set<string>();
-  for (const file of (await changesOf(info.Id)).flatMap(({ files }) => files))
+  for (const file of (await placesOf(info.Id)).flatMap(({ files }) => files))
     for (let path = file; path !== '/'; path = posix.dirname(path)) wanted.add(printableOf(path));
   const kept = await mkdtemp(join(directory, `${nameOf(info).slice(0, 60)}.files-`));
   let bytes = 0;

@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { createInterface } from 'node:readline';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { type ErrorCode, TaskOrgError } from '../../../model/errors.ts';
+import { type ErrorCode, ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { bytes, print, printWarnings } from '../../../terminal/output.ts';
@@ -17,7 +17,9 @@ import { type EjectPlan, planEject } from './plan.ts';
 import type { EjectMove, Progress } from './schemas.ts';
 import { type EjectResult, settleEjection } from './settle.ts';
 import { nameOf } from '../docker/inventory.ts';
-import { readHostScripts, wordsIn } from '../plan/host-scripts.ts';
+import { readHostScripts, type ScriptLine, wordsIn } from '../plan/host-scripts.ts';
+import type { StackDetail } from '../../compose/schemas.ts';
+import { isAbout } from '../plan/script-advice.ts';
 
 export interface EjectFlags {
   readonly file: readonly string[];
@@ -98,11 +100,20 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
   await (flags.dryRun ? run() : withJournal(client, peer, name, run));
 }
 
-/** Files that were put here while the cluster had the project, and jobs that were changed for it. */
-async function habitWarnings(client: ApiClient, { name, directory, services }: Project): Promise<string[]> {
+/** What Docker will not get, and the jobs that were changed for the cluster. */
+async function habitWarnings(client: ApiClient, project: Project): Promise<string[]> {
+  const { name, services } = project;
   const { items } = await listChanges(client, name);
   const more = items.length > 1 ? ` and ${items.length - 1} more` : '';
-  const names = [name, directory, ...[...services.keys()].map((service) => `${name}-${service}`)];
+  const { tasks = [] } = (await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound)) ?? {};
+  const names = [...services].flatMap(([service, { container_name }]) => [
+    `${name}-${service}`,
+    container_name ?? `${name}-${service}-1`,
+  ]);
+  const isOwn = (line: ScriptLine): boolean =>
+    /\scompose\s/.test(line.text)
+      ? isAbout(line, project)
+      : wordsIn(line.text, line.variables).some((word) => names.includes(word));
   return [
     ...items
       .slice(0, 1)
@@ -110,13 +121,14 @@ async function habitWarnings(client: ApiClient, { name, directory, services }: P
         ({ path }) =>
           `the cluster lacks the change of ${path}${more}, so look among the older files before you delete those; task-org adopt --changes ${name} --dry-run lists them`,
       ),
-    ...readHostScripts().flatMap(({ file, lines }) =>
-      lines.flatMap(({ number, text }) =>
-        text.includes('task-org') && wordsIn(text).some((word) => names.includes(word))
-          ? `${file}:${number} must use docker again: ${text}`
-          : [],
-      ),
+    ...tasks.flatMap(({ name: task, data }) =>
+      data?.branches
+        ? `writes that were set aside stay in the cluster; task-org volume branches ${task} lists them`
+        : [],
     ),
+    ...readHostScripts()
+      .filter((line) => line.text.includes('task-org') && isOwn(line))
+      .map(({ file, number, text }) => `${file}:${number} must use docker again: ${text}`),
   ];
 }
 

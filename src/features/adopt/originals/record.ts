@@ -47,10 +47,13 @@ export async function writeOriginals(dataDir: string, stack: string, originals: 
 export async function pathsOfContainers(
   specs: readonly TaskSpec[],
   all: readonly Docker.ContainerInfo[],
+  adoptedAt: number,
 ): Promise<Originals['paths']> {
+  // A container that was created later may mount other data, such as that of another clone.
+  const adopted = all.filter(({ Created }) => Created * 1000 <= adoptedAt);
   const paths = new Map<string, Originals['paths'][number]>();
   for (const { stack = '', service, volumes } of specs) {
-    const own = all.filter((info) => isServiceOf(stack, info) && info.Labels[`${COMPOSE}service`] === service);
+    const own = adopted.filter((info) => isServiceOf(stack, info) && info.Labels[`${COMPOSE}service`] === service);
     for (const { Source, Name: dockerVolume, Destination } of own.flatMap(({ Mounts }) => Mounts)) {
       const { name: volume, subPath } = volumes.find((one) => one.path === Destination) ?? {};
       if (volume === undefined || (!dockerVolume && subPath !== SEED_CONTENT)) continue;

@@ -45,6 +45,7 @@ export interface WatchDeps {
 interface Folder extends Readonly<Originals['paths'][number]> {
   readonly stack: string;
   readonly specs: readonly TaskSpec[];
+  readonly copiedAt: number;
   readonly sinceMs: number;
   /** Set if `up` delivers its files. */
   readonly seed: string | undefined;
@@ -105,17 +106,18 @@ export class OriginalsWatch {
     });
     const [first] = found;
     if (first === undefined) return folders.every(({ path }) => this.#scans.has(path)) ? 'healthy' : 'unknown';
+    const stacks = [...new Set(found.map(({ stack }) => stack))].slice(0, 5);
     return {
       affects: [],
-      cause: `${first.path}${andMore(found.length)} changed, and the adopted project ${first.stack} does not see that`,
-      remedy: `on that machine: sudo task-org adopt --changes ${first.stack}`,
+      cause: `${first.path}${andMore(found.length)} changed after the adoption, unseen by ${stacks.join(' and ')}`,
+      remedy: `on that machine: ${stacks.map((stack) => `sudo task-org adopt --changes ${stack}`).join('; ')}`,
     };
   }
 
   /** The folders and volumes whose present files are in the cluster. */
   async list(): Promise<OriginalsList['items']> {
-    return (await this.#folders()).flatMap(({ stack, path, dockerVolume, seed }) =>
-      seed || mayHangAt(path) ? [] : { stack, path, ...(dockerVolume && { dockerVolume }) },
+    return (await this.#folders()).flatMap(({ stack, path, dockerVolume, seed, copiedAt, sinceMs }) =>
+      seed || mayHangAt(path) ? [] : { stack, path, copiedAt, sinceMs, ...(dockerVolume && { dockerVolume }) },
     );
   }
 
@@ -144,7 +146,7 @@ export class OriginalsWatch {
           version: 1,
           attempt,
           containers: [],
-          paths: await pathsOfContainers(specs, await listContainers()),
+          paths: await pathsOfContainers(specs, await listContainers(), at),
         };
         await writeOriginals(dataDir, stack, originals);
       }
@@ -162,7 +164,7 @@ export class OriginalsWatch {
         const deliveredAt = (seed && newestBackup(dataSets.get(dataSetOf(seed, 0)))?.at) || 0;
         return mounts.length === 0
           ? []
-          : { ...original, stack, specs, seed, sinceMs: Math.max(copiedAt, seenAt, deliveredAt) };
+          : { ...original, stack, specs, seed, copiedAt, sinceMs: Math.max(copiedAt, seenAt, deliveredAt) };
       }),
     );
   }
@@ -189,7 +191,7 @@ export class OriginalsWatch {
     let lastAt = 0;
     for await (const change of changesSince(path, sinceMs, walk)) {
       lastAt = Math.max(lastAt, change.at);
-      if (found.length < max) found.push(change);
+      if (found.length < max && !found.some((one) => one.path === change.path)) found.push(change);
       if (found.length === max && seed === undefined) break;
     }
     if (seed === undefined || found.length === 0) return found;
@@ -208,10 +210,11 @@ function remedyFor({ stack, specs, path, volume, dockerVolume, seed }: Folder, c
     volumes.flatMap(({ name, path: mountedAt, subPath = '', readOnly }) => {
       const root = posix.join('/', subPath);
       const isThere = service !== undefined && name === volume && !readOnly && isWithin(inVolume, root);
-      return isThere ? quoteWord(`${service}:${posix.join(mountedAt, posix.relative(root, inVolume))}`) : [];
+      return isThere ? `${service}:${posix.join(mountedAt, posix.relative(root, inVolume))}` : [];
     }),
   );
   if (target === undefined) return 'no service can write to that place; copy it in with task-org volume cp';
-  if (change.isDirectory) return `entries were removed or moved there; compare it with ${target}`;
-  return `to copy it in: task-org compose -p ${stack} cp ${quoteWord(change.path)} ${target}`;
+  if (change.kind === 'entries') return `entries were removed or moved there; compare it with ${target}`;
+  const from = change.kind === 'directory' ? `${change.path}/.` : change.path;
+  return `to copy it in: task-org compose -p ${stack} cp ${quoteWord(from)} ${quoteWord(target)}`;
 }

@@ -1,27 +1,54 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
+import { basename, dirname, join, resolve } from 'node:path';
 import { homeDataDir, installedService } from '../../../client/local-peer.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { mayHangAt } from '../../host-access/client.ts';
 
 // Reads this machine's cron jobs and systemd units, and the scripts that they run.
 
-const LIMITS = { files: 500, bytes: 256 * 1024 };
+const LIMITS = { files: 500, bytes: 256 * 1024, lineLength: 2000, words: 200, values: 50 };
 const TABLES =
   'etc/crontab etc/anacrontab etc/cron.d/ etc/crontabs/ var/spool/cron/ var/spool/cron/crontabs/ var/spool/cron/tabs/';
 const SCRIPTS = 'etc/cron.hourly/ etc/cron.daily/ etc/cron.weekly/ etc/cron.monthly/';
 const PACKAGED = /^\/(usr\/)?(s?bin|lib|libexec|share)\//;
 
-export interface HostScript {
+const ASSIGNMENT = /^(?:export |local |readonly )?(\w+)=("[^"(`]*"|'[^']*'|[^\s(`]*)\s*(#.*)?$/;
+
+/** How a file comes to run. The lines of a table are independent of each other. Only a script that a line names has `directories`. */
+type Call = { readonly isTable?: boolean } & Partial<Pick<ScriptLine, 'isAtBoot' | 'directories'>>;
+
+export interface ScriptLine {
   readonly file: string;
-  /** The lines of a `table` are independent of each other. */
-  readonly kind: 'table' | 'unit' | 'script';
-  /** Without comments. Continued lines are joined. */
-  readonly lines: readonly { readonly number: number; readonly text: string; readonly isAtBoot: boolean }[];
+  readonly number: number;
+  /** Continued lines are joined. */
+  readonly text: string;
+  readonly isAtBoot: boolean;
+  /** The constants that the script has set so far. That of a loop has several values. */
+  readonly variables: ReadonlyMap<string, readonly string[]>;
+  /** Where it runs, as far as that is known. They may have wildcards. */
+  readonly directories: readonly string[];
 }
 
-/** The words of a line that may be paths or names. */
-export const wordsIn = (text: string): string[] => text.match(/[^\s'"`=:;,|&<>()]+/g) ?? [];
+/** The words of a text that may be paths or names, with each value of its variables. */
+export function wordsIn(text: string, variables: ScriptLine['variables']): string[] {
+  const expand = (word: string): string[] => {
+    const [use, name = ''] = /\$\{?(\w+)\}?/.exec(word) ?? [];
+    const values = variables.get(name) ?? [];
+    return use && values.length > 0
+      ? values.flatMap((value) => expand(word.replace(use, () => value))).slice(0, LIMITS.values)
+      : [word];
+  };
+  return (text.replaceAll(/['"]/g, '').match(/[^\s`=:;,|&<>()]+/g) ?? []).slice(0, LIMITS.words).flatMap(expand);
+}
+
+/** The absolute paths that the words of a text may stand for. */
+export const pathsIn = (
+  text: string,
+  { variables, directories }: Pick<ScriptLine, 'variables' | 'directories'>,
+): string[] =>
+  wordsIn(text, variables).flatMap((word) =>
+    word.startsWith('/') ? resolve(word) : /^[-$]/.test(word) ? [] : directories.map((one) => resolve(one, word)),
+  );
 
 function textOf(file: string): string | undefined {
   try {
@@ -40,7 +67,7 @@ function entriesOf(directory: string): string[] {
   }
 }
 
-export function readHostScripts(root = '/'): HostScript[] {
+export function readHostScripts(root = '/'): ScriptLine[] {
   const filesAt = (places: string): string[] =>
     places.split(' ').flatMap((place) => (place.endsWith('/') ? entriesOf(join(root, place)) : join(root, place)));
   const homes = [join(root, 'root'), ...entriesOf(join(root, 'home'))];
@@ -48,35 +75,60 @@ export function readHostScripts(root = '/'): HostScript[] {
     .flatMap(entriesOf)
     .filter((file) => file.endsWith('.service'));
   // It grows while it is walked.
-  const queue = new Map<string, { kind: HostScript['kind']; isAtBoot?: boolean; isNamed?: boolean }>([
-    ...filesAt(TABLES).map((file) => [file, { kind: 'table' }] as const),
-    ...units.map((file) => [file, { kind: 'unit', isAtBoot: !existsSync(file.replace(/service$/, 'timer')) }] as const),
-    ...filesAt(SCRIPTS).map((file) => [file, { kind: 'script' }] as const),
-    [join(root, 'etc/rc.local'), { kind: 'script', isAtBoot: true }],
+  const queue = new Map<string, Call>([
+    ...filesAt(TABLES).map((file) => [file, { isTable: true }] as const),
+    ...units.map((file) => [file, { isAtBoot: !existsSync(file.replace(/service$/, 'timer')) }] as const),
+    ...filesAt(SCRIPTS).map((file) => [file, {}] as const),
+    [join(root, 'etc/rc.local'), { isAtBoot: true }],
   ]);
-  const scripts: HostScript[] = [];
-  for (const [file, { kind, isAtBoot = false, isNamed }] of queue) {
-    const whole = scripts.length < LIMITS.files ? textOf(file) : undefined;
-    if (whole === undefined || (isNamed && !whole.startsWith('#!') && !file.endsWith('.sh'))) continue;
-    const lines = [];
-    let [number, directory] = [1, dirname(file)];
-    for (const part of whole.split(/(?<!\\)\n/)) {
-      const text = part.replaceAll(/\s*\\\n\s*/g, ' ').trim();
-      const line = { number, text, isAtBoot: isAtBoot || text.startsWith('@reboot') };
-      number += part.split('\n').length;
-      if (text === '' || text.startsWith('#')) continue;
+  const lines: ScriptLine[] = [];
+  let read = 0;
+  for (const [file, call] of queue) {
+    const whole = read < LIMITS.files ? textOf(file) : undefined;
+    if (whole === undefined || (call.directories && !/^#!.*sh\b/.test(whole) && !file.endsWith('.sh'))) continue;
+    read++;
+    for (const line of parse(file, whole, homes, call)) {
       lines.push(line);
-      directory = /(?:\bcd\s+|WorkingDirectory=)['"]?(\/[^\s'";&]*)/.exec(text)?.[1] ?? directory;
-      for (const word of wordsIn(text).filter((one) => one.includes('/') || one.endsWith('.sh'))) {
-        const inHome = /^(?:~|\$HOME)\/(.*)/.exec(word)?.[1];
-        for (const path of inHome ? homes.map((home) => join(home, inHome)) : [resolve(directory, word)])
-          if (!queue.has(path) && !PACKAGED.test(path))
-            queue.set(path, { kind: 'script', isAtBoot: line.isAtBoot, isNamed: true });
-      }
+      for (const path of pathsIn(line.text.replaceAll('~/', '$HOME/'), line))
+        if (!queue.has(path) && !PACKAGED.test(path) && basename(path) !== 'task-org') queue.set(path, line);
     }
-    scripts.push({ file, kind, lines });
   }
-  return scripts;
+  return lines;
+}
+
+/** Leaves out comments, and lines that only set a variable or the directory. */
+function* parse(file: string, whole: string, homes: readonly string[], call: Call): Generator<ScriptLine> {
+  let variables: ScriptLine['variables'] = new Map([
+    ['HOME', homes],
+    ['0', [dirname(file)]],
+  ]);
+  let [next, lasting] = [1, call.directories ?? []];
+  for (const part of whole.split(/(?<!\\)\n/)) {
+    const [number, text] = [next, part.replaceAll(/\s*\\\n\s*/g, ' ').trim()];
+    next += part.split('\n').length;
+    if (text === '' || text.startsWith('#') || text.length > LIMITS.lineLength) continue;
+    const plain = text.replaceAll(/\$\(dirname "?\$0"?\)|\$\{0%\/\*\}/g, '$$0').replaceAll('~/', '$HOME/');
+    // The keys of a unit look like variables.
+    const constants = plain.split(/;\s*/).map((one) => (/^Exec\w+=/.test(one) ? null : ASSIGNMENT.exec(one)));
+    // Values never contain a variable, so that their expansion ends.
+    for (const [, name = '', value = ''] of [...constants, /\bfor (\w+) in ([^;]*)/.exec(plain)].filter(
+      (one) => one !== null,
+    ))
+      variables = new Map([...variables, [name, wordsIn(value, variables).filter((one) => !one.includes('$'))]]);
+    const moves = [...plain.matchAll(/(?:\bcd\s+|^WorkingDirectory=)([^;&|)]+)/g)];
+    const directories =
+      moves.length === 0 ? lasting : moves.flatMap(([, to = '']) => pathsIn(to, { variables, directories: lasting }));
+    if (!call.isTable && !/\(\s*cd\s/.test(text)) lasting = directories;
+    if (constants.includes(null) && !/^cd\s[^;&|]*(\|\|.*)?$/.test(text))
+      yield {
+        file,
+        number,
+        text,
+        variables,
+        directories,
+        isAtBoot: call.isAtBoot === true || text.startsWith('@reboot'),
+      };
+  }
 }
 
 /** How to call task-org where the PATH is as short as cron's. */

@@ -1,4 +1,3 @@
-import type Docker from 'dockerode';
 import { ignoreEnoent } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { mountPoints } from '../../../storage/snapshots/live-comparison.ts';
@@ -7,6 +6,7 @@ import { writeOriginals } from '../originals/record.ts';
 import { realPathOf } from './find-mounts.ts';
 import { isMeantFor, type OtherUser } from './other-users.ts';
 import type { Plan } from './plan.ts';
+import type { OriginalsList } from '../schemas.ts';
 
 /** Call it just before the last copy. */
 export async function recordOriginals(dataDir: string, plan: Plan, attempt: string): Promise<void> {
@@ -21,40 +21,19 @@ export async function recordOriginals(dataDir: string, plan: Plan, attempt: stri
   await writeOriginals(dataDir, name, { version: 1, attempt, containers, paths, copiedAt: Date.now() });
 }
 
-export interface Evidence {
-  readonly copiedAt: number;
-  /** Those whose data was copied. */
-  readonly adopted: readonly Docker.ContainerInfo[];
-  readonly others: readonly OtherUser[];
-  /** The project's Compose files. */
-  readonly files: readonly string[];
-  /** The paths whose files a service of the stack still mounts from the cluster. */
-  readonly inCluster: readonly string[];
-}
-
-/** A container that was created later may mount other data, such as that of another clone. */
-export const existedAt = ({ Created }: Docker.ContainerInfo, at: number): boolean => Created * 1000 <= at;
-
-/** Why `adopt --remove-originals` must not delete a volume or folder, if there is a reason. */
+/** Why `adopt --remove-originals` must not delete a volume or folder, if there is a reason. `files`: the project's Compose files. */
 export async function reasonToKeep(
-  { name, path }: { readonly name: string; readonly path: string },
-  { copiedAt, adopted, others, files, inCluster }: Evidence,
+  { path, dockerVolume, copiedAt }: Pick<OriginalsList['items'][number], 'path' | 'dockerVolume' | 'copiedAt'>,
+  others: readonly OtherUser[],
+  files: readonly string[],
   mounts: Iterable<string> = mountPoints(),
 ): Promise<string | undefined> {
   const realPath = await realPathOf(path);
-  const user = others.find((one) => one.volume === name || isMeantFor(one, realPath, files));
+  const user = others.find((one) => (dockerVolume && one.volume === dockerVolume) || isMeantFor(one, realPath, files));
   if (user !== undefined) return `${user.who} mounts it`;
-  // Docker may list an anonymous volume without its source.
-  const used = await Promise.all(
-    adopted
-      .flatMap(({ Mounts }) => Mounts)
-      .map(async ({ Name, Source }) => Name === name || (Source && isWithin(await realPathOf(Source), realPath))),
-  );
-  if (!used.some(Boolean)) return 'no container is left to show that this is the adopted data';
   // Mount points are bytes, read as Latin-1.
   const raw = Buffer.from(realPath);
   if ([...mounts].some((point) => isWithin(point, raw.toString('latin1')))) return 'a file system is mounted there';
-  if (!(await Promise.all(inCluster.map(realPathOf))).includes(realPath))
-    return 'no service in the cluster mounts its copy';
-  return (await hasChangedSince(raw, copiedAt).catch(ignoreEnoent)) ? 'it has changed since the adoption' : undefined;
+  const hasChanged = await hasChangedSince(raw, copiedAt).catch(ignoreEnoent);
+  return hasChanged ? 'it has changed since the adoption; delete it yourself once you have what you need' : undefined;
 }

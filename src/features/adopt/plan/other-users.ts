@@ -27,6 +27,8 @@ export interface OtherUser {
   readonly volume?: string | undefined;
   readonly isWritten: boolean;
   readonly isRunning: boolean;
+  /** Of a project without containers. */
+  readonly directory?: string;
   /** Its project was adopted, and has its present files in the cluster. */
   readonly isMoved?: boolean;
 }
@@ -42,13 +44,16 @@ export const isMeantFor = ({ realPath }: OtherUser, path: string, files: readonl
       (!isMachinePath(realPath) || ['/media', '/mnt'].includes(realPath)) &&
       !files.some((file) => isWithin(file, realPath))));
 
+export const listOriginals = async (client: ApiClient): Promise<OriginalsList['items']> =>
+  (await client.get<OriginalsList>('/v1/moves/originals')).items;
+
 /** `strangers`: every container that is not part of the move. */
 export async function findOtherUsers(
   client: ApiClient,
   own: Project,
   strangers: readonly Docker.ContainerInfo[],
 ): Promise<OtherUser[]> {
-  const { items } = await client.get<OriginalsList>('/v1/moves/originals');
+  const items = await listOriginals(client);
   const users: OtherUser[] = [];
   const counted = strangers.filter((info) => !info.Labels?.[LABEL.relay]);
   for (const info of counted) {
@@ -62,7 +67,12 @@ export async function findOtherUsers(
   for (const other of await projectsBeside([own.directory, ...directories])) {
     const hasContainers = counted.some((info) => projectOf(info) === other.name);
     if (other.name === own.name || hasContainers || signatureOf(other) === signature) continue;
-    const common = { who: `the project in ${other.directory}`, project: other.name, isRunning: false };
+    const common = {
+      who: `the project in ${other.directory}`,
+      project: other.name,
+      directory: other.directory,
+      isRunning: false,
+    };
     users.push(...mountsOf(other).map((mount) => ({ ...common, ...mount })));
   }
   for (const { stack: project, path: realPath, dockerVolume: volume } of items.filter(

@@ -1,8 +1,6 @@
 import { basename } from 'node:path';
-import { isWithin } from '../../../model/host-access.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
-import { type HostScript, wordsIn } from './host-scripts.ts';
-import { overlaps } from '../../../model/host-paths.ts';
+import { pathsIn, type ScriptLine, wordsIn } from './host-scripts.ts';
 
 // Which lines of a machine's scripts concern a project, and what to write in their place. Pure.
 
@@ -10,9 +8,12 @@ const COMPOSE = /(?:\/[\w/.-]*\/)?\bdocker[ -]compose(?=\s|$)/g;
 /** A call of Docker, up to the end of its command. */
 const DOCKER = /(?:\/[\w/.-]*\/)?\bdocker\s+(?:container\s+)?(?!compose\b)([a-z]+)([^;|&<>)`]*)/g;
 const EXEC_OPTIONS = /^(\s+((-[dit]*[euw]|--env|--env-file|--user|--workdir)\s+("[^"]*"|'[^']*'|[^\s'"])+|-\S+))*/;
+/** The parts of a line that name no files of this machine: a schedule, a change of directory, and a command for a container. */
+const NO_PATHS =
+  /^([\d*,/-]+\s+){3}\S+\s+\S+|\b(cd|for \w+ in)\s[^;&|]+|(docker(-compose)?|task-org)(?!\s+run)\s[^;&|<>]*/g;
 const STATE_VERBS = ['restart', 'start', 'stop'];
 /** Too many scripts name these for other reasons. */
-const COMMON = ['/', '/tmp', '/var', '/var/lib'];
+const COMMON = ['/', '/*', '/tmp', '/var', '/var/lib'];
 
 export interface ScriptSubject {
   readonly name: string;
@@ -37,63 +38,66 @@ export interface ScriptAdvice {
   readonly notes: readonly string[];
 }
 
-export function adviseScripts(scripts: readonly HostScript[], subject: ScriptSubject): ScriptAdvice[] {
-  const { name, directory, program, containers } = subject;
-  const namesProject = (text: string): boolean =>
-    wordsIn(text).includes(directory) ||
-    text.includes(`${directory}/`) ||
-    new RegExp(`\\s(-p|--project-name)[ =]${name}(\\s|$)`).test(text);
-  const setsName = ({ text }: { text: string }): boolean =>
-    /^(export |local )?\w+=|^for /.test(text) && containers.some((one) => wordsIn(text).includes(one.name));
-  return scripts.flatMap(({ file, kind, lines }) => {
-    const hasVariable = lines.some(setsName);
-    let isHere = kind !== 'table' && (isWithin(file, directory) || lines.some(({ text }) => namesProject(text)));
-    return lines.flatMap(({ number: line, text, isAtBoot }): ScriptAdvice[] => {
-      // A script may visit the folders of several projects.
-      if (/(\bcd\s+|compose\s+-f\s+)['"]?\//.test(text) || kind === 'table') isHere = namesProject(text);
-      const composeAt = text.search(COMPOSE);
-      const isCompose = composeAt >= 0 && (isHere || namesProject(text));
-      const notes: string[] = [];
-      let replacement = replaceDocker(text, subject, hasVariable || isCompose, notes);
-      if (isAtBoot && (isCompose || replacement !== text || notes.length > 0)) {
-        const how = kind === 'unit' ? `systemctl disable ${quoteWord(basename(file))}` : 'remove this line';
-        const note = `it starts the old containers at each boot, and the cluster needs no such step: ${how}`;
-        if (/\s(up|start|restart)(\s|$)/.test(text)) return [{ file, line, text, notes: [note] }];
-        if (/^Exec(Stop|Reload)/.test(text)) return [];
-      }
-      const hasName = /\s(-p|--project-name)[ =]/.test(text.slice(composeAt).split(/\s(?:exec|run)\s/)[0] ?? '');
-      if (isCompose)
-        replacement = replacement.replaceAll(COMPOSE, () => `${program} compose${hasName ? '' : ` -p ${name}`}`);
-      // Before a Compose command, the project's directory only says where that runs.
-      notes.push(...describeData(isCompose ? text.replace(/\b(cd|project-directory)[\s=]+\S+/g, '') : text, subject));
-      if (replacement === text && notes.length === 0) return [];
-      return [{ file, line, text, notes, ...(replacement !== text && { replacement }) }];
-    });
+export function adviseScripts(lines: readonly ScriptLine[], subject: ScriptSubject): ScriptAdvice[] {
+  return lines.flatMap((line): ScriptAdvice | [] => {
+    const { file, number, text, isAtBoot, directories } = line;
+    const isCompose = text.search(COMPOSE) >= 0 && isAbout(line, subject);
+    const notes: string[] = [];
+    let replacement = replaceDocker(line, subject, isCompose, notes);
+    if (isAtBoot && (isCompose || replacement !== text || notes.length > 0)) {
+      const how = file.endsWith('.service') ? `systemctl disable ${quoteWord(basename(file))}` : 'remove this line';
+      const note = `it starts the old containers at each boot, and the cluster needs no such step: ${how}`;
+      if (/\s(up|start|restart)(\s|$)/.test(text)) return { file, line: number, text, notes: [note] };
+      if (/^Exec(Stop|Reload)/.test(text)) return [];
+    }
+    // task-org finds the project as Compose does, so the rest of the line stays.
+    if (isCompose) replacement = replacement.replaceAll(COMPOSE, () => `${subject.program} compose`);
+    if (isCompose && (directories.length > 1 || directories[0]?.includes('*')))
+      notes.push('it visits several folders, so change it only once all their projects are adopted');
+    notes.push(...describeData(text.replace(NO_PATHS, ''), line, subject));
+    if (replacement === text && notes.length === 0) return [];
+    return { file, line: number, text, notes, ...(replacement !== text && { replacement }) };
   });
+}
+
+/** Whether one is at or below the other. In `pattern`, a name may be `*`. */
+function overlapsPattern(pattern: string, path: string): boolean {
+  const names = path.split('/');
+  return pattern.split('/').every((name, i) => i >= names.length || name === names[i] || name === '*');
+}
+
+/** Whether the Compose command of a line is about the project. */
+export function isAbout(line: ScriptLine, { name, directory }: Pick<ScriptSubject, 'name' | 'directory'>): boolean {
+  const options = /compose((\s+-\S+(\s+(?!-)\S+)?)*)/.exec(line.text)?.[1] ?? '';
+  const valueOf = (flag: RegExp): string | undefined =>
+    new RegExp(`\\s(?:${flag.source})[ =](\\S+)`).exec(options)?.[1];
+  const [project, place] = [valueOf(/-p|--project-name/), valueOf(/-f|--file|--project-directory/)];
+  if (project !== undefined) return wordsIn(project, line.variables).includes(name);
+  return (place === undefined ? line.directories : pathsIn(place, line)).some(
+    (path) => overlapsPattern(path, directory) && path.split('/').length >= directory.split('/').length,
+  );
 }
 
 /** Replaces the calls of Docker that name one of the containers, and adds a note for those that have no equivalent. */
 function replaceDocker(
-  text: string,
+  { text, variables }: ScriptLine,
   { name, program, containers }: ScriptSubject,
-  hasVariable: boolean,
+  isCompose: boolean,
   notes: string[],
 ): string {
-  const named = (word: string) => containers.find((one) => one.name === word.replace(/^['"]|(:.*|['"])$/g, ''));
-  const isOwn = (word: string): boolean => named(word) !== undefined || (hasVariable && /^"?\$/.test(word));
+  const named = (word: string) =>
+    containers.find((one) => wordsIn(word.replace(/:.*/, ''), variables).includes(one.name));
   return text.replaceAll(DOCKER, (call, verb: string, rest: string) => {
-    const at = verb === 'exec' ? (EXEC_OPTIONS.exec(rest)?.[0].length ?? 0) : 0;
     // Only the first operand of exec is a container.
-    const operands = rest.slice(at).match(verb === 'exec' ? /\S+/ : /\S+/g) ?? [];
-    const own = operands.filter(isOwn);
+    const [at, operand] = verb === 'exec' ? [EXEC_OPTIONS.exec(rest)?.[0].length ?? 0, /\S+/] : [0, /\S+/g];
+    const operands = rest.slice(at).match(operand) ?? [];
+    const own = operands.filter((word) => named(word) || (isCompose && /^"?\$\(/.test(word)));
     if (own.length === 0) return call;
     const renamed = (to: 'task' | 'service'): string =>
       rest.slice(0, at) +
-      rest.slice(at).replace(verb === 'exec' ? /\S+/ : /\S+/g, (word) => {
-        const container = named(word);
-        return container ? word.replace(container.name, container[to]) : word;
-      });
-    if (verb === 'cp' && own.some(named)) return `${program} compose -p ${name} cp${renamed('service')}`;
+      rest.slice(at).replace(operand, (word) => word.replace(named(word)?.name ?? '', named(word)?.[to] ?? ''));
+    if ((verb === 'cp' || verb === 'kill') && !own.join().includes('$'))
+      return `${program} compose -p ${name} ${verb}${renamed('service')}`;
     if (verb === 'exec' || verb === 'logs' || (STATE_VERBS.includes(verb) && own.length === operands.length))
       return `${program} ${verb}${renamed('task')}`;
     notes.push(
@@ -103,20 +107,14 @@ function replaceDocker(
   });
 }
 
-function describeData(text: string, { name, program, data }: ScriptSubject): string[] {
-  const words = text.startsWith('WorkingDirectory=')
-    ? []
-    : wordsIn(text).map((word) => word.replace(/(?<=.)\/\*?$/, ''));
-  const used = data.find(({ path, dockerVolume }) =>
-    words.some((word) =>
-      word.startsWith('/')
-        ? overlaps(word, path) && !COMMON.includes(word)
-        : word === dockerVolume && text.includes('docker'),
-    ),
+function describeData(text: string, line: ScriptLine, { name, program, data }: ScriptSubject): string[] {
+  const paths = pathsIn(text, line).filter((path) => !COMMON.includes(path));
+  const volumes = text.includes('docker') ? wordsIn(text, line.variables) : [];
+  const used = data.filter(
+    ({ path, dockerVolume = '' }) => volumes.includes(dockerVolume) || paths.some((one) => overlapsPattern(one, path)),
   );
-  if (used === undefined) return [];
-  const [cp, place] = [`${program} compose -p ${name} cp`, quoteWord(used.place)];
-  return [
-    `${used.path} keeps its old files; read the present ones with ${cp} ${place} - >FILE.tar, and add one with ${cp} FILE ${place}`,
-  ];
+  return [...new Map(used.map((one) => [one.place, one])).values()].map(({ path, place }) => {
+    const [cp, to] = [`${program} compose -p ${name} cp`, quoteWord(place)];
+    return `${path} keeps its old files; read the present ones with ${cp} ${to} - >FILE.tar, and add one with ${cp} FILE ${to}`;
+  });
 }

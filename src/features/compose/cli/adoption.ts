@@ -3,6 +3,7 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import type { Adoption } from '../../../core/state/adoptions.ts';
 import { hasCode } from '../../../model/errors.ts';
 import { printWarnings } from '../../../terminal/output.ts';
+import { resolveLocalLinks } from '../../host-access/client.ts';
 import { holdsDatabase } from '../../live-folders/client.ts';
 import { changesSince } from '../../mounts/client.ts';
 import type { Project } from '../loader/load-project.ts';
@@ -21,13 +22,22 @@ export async function fetchAdoption(client: ApiClient, stack: string): Promise<A
 }
 
 /** An adopted folder is no longer mounted, so an edit in it would otherwise be ignored without a word. */
-export async function warnOfEditedFolders(project: Project, adoption: Adoption | undefined): Promise<void> {
+export async function warnOfEditedFolders(
+  client: ApiClient,
+  project: Project,
+  adoption: Adoption | undefined,
+): Promise<void> {
   if (adoption?.phase !== 'adopted') return;
+  // `adopt --changes` may have marked edits as seen.
+  type Originals = { items: { path: string; sinceMs: number }[] };
+  const originals = client.isLocal ? await client.get<Originals>('/v1/moves/originals').catch(() => {}) : undefined;
   const live = liveBinds(project).map(({ source }) => source);
   for (const { path } of adoption.choices?.binds.filter(({ as }) => as === 'replicated') ?? []) {
     const root = resolve(project.directory, path);
     if (live.includes(root)) continue;
-    for await (const change of changesSince(root, adoption.at, { examined: 0, limit: MAX_EXAMINED })) {
+    const real = originals && (await resolveLocalLinks(root));
+    const sinceMs = originals?.items.find((one) => one.path === real)?.sinceMs ?? adoption.at;
+    for await (const change of changesSince(root, sinceMs, { examined: 0, limit: MAX_EXAMINED })) {
       printWarnings([
         `${change.path} is not delivered: ${path} became a volume when it was adopted; copy files into it with task-org compose cp${holdsDatabase(root) ? '' : ', or give it the kind live'}`,
       ]);

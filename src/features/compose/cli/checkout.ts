@@ -1,5 +1,6 @@
-import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, realpath, rm, writeFile } from 'node:fs/promises';
 import { basename, dirname, isAbsolute, join, normalize, relative, resolve } from 'node:path';
+import { liveMounts } from '../../../adapters/host/mounts.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
@@ -14,13 +15,16 @@ import { fetchProject, unlessInvalid } from './project.ts';
 
 const NEVER = new AbortController().signal;
 
-/** Writes a stored project into `target`, which must be missing or empty. */
+/** Writes a stored project into `target`, which must be missing, or empty but for live folders. */
 export async function checkout(client: ApiClient, name: string, target: string, revision?: number): Promise<void> {
   const root = resolve(target);
+  const real = await realpath(root).catch(() => root);
   const present = await readdir(root).catch((error: NodeJS.ErrnoException) =>
     error.code === 'ENOENT' ? [] : [error.code],
   );
-  if (present.length > 0)
+  // An `rm -r` of the project's folder leaves its live folders, whose files are the application's.
+  const isLive = (name = ''): boolean => liveMounts().includes(join(real, name));
+  if (present.some((name) => !isLive(name)))
     throw new TaskOrgError('invalid_input', `${target} is not an empty directory`, { hint: 'name a new one' });
   const view = await fetchProject(client, name, revision);
   const { directory: _, files, resources, binds: _binds, deployed: _deployed, ...settings } = view.project;
@@ -47,7 +51,7 @@ export async function checkout(client: ApiClient, name: string, target: string, 
   } catch (error) {
     // An up from a part of the project could deliver an empty bind.
     for (const entry of (await readdir(root).catch(ignoreEnoent)) ?? [])
-      await rm(join(root, entry), { recursive: true });
+      if (!isLive(entry)) await rm(join(root, entry), { recursive: true });
     throw error;
   }
   printWarnings([...notes, ...leftOut(name, view.project, directory)]);

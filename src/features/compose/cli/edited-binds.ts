@@ -55,7 +55,7 @@ export async function warnOfOtherEdits(client: ApiClient, options: LoadOptions):
   const project = unlessInvalid(() => loadProject(options));
   if (project === undefined) return await warnOfChanges(client, { stack });
   const adoption = await fetchAdoption(client, stack);
-  await warnOfEditedFolders(withChoices(project, adoption?.choices), adoption);
+  await warnOfEditedFolders(client, withChoices(project, adoption?.choices), adoption);
   const files = [project.model.secrets, project.model.configs].flatMap((all) =>
     Object.values(all ?? {}).flatMap(({ file }) => file ?? []),
   );

@@ -102,7 +102,7 @@ export async function prepare(
   applyUpFlags(loaded, flags);
   const adoption = adopting ? undefined : await fetchAdoption(client, loaded.name);
   const chosen = withChoices(loaded, adopting ?? adoption?.choices);
-  if (flags.dependenciesOf === undefined) await warnOfEditedFolders(chosen, adoption);
+  if (flags.dependenciesOf === undefined) await warnOfEditedFolders(client, chosen, adoption);
   adjust?.(loaded);
   const { stored, kept } = options;
   const replication = flags.replication ?? kept?.replication;
