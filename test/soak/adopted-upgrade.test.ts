@@ -205,6 +205,11 @@ describe.skipIf(lacks(...NEEDS))('a project that 0.5.0 adopted', { timeout: 600_
     expect(await startedContainers()).toEqual(containers);
   });
 
+  it('is watched for edits, although the release has left no record of its folders', async () => {
+    const changes = await sh(CURRENT, 'echo edited >conf/new; task-org adopt --changes; rm conf/new');
+    expect(changes).toMatch(/shop\/conf\/new\n.*task-org up/);
+  });
+
   it('has its Compose files from before and after the rotation, on a machine that never had the project', async () => {
     for (const [edition, flags] of Object.entries({ first: `--revision ${revisionBeforeRotation}`, second: '' })) {
       await sh(CURRENT, `task-org compose -p shop checkout ${flags} ${edition}`, OTHER, '.');

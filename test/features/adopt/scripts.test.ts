@@ -113,7 +113,7 @@ it('reads any file, and follows only shell scripts', () => {
   const piece = fc.constantFrom(
     'A=',
     '$A',
-    '${A}',
+    `\${A}`,
     'for A in ',
     'cd ',
     '/srv/*',
@@ -133,7 +133,7 @@ it('reads any file, and follows only shell scripts', () => {
 
 it('says to disable what starts the project at boot, but not a unit that a timer runs', () => {
   const unit = (command: string) =>
-    `[Service]\nWorkingDirectory=/srv/shop\nExecStart=/usr/bin/docker compose ${command}\n`;
+    `[Service]\nExecStart=/usr/bin/docker compose ${command}\nWorkingDirectory=/srv/shop\n`;
   const found = advise({
     'etc/crontab': '@reboot root docker start shopdb\n',
     'etc/systemd/system/shop.service': `${unit('up -d')}ExecStop=/usr/bin/docker compose down\n`,

@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
 import { chmodSync, chownSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import type { IncomingMessage } from 'node:http';
 import { join, posix } from 'node:path';
 import { promisify } from 'node:util';
@@ -137,6 +137,7 @@ export async function keepOwnFiles(
   const wanted = new Set<string>();
   for (const file of (await placesOf(info.Id)).flatMap(({ files }) => files))
     for (let path = file; path !== '/'; path = posix.dirname(path)) wanted.add(printableOf(path));
+  await mkdir(directory, { recursive: true });
   const kept = await mkdtemp(join(directory, `${nameOf(info).slice(0, 60)}.files-`));
   let bytes = 0;
   const accepts = ({ name, sizeBytes }: TarEntry): boolean => {

@@ -31,13 +31,15 @@ export interface ScriptLine {
 
 /** The words of a text that may be paths or names, with each value of its variables. */
 export function wordsIn(text: string, variables: ScriptLine['variables']): string[] {
-  const expand = (word: string): string[] => {
-    const [use, name = ''] = /\$\{?(\w+)\}?/.exec(word) ?? [];
-    const values = variables.get(name) ?? [];
-    return use && values.length > 0
-      ? values.flatMap((value) => expand(word.replace(use, () => value))).slice(0, LIMITS.values)
-      : [word];
-  };
+  const expand = (word: string): string[] =>
+    word.split(/(\$\{\w+\}|\$\w+)/).reduce(
+      (starts, part) => {
+        const values = part.startsWith('$') ? (variables.get(part.replaceAll(/\W/g, '')) ?? []) : [];
+        const all = starts.flatMap((start) => (values.length > 0 ? values : [part]).map((value) => start + value));
+        return all.slice(0, LIMITS.values).map((one) => one.slice(0, LIMITS.lineLength));
+      },
+      [''],
+    );
   return (text.replaceAll(/['"]/g, '').match(/[^\s`=:;,|&<>()]+/g) ?? []).slice(0, LIMITS.words).flatMap(expand);
 }
 
@@ -102,7 +104,9 @@ function* parse(file: string, whole: string, homes: readonly string[], call: Cal
     ['HOME', homes],
     ['0', [dirname(file)]],
   ]);
-  let [next, lasting] = [1, call.directories ?? []];
+  // That of a unit may come last, and that of a template stands for many.
+  const ofUnit = /^WorkingDirectory=-?(\/.*)/m.exec(whole)?.[1]?.replace(/%[iI]/, '*');
+  let [next, lasting] = [1, ofUnit ? [resolve(ofUnit)] : (call.directories ?? [])];
   for (const part of whole.split(/(?<!\\)\n/)) {
     const [number, text] = [next, part.replaceAll(/\s*\\\n\s*/g, ' ').trim()];
     next += part.split('\n').length;
@@ -110,14 +114,15 @@ function* parse(file: string, whole: string, homes: readonly string[], call: Cal
     const plain = text.replaceAll(/\$\(dirname "?\$0"?\)|\$\{0%\/\*\}/g, '$$0').replaceAll('~/', '$HOME/');
     // The keys of a unit look like variables.
     const constants = plain.split(/;\s*/).map((one) => (/^Exec\w+=/.test(one) ? null : ASSIGNMENT.exec(one)));
-    // Values never contain a variable, so that their expansion ends.
     for (const [, name = '', value = ''] of [...constants, /\bfor (\w+) in ([^;]*)/.exec(plain)].filter(
       (one) => one !== null,
     ))
-      variables = new Map([...variables, [name, wordsIn(value, variables).filter((one) => !one.includes('$'))]]);
-    const moves = [...plain.matchAll(/(?:\bcd\s+|^WorkingDirectory=)([^;&|)]+)/g)];
+      variables = new Map([...variables, [name, wordsIn(value, variables).slice(0, LIMITS.values)]]);
+    const moves = [...plain.matchAll(/\bcd\s+([^;&|)]+)/g)];
     const directories =
-      moves.length === 0 ? lasting : moves.flatMap(([, to = '']) => pathsIn(to, { variables, directories: lasting }));
+      moves.length === 0
+        ? lasting
+        : moves.flatMap(([, to = '']) => pathsIn(to, { variables, directories: lasting })).slice(0, LIMITS.values);
     if (!call.isTable && !/\(\s*cd\s/.test(text)) lasting = directories;
     if (constants.includes(null) && !/^cd\s[^;&|]*(\|\|.*)?$/.test(text))
       yield {

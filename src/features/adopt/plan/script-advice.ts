@@ -69,9 +69,8 @@ function overlapsPattern(pattern: string, path: string): boolean {
 /** Whether the Compose command of a line is about the project. */
 export function isAbout(line: ScriptLine, { name, directory }: Pick<ScriptSubject, 'name' | 'directory'>): boolean {
   const options = /compose((\s+-\S+(\s+(?!-)\S+)?)*)/.exec(line.text)?.[1] ?? '';
-  const valueOf = (flag: RegExp): string | undefined =>
-    new RegExp(`\\s(?:${flag.source})[ =](\\S+)`).exec(options)?.[1];
-  const [project, place] = [valueOf(/-p|--project-name/), valueOf(/-f|--file|--project-directory/)];
+  const given = (flag: RegExp): string | undefined => new RegExp(`\\s(?:${flag.source})[ =](\\S+)`).exec(options)?.[1];
+  const [project, place] = [given(/-p|--project-name/), given(/-f|--file|--project-directory/)];
   if (project !== undefined) return wordsIn(project, line.variables).includes(name);
   return (place === undefined ? line.directories : pathsIn(place, line)).some(
     (path) => overlapsPattern(path, directory) && path.split('/').length >= directory.split('/').length,
