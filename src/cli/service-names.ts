@@ -15,7 +15,9 @@ const NAMED = /^([a-zA-Z0-9][\w.-]*?)(\.\d+)?([:=].*)?$/s;
 export async function resolveServiceNames(command: Command, positions: readonly number[]): Promise<void> {
   const client = new ApiClient(resolveTarget(command.optsWithGlobals()));
   const family = command.parent?.parent ? command.parent.name() : command.name();
-  const isAboutData = ['backup', 'volume', 'drill'].includes(family) && command.name() !== 'mount';
+  // The name of one service must not delete or replace the data of its whole group.
+  const isAboutData =
+    ['backup', 'volume', 'drill'].includes(family) && !['mount', 'rm', 'import'].includes(command.name());
   const isUnknown = (route: string): Promise<boolean> =>
     client.get(route).then(
       () => false,

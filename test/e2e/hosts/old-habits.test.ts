@@ -150,6 +150,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
           'disk',
           `docker run --name taskorg-branch-1 -l org.task-org.task=t ${labels} ${BUSYBOX_IMAGE} sh -c 'echo branch >/b'`,
         );
+        await sh('disk', `docker create -l org.task-org.node=former ${labels} ${BUSYBOX_IMAGE} true`);
         await expect(
           sh('disk', 'echo "none $PWD/data/other tmpfs defaults" >/etc/fstab; task-org eject -y'),
         ).rejects.toThrow('data/other is not mounted');
@@ -181,6 +182,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         expect(await sh('pair', 'cat out/f')).toBe('shared');
         await sh('other', `echo 'services: {shopdb: {image: a}}' >compose.yaml`);
         expect(await sh('other', 'task-org exec shopdb cat /docs/a')).toBe('paper');
+        await expect(sh('pair', 'task-org compose stop >/dev/null; task-org volume rm -y b')).rejects.toThrow('pair-b');
         expect(await sh('pair/out', 'task-org backup ls a')).toContain('pair-a.volumes');
       });
     });

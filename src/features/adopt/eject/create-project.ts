@@ -12,18 +12,20 @@ import { arrange, type Place, placeOfPath, placeOfVolume } from './destinations.
 import { containersOf, runCompose } from './docker-project.ts';
 import type { EjectPlan } from './plan.ts';
 import type { EjectMove } from './schemas.ts';
-import { isBranch } from '../../../adapters/docker/container-spec.ts';
+import { isBranch, LABEL } from '../../../adapters/docker/container-spec.ts';
 import { keepOwnFiles } from '../docker/container-files.ts';
 
 // Has Compose create the containers while the cluster still runs the stack. Docker never starts such a container by itself.
 
-/** The project's containers from earlier, others that have the name of one, and the cluster's branch containers. Throws if one is running. */
-export async function findOldContainers({ name, services }: Project): Promise<Docker.ContainerInfo[]> {
+/** The project's containers from earlier, others that have the name of one, and leftovers of a cluster. Throws if one is running. */
+export async function findOldContainers({ name, services }: Project, self: string): Promise<Docker.ContainerInfo[]> {
   const names = [...services].map(([service, { container_name }]) => container_name ?? `${name}-${service}-1`);
   const own = await containersOf(name, [...services.keys()]);
-  // Compose would start a branch container too, which the cluster has set aside and does not remove with the stack.
+  // Compose would start these too, and no peer removes them with the stack: branch containers, and those of an earlier peer.
+  const isLeftover = (one: Docker.ContainerInfo): boolean =>
+    isBranch(one) || (one.Labels[LABEL.node] !== self && !isRunning(one));
   const isInTheWay = (one: Docker.ContainerInfo): boolean =>
-    isOurs(one) ? projectOf(one) === name && isBranch(one) : !isServiceOf(name, one) && names.includes(nameOf(one));
+    isOurs(one) ? projectOf(one) === name && isLeftover(one) : !isServiceOf(name, one) && names.includes(nameOf(one));
   const old = [...own, ...(await listContainers()).filter(isInTheWay)];
   const running = old.filter(isRunning).map(nameOf);
   if (running.length > 0)
@@ -41,7 +43,7 @@ export async function findOldContainers({ name, services }: Project): Promise<Do
 export async function createProject(
   { journal, say }: SettleContext,
   project: Project,
-  plan: EjectPlan,
+  plan: EjectPlan & { readonly self: string },
   begun: EjectMove,
   envFiles: readonly string[],
   signal: AbortSignal,
@@ -65,7 +67,7 @@ export async function createProject(
   await record(placeOfPath);
   // Docker may refuse a bind whose source is missing.
   for (const { destination } of places.filter(({ isNew }) => isNew)) await mkdir(destination, { recursive: true });
-  for (const old of await findOldContainers(project)) {
+  for (const old of await findOldContainers(project, plan.self)) {
     const [name, container] = [nameOf(old), engine().getContainer(old.Id)];
     if (isServiceOf(project.name, old) || isOurs(old)) {
       await keepOwnFiles(old, project.directory, say);

@@ -69,9 +69,13 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       cwd: process.cwd(),
       env: { ...process.env } as Record<string, string>,
     };
-    const old = await findOldContainers(project);
+    const old = await findOldContainers(project, peer.id);
     const planned = await planEject(client, project, flags.leave);
-    const plan = { ...planned, warnings: [...planned.warnings, ...(await habitWarnings(client, project))] };
+    const plan = {
+      ...planned,
+      self: peer.id,
+      warnings: [...planned.warnings, ...(await habitWarnings(client, project))],
+    };
     printWarnings(plan.warnings);
     for (const line of describePlan(project, plan, old.map(nameOf), flags)) (isJson ? say : print)(escapeLine(line));
     const data = plan.copies.map(({ label, from }) => ({ destination: label, sizeBytes: from.sizeBytes }));
@@ -103,7 +107,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
 /** What Docker will not get, and the jobs that were changed for the cluster. */
 async function habitWarnings(client: ApiClient, project: Project): Promise<string[]> {
   const { name, services } = project;
-  const { items } = await listChanges(client, name);
+  const { items = [] } = (await listChanges(client, name).catch(ignoreNotFound)) ?? {};
   const more = items.length > 1 ? ` and ${items.length - 1} more` : '';
   const { tasks = [] } = (await client.get<StackDetail>(`/v1/stacks/${name}`).catch(ignoreNotFound)) ?? {};
   const names = [...services].flatMap(([service, { container_name }]) => [
@@ -195,7 +199,7 @@ const describePlan = (
 async function carryOut(
   ctx: SettleContext,
   project: Project,
-  plan: EjectPlan,
+  plan: EjectPlan & { readonly self: string },
   move: EjectMove,
   { envFile }: EjectFlags,
   interrupted: AbortSignal,

@@ -5,6 +5,7 @@ import type Docker from 'dockerode';
 import { LABEL } from '../../../adapters/docker/container-spec.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { isMachinePath } from '../../../model/bind-imports.ts';
+import { ignoreNotFound } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
 import { mayHangAt, resolveLocalLinks } from '../../host-access/client.ts';
@@ -53,7 +54,8 @@ export async function findOtherUsers(
   own: Project,
   strangers: readonly Docker.ContainerInfo[],
 ): Promise<OtherUser[]> {
-  const items = await listOriginals(client);
+  // A peer of an earlier release lacks the route.
+  const items = (await listOriginals(client).catch(ignoreNotFound)) ?? [];
   const users: OtherUser[] = [];
   const counted = strangers.filter((info) => !info.Labels?.[LABEL.relay]);
   for (const info of counted) {

@@ -52,9 +52,11 @@ export class DeletionGuard {
     this.#isReported &&= !existsSync(file);
     if (this.#isReported || !clusterSupports(state, HOLD_VERSION)) return;
     const set = dataSetOf(holder.name, 0);
-    const root = await data
-      .backUpNow(set, node, AbortSignal.timeout(BACKUP_WAIT_MS))
-      .catch(() => newestBackup(driver.peer.state().dataSets.get(set))?.root);
+    // Without tiers, each extra backup would make an older one expire.
+    const fresh =
+      holder.backup.tiers &&
+      (await data.backUpNow(set, node, AbortSignal.timeout(BACKUP_WAIT_MS)).catch(() => undefined));
+    const root = fresh ?? newestBackup(driver.peer.state().dataSets.get(set))?.root;
     if (root === undefined) return;
     this.#lastAt = clock.mono();
     this.#isWatching = true;
