@@ -24,6 +24,11 @@ export function isUnrenewed(pass: Pass, task: TaskRecord, record: SlotRecord): b
   if (data.kind !== 'replicated' || data.isShared) return false;
   const { waitMs } = ctx.granter;
   const key = { taskId: task.id, slot, generation };
+  // Nobody renews these. A task that was adopted as stopped keeps its assignment.
+  if (task.desired === 'stopped' || ctx.granter.isReleased(key, state.node)) {
+    master.unrenewedSince.delete(record);
+    return false;
+  }
   const expiresAt = Math.max(ctx.granter.expiresAt(key, now), ctx.granter.extendedUntil(key, state.node));
   const alive = data.inSync.filter((node) => master.condition(ctx, node, now).kind === 'ok');
   if (expiresAt > now || alive.length < 2 || !alive.includes(state.node)) master.unrenewedSince.delete(record);

@@ -42,6 +42,15 @@ describe.each([9, 10])('at cluster version %i', (version) => {
     expect(pass(5)).toEqual(['assign t.0 g3 C']);
   });
 
+  test('a replicated task that waits for its machine starts there again, however late a new master hears of the release', () => {
+    const { h, pass } = runningOnC({ onPartition: 'stop', onNodeLoss: 'wait' });
+    const volume = { epochId: 'e', primary: C, stale: [], inSync: [C, B], active: { chosen: '' } };
+    h.state.tables.set(replicatedVolumes.prefix, new Map([['t.0', volume]]));
+    expect(pass(30)).toEqual([]);
+    h.granter.onRenew(C, { type: 'lease-renew', seq: 1, leases: [], released: [KEY] }, monoMs(h.now));
+    expect(pass(5)).toEqual(['close t.0 g2', 'assign t.0 g3 C']);
+  });
+
   test('a frozen replica whose lease is not renewed is not awaited', () => {
     const { h, pass } = runningOnC({ onPartition: 'stop' });
     const volume = { epochId: 'e', primary: C, stale: [], inSync: [C, B], active: { chosen: '' } };
