@@ -13,6 +13,7 @@ const subject = {
   containers: [{ name: 'shopdb', service: 'db', task: 'shop-db' }],
   data: [
     { path: '/srv/shop/data', place: 'db:/data' },
+    { path: '/srv/inbox', place: 'db:/in', isLive: true },
     { path: '/var/lib/docker/volumes/shop_files/_data', dockerVolume: 'shop_files', place: 'db:/files' },
   ],
 };
@@ -55,6 +56,7 @@ it.each([
   ['mv /in/* /srv/shop/data/inbox/', 'cp FILE db:/data'],
   ['docker run --rm -v shop_files:/v busybox tar c /v', 'cp db:/files - >FILE.tar'],
   ['docker stop -t 5 shopdb other', 'task-org knows it as shop-db'],
+  ['docker stop other; tar cf /b/a.tar /srv/inbox', 'errors while its service is stopped'],
   ['docker inspect shopdb', 'task-org knows it as shop-db'],
 ])('explains %s', (command, note) => {
   expect(inCron(command)).toEqual([expect.objectContaining({ notes: [expect.stringContaining(note)] })]);
@@ -65,6 +67,7 @@ it.each([
   'docker exec shopdb2 true',
   'docker exec other pg_dump shopdb',
   'systemctl reload shopdb',
+  'tar cf /b/a.tar /srv/inbox',
   'cd /srv/shop && docker compose -p wiki pull',
   'cd /srv && docker compose pull',
   'cd /srv/shop2 && docker compose pull',
@@ -128,7 +131,7 @@ it('reads any file, and follows only shell scripts', () => {
   );
   for (const pieces of fc.sample(fc.array(piece, { maxLength: 60, size: 'max' }), { seed: 92, numRuns: 100 }))
     for (const { text } of advise({ 'etc/rc.local': pieces.join('') })) expect(text).toMatch(/docker|\/srv|\$/);
-  expect(advise({ 'etc/crontab': 'ROOT/a.js', 'a.js': '#!/usr/bin/env node\ndocker exec shopdb x' })).toEqual([]);
+  expect(advise({ 'etc/crontab': 'ROOT/a.js', 'a.js': '#!/bin/sh\ndocker exec shopdb x' })).toEqual([]);
 });
 
 it('says to disable what starts the project at boot, but not a unit that a timer runs', () => {

@@ -1,5 +1,5 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { basename, dirname, join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { homeDataDir, installedService } from '../../../client/local-peer.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { mayHangAt } from '../../host-access/client.ts';
@@ -92,7 +92,7 @@ export function readHostScripts(root = '/'): ScriptLine[] {
     for (const line of parse(file, whole, homes, call)) {
       lines.push(line);
       for (const path of pathsIn(line.text.replaceAll('~/', '$HOME/'), line))
-        if (!queue.has(path) && !PACKAGED.test(path) && basename(path) !== 'task-org') queue.set(path, line);
+        if (!queue.has(path) && !PACKAGED.test(path) && !/\/task-org$|\.js$/.test(path)) queue.set(path, line);
     }
   }
   return lines;

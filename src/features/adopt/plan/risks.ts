@@ -138,8 +138,13 @@ export function scriptsOf({ name, containers, copies, fates, prepared }: Plan, p
           : [],
       ),
     );
-    if (path === undefined || bind?.chosen === 'live') return [];
-    return [...new Set([bind?.path ?? path, path])].map((one) => ({ path: one, dockerVolume, place }));
+    if (path === undefined) return [];
+    return [...new Set([bind?.path ?? path, path])].map((one) => ({
+      path: one,
+      dockerVolume,
+      place,
+      isLive: bind?.chosen === 'live',
+    }));
   });
   const named = containers.flatMap(({ service, container }) => {
     const task = specs.find((one) => one.service === service)?.name;

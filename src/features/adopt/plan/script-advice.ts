@@ -26,6 +26,7 @@ export interface ScriptSubject {
     readonly path: string;
     readonly dockerVolume?: string | undefined;
     readonly place: string;
+    readonly isLive?: boolean;
   }[];
 }
 
@@ -39,6 +40,7 @@ export interface ScriptAdvice {
 }
 
 export function adviseScripts(lines: readonly ScriptLine[], subject: ScriptSubject): ScriptAdvice[] {
+  const stopping = new Set(lines.flatMap(({ file, text }) => (/\bdocker\b.*\s(stop|down)\b/.test(text) ? file : [])));
   return lines.flatMap((line): ScriptAdvice | [] => {
     const { file, number, text, isAtBoot, directories } = line;
     const isCompose = text.search(COMPOSE) >= 0 && isAbout(line, subject);
@@ -54,7 +56,9 @@ export function adviseScripts(lines: readonly ScriptLine[], subject: ScriptSubje
     if (isCompose) replacement = replacement.replaceAll(COMPOSE, () => `${subject.program} compose`);
     if (isCompose && (directories.length > 1 || directories[0]?.includes('*')))
       notes.push('it visits several folders, so change it only once all their projects are adopted');
-    notes.push(...describeData(text.replace(NO_PATHS, ''), line, subject));
+    // A live folder goes on working, except while its service is stopped.
+    const data = subject.data.filter(({ isLive }) => !isLive || stopping.has(file));
+    notes.push(...describeData(text.replace(NO_PATHS, ''), line, { ...subject, data }));
     if (replacement === text && notes.length === 0) return [];
     return { file, line: number, text, notes, ...(replacement !== text && { replacement }) };
   });
@@ -112,7 +116,8 @@ function describeData(text: string, line: ScriptLine, { name, program, data }: S
   const used = data.filter(
     ({ path, dockerVolume = '' }) => volumes.includes(dockerVolume) || paths.some((one) => overlapsPattern(one, path)),
   );
-  return [...new Map(used.map((one) => [one.place, one])).values()].map(({ path, place }) => {
+  return [...new Map(used.map((one) => [one.place, one])).values()].map(({ path, place, isLive }) => {
+    if (isLive) return `${path} is a live folder, which gives errors while its service is stopped`;
     const [cp, to] = [`${program} compose -p ${name} cp`, quoteWord(place)];
     return `${path} keeps its old files; read the present ones with ${cp} ${to} - >FILE.tar, and add one with ${cp} FILE ${to}`;
   });
