@@ -21,7 +21,8 @@ export async function resolveServiceNames(command: Command, positions: readonly 
   const isUnknown = (route: string): Promise<boolean> =>
     client.get(route).then(
       () => false,
-      (error: unknown) => hasCode(error, 'not_found'),
+      // Several projects may have a service of that name.
+      (error: unknown) => hasCode(error, 'not_found', 'invalid_input'),
     );
   async function resolveName(text: string, needsPath: boolean): Promise<string> {
     const [, name = '', slot = '', rest = ''] = NAMED.exec(text) ?? [];

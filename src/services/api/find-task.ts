@@ -25,6 +25,10 @@ export function findTask(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
   throw new TaskOrgError('not_found', `no task ${text}`, { hint: 'task-org ps -a lists them' });
 }
 
+/** A container of `docker run` is adopted as a project and a service of its own name. */
+const isDockerName = ({ name, stack, service }: TaskRecord['spec'], text: string): boolean =>
+  text === `${name}-1` || (text === stack && text === service);
+
 /** Like `findTask`, and then by the name that the container of a Compose service has under Docker. */
 export function findTaskOrContainer(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
   try {
@@ -32,7 +36,7 @@ export function findTaskOrContainer(peer: Pick<Peer, 'state'>, text: string): Ta
   } catch (error) {
     if (!hasCode(error, 'not_found')) throw error;
     const [hit, ...others] = [...peer.state().tasks.values()].filter(
-      ({ spec }) => hasContainerName(spec, text) || (spec.service !== undefined && `${spec.name}-1` === text),
+      ({ spec }) => hasContainerName(spec, text) || (spec.service !== undefined && isDockerName(spec, text)),
     );
     if (hit === undefined) throw error;
     if (others.length === 0) return hit;
