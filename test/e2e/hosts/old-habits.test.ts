@@ -154,8 +154,13 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         await expect(
           sh('disk', 'echo "none $PWD/data/other tmpfs defaults" >/etc/fstab; task-org eject -y'),
         ).rejects.toThrow('data/other is not mounted');
-        await expect(sh('disk', ': >/etc/fstab; task-org eject -y')).rejects.toThrow('add /own to the volumes of app');
-        await sh('disk', `sed -i 's|"./data:/data"|&,"/own"|' compose.yaml; task-org eject -y`);
+        await expect(sh('disk', ': >/etc/fstab; task-org eject --dry-run')).rejects.toThrow(
+          'give app a named volume at /own',
+        );
+        await sh(
+          'disk',
+          `sed -i 's|"./data:/data"|&,"own:/own"|; s|}$|,"volumes":{"own":{}}}|' compose.yaml; task-org eject -y`,
+        );
         const read =
           'docker compose exec -T app cat /own/a /data/a /data/big/a; cat disk-app-1.files-*/left/a taskorg-branch-1.files-*/b';
         expect((await sh('disk', read)).split('\n')).toEqual(['cluster', 'cluster', 'cluster', 'docker', 'branch']);
@@ -182,6 +187,13 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         expect(await sh('pair', 'cat out/f')).toBe('shared');
         await sh('other', `echo 'services: {shopdb: {image: a}}' >compose.yaml`);
         expect(await sh('other', 'task-org exec shopdb cat /docs/a')).toBe('paper');
+        await create('second', { a: box({}) });
+        await sh('second', 'task-org adopt -y; docker compose down; task-org exec a touch /mine');
+        await sh('.', 'task-org exec second-a-1 test -e /mine; task-org adopt --remove-originals second -y');
+        await sh(
+          '.',
+          `docker run -d --name solo --stop-signal KILL ${BUSYBOX_IMAGE} sleep 9999; task-org adopt solo -y; task-org exec solo true`,
+        );
         await expect(sh('pair', 'task-org compose stop >/dev/null; task-org volume rm -y b')).rejects.toThrow('pair-b');
         expect(await sh('pair/out', 'task-org backup ls a')).toContain('pair-a.volumes');
       });

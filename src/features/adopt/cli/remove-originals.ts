@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { ignoreEngineError } from '../../../adapters/docker/engine-api.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
+import { hasCode, ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { print, printWarnings } from '../../../terminal/output.ts';
@@ -21,10 +21,16 @@ import { findOtherUsers, listOriginals } from '../plan/other-users.ts';
 // `adopt --remove-originals`: deletes what Docker has left of an adopted project, if the cluster has all of it.
 
 export async function removeOriginals(client: ApiClient, wanted: string | undefined, flags: AdoptFlags): Promise<void> {
-  const { fetchAdoption, loadProject } = await loadProjectTools();
+  const { fetchAdoption, loadProject, stackRoute } = await loadProjectTools();
   const peer = await requireLocalPeer(client, 'adopt');
   const all = await listContainers();
-  const found = await findProject(all, wanted, flags);
+  const found = await findProject(all, wanted, flags).catch(async (error: unknown) => {
+    // After `docker compose down`, only the cluster knows where the project's files are.
+    const { source = '' } =
+      (hasCode(error, 'not_found') && (await client.get<StackDetail>(stackRoute(wanted ?? '')).catch(() => {}))) || {};
+    if (!source.startsWith('/')) throw error;
+    return await findProject(all, wanted, { ...flags, file: source.split(',') });
+  });
   const { name } = found;
   await withJournal(client, peer, name, async (_, interrupted) => {
     const adoption = await fetchAdoption(client, name);
@@ -74,7 +80,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     for (const info of own)
       for (const { path } of await findOwnFiles(info.Id))
         printWarnings([
-          `${path} of ${nameOf(info)} is not in the cluster, so it is first copied into ${project.directory}`,
+          `the files that ${nameOf(info)} itself has at ${path} are first copied into ${project.directory}`,
         ]);
     if (flags.dryRun || items.length === 0) return;
     await confirm(`Delete these? The cluster then has the only data of ${name}.`, flags.yes);

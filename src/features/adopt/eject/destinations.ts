@@ -11,6 +11,7 @@ import { COMPOSE, engine } from '../docker/containers.ts';
 import { hasContent, type PlannedCopy, refusalFor, unmounted } from './plan.ts';
 import type { Copy } from './schemas.ts';
 import { outermost } from '../../../model/host-paths.ts';
+import { lacksVolume } from './taken-directories.ts';
 
 // Where on this machine each copy goes, and where its files wait before and the former ones after the switch.
 
@@ -56,9 +57,7 @@ export async function placeOfVolume(
           )?.Name;
   if (name === undefined && from.isEmpty) return undefined;
   if (name === undefined) {
-    const target = to.kind === 'anonymous' && to.target;
-    const reason =
-      target && `has no place in Docker's container; add ${target} to the volumes of ${to.service} in the Compose file`;
+    const reason = to.kind === 'anonymous' && to.target && lacksVolume(to.service, to.target);
     throw refusalFor([{ ...unmounted(from), ...(reason && { reason }) }]);
   }
   const { Driver, Options, Mountpoint } = await engine().getVolume(name).inspect();

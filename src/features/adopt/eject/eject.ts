@@ -20,6 +20,7 @@ import { nameOf } from '../docker/inventory.ts';
 import { readHostScripts, type ScriptLine, wordsIn } from '../plan/host-scripts.ts';
 import type { StackDetail } from '../../compose/schemas.ts';
 import { isAbout } from '../plan/script-advice.ts';
+import { findTakenDirectories } from './taken-directories.ts';
 
 export interface EjectFlags {
   readonly file: readonly string[];
@@ -63,6 +64,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
         hint: 'task-org adopt',
       });
     printWarnings([...loaded.diagnostics.warnings]);
+    const taken = await findTakenDirectories(loaded, adoption?.choices);
     const project = await tools.withImportedBinds(client, tools.withChoices(loaded, adoption?.choices));
     const compose = {
       command: [...(await findCompose()), ...composeFlags(flags)],
@@ -70,7 +72,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       env: { ...process.env } as Record<string, string>,
     };
     const old = await findOldContainers(project, peer.id);
-    const planned = await planEject(client, project, flags.leave);
+    const planned = await planEject(client, project, flags.leave, taken);
     const plan = {
       ...planned,
       self: peer.id,

@@ -18,6 +18,7 @@ import { engine } from '../docker/containers.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
 import { realDirectory } from '../../live-folders/client.ts';
 import { absentDisks } from './disks.ts';
+import type { TakenDirectories } from './taken-directories.ts';
 
 // Matches the cluster's data with the mounts of the project's files. Changes nothing.
 
@@ -73,7 +74,12 @@ export async function hasContent(path: string): Promise<boolean> {
   return false;
 }
 
-export async function planEject(client: ApiClient, project: Project, leave: readonly string[]): Promise<EjectPlan> {
+export async function planEject(
+  client: ApiClient,
+  project: Project,
+  leave: readonly string[],
+  taken: TakenDirectories,
+): Promise<EjectPlan> {
   const { serviceMounts, translateProject, stackRoute } = await loadProjectTools();
   const draft = translateProject(project);
   const specs = draft.tasks.flatMap(({ spec }) => (spec.service === undefined ? [] : spec));
@@ -88,8 +94,16 @@ export async function planEject(client: ApiClient, project: Project, leave: read
   const obstacles = await findUnsaved(found, specs, holdings);
   const copies = new Map<string, PlannedCopy>();
   for (const from of [...found.volumes.filter(({ volume }) => !isCopied(volume)), ...found.seeds]) {
-    const to = leave.includes(unmounted(from).name) ? undefined : destinationOf(from, project, specs, holdings);
-    if (to === undefined && !from.isEmpty) obstacles.push(unmounted(from));
+    // After an `up` with that named volume, the cluster has both.
+    const hasOwn = (name: string): boolean =>
+      holdings.some(
+        ({ dockerName, volume }) => dockerName === name && found.volumes.some((one) => one.volume === volume),
+      );
+    const { name, reason } = taken.get(from.volume) ?? {};
+    const usual =
+      name && !hasOwn(name) ? ({ kind: 'volume', name } as const) : destinationOf(from, project, specs, holdings);
+    const to = reason || leave.includes(unmounted(from).name) ? undefined : usual;
+    if (to === undefined && !from.isEmpty) obstacles.push({ ...unmounted(from), ...(reason && { reason }) });
     const key = JSON.stringify([to, to?.kind === 'anonymous' && from.volume]);
     if (to !== undefined && !copies.has(key)) copies.set(key, { label: labelOf(to, from), from, to });
   }

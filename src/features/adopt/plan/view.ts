@@ -119,7 +119,7 @@ function viewVolumes(plan: Plan): MountView[] {
       services: servicesWith(plan, volume),
       fate: dataFate(plan, volume),
       reason: inContainer
-        ? 'from the container itself; eject needs this path under its volumes'
+        ? 'from the container itself; eject needs a named volume there'
         : dockerVolume === undefined
           ? 'Docker has no such volume, so it starts empty'
           : '',
