@@ -29,9 +29,10 @@ export const isNetwork = ({ type, source, point }: MountEntry): boolean =>
 export const mayHang = ({ type, point }: MountEntry): boolean =>
   point !== '/' && (NETWORK_TYPE.test(type) || /^(autofs|9p|virtiofs|gfs2|ocfs2|fuse(\..*)?)$/.test(type));
 
+/** A pool of local disks, as of mergerfs or Unraid, counts as a disk here. */
 export function mayHangAt(path: string, mounts = readMounts()): boolean {
   const mount = mountOf(mounts, path);
-  return mount !== undefined && mayHang(mount);
+  return mount !== undefined && mayHang(mount) && !/^fuse\.(mergerfs|shfs)$/.test(mount.type);
 }
 
 /**

@@ -162,7 +162,7 @@ export async function* changesSince(
   walk: { examined: number; readonly limit: number; readonly signal?: AbortSignal },
 ): AsyncGenerator<FileChange> {
   const mounts = readMounts();
-  const skipped = mounts.flatMap((mount) => (mayHang(mount) ? mount.point : []));
+  const skipped = mounts.flatMap((mount) => (mayHang(mount) && mayHangAt(mount.point, mounts) ? mount.point : []));
   const top = mayHangAt(root, mounts) ? undefined : await stat(root).catch(() => undefined);
   if (top?.isDirectory() === false && top.ctimeMs > sinceMs) yield { path: root, at: top.ctimeMs, kind: 'file' };
   // An eject that is undone renames the top directory, which is no change of its files.

@@ -144,6 +144,8 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
           `docker compose exec -T app ${fill} docker; task-org adopt -y --volume app:/own; task-org exec app ${fill} cluster`,
         );
         await sh('disk', `printf 'C=disk-app-1\\n@daily root task-org exec $C true\\n' >/etc/cron.d/disk`);
+        await expect(sh('disk', 'task-org eject --dry-run')).rejects.toThrow('give app a named volume at /own');
+        await sh('disk', `sed -i 's|"./data:/data"|&,"own:/own"|; s|}$|,"volumes":{"own":{}}}|' compose.yaml`);
         expect(await sh('disk', 'task-org eject --dry-run')).toContain('/etc/cron.d/disk:2 must use docker again');
         const labels = ['project=disk', 'service=app'].map((label) => `-l com.docker.compose.${label}`).join(' ');
         await sh(
@@ -154,13 +156,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         await expect(
           sh('disk', 'echo "none $PWD/data/other tmpfs defaults" >/etc/fstab; task-org eject -y'),
         ).rejects.toThrow('data/other is not mounted');
-        await expect(sh('disk', ': >/etc/fstab; task-org eject --dry-run')).rejects.toThrow(
-          'give app a named volume at /own',
-        );
-        await sh(
-          'disk',
-          `sed -i 's|"./data:/data"|&,"own:/own"|; s|}$|,"volumes":{"own":{}}}|' compose.yaml; task-org eject -y`,
-        );
+        await sh('disk', ': >/etc/fstab; task-org eject -y');
         const read =
           'docker compose exec -T app cat /own/a /data/a /data/big/a; cat disk-app-1.files-*/left/a taskorg-branch-1.files-*/b';
         expect((await sh('disk', read)).split('\n')).toEqual(['cluster', 'cluster', 'cluster', 'docker', 'branch']);
@@ -168,6 +164,35 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
           await sh('disk', 'docker compose down; cat data/big/.before-eject-*/a; umount data/big; ls -A data/big'),
         ).toMatch(/\ndocker$/);
       });
+
+      it('--remove-originals keeps a folder that gets a file while its question is open', async () => {
+        await create('late', { app: box({ volumes: ['./in:/in', './old:/old'] }) });
+        const answer = "until grep -q 'Delete these' screen; do sleep 0.1; done; echo scan >in/b; echo y";
+        await sh(
+          'late',
+          `echo a | tee in/a old/a; task-org adopt -y; task-org backup now app; export -f task-org; touch screen
+          (${answer}) | SHELL=/bin/bash script -qefc 'task-org adopt --remove-originals' screen`,
+        );
+        expect(await sh('late', 'cat in/b; ls -d */')).toBe('scan\nin/');
+      });
+
+      it.skipIf(lacks('soak', 'program:mergerfs', 'program:rclone'))(
+        'a folder in a pool of disks is watched, and one on other FUSE is named',
+        async () => {
+          await sh(
+            'fuse',
+            `mkdir -p one/a two/a pool other; echo old | tee one/a/f two/a/f
+          mergerfs $PWD/one pool; rclone mount --daemon $PWD/two $PWD/other`,
+          );
+          await create('fuse', { app: box({ volumes: ['./pool/a:/a', './other/a:/b'] }) });
+          expect(await sh('fuse', 'task-org adopt -y --storage /b=replicated')).toMatch(/^ +\S+other\/a: .*cannot notice later changes/m);
+          expect(await sh('fuse', 'echo new >pool/a/scan; task-org adopt --changes')).toMatch(
+            /pool\/a\/scan.*other\/a was not examined/s,
+          );
+          await sh('fuse', 'task-org backup now app; task-org adopt --remove-originals -y');
+          expect(await sh('fuse', 'cat pool/a/scan other/a/f')).toBe('new\nold');
+        },
+      );
 
       it('the command that a failed adoption names shows the error', async () => {
         await create('bad', { app: box({ restart: 'always', command: ['sh', '-c', 'cat /key && sleep 9999'] }) });

@@ -4,9 +4,11 @@ import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { print } from '../../../terminal/output.ts';
 import { loadProjectTools } from '../../compose/client.ts';
+import { mayHangAt } from '../../host-access/client.ts';
 import { listContainers } from '../docker/inventory.ts';
 import { readOriginals, writeOriginals } from '../originals/record.ts';
 import { nameOfThisFolder } from '../plan/find-project.ts';
+import { listOriginals } from '../plan/other-users.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { listChanges, requireLocalPeer, say } from './local-move.ts';
 
@@ -24,7 +26,9 @@ export async function reviewChanges(client: ApiClient, wanted: string | undefine
   for (const item of items)
     if (flags.format === 'json') print(JSON.stringify(item));
     else for (const line of [item.path, `  ${item.remedy}`]) print(escapeLine(line));
-  if (items.length === 0) return say(`no file of ${stack} has changed here`);
+  const skipped = (await listOriginals(client)).filter((one) => one.stack === stack && mayHangAt(one.path));
+  for (const { path } of skipped) say(`${path} was not examined, because it is on a share or a FUSE file system`);
+  if (items.length === 0) return say(`no ${skipped.length > 0 ? 'other ' : ''}file of ${stack} has changed here`);
   if (!isComplete) say('there are more');
   say("Never copy a database's files over those that a service has open.");
   if (flags.dryRun) return;

@@ -13,6 +13,7 @@ import { isRunning, listContainers, nameOf } from '../docker/inventory.ts';
 import { realPathOf } from '../plan/find-mounts.ts';
 import { findProject } from '../plan/find-project.ts';
 import { reasonToKeep } from '../plan/originals.ts';
+import type { OriginalsList } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { requireLocalPeer, say, withJournal } from './local-move.ts';
 import { findOwnFiles, keepOwnFiles } from '../docker/container-files.ts';
@@ -61,20 +62,23 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
         hint: 'find out which side has the data that you want',
       });
     const others = all.filter((info) => !own.includes(info));
-    const users = await findOtherUsers(client, project, others);
+    const mayDelete = async (original: OriginalsList['items'][number]): Promise<boolean> => {
+      if (!existsSync(original.path)) return false;
+      const strangers = (await listContainers()).filter(({ Id }) => !own.some((info) => info.Id === Id));
+      const reason = await reasonToKeep(original, await findOtherUsers(client, project, strangers), project.files);
+      if (reason !== undefined) printWarnings([`${original.dockerVolume ?? original.path} stays: ${reason}`]);
+      return reason === undefined;
+    };
     const data = [];
-    for (const original of (await listOriginals(client)).filter((one) => one.stack === name && existsSync(one.path))) {
-      const { path, dockerVolume } = original;
-      const reason = await reasonToKeep(original, users, project.files);
-      if (reason !== undefined) printWarnings([`${dockerVolume ?? path} stays: ${reason}`]);
-      else
-        data.push({
-          kind: dockerVolume ? 'volume' : 'folder',
-          name: dockerVolume ?? path,
-          path: await realPathOf(path),
-        });
-    }
-    const items = [...own.map((info) => ({ kind: 'container', name: nameOf(info) })), ...data];
+    for (const original of await listOriginals(client))
+      if (original.stack === name && (await mayDelete(original))) data.push(original);
+    const items = [
+      ...own.map((info) => ({ kind: 'container', name: nameOf(info) })),
+      ...data.map(({ path, dockerVolume }) => ({
+        kind: dockerVolume ? 'volume' : 'folder',
+        name: dockerVolume ?? path,
+      })),
+    ];
     for (const { kind, name: item } of items)
       print(flags.format === 'json' ? JSON.stringify({ kind, name: item }) : escapeLine(`${kind} ${item}`));
     for (const info of own)
@@ -87,13 +91,19 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     interrupted.throwIfAborted();
     for (const info of own) await keepOwnFiles(info, project.directory, say);
     for (const { Id } of own) await engine().getContainer(Id).remove();
-    for (const { kind, name: item, path } of data)
-      await (kind === 'volume' ? engine().getVolume(item).remove() : rm(path, { recursive: true }));
+    let isAllDeleted = true;
+    for (const original of data) {
+      const { path, dockerVolume } = original;
+      // A job may have written there, or a container may have started, while the question was open.
+      if (!(await mayDelete(original))) isAllDeleted = false;
+      else if (dockerVolume) await engine().getVolume(dockerVolume).remove();
+      else await rm(await realPathOf(path), { recursive: true });
+    }
     // The engine refuses to remove one that is in use.
     const filters = JSON.stringify({ label: [`${COMPOSE}project=${name}`] });
     for (const { Id, Name } of await engine().listNetworks({ filters }))
       if (!others.some((info) => Name in (info.NetworkSettings?.Networks ?? {})))
         await engine().getNetwork(Id).remove().catch(ignoreEngineError);
-    say('these are deleted');
+    say(isAllDeleted ? 'these are deleted' : 'the others are deleted');
   });
 }

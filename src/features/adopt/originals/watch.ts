@@ -19,7 +19,7 @@ import { COMPOSE, isOurs } from '../docker/containers.ts';
 import { isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
 import type { ChangeList, OriginalsList } from '../schemas.ts';
 import { type Originals, pathsOfContainers, readOriginals, writeOriginals } from './record.ts';
-import { readMounts } from '../../../adapters/host/mounts.ts';
+import { liveMounts, readMounts } from '../../../adapters/host/mounts.ts';
 
 // Notices when Docker's containers of an adopted project run again, or files change that its services no longer see.
 
@@ -116,8 +116,9 @@ export class OriginalsWatch {
 
   /** The folders and volumes whose present files are in the cluster. */
   async list(): Promise<OriginalsList['items']> {
+    const live = liveMounts();
     return (await this.#folders()).flatMap(({ stack, path, dockerVolume, seed, copiedAt, sinceMs }) =>
-      seed || mayHangAt(path) ? [] : { stack, path, copiedAt, sinceMs, ...(dockerVolume && { dockerVolume }) },
+      seed || live.includes(path) ? [] : { stack, path, copiedAt, sinceMs, ...(dockerVolume && { dockerVolume }) },
     );
   }
 

@@ -1,6 +1,7 @@
 import { ignoreEnoent } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { mountPoints } from '../../../storage/snapshots/live-comparison.ts';
+import { mayHangAt } from '../../host-access/client.ts';
 import { hasChangedSince } from '../../mounts/client.ts';
 import { writeOriginals } from '../originals/record.ts';
 import { realPathOf } from './find-mounts.ts';
@@ -28,6 +29,7 @@ export async function reasonToKeep(
   files: readonly string[],
   mounts: Iterable<string> = mountPoints(),
 ): Promise<string | undefined> {
+  if (mayHangAt(path)) return 'it is on a share or a FUSE file system, which other machines may use';
   const realPath = await realPathOf(path);
   const user = others.find((one) => (dockerVolume && one.volume === dockerVolume) || isMeantFor(one, realPath, files));
   if (user !== undefined) return `${user.who} mounts it`;

@@ -3,6 +3,7 @@ import { isDataPath, overlaps } from '../../../model/host-paths.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';
+import { mayHangAt } from '../../host-access/client.ts';
 import { holdsDatabase } from '../../live-folders/client.ts';
 import { findOwnFiles } from '../docker/container-files.ts';
 import { driftOf } from '../docker/drift.ts';
@@ -121,6 +122,10 @@ function describeSharing({ name, copies, fates, others }: Plan): string[] {
     ...about(
       sources.flatMap((source) => absentDisks(source)),
       '/etc/fstab has a disk there that is not mounted, so its files are not copied',
+    ),
+    ...about(
+      sources.filter((source) => mayHangAt(source) && !live.includes(source)),
+      'it is on a share or a FUSE file system, where the peer cannot notice later changes; if others write there, give it the kind pinned',
     ),
     ...about(live.filter(holdsDatabase), 'it has a database, which no program may open through a live folder'),
   ];
