@@ -118,7 +118,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     blobs,
     backup,
     replication,
-    createContainerService(ctx, backup.betweenBackups),
+    createContainerService(ctx, { betweenBackups: backup.betweenBackups, flush: replication.flush }),
     createExportService({
       blobs,
       replaceParts: mounts.replaceParts,

@@ -32,13 +32,14 @@ function startWrite(onPiece: (signal: AbortSignal) => unknown = () => {}) {
   const runtime = { access: async () => container } as unknown as Runtime;
   const locks = createSetLocks();
   const betweenBackups = vi.fn<ServerDependencies['betweenBackups']>(locks.run);
+  const flush = vi.fn<ServerDependencies['flush']>();
   const peer = {
     state: () => ({ tasks: new Map([['t', { spec: { name: 'db', group: 'shared' } }]]) }),
     replicas: () => [{ taskId: 't', slot: 0, state: world.state }],
   } as unknown as ServerDependencies['peer'];
   const [client, far] = bytePipe(() => {});
   const request = { action: 'write', taskId: 't', slot: 0, replicaId: 'r', path: '/data', asUser: false };
-  const done = createAccessServer({ peer, runtime: () => runtime, dataDir, betweenBackups })(
+  const done = createAccessServer({ peer, runtime: () => runtime, dataDir, betweenBackups, flush })(
     encodeCbor(request),
     far,
     NEVER,
@@ -48,7 +49,7 @@ function startWrite(onPiece: (signal: AbortSignal) => unknown = () => {}) {
     await client.end();
     await done;
   };
-  return { world, runtime, locks, betweenBackups, client, done, send };
+  return { world, runtime, locks, betweenBackups, flush, client, done, send };
 }
 
 it.each([
@@ -66,6 +67,14 @@ it.each([
   backup.resolve();
   await sent;
   expect(world.writtenBytes).toBe(3 * MIB);
+});
+
+it("succeeds only once its group's volume is flushed", async () => {
+  const { world, flush, send } = startWrite();
+  flush.mockImplementation(async (set) => {
+    if (set === dataSetOf('shared', 0)) throw new Error(`no flush of ${world.writtenBytes / MIB} MiB`);
+  });
+  await expect(send()).rejects.toThrow('no flush of 3 MiB');
 });
 
 it('holds back backups and health checks while it writes', async () => {

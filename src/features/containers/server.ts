@@ -23,7 +23,7 @@ const MAX_FIELD_CHARACTERS = 4096;
 const checkRequest = checker(AccessRequest);
 
 /** Runs `work` while no backup or restore of the data set does. A restore or a final backup aborts it. */
-export type BetweenBackups = (
+type BetweenBackups = (
   set: DataSetId,
   signal: AbortSignal,
   work: (signal: AbortSignal) => Promise<void>,
@@ -34,6 +34,7 @@ export interface ServerDependencies {
   readonly runtime: (kind: 'docker') => Runtime | undefined;
   readonly dataDir: string;
   readonly betweenBackups: BetweenBackups;
+  readonly flush: (set: DataSetId, signal: AbortSignal) => Promise<void>;
 }
 
 interface Session {
@@ -123,7 +124,8 @@ async function sendFiles({ request, container, stream, signal, whileLocked }: Se
   }
 }
 
-async function receiveFiles({ peer, dataDir, betweenBackups }: ServerDependencies, session: Session): Promise<object> {
+async function receiveFiles(deps: ServerDependencies, session: Session): Promise<object> {
+  const { peer, dataDir, betweenBackups, flush } = deps;
   const { request, container, stream, whileLocked } = session;
   const spec = peer.state().tasks.get(taskId(request.taskId))?.spec;
   if (spec === undefined) throw new TaskOrgError('not_found', 'the task was removed');
@@ -140,15 +142,18 @@ async function receiveFiles({ peer, dataDir, betweenBackups }: ServerDependencie
       yield piece;
     }
   }
+  const own = dataSetOf(spec.name, request.slot);
+  const group = spec.group === undefined ? undefined : dataSetOf(spec.group, 0);
   const sizeBytes = await withSpooled(stream.source, dataDir, async (pieces) => {
     const write = async (signal: AbortSignal): Promise<void> => {
       requireUnfenced('nothing was written');
       await whileLocked(() => container.write(request.path, whileUnfenced(pieces), request.asUser, signal));
+      await flush(own, signal);
+      if (group !== undefined) await flush(group, signal);
       requireUnfenced('its successor may not have the files');
     };
-    const { group } = spec;
-    await betweenBackups(dataSetOf(spec.name, request.slot), session.signal, (signal) =>
-      group === undefined ? write(signal) : betweenBackups(dataSetOf(group, 0), signal, write),
+    await betweenBackups(own, session.signal, (signal) =>
+      group === undefined ? write(signal) : betweenBackups(group, signal, write),
     );
   });
   return { sizeBytes };

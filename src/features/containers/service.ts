@@ -8,12 +8,15 @@ import { withSlotHostname } from './core.ts';
 import { hostnameKeeper } from './hostname-keeper.ts';
 import { containerRoutes } from './routes.ts';
 import { METHOD_ACCESS } from './schemas.ts';
-import { type BetweenBackups, createAccessServer } from './server.ts';
+import { createAccessServer, type ServerDependencies } from './server.ts';
 
 /** The files and processes of running containers, from any machine, and their host names. */
-export function createContainerService(ctx: FeatureContext, betweenBackups: BetweenBackups): FeatureService {
+export function createContainerService(
+  ctx: FeatureContext,
+  data: Pick<ServerDependencies, 'betweenBackups' | 'flush'>,
+): FeatureService {
   const { peer } = ctx.driver;
-  const serve = createAccessServer({ peer, runtime: ctx.runtime, dataDir: ctx.dataDir, betweenBackups });
+  const serve = createAccessServer({ peer, runtime: ctx.runtime, dataDir: ctx.dataDir, ...data });
   const api = new EngineApi();
   const owner = { clusterId: ctx.clusterId, nodeId: peer.self };
   const hostnames = hostnameKeeper({ ...ctx, unnamed: (signal) => unnamedContainers(api, owner, signal) });

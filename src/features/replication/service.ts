@@ -1,4 +1,6 @@
+import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
+import { promisify } from 'node:util';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
 import { type DataSetId, dataSetOf } from '../../model/backups.ts';
@@ -24,6 +26,8 @@ export interface ReplicationService extends FeatureService, Pick<ApiContext, 'in
   readonly hooks: DataHooks;
   /** The replica of a group's owner, with the directory that its data is in now. */
   withActiveRoot(owner: DesiredReplica): DesiredReplica;
+  /** If the data set is a volume that is mounted here, resolves once its in-sync copies have all earlier writes. */
+  flush(set: DataSetId, signal: AbortSignal): Promise<void>;
 }
 
 export interface LocalVolumes extends MountedVolumes {
@@ -102,6 +106,10 @@ export function createReplicationService(
     },
     preStart: async (replica) => (replica.spec.replication === undefined ? replica : withRoot(replica)),
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
+    flush: async (set, signal) => {
+      if (volumes.link?.mounts.some((mount) => mount.set === set))
+        await promisify(execFile)('sync', ['-f', dataRootOf(ctx.dataDir, set)], { signal });
+    },
     views: {
       ...replicationViews(ctx.driver.peer, statuses),
       creationWarnings: async (specs) => {
