@@ -24,7 +24,7 @@ export function isUnrenewed(pass: Pass, task: TaskRecord, record: SlotRecord): b
   if (data.kind !== 'replicated' || data.isShared) return false;
   const { waitMs } = ctx.granter;
   const key = { taskId: task.id, slot, generation };
-  // Nobody renews these. A task that was adopted as stopped keeps its assignment.
+  // Nobody renews these. A task that was adopted as stopped before records version 12 keeps its assignment.
   if (task.desired === 'stopped' || ctx.granter.isReleased(key, state.node)) {
     master.unrenewedSince.delete(record);
     return false;

@@ -75,6 +75,20 @@ describe('the records of an adoption', () => {
     expect(await up()).toMatchObject({ changed: false });
   });
 
+  it.each([
+    [11, 'assigned'],
+    [12, 'pending'],
+  ])('of version %i leave the slot of a service that stays stopped %s', async (version, kind) => {
+    const { begin, mount, state, task, up } = await shop(version);
+    await begin('a');
+    mount();
+    await up({
+      keepStopped: ['shop-db'],
+      adoption: { step: 'start', attempt: 'a', basis: holdersVersion(state, 'shop') },
+    });
+    expect(task('shop-db')).toMatchObject({ desired: 'stopped', slots: [{ state: { kind } }] });
+  });
+
   it('refuse a start that arrives after its attempt was cancelled or replaced', async () => {
     const { begin, end, phase, start } = await shop();
     await begin('a');

@@ -144,13 +144,17 @@ export const deployStack = defineCommand({
   },
 });
 
-/** For a task without running replicas. Unlike a stop it records no decision, of which a command has one for each task. */
+/** Unlike a stop, this records no decision, of which a command has one for each task. */
 function markStopped(change: Change, name: string): void {
   const task = taskNamed(change.state, name);
   if (task === undefined || task.desired === 'stopped') return;
-  const slots = task.slots.map((slot) =>
-    slot.state.kind === 'pending' ? { ...slot, state: { ...slot.state, reason: 'stopped' } } : slot,
-  );
+  const slots = task.slots.map((slot) => {
+    if (slot.state.kind === 'pending') return { ...slot, state: { ...slot.state, reason: 'stopped' } };
+    // The holder of an adoption is assigned, and its volume gets no last backup until that ends.
+    return slot.state.kind === 'assigned' && clusterSupports(change.state, 12)
+      ? { ...slot, state: { kind: 'pending', reason: 'stopped' } as const }
+      : slot;
+  });
   putTask(change, task, { ...task, desired: 'stopped', slots });
 }
 
