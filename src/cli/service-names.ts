@@ -2,14 +2,17 @@ import { posix } from 'node:path';
 import type { Command } from 'commander';
 import { ApiClient, resolveTarget } from '../client/api-client.ts';
 import { loadProjectTools } from '../features/compose/client.ts';
-import { hasCode } from '../model/errors.ts';
+import { hasCode, TaskOrgError } from '../model/errors.ts';
 import { isWithin } from '../model/host-access.ts';
 import type { TaskSpec } from '../model/task-spec.ts';
+import { printWarnings } from '../terminal/output.ts';
 
 // In a project's folder, the name of a service stands for its task.
 
 /** `TASK`, `TASK.SLOT`, `TASK:PATH` or `TASK=REPLICAS`. */
 const NAMED = /^([a-zA-Z0-9][\w.-]*?)(\.\d+)?([:=].*)?$/s;
+/** In these commands, the name of a container means the same in every folder. */
+const PREFER_CONTAINERS = ['exec', 'logs', 'mount'];
 
 /** Replaces the names in the command's arguments at `positions`, and in `--task`. A name that the cluster knows, also for removed data, stays. */
 export async function resolveServiceNames(command: Command, positions: readonly number[]): Promise<void> {
@@ -21,19 +24,28 @@ export async function resolveServiceNames(command: Command, positions: readonly 
   const isUnknown = (route: string): Promise<boolean> =>
     client.get(route).then(
       () => false,
-      // Several projects may have a service of that name.
-      (error: unknown) => hasCode(error, 'not_found', 'invalid_input'),
+      (error: unknown) => hasCode(error, 'not_found'),
     );
+  const specAt = async (route: string): Promise<TaskSpec | undefined> =>
+    (await client.get<{ spec: TaskSpec }>(`/v1/tasks/${route}`).catch(() => undefined))?.spec;
   async function resolveName(text: string, needsPath: boolean): Promise<string> {
     const [, name = '', slot = '', rest = ''] = NAMED.exec(text) ?? [];
     if (name === '' || (needsPath && !rest.startsWith(':'))) return text;
-    const query = ['exec', 'logs', 'mount'].includes(command.name()) ? '?containerName=true' : '';
-    if (!(await isUnknown(`/v1/tasks/${name}${query}`)) || !(await isUnknown(`/v1/volumes/${name}${slot}`)))
+    if (!(await isUnknown(`/v1/tasks/${name}`)) || !(await isUnknown(`/v1/volumes/${name}${slot}`))) return text;
+    const { loadProject, localOptions, taskNameOf, unlessInvalid } = await loadProjectTools();
+    const project = unlessInvalid(() => loadProject(localOptions({ file: [] })));
+    if (project === undefined) return text;
+    const other = await specAt(`${name}?containerName=true`);
+    if (!project.allServices.has(name) || (other && PREFER_CONTAINERS.includes(command.name()))) {
+      if (other?.service !== name || other.stack === project.name) return text;
+      const problem = `${name} is a service of ${other.stack}, but this is the folder of ${project.name}`;
+      if (['stop', 'start', 'restart'].includes(family))
+        throw new TaskOrgError('refused', problem, { hint: `if you mean that one, call it ${other.name}` });
+      printWarnings([problem]);
       return text;
-    const task = await taskOfService(name);
-    if (task === undefined) return text;
-    const { spec } =
-      (isAboutData && (await client.get<{ spec: TaskSpec }>(`/v1/tasks/${task}`).catch(() => undefined))) || {};
+    }
+    const task = taskNameOf(project.name, name);
+    const spec = isAboutData ? await specAt(task) : undefined;
     // The owner of its group has its data.
     return spec?.group === undefined ? `${task}${slot}${rest}` : `${spec.group}${pathInOwner(spec, rest)}`;
   }
@@ -45,12 +57,6 @@ export async function resolveServiceNames(command: Command, positions: readonly 
     if (typeof value === 'string') command.processedArgs[i] = await resolveName(value, needsPath);
     else if (value) command.processedArgs[i] = await Promise.all(value.map((one) => resolveName(one, needsPath)));
   }
-}
-
-async function taskOfService(service: string): Promise<string | undefined> {
-  const { loadProject, localOptions, taskNameOf, unlessInvalid } = await loadProjectTools();
-  const project = unlessInvalid(() => loadProject(localOptions({ file: [] })));
-  return project?.allServices.has(service) ? taskNameOf(project.name, service) : undefined;
 }
 
 function pathInOwner({ volumes }: TaskSpec, rest: string): string {
