@@ -1,9 +1,9 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import fc from 'fast-check';
 import { expect, it, onTestFinished } from 'vitest';
-import { readHostScripts } from '../../../src/features/adopt/plan/host-scripts.ts';
+import { readHostScripts, withRealPaths } from '../../../src/features/adopt/plan/host-scripts.ts';
 import { adviseScripts } from '../../../src/features/adopt/plan/script-advice.ts';
 
 const subject = {
@@ -12,7 +12,7 @@ const subject = {
   program: '/bin/T',
   containers: [{ name: 'shopdb', service: 'db', task: 'shop-db' }],
   data: [
-    { path: '/srv/shop/data', place: 'db:/data' },
+    { path: '/srv/shop/data', place: 'db:/data', inBackup: 'shop-db:volume/v' },
     { path: '/srv/inbox', place: 'db:/in', isLive: true },
     { path: '/var/lib/docker/volumes/shop_files/_data', dockerVolume: 'shop_files', place: 'db:/files' },
   ],
@@ -53,7 +53,10 @@ it.each([
   ['tar cf /b/a.tar /srv/shop/data', 'cp db:/data - >FILE.tar'],
   ['cd /srv/shop && tar cf /b/a.tar data', 'cp db:/data - >FILE.tar'],
   ['restic backup /srv/', 'cp db:/data - >FILE.tar'],
-  ['mv /in/* /srv/shop/data/inbox/', 'cp FILE db:/data'],
+  ['mv /in/* /srv/shop/data/inbox/', 'cp FILE db:/data/inbox'],
+  ['tar czf /b/a.tgz -C /srv shop', 'cp db:/data - >'],
+  ['tar xf /b/a.tgz -C /srv/shop/data >/dev/null', 'cp FILE db:/data'],
+  ['docker stop other; tar cf /b/a.tar /srv/shop/data', 'volume cp -a shop-db:volume/v DIR'],
   ['docker run --rm -v shop_files:/v busybox tar c /v', 'cp db:/files - >FILE.tar'],
   ['docker stop -t 5 shopdb other', 'task-org knows it as shop-db'],
   ['docker stop other; tar cf /b/a.tar /srv/inbox', 'errors while its service is stopped'],
@@ -67,6 +70,7 @@ it.each([
   'docker exec shopdb2 true',
   'docker exec other pg_dump shopdb',
   'systemctl reload shopdb',
+  'tar czf /b/a.tgz -C /srv wiki',
   'tar cf /b/a.tar /srv/inbox',
   'cd /srv/shop && docker compose -p wiki pull',
   'cd /srv && docker compose pull',
@@ -105,6 +109,37 @@ it('follows constants, and lists no line that only sets one', () => {
   ]);
 });
 
+it.each([
+  ['etc/cron.d/a', '0 3 * * * owner tar cf /b/a ~/shop/data', 1],
+  ['etc/cron.d/a', '0 3 * * * root tar cf /b/a ~/shop/data', 0],
+  ['etc/cron.d/a', 'HOME=/srv\n@daily root tar cf /b/a shop', 1],
+  ['etc/cron.d/a', '@daily owner ROOT/home.sh', 1],
+  ['var/spool/cron/crontabs/owner', '@daily tar cf /b/a shop/data', 1],
+  ['var/spool/cron/crontabs/owner', '@daily cd ~/shop && docker compose pull', 1],
+  ['etc/systemd/system/a.service', 'ExecStart=ROOT/home.sh\nUser=owner', 1],
+  ['etc/cron.daily/a', '. ROOT/settings\ntar cf /b/a $TOP/data', 1],
+  ['etc/cron.daily/a', `D=\${D:-/srv/shop}\ntar cf /b/a $D`, 1],
+  ['etc/cron.daily/a', 'D=$(which docker)\n"$D" exec shopdb true', 1],
+  ['etc/cron.daily/a', 'DC="docker compose -p shop"\n$DC pull', 1],
+])('knows the home and the variables of %s: %j', (file, text, count) => {
+  const machine = {
+    'etc/passwd': 'owner:x:9:9::/srv:/bin/sh\n',
+    'home.sh': 'S="$HOME/shop"\nrsync -a $S/data /b',
+    settings: 'TOP=/srv/shop',
+  };
+  expect(advise({ ...machine, [file]: text })).toHaveLength(count);
+});
+
+it('follows a symbolic link to a folder', async () => {
+  const root = realpathSync(mkdtempSync(join(tmpdir(), 'task-org-scripts-')));
+  onTestFinished(() => rmSync(root, { recursive: true }));
+  for (const name of ['etc', 'data']) mkdirSync(join(root, name));
+  symlinkSync('data', join(root, 'link'));
+  writeFileSync(join(root, 'etc/crontab'), `@daily root cp ${root}/link/*.pdf /b`);
+  const data = [{ path: join(root, 'data'), place: 'db:/data' }];
+  expect(adviseScripts(await withRealPaths(readHostScripts(root)), { ...subject, data })).toHaveLength(1);
+});
+
 it('names no project in the replacement of a loop over folders', () => {
   const loop = 'for d in /srv/*/; do (cd "$d" && docker compose up -d); done';
   expect(advise({ 'etc/cron.daily/update': loop })).toMatchObject([
@@ -119,6 +154,9 @@ it('reads any file, and follows only shell scripts', () => {
     `\${A}`,
     'for A in ',
     'cd ',
+    '. ROOT/etc/rc.local',
+    ':-',
+    '~',
     '/srv/*',
     ' ',
     ';',

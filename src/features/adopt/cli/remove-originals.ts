@@ -12,7 +12,9 @@ import { COMPOSE, engine } from '../docker/containers.ts';
 import { isRunning, listContainers, nameOf } from '../docker/inventory.ts';
 import { realPathOf } from '../plan/find-mounts.ts';
 import { findProject } from '../plan/find-project.ts';
+import { readHostScripts } from '../plan/host-scripts.ts';
 import { reasonToKeep } from '../plan/originals.ts';
+import { adviseScripts } from '../plan/script-advice.ts';
 import type { OriginalsList } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { requireLocalPeer, say, withJournal } from './local-move.ts';
@@ -43,7 +45,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     const unprotected = stack.tasks.find(({ data }) => data !== null && data.recoveryPointAt === null);
     if (unprotected !== undefined)
       throw new TaskOrgError('refused', `${unprotected.name} has no backup yet`, {
-        hint: `task-org backup now ${unprotected.name}`,
+        hint: `task-org backup now ${unprotected.name}; if it is stopped, wait for its backup or start it once`,
       });
     const held = stack.tasks.find(({ data }) => data?.held !== undefined);
     if (held !== undefined)
@@ -86,6 +88,10 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
         printWarnings([
           `the files that ${nameOf(info)} itself has at ${path} are first copied into ${project.directory}`,
         ]);
+    const containers = own.map((info) => ({ name: nameOf(info), service: '', task: '' }));
+    const subject = { name, directory: project.directory, program: '', containers, data: [] };
+    for (const { file, line, text } of adviseScripts(readHostScripts(), subject))
+      printWarnings([`${file}:${line} still uses Docker for ${name}, and will fail or start it without data: ${text}`]);
     if (flags.dryRun || items.length === 0) return;
     await confirm(`Delete these? The cluster then has the only data of ${name}.`, flags.yes);
     interrupted.throwIfAborted();

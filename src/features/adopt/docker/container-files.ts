@@ -82,13 +82,13 @@ export const isDirectoryIn = async (id: string, path: string): Promise<boolean> 
 const mountsOf = async (id: string): Promise<string[]> =>
   (await engine().getContainer(id).inspect()).Mounts.map(({ Destination }) => Destination);
 
-const placesOf = async (id: string): Promise<OwnFiles[]> =>
-  groupChanges(await changesOf(engine(TIMEOUT_MS).getContainer(id)), await mountsOf(id));
+const placesOf = async (id: string, taken: readonly string[]): Promise<OwnFiles[]> =>
+  groupChanges(await changesOf(engine(TIMEOUT_MS).getContainer(id)), [...taken, ...(await mountsOf(id))]);
 
-/** Only places that may have a file with content. The engine cannot look at a file while the source of a mount is missing. */
-export async function findOwnFiles(id: string): Promise<OwnFiles[]> {
+/** Only places that may have a file with content, outside the directories in `taken`. The engine cannot look at a file while the source of a mount is missing. */
+export async function findOwnFiles(id: string, taken: readonly string[] = []): Promise<OwnFiles[]> {
   const found: OwnFiles[] = [];
-  for (const place of await placesOf(id)) {
+  for (const place of await placesOf(id, taken)) {
     const files = place.files.length > MAX_EXAMINED ? [...place.files] : [];
     for (const file of files.length > 0 ? [] : place.files) {
       const { size = 0, mode = 0 } = (await statIn(id, file).catch(() => ({ size: 1, mode: 0 }))) ?? {};
@@ -127,15 +127,17 @@ export async function copyOut(id: string, path: string, into: string, signal: Ab
   await unpack({ path: `/containers/${id}/archive`, query: { path: `${path}/.` } }, into, accepts, signal);
 }
 
-/** Call it before a container is removed. Its files go into a new directory below `directory`. An export needs none of its mounts. */
+/** Copies a stopped container's own files into a new directory below `directory`. An export needs none of its mounts. */
 export async function keepOwnFiles(
-  info: Docker.ContainerInfo,
+  info: Pick<Docker.ContainerInfo, 'Id' | 'Names'>,
   directory: string,
   say: (text: string) => void,
+  taken: readonly string[] = [],
+  signal = NEVER,
 ): Promise<void> {
-  if ((await findOwnFiles(info.Id)).length === 0) return;
+  if ((await findOwnFiles(info.Id, taken)).length === 0) return;
   const wanted = new Set<string>();
-  for (const file of (await placesOf(info.Id)).flatMap(({ files }) => files))
+  for (const file of (await placesOf(info.Id, taken)).flatMap(({ files }) => files))
     for (let path = file; path !== '/'; path = posix.dirname(path)) wanted.add(printableOf(path));
   await mkdir(directory, { recursive: true });
   const kept = await mkdtemp(join(directory, `${nameOf(info).slice(0, 60)}.files-`));
@@ -146,7 +148,10 @@ export async function keepOwnFiles(
     if (isWanted) bytes += sizeBytes;
     return isWanted;
   };
-  await unpack({ path: `/containers/${info.Id}/export` }, kept, accepts, NEVER);
+  await unpack({ path: `/containers/${info.Id}/export` }, kept, accepts, signal).catch(async (error: unknown) => {
+    await rm(kept, { recursive: true, force: true });
+    throw error;
+  });
   if (bytes === 0) await rm(kept, { recursive: true });
   else say(`the files that only the container ${nameOf(info)} had are kept in ${kept}`);
 }

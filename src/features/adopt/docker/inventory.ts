@@ -21,7 +21,7 @@ export const projectOf = (info: Docker.ContainerInfo): string | undefined =>
   isOurs(info) || ['oneoff', 'container-number'].some((key) => info.Labels?.[`${COMPOSE}${key}`] !== undefined)
     ? info.Labels[`${COMPOSE}project`]
     : undefined;
-export const nameOf = ({ Names, Id }: Docker.ContainerInfo): string =>
+export const nameOf = ({ Names, Id }: Pick<Docker.ContainerInfo, 'Id' | 'Names'>): string =>
   Names.find((name) => name.lastIndexOf('/') === 0)?.slice(1) ?? Id;
 export const isRunning = ({ State }: Docker.ContainerInfo): boolean =>
   ['running', 'paused', 'restarting'].includes(State);

@@ -22,6 +22,10 @@ export interface Copy {
   readonly inContainer?: { readonly id: string; readonly path: string };
 }
 
+/** The directories of a container that become volumes. */
+export const takenFrom = (copies: readonly Copy[], id: string): string[] =>
+  copies.flatMap(({ inContainer }) => (inContainer?.id === id ? inContainer.path : []));
+
 /** Throws if some of the project's data cannot be copied. `taken`: directories of the containers that become volumes. `chosen`: the Docker volumes that have a kind. */
 export async function planCopies(
   { draft, project }: Prepared,

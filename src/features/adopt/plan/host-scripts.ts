@@ -1,12 +1,13 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
+import { basename, dirname, join, resolve } from 'node:path';
+import { readTable } from '../../../adapters/host/mounts.ts';
 import { homeDataDir, installedService } from '../../../client/local-peer.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
-import { mayHangAt } from '../../host-access/client.ts';
+import { mayHangAt, resolveLocalLinks } from '../../host-access/client.ts';
 
 // Reads this machine's cron jobs and systemd units, and the scripts that they run.
 
-const LIMITS = { files: 500, bytes: 256 * 1024, lineLength: 2000, words: 200, values: 50 };
+const LIMITS = { files: 500, bytes: 256 * 1024, lineLength: 2000, words: 200, values: 50, paths: 10_000 };
 const TABLES =
   'etc/crontab etc/anacrontab etc/cron.d/ etc/crontabs/ var/spool/cron/ var/spool/cron/crontabs/ var/spool/cron/tabs/';
 const SCRIPTS = 'etc/cron.hourly/ etc/cron.daily/ etc/cron.weekly/ etc/cron.monthly/';
@@ -14,8 +15,22 @@ const PACKAGED = /^\/(usr\/)?(s?bin|lib|libexec|share)\//;
 
 const ASSIGNMENT = /^(?:export |local |readonly )?(\w+)=("[^"(`]*"|'[^']*'|[^\s(`]*)\s*(#.*)?$/;
 
-/** How a file comes to run. The lines of a table are independent of each other. Only a script that a line names has `directories`. */
-type Call = { readonly isTable?: boolean } & Partial<Pick<ScriptLine, 'isAtBoot' | 'directories'>>;
+/** The user in a line of the system's tables, or in a unit. */
+const USER = /^(?:@\w+\s+|(?:[\d*]\S*\s+){3}\S+\s+\S+\s+|User=)([\w.-]+)/m;
+
+/** How a file comes to run. Only a script that a line names has `directories`. */
+interface Call extends Partial<Pick<ScriptLine, 'isAtBoot' | 'directories' | 'variables'>> {
+  /** The lines of a table are independent of each other, and begin in their user's home. */
+  readonly isTable?: boolean;
+  readonly home?: string | undefined;
+}
+
+interface Machine {
+  /** By the name of the user. */
+  readonly homes: ReadonlyMap<string, string>;
+  /** Undefined also once the limit of files is reached. */
+  read(file: string, accepts?: (text: string) => boolean): string | undefined;
+}
 
 export interface ScriptLine {
   readonly file: string;
@@ -27,6 +42,8 @@ export interface ScriptLine {
   readonly variables: ReadonlyMap<string, readonly string[]>;
   /** Where it runs, as far as that is known. They may have wildcards. */
   readonly directories: readonly string[];
+  /** Where paths lead through symbolic links. */
+  readonly realPaths?: ReadonlyMap<string, string>;
 }
 
 /** The words of a text that may be paths or names, with each value of its variables. */
@@ -40,17 +57,36 @@ export function wordsIn(text: string, variables: ScriptLine['variables']): strin
       },
       [''],
     );
-  return (text.replaceAll(/['"]/g, '').match(/[^\s`=:;,|&<>()]+/g) ?? []).slice(0, LIMITS.words).flatMap(expand);
+  const plain = text
+    .replaceAll(/\$\{(\w+):?[-=]([^{}]*)\}/g, (_, name, otherwise) => (variables.has(name) ? `\${${name}}` : otherwise))
+    .replaceAll(/(?<=^|[\s=])~(?=[\s/;]|$)/g, '$HOME');
+  return (plain.replaceAll(/['"]/g, '').match(/[^\s`=:;,|&<>()]+/g) ?? []).slice(0, LIMITS.words).flatMap(expand);
 }
 
 /** The absolute paths that the words of a text may stand for. */
 export const pathsIn = (
   text: string,
-  { variables, directories }: Pick<ScriptLine, 'variables' | 'directories'>,
+  { variables, directories, realPaths }: Pick<ScriptLine, 'variables' | 'directories' | 'realPaths'>,
 ): string[] =>
-  wordsIn(text, variables).flatMap((word) =>
-    word.startsWith('/') ? resolve(word) : /^[-$]/.test(word) ? [] : directories.map((one) => resolve(one, word)),
-  );
+  wordsIn(text, variables)
+    .flatMap((word) =>
+      word.startsWith('/') ? resolve(word) : /^[-$]/.test(word) ? [] : directories.map((one) => resolve(one, word)),
+    )
+    .flatMap((path) => [...new Set([path, realPaths?.get(path) ?? path])]);
+
+/** Adds `realPaths`. */
+export async function withRealPaths(lines: readonly ScriptLine[]): Promise<ScriptLine[]> {
+  const realPaths = new Map([['/', '/']]);
+  // The end of a path may be a wildcard, or a file that does not exist yet.
+  async function realOf(path: string): Promise<string> {
+    const real = realPaths.get(path) ?? (await resolveLocalLinks(join(await realOf(dirname(path)), basename(path))));
+    realPaths.set(path, real);
+    return real;
+  }
+  for (const line of lines)
+    for (const path of pathsIn(`. ${line.text}`, line)) if (realPaths.size < LIMITS.paths) await realOf(path);
+  return lines.map((line) => ({ ...line, realPaths }));
+}
 
 function textOf(file: string): string | undefined {
   try {
@@ -72,46 +108,87 @@ function entriesOf(directory: string): string[] {
 export function readHostScripts(root = '/'): ScriptLine[] {
   const filesAt = (places: string): string[] =>
     places.split(' ').flatMap((place) => (place.endsWith('/') ? entriesOf(join(root, place)) : join(root, place)));
-  const homes = [join(root, 'root'), ...entriesOf(join(root, 'home'))];
-  const units = [join(root, 'etc/systemd/system'), ...homes.map((home) => join(home, '.config/systemd/user'))]
-    .flatMap(entriesOf)
-    .filter((file) => file.endsWith('.service'));
+  const homes = new Map([
+    ...[join(root, 'root'), ...entriesOf(join(root, 'home'))].map((home) => [basename(home), home] as const),
+    ...readTable(join(root, 'etc/passwd'), ':').flatMap(([name = '', , , , , home]) =>
+      home ? [[name, home] as const] : [],
+    ),
+  ]);
+  const unitsIn = (directory: string, home?: string): [string, Call][] =>
+    entriesOf(directory)
+      .filter((file) => file.endsWith('.service'))
+      .map((file) => [file, { isAtBoot: !existsSync(file.replace(/service$/, 'timer')), home }]);
+  const ownerOf = (table: string): string => (/\/(spool|crontabs)\//.test(table) ? basename(table) : '');
   // It grows while it is walked.
   const queue = new Map<string, Call>([
-    ...filesAt(TABLES).map((file) => [file, { isTable: true }] as const),
-    ...units.map((file) => [file, { isAtBoot: !existsSync(file.replace(/service$/, 'timer')) }] as const),
+    ...filesAt(TABLES).map((file) => [file, { isTable: true, home: homes.get(ownerOf(file)) }] as const),
+    ...unitsIn(join(root, 'etc/systemd/system')),
+    ...[...homes.values()].flatMap((home) => unitsIn(join(home, '.config/systemd/user'), home)),
     ...filesAt(SCRIPTS).map((file) => [file, {}] as const),
     [join(root, 'etc/rc.local'), { isAtBoot: true }],
   ]);
+  let count = 0;
+  const read: Machine['read'] = (file, accepts = () => true) => {
+    const text = count < LIMITS.files && !PACKAGED.test(file) ? textOf(file) : undefined;
+    if (text === undefined || !accepts(text)) return undefined;
+    count++;
+    return text;
+  };
   const lines: ScriptLine[] = [];
-  let read = 0;
   for (const [file, call] of queue) {
-    const whole = read < LIMITS.files ? textOf(file) : undefined;
-    if (whole === undefined || (call.directories && !/^#!.*sh\b/.test(whole) && !file.endsWith('.sh'))) continue;
-    read++;
-    for (const line of parse(file, whole, homes, call)) {
+    const whole = read(file, (text) => !call.directories || /^#!.*sh\b/.test(text) || file.endsWith('.sh'));
+    for (const line of whole === undefined ? [] : parse(file, whole, { homes, read }, call)) {
       lines.push(line);
-      for (const path of pathsIn(line.text.replaceAll('~/', '$HOME/'), line))
-        if (!queue.has(path) && !PACKAGED.test(path) && !/\/task-org$|\.js$/.test(path)) queue.set(path, line);
+      for (const path of pathsIn(line.text, line))
+        if (!queue.has(path) && !/\/task-org$|\.js$/.test(path)) queue.set(path, line);
     }
   }
-  return lines;
+  // Several scripts may source one file.
+  return [...new Map(lines.map((line) => [`${line.file}:${line.number}`, line])).values()];
 }
 
-/** Leaves out comments, and lines that only set a variable or the directory. */
-function* parse(file: string, whole: string, homes: readonly string[], call: Call): Generator<ScriptLine> {
+/** Leaves out comments, and lines that only set a variable or the directory. Returns the variables at the end. */
+function* parse(
+  file: string,
+  whole: string,
+  machine: Machine,
+  call: Call,
+): Generator<ScriptLine, ScriptLine['variables']> {
+  const homeIn = (text: string): string[] => [
+    call.home ?? machine.homes.get(USER.exec(text)?.[1] ?? '') ?? machine.homes.get('root') ?? '/',
+  ];
   let variables: ScriptLine['variables'] = new Map([
-    ['HOME', homes],
+    ['HOME', homeIn(whole)],
+    ...(call.variables ?? []),
     ['0', [dirname(file)]],
   ]);
   // That of a unit may come last, and that of a template stands for many.
   const ofUnit = /^WorkingDirectory=-?(\/.*)/m.exec(whole)?.[1]?.replace(/%[iI]/, '*');
+  const setsHome = /^HOME=/m.test(whole);
   let [next, lasting] = [1, ofUnit ? [resolve(ofUnit)] : (call.directories ?? [])];
   for (const part of whole.split(/(?<!\\)\n/)) {
     const [number, text] = [next, part.replaceAll(/\s*\\\n\s*/g, ' ').trim()];
     next += part.split('\n').length;
     if (text === '' || text.startsWith('#') || text.length > LIMITS.lineLength) continue;
-    const plain = text.replaceAll(/\$\(dirname "?\$0"?\)|\$\{0%\/\*\}/g, '$$0').replaceAll('~/', '$HOME/');
+    const plain = text
+      .replaceAll(/\$\(dirname "?\$0"?\)|\$\{0%\/\*\}/g, '$$0')
+      .replaceAll(/\$\((?:which|command -v) ([\w-]+)\)/g, '$1');
+    if (call.isTable) {
+      if (!setsHome) variables = new Map([...variables, ['HOME', homeIn(text)]]);
+      lasting = variables.get('HOME') ?? [];
+    }
+    const [, sourced] = /(?:^|&& )(?:\.|source) (\S+)$/.exec(plain) ?? [];
+    if (sourced !== undefined) {
+      const [path = file] = pathsIn(sourced, { variables, directories: lasting });
+      const included = path === file ? undefined : machine.read(path);
+      if (included)
+        variables = yield* parse(path, included, machine, {
+          isAtBoot: call.isAtBoot === true,
+          variables,
+          directories: lasting,
+        });
+      if (/^(\.|source|\[+|test) /.test(text)) continue;
+    }
     // The keys of a unit look like variables.
     const constants = plain.split(/;\s*/).map((one) => (/^Exec\w+=/.test(one) ? null : ASSIGNMENT.exec(one)));
     for (const [, name = '', value = ''] of [...constants, /\bfor (\w+) in ([^;]*)/.exec(plain)].filter(
@@ -134,6 +211,7 @@ function* parse(file: string, whole: string, homes: readonly string[], call: Cal
         isAtBoot: call.isAtBoot === true || text.startsWith('@reboot'),
       };
   }
+  return variables;
 }
 
 /** How to call task-org where the PATH is as short as cron's. */

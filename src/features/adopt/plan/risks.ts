@@ -1,4 +1,3 @@
-import { isWithin } from '../../../model/host-access.ts';
 import { isDataPath, overlaps } from '../../../model/host-paths.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
@@ -9,8 +8,9 @@ import { findOwnFiles } from '../docker/container-files.ts';
 import { driftOf } from '../docker/drift.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
 import { absentDisks } from '../eject/disks.ts';
+import { takenFrom } from './copies.ts';
 import { flushSetting } from './flushing.ts';
-import { readHostScripts } from './host-scripts.ts';
+import { readHostScripts, withRealPaths } from './host-scripts.ts';
 import type { Plan } from './plan.ts';
 import { adviseScripts, type ScriptAdvice } from './script-advice.ts';
 
@@ -76,11 +76,9 @@ export function describeCrash(
 }
 
 async function describeOwnFiles({ copies }: Plan, { service, container }: ServiceContainer): Promise<string[]> {
-  const taken = copies.flatMap(({ inContainer }) => (inContainer?.id === container.Id ? inContainer.path : []));
-  const places = (container.SizeRw === 0 ? [] : await findOwnFiles(container.Id))
-    .map((place) => ({ ...place, files: place.files.filter((file) => !taken.some((path) => isWithin(file, path))) }))
-    .filter(({ files }) => files.length > 0)
-    .sort((a, b) => Number(b.kind === 'new') - Number(a.kind === 'new') || b.files.length - a.files.length);
+  const places = (container.SizeRw === 0 ? [] : await findOwnFiles(container.Id, takenFrom(copies, container.Id))).sort(
+    (a, b) => Number(b.kind === 'new') - Number(a.kind === 'new') || b.files.length - a.files.length,
+  );
   const lines = places.slice(0, MAX_PLACES).map(({ path, kind, files }) => {
     const more = files.length > MAX_NAMES ? ` and ${files.length - MAX_NAMES} more` : '';
     const flag = `--volume ${quoteWord(`${service}:${path}`)} takes the directory along`;
@@ -132,9 +130,10 @@ function describeSharing({ name, copies, fates, others }: Plan): string[] {
 }
 
 /** `program`: how scripts call task-org. */
-export function scriptsOf({ name, containers, copies, fates, prepared }: Plan, program: string): ScriptAdvice[] {
+export async function scriptsOf(plan: Plan, program: string): Promise<ScriptAdvice[]> {
+  const { name, containers, copies, fates, prepared, request } = plan;
   const specs = prepared.draft.tasks.map(({ spec }) => spec);
-  const data = copies.flatMap(({ source: path, volume, dockerVolume }) => {
+  const data = copies.flatMap(({ source: path, task, volume, dockerVolume }) => {
     const bind = fates.find((one) => one.bind.realPath === path)?.bind;
     const [place = 'SERVICE:PATH'] = specs.flatMap(({ service, volumes }) =>
       volumes.flatMap((one) =>
@@ -148,6 +147,8 @@ export function scriptsOf({ name, containers, copies, fates, prepared }: Plan, p
       path: one,
       dockerVolume,
       place,
+      inBackup: `${task}:volume/${volume}${dockerVolume ? '' : `/${SEED_CONTENT}`}`,
+      isStopped: request.keepStopped?.includes(task) === true,
       isLive: bind?.chosen === 'live',
     }));
   });
@@ -155,7 +156,7 @@ export function scriptsOf({ name, containers, copies, fates, prepared }: Plan, p
     const task = specs.find((one) => one.service === service)?.name;
     return task === undefined ? [] : { name: container.Name.slice(1), service, task };
   });
-  return adviseScripts(readHostScripts(), {
+  return adviseScripts(await withRealPaths(readHostScripts()), {
     name,
     directory: prepared.project.directory,
     program,

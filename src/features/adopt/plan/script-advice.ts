@@ -26,6 +26,9 @@ export interface ScriptSubject {
     readonly path: string;
     readonly dockerVolume?: string | undefined;
     readonly place: string;
+    /** `TASK:PATH`, for `volume cp`. */
+    readonly inBackup?: string;
+    readonly isStopped?: boolean;
     readonly isLive?: boolean;
   }[];
 }
@@ -39,7 +42,17 @@ export interface ScriptAdvice {
   readonly notes: readonly string[];
 }
 
-export function adviseScripts(lines: readonly ScriptLine[], subject: ScriptSubject): ScriptAdvice[] {
+/** Spells out the variables that stand for Docker's programs. */
+const withPrograms = (line: ScriptLine): ScriptLine => ({
+  ...line,
+  text: line.text.replaceAll(/("?)\$\{?(\w+)\}?\1(?=\s)/g, (written, _, name: string) => {
+    const value = line.variables.get(name)?.join(' ') ?? '';
+    return /^(sudo )?(\S*bin\/)?docker(-compose)?( |$)/.test(value) ? value : written;
+  }),
+});
+
+export function adviseScripts(written: readonly ScriptLine[], subject: ScriptSubject): ScriptAdvice[] {
+  const lines = written.map(withPrograms);
   const stopping = new Set(lines.flatMap(({ file, text }) => (/\bdocker\b.*\s(stop|down)\b/.test(text) ? file : [])));
   return lines.flatMap((line): ScriptAdvice | [] => {
     const { file, number, text, isAtBoot, directories } = line;
@@ -58,7 +71,7 @@ export function adviseScripts(lines: readonly ScriptLine[], subject: ScriptSubje
       notes.push('it visits several folders, so change it only once all their projects are adopted');
     // A live folder goes on working, except while its service is stopped.
     const data = subject.data.filter(({ isLive }) => !isLive || stopping.has(file));
-    notes.push(...describeData(text.replace(NO_PATHS, ''), line, { ...subject, data }));
+    notes.push(...describeData(text.replace(NO_PATHS, ''), line, { ...subject, data }, stopping.has(file)));
     if (replacement === text && notes.length === 0) return [];
     return { file, line: number, text, notes, ...(replacement !== text && { replacement }) };
   });
@@ -76,7 +89,7 @@ export function isAbout(line: ScriptLine, { name, directory }: Pick<ScriptSubjec
   const given = (flag: RegExp): string | undefined => new RegExp(`\\s(?:${flag.source})[ =](\\S+)`).exec(options)?.[1];
   const [project, place] = [given(/-p|--project-name/), given(/-f|--file|--project-directory/)];
   if (project !== undefined) return wordsIn(project, line.variables).includes(name);
-  return (place === undefined ? line.directories : pathsIn(place, line)).some(
+  return pathsIn(place ?? '.', line).some(
     (path) => overlapsPattern(path, directory) && path.split('/').length >= directory.split('/').length,
   );
 }
@@ -110,15 +123,42 @@ function replaceDocker(
   });
 }
 
-function describeData(text: string, line: ScriptLine, { name, program, data }: ScriptSubject): string[] {
-  const paths = pathsIn(text, line).filter((path) => !COMMON.includes(path));
+/** The operands of tar are relative to the directory of its option -C, which is not itself archived. */
+function pathsUsed(text: string, line: ScriptLine): string[] {
+  const [first = '', ...rest] = /\btar\s/.test(text) ? text.split(/\s-C\s+/) : [text];
+  const moved = rest.flatMap((part) => {
+    const [directory = '', ...operands] = part.split(/\s+/);
+    const isCreating = /\btar\s+-?\w*c/.test(text) && operands.length > 0;
+    return pathsIn([...operands, isCreating ? '' : '.'].join(' '), { ...line, directories: pathsIn(directory, line) });
+  });
+  return [...pathsIn(first, line), ...moved].filter((path) => !COMMON.includes(path));
+}
+
+/** `stops`: the script stops containers. */
+function describeData(
+  text: string,
+  line: ScriptLine,
+  { name, program, data }: ScriptSubject,
+  stops: boolean,
+): string[] {
+  const paths = pathsUsed(text, line);
   const volumes = text.includes('docker') ? wordsIn(text, line.variables) : [];
   const used = data.filter(
     ({ path, dockerVolume = '' }) => volumes.includes(dockerVolume) || paths.some((one) => overlapsPattern(one, path)),
   );
-  return [...new Map(used.map((one) => [one.place, one])).values()].map(({ path, place, isLive }) => {
-    if (isLive) return `${path} is a live folder, which gives errors while its service is stopped`;
-    const [cp, to] = [`${program} compose -p ${name} cp`, quoteWord(place)];
-    return `${path} keeps its old files; read the present ones with ${cp} ${to} - >FILE.tar, and add one with ${cp} FILE ${to}`;
-  });
+  return [...new Map(used.map((one) => [one.place, one])).values()].map(
+    ({ path, place, inBackup, isStopped, isLive }) => {
+      if (isLive) return `${path} is a live folder, which gives errors while its service is stopped`;
+      // The line may be about one directory in the folder.
+      const [only = '', ...others] = paths.filter((one) => overlapsPattern(one, path));
+      const isPart = others.length === 0 && only.startsWith(`${path}/`) && !/[*?$%]/.test(only);
+      const below = isPart ? only.slice(path.length) : '';
+      const [cp, to] = [`${program} compose -p ${name} cp`, quoteWord(place + below)];
+      const stopped =
+        inBackup && (stops || isStopped)
+          ? `; while the service is stopped, read them with ${program} volume cp -a ${quoteWord(inBackup + below)} DIR`
+          : '';
+      return `${path} keeps its old files; read the present ones with ${cp} ${to} - >FILE.tar, and add one with ${cp} FILE ${to}${stopped}`;
+    },
+  );
 }

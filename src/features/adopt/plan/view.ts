@@ -63,7 +63,7 @@ export async function viewPlan(plan: Plan, program: string) {
     clusterData: earlier,
     /** Those of `differences` that lose or break something. */
     risks,
-    scripts: scriptsOf(plan, program),
+    scripts: await scriptsOf(plan, program),
     differences: [...risks, ...(await differencesOf(plan, program))],
   };
 }
