@@ -15,4 +15,6 @@ export async function warnOfChanges(client: ApiClient, of: { stack: string } | {
     : undefined;
   for (const { path, remedy } of found?.items.slice(0, MAX_WARNINGS) ?? [])
     printWarnings([`the change of ${path} is not applied; ${remedy}`]);
+  if (found && found.items.length > MAX_WARNINGS)
+    printWarnings(['there are more; task-org adopt --changes lists them']);
 }

@@ -16,6 +16,10 @@ export const Holders = Type.Object({
 });
 export type Holders = Static<typeof Holders>;
 
+export const CopiedIn = Type.Array(Type.Object({ path: Type.String(), at: Type.Number() }), {
+  description: 'the files and directories that compose cp has since copied to their places in the cluster',
+});
+
 export const OriginalsList = Type.Object({
   items: Type.Array(
     Type.Object({
@@ -24,6 +28,7 @@ export const OriginalsList = Type.Object({
       dockerVolume: Type.Optional(Type.String()),
       copiedAt: Type.Number(),
       sinceMs: Type.Number({ description: 'changes after this time are reported' }),
+      copiedIn: CopiedIn,
     }),
   ),
 });

@@ -14,7 +14,7 @@ import type { FeatureContext } from '../context.ts';
 import type { ImageService } from '../images/service.ts';
 import { endAdoption, Outcome } from './core.ts';
 import { ejectRoutes } from './eject/routes.ts';
-import { movesDir } from './moves/directory.ts';
+import { adoptedDir, movesDir } from './moves/directory.ts';
 import type { MoveWatcher } from './moves/watcher.ts';
 import { ChangeList, Holders, LocalPeer, OriginalsList } from './schemas.ts';
 import { ORIGINAL_FAULTS } from '../../model/machine-faults.ts';
@@ -22,6 +22,7 @@ import { findTaskOrContainer } from '../../services/api/find-task.ts';
 import type { OriginalsWatch } from './originals/watch.ts';
 
 const CHECK_MS = 10_000;
+const Text = Type.String({ maxLength: 4096 });
 
 type WithDataRoot = (replica: DesiredReplica) => DesiredReplica;
 
@@ -43,8 +44,9 @@ export function createAdoptService(
   let originals: Promise<OriginalsWatch> | undefined;
   /** Undefined unless a stack was adopted from this machine. */
   const watchOriginals = async (): Promise<OriginalsWatch | undefined> => {
-    if (![...adoptions.all(peer.state()).values()].some(({ phase, node }) => phase === 'adopted' && node === peer.self))
-      return undefined;
+    const isFromHere = ({ phase, node }: Adoption): boolean =>
+      node === peer.self ? phase === 'adopted' : existsSync(adoptedDir(ctx.dataDir));
+    if (![...adoptions.all(peer.state()).values()].some(isFromHere)) return undefined;
     originals ??= Promise.all([import('./originals/watch.ts'), import('./docker/inventory.ts')]).then(
       ([{ OriginalsWatch }, { listContainers }]) =>
         new OriginalsWatch({ ...ctx, self: peer.self, state: () => peer.state(), listContainers }),
@@ -83,6 +85,16 @@ export function createAdoptService(
         async ({ query: { task, stack = '', all = false } }, reply) => {
           const name = task === undefined ? stack : (findTaskOrContainer(peer, task).spec.stack ?? '');
           return (await watchOriginals())?.changes(name, all, whileWaited(reply)) ?? { items: [], isComplete: true };
+        },
+      );
+      app.post(
+        '/moves/copies',
+        route('admin', 'Stop reporting a changed file, since it was copied into its adopted stack', Type.Object({}), {
+          body: fields({ stack: Text, path: Text, target: Text, at: Type.Number() }),
+        }),
+        async ({ body }) => {
+          await (await watchOriginals())?.noteCopy(body);
+          return {};
         },
       );
       app.get('/moves/peer', route('admin', 'This peer, for commands that run on its machine', LocalPeer, {}), () => {

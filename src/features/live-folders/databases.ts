@@ -1,5 +1,5 @@
-import { closeSync, openSync, readdirSync, readSync } from 'node:fs';
-import { join } from 'node:path';
+import { closeSync, existsSync, openSync, readdirSync, readSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
 import { hasErrno } from '../../model/errors.ts';
 import { mayHangAt } from '../host-access/client.ts';
 
@@ -33,5 +33,17 @@ export function holdsDatabase(root: string): boolean {
       // A database server usually closes its directory to other users.
       if (hasErrno(error, 'EACCES')) return true;
     }
+  return false;
+}
+
+/** Each marks the directory of a database server. */
+const MARKERS = ['PG_VERSION', 'ibdata1', 'WiredTiger'];
+
+/** Judges a path below `root` by its name, and by the directories that it is in. A server's configuration is no such part. */
+export function isPartOfDatabase(path: string, root: string): boolean {
+  if (NAMES.test(basename(path).replace(/(-wal|-shm|-journal|\.manifest)$/, '')) || basename(path) === 'appendonlydir')
+    return true;
+  for (let above = path; !path.endsWith('.conf') && above.length > dirname(root).length; above = dirname(above))
+    if (MARKERS.some((name) => existsSync(join(above, name)))) return true;
   return false;
 }

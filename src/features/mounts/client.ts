@@ -29,6 +29,7 @@ export {
   expectUnused,
   type FileChange,
   hasChangedSince,
+  isCopiedIn,
   isLiveFolder,
 } from './host-files.ts';
 export { Shipment } from './shipment.ts';

@@ -152,6 +152,10 @@ export interface FileChange {
   readonly kind: 'file' | 'directory' | 'entries';
 }
 
+/** Whether one of these copies of a file or directory includes the change. A copy deletes nothing. */
+export const isCopiedIn = (change: FileChange, copies: readonly { path: string; at: number }[]): boolean =>
+  change.kind !== 'entries' && copies.some(({ path, at }) => isWithin(change.path, path) && at >= change.at);
+
 /**
  * What has changed at or below `root` after that time, from the top down. It skips Git's files, and mounts that may hang, such as live
  * folders. It ends once `walk.examined` has reached `walk.limit`.

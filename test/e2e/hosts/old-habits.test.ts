@@ -77,6 +77,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       expect(await sh('shop', "task-org exec db sh -c 'cd /var/lib/graph; cat db; stat -c %u:%g . db'")).toBe(
         'edges\n7:8\n7:8',
       );
+      expect(await sh('.', 'cd task-org/adopted/shopdb.files-*; grep -r .')).toBe('licence:key');
       const [, job] = /use: @daily root (.*)/.exec(plan) ?? [];
       expect(await sh('.', `cat >job <<'END'\n${job}\nEND\nenv -i /bin/sh job || echo $?`)).toBe('row\nmore\n3');
     });
@@ -91,16 +92,20 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       expect(await sh('shop', 'echo two >key; task-org compose restart')).toMatch(
         /data\/scan is not delivered.*\n.*key is not applied/,
       );
-      const [, copy] = /to copy it in: (.*)/.exec(await sh('shop', `${stop}; task-org adopt --changes -y`)) ?? [];
+      const [, copy] = /to copy it in: (.*)/.exec(await sh('shop', `${stop}; task-org adopt --changes`)) ?? [];
       expect(await sh('shop', `${copy} 2>/dev/null; task-org exec shopdb cat /data/scan/a /conf/a`)).toBe(
         'invoice\ntwo',
       );
       expect(await sh('shop', 'task-org adopt --changes')).toContain('no file of shop has changed');
       expect(await sh('shop', 'task-org up --dry-run')).not.toContain('is not delivered');
+      await sh('shop', 'touch data/unwanted; task-org adopt --changes -y');
+      expect(await sh('shop', 'task-org adopt --changes')).toContain('no file of shop has changed');
     });
 
     it('--remove-originals keeps the files of a container, and a folder that has changed', async () => {
-      await sh('shop', 'task-org backup now db; task-org adopt --remove-originals -y');
+      expect(await sh('shop', 'task-org backup now db; task-org adopt --remove-originals -y')).toContain(
+        '/etc/cron.d/shop:1 still uses Docker',
+      );
       expect(await sh('shop', 'docker ps -aqf name=shopdb; cat shopdb.files-*/licence data/scan/a')).toBe(
         'key\ninvoice',
       );
@@ -185,7 +190,9 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
           mergerfs $PWD/one pool; rclone mount --daemon $PWD/two $PWD/other`,
           );
           await create('fuse', { app: box({ volumes: ['./pool/a:/a', './other/a:/b'] }) });
-          expect(await sh('fuse', 'task-org adopt -y --storage /b=replicated')).toMatch(/^ +\S+other\/a: .*cannot notice later changes/m);
+          expect(await sh('fuse', 'task-org adopt -y --storage /b=replicated')).toMatch(
+            /^ +\S+other\/a: .*cannot notice later changes/m,
+          );
           expect(await sh('fuse', 'echo new >pool/a/scan; task-org adopt --changes')).toMatch(
             /pool\/a\/scan.*other\/a was not examined/s,
           );
@@ -193,6 +200,24 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
           expect(await sh('fuse', 'cat pool/a/scan other/a/f')).toBe('new\nold');
         },
       );
+
+      it("a service that stays stopped gets a backup, which the plan's line and eject read", async () => {
+        await create('wiki', { on: box({}), off: box({ volumes: ['./pages:/pages', './conf:/conf:ro'] }) });
+        const plan = await sh(
+          'wiki',
+          `echo page | tee pages/a conf/a; docker compose stop off
+          mkdir -p /etc/cron.d; echo "@daily root tar cf /a.tar $PWD/pages" >/etc/cron.d/wiki; task-org adopt -y`,
+        );
+        const [, line] = /is stopped, read them with (.*)/.exec(plan) ?? [];
+        expect(await sh('.', `${line} >/dev/null; cat DIR/a`)).toBe('page');
+        await sh('wiki', 'task-org adopt --remove-originals -y; test ! -e pages; task-org eject -y');
+        expect(await sh('wiki', 'cat pages/a; docker compose stop off >/dev/null 2>&1')).toBe('page');
+        await sh(
+          'wiki',
+          'echo newer >pages/a; task-org adopt -y; task-org volume cp off:/pages/a b; task-org compose start --wait off',
+        );
+        expect(await sh('wiki', 'task-org exec off cat /pages/a /conf/a')).toBe('newer\npage');
+      });
 
       it('the command that a failed adoption names shows the error', async () => {
         await create('bad', { app: box({ restart: 'always', command: ['sh', '-c', 'cat /key && sleep 9999'] }) });
@@ -212,6 +237,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
         expect(await sh('pair', 'cat out/f')).toBe('shared');
         await sh('other', `echo 'services: {shopdb: {image: a}}' >compose.yaml`);
         expect(await sh('other', 'task-org exec shopdb cat /docs/a')).toBe('paper');
+        await expect(sh('other', 'task-org stop idle')).rejects.toThrow('idle is a service of shop');
         await create('second', { a: box({}) });
         await sh('second', 'task-org adopt -y; docker compose down; task-org exec a touch /mine');
         await sh('.', 'task-org exec second-a-1 test -e /mine; task-org adopt --remove-originals second -y');

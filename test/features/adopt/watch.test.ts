@@ -69,6 +69,15 @@ it('reports an old container that runs, until the stack is ejected', async () =>
   expect(await watch.checkContainers()).toBe('healthy');
 });
 
+it('reports an old container also after an eject on another machine', async () => {
+  const { dir, containers, record, watch } = await adopted();
+  await writeOriginals(dir, 'shop', { version: 1, attempt: 'a', containers: ['shop-db-1'], paths: [] });
+  Object.assign(record, { phase: 'ejected', node: 'n2', attempt: 'b' });
+  expect(await watch.checkContainers()).toBe('healthy');
+  Object.assign(containers[0] ?? {}, { State: 'running' });
+  expect(await watch.checkContainers()).toMatchObject({ remedy: expect.stringMatching(/docker stop shop-db-1$/) });
+});
+
 it('reports an old file that is moved in at once, also without containers, until it has been seen', async () => {
   const { dir, containers, after, changes, watch } = await adopted();
   containers.length = 0;
@@ -89,6 +98,31 @@ it('gives one command for a new directory, whose parent the service has', async 
   fs.mkdirSync(join(dir, 'data/new/er'), { recursive: true });
   for (const name of ['data/new/a', 'data/new/er/b']) write(name);
   expect(await changes()).toMatchObject([{ remedy: expect.stringContaining(`cp ${dir}/data/new/. db:/data/new`) }]);
+});
+
+it('does not report a file that was copied to its place, until it changes again', async () => {
+  const { dir, write, watch, after } = await adopted();
+  write('data/b');
+  await tick();
+  const copy = { stack: 'shop', path: join(dir, 'data/b'), at: Date.now() };
+  await watch.noteCopy({ ...copy, target: 'db:/tmp/b' });
+  expect(await after(0)).toMatchObject({ cause: expect.stringContaining('data/b changed') });
+  await watch.noteCopy({ ...copy, target: 'db:/data/b' });
+  expect(await after(0)).toBe('healthy');
+  await tick();
+  write('data/b');
+  expect(await after(1000)).toMatchObject({ cause: expect.stringContaining('data/b changed') });
+});
+
+it('gives no command that copies the files of a database', async () => {
+  const { dir, write, changes } = await adopted();
+  for (const name of ['app.db-wal', 'app.yaml', 'deep/PG_VERSION', 'deep/a', 'deep/pg_hba.conf']) write(`data/${name}`);
+  const found = await changes();
+  expect(found).toHaveLength(5);
+  expect(found.flatMap(({ path, remedy }) => (remedy.includes(' cp ') ? path.slice(dir.length) : []))).toEqual([
+    '/data/app.yaml',
+    '/data/deep/pg_hba.conf',
+  ]);
 });
 
 it('reports a deletion further down when the next walk is due', async () => {

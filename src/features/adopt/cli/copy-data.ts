@@ -149,7 +149,7 @@ async function copyAll(
 }
 
 /** Ends the work before the disk is full, because Docker's containers may need it too. A write to a stalled volume cannot be awaited. */
-async function whileDiskLasts<T>(
+export async function whileDiskLasts<T>(
   dataDir: string,
   signal: AbortSignal,
   work: (signal: AbortSignal) => Promise<T>,

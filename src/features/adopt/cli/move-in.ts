@@ -9,16 +9,19 @@ import type { DeployView, StackDetail } from '../../compose/schemas.ts';
 import { allowHere, allowOnAll } from '../../host-access/client.ts';
 import { copyToSecondMachine } from '../../images/client.ts';
 import { deliverMounts, expectUnused } from '../../mounts/client.ts';
+import { keepOwnFiles } from '../docker/container-files.ts';
 import { engine, remember, retireContainers } from '../docker/containers.ts';
 import { isRunning, isServiceOf, listContainers } from '../docker/inventory.ts';
+import { adoptedDir } from '../moves/directory.ts';
 import type { AdoptMove, DockerContainer } from '../moves/journal.ts';
 import { type AdoptionResult, settleAdoption } from '../moves/settle-adoption.ts';
 import type { SettleContext } from '../moves/settle.ts';
+import { takenFrom } from '../plan/copies.ts';
 import { recordNeeds } from '../plan/needs.ts';
 import type { Plan } from '../plan/plan.ts';
 import type { LocalPeer } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
-import { type CopiedData, copyAhead } from './copy-data.ts';
+import { type CopiedData, copyAhead, whileDiskLasts } from './copy-data.ts';
 import { say, whileUnavailable } from './local-move.ts';
 import { recordOriginals } from '../plan/originals.ts';
 
@@ -83,9 +86,23 @@ export async function moveIn(
   );
   await reportOutcome(client, plan, result, failure);
   await mountLive();
-  return {
-    downtimeMs: move.containers.some(({ wasRunning }) => wasRunning) ? Math.round(performance.now() - stoppedAt) : 0,
-  };
+  const downtimeMs = move.containers.some(({ wasRunning }) => wasRunning)
+    ? Math.round(performance.now() - stoppedAt)
+    : 0;
+  await saveOwnFiles(peer, plan, signal);
+  return { downtimeMs };
+}
+
+/** The containers are stopped now, so the next `docker system prune` deletes them. In the project's folder, `up` might deliver the files. */
+async function saveOwnFiles({ dataDir }: LocalPeer, { containers, copies }: Plan, signal: AbortSignal): Promise<void> {
+  for (const { Id, Name } of containers.map(({ container }) => container))
+    await whileDiskLasts(dataDir, signal, (within) =>
+      keepOwnFiles({ Id, Names: [Name] }, adoptedDir(dataDir), say, takenFrom(copies, Id), within),
+    ).catch((error: unknown) =>
+      printWarnings([
+        `the files that only ${Name.slice(1)} has were not copied, so keep that container: ${toTaskOrgError(error).message}`,
+      ]),
+    );
 }
 
 async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<void> {

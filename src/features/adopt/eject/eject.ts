@@ -125,7 +125,7 @@ async function habitWarnings(client: ApiClient, project: Project): Promise<strin
       .slice(0, 1)
       .map(
         ({ path }) =>
-          `the cluster lacks the change of ${path}${more}, so look among the older files before you delete those; task-org adopt --changes ${name} --dry-run lists them`,
+          `the cluster lacks the change of ${path}${more}, so look among the older files before you delete those; before the eject, task-org adopt --changes ${name} --dry-run lists them`,
       ),
     ...tasks.flatMap(({ name: task, data }) =>
       data?.branches
@@ -195,7 +195,7 @@ const describePlan = (
     ? [`  replace the stopped containers ${oldContainers.join(', ')}; their volumes and files are kept`]
     : []),
   'Older files are moved aside. The stack runs during the copy, and stops for its last changes.',
-  `Then it leaves the cluster, and ${start ? 'runs only on this machine' : 'stays stopped'}.`,
+  `Then it leaves the cluster, and ${start ? 'runs only on this machine, also its stopped services' : 'stays stopped'}.`,
 ];
 
 async function carryOut(

@@ -9,6 +9,8 @@ import { SEED_CONTENT } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { COMPOSE, engine } from '../docker/containers.ts';
 import { isServiceOf } from '../docker/inventory.ts';
+import { adoptedDir } from '../moves/directory.ts';
+import { CopiedIn } from '../schemas.ts';
 
 // What an adoption has left on this machine. Like the journal it is a file, so that no API client can direct the peer at a path.
 
@@ -26,16 +28,17 @@ const Originals = Type.Object({
   copiedAt: Type.Optional(Type.Number()),
   /** The user has seen the changes up to this time. */
   seenAt: Type.Optional(Type.Number()),
+  copiedIn: Type.Optional(CopiedIn),
 });
 export type Originals = Static<typeof Originals>;
 const check = checker(Originals);
 
-const fileOf = (dataDir: string, stack: string): string => join(dataDir, 'adopted', `${stack}.json`);
+const fileOf = (dataDir: string, stack: string): string => join(adoptedDir(dataDir), `${stack}.json`);
 
-/** Undefined also if it is damaged, or of another adoption. */
-export async function readOriginals(dataDir: string, stack: string, attempt: string): Promise<Originals | undefined> {
+/** Undefined also if it is damaged, or of another adoption than `attempt`. */
+export async function readOriginals(dataDir: string, stack: string, attempt?: string): Promise<Originals | undefined> {
   const read = check(parseJson((await readOptionalText(fileOf(dataDir, stack))) ?? ''));
-  return read.ok && read.value.attempt === attempt ? read.value : undefined;
+  return read.ok && read.value.attempt === (attempt ?? read.value.attempt) ? read.value : undefined;
 }
 
 export async function writeOriginals(dataDir: string, stack: string, originals: Originals): Promise<void> {

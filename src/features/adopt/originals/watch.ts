@@ -14,7 +14,8 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { Clock } from '../../../ports/clock.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { mayHangAt } from '../../host-access/client.ts';
-import { changesSince, type FileChange, isSeedOf } from '../../mounts/client.ts';
+import { isPartOfDatabase } from '../../live-folders/client.ts';
+import { changesSince, type FileChange, isCopiedIn, isSeedOf } from '../../mounts/client.ts';
 import { COMPOSE, isOurs } from '../docker/containers.ts';
 import { isRunning, isServiceOf, nameOf } from '../docker/inventory.ts';
 import type { ChangeList, OriginalsList } from '../schemas.ts';
@@ -32,7 +33,7 @@ const MAX_PAUSE_MS = 6 * 3_600_000;
 const WAIT_MS = 2000;
 /** Time for the `up` that follows an edit of copied files. */
 const EDIT_GRACE_MS = 60_000;
-const LIMITS = { quickEntries: 2000, listed: 1000 };
+const LIMITS = { quickEntries: 2000, listed: 1000, copiedIn: 1000 };
 
 export interface WatchDeps {
   readonly dataDir: string;
@@ -47,6 +48,7 @@ interface Folder extends Readonly<Originals['paths'][number]> {
   readonly specs: readonly TaskSpec[];
   readonly copiedAt: number;
   readonly sinceMs: number;
+  readonly copiedIn: NonNullable<Originals['copiedIn']>;
   /** Set if `up` delivers its files. */
   readonly seed: string | undefined;
 }
@@ -76,7 +78,8 @@ export class OriginalsWatch {
   }
 
   async checkContainers(): Promise<CheckResult> {
-    const running = (await this.#deps.listContainers()).filter((info) => isRunning(info) && !isOurs(info));
+    const { dataDir, self, state, listContainers } = this.#deps;
+    const running = (await listContainers()).filter((info) => isRunning(info) && !isOurs(info));
     const names = (await this.#stacks()).flatMap(({ stack, specs, originals }) =>
       running
         .filter(
@@ -86,6 +89,11 @@ export class OriginalsWatch {
         )
         .map(nameOf),
     );
+    // After an eject on another machine, the data here is just as old.
+    for (const [stack, { node }] of adoptions.all(state())) {
+      const earlier = node === self ? undefined : await readOriginals(dataDir, stack);
+      names.push(...running.map(nameOf).filter((name) => earlier?.containers.includes(name)));
+    }
     if (names.length === 0) return 'healthy';
     const words = names.sort().slice(0, 5).join(' ');
     return {
@@ -109,7 +117,7 @@ export class OriginalsWatch {
     const stacks = [...new Set(found.map(({ stack }) => stack))].slice(0, 5);
     return {
       affects: [],
-      cause: `${first.path}${andMore(found.length)} changed after the adoption, unseen by ${stacks.join(' and ')}`,
+      cause: `${first.path}${found.length > 1 ? ' and others' : ''} changed after the adoption, unseen by ${stacks.join(' and ')}`,
       remedy: `on that machine: ${stacks.map((stack) => `sudo task-org adopt --changes ${stack}`).join('; ')}`,
     };
   }
@@ -117,8 +125,10 @@ export class OriginalsWatch {
   /** The folders and volumes whose present files are in the cluster. */
   async list(): Promise<OriginalsList['items']> {
     const live = liveMounts();
-    return (await this.#folders()).flatMap(({ stack, path, dockerVolume, seed, copiedAt, sinceMs }) =>
-      seed || live.includes(path) ? [] : { stack, path, copiedAt, sinceMs, ...(dockerVolume && { dockerVolume }) },
+    return (await this.#folders()).flatMap(({ stack, path, dockerVolume, seed, copiedAt, sinceMs, copiedIn }) =>
+      seed || live.includes(path)
+        ? []
+        : { stack, path, copiedAt, sinceMs, copiedIn, ...(dockerVolume && { dockerVolume }) },
     );
   }
 
@@ -133,6 +143,28 @@ export class OriginalsWatch {
       items.push(...found.map((one) => ({ path: one.path, at: one.at, remedy: remedyFor(folder, one) })));
     }
     return { items: items.slice(0, LIMITS.listed), isComplete: isAll && items.length < LIMITS.listed };
+  }
+
+  /** Stops reporting a file or directory as it was at that time, if `target` is its place in the cluster. */
+  async noteCopy({
+    stack,
+    path,
+    target,
+    at,
+  }: {
+    stack: string;
+    path: string;
+    target: string;
+    at: number;
+  }): Promise<void> {
+    const folder = (await this.#folders()).find(
+      (one) => one.stack === stack && isWithin(path, one.path) && targetsOf(one, path).includes(target),
+    );
+    const { originals } = (await this.#stacks()).find((one) => one.stack === stack) ?? {};
+    if (folder === undefined || originals === undefined) return;
+    const copiedIn = [...folder.copiedIn.filter((one) => one.path !== path), { path, at }].slice(-LIMITS.copiedIn);
+    await writeOriginals(this.#deps.dataDir, stack, { ...originals, copiedIn });
+    this.#scans.delete(folder.path);
   }
 
   async #stacks() {
@@ -158,15 +190,16 @@ export class OriginalsWatch {
 
   async #folders(): Promise<Folder[]> {
     const { dataSets } = this.#deps.state();
-    return (await this.#stacks()).flatMap(({ stack, specs, at, originals: { paths, copiedAt = at, seenAt = 0 } }) =>
-      paths.flatMap((original) => {
-        const mounts = specs.flatMap(({ volumes }) => volumes).filter(({ name }) => name === original.volume);
-        const seed = mounts.find((one) => one.seed)?.seed;
-        const deliveredAt = (seed && newestBackup(dataSets.get(dataSetOf(seed, 0)))?.at) || 0;
-        return mounts.length === 0
-          ? []
-          : { ...original, stack, specs, seed, copiedAt, sinceMs: Math.max(copiedAt, seenAt, deliveredAt) };
-      }),
+    return (await this.#stacks()).flatMap(
+      ({ stack, specs, at, originals: { paths, copiedAt = at, seenAt = 0, copiedIn = [] } }) =>
+        paths.flatMap((original) => {
+          const mounts = specs.flatMap(({ volumes }) => volumes).filter(({ name }) => name === original.volume);
+          const seed = mounts.find((one) => one.seed)?.seed;
+          const deliveredAt = (seed && newestBackup(dataSets.get(dataSetOf(seed, 0)))?.at) || 0;
+          return mounts.length === 0
+            ? []
+            : { ...original, stack, specs, seed, copiedAt, copiedIn, sinceMs: Math.max(copiedAt, seenAt, deliveredAt) };
+        }),
     );
   }
 
@@ -187,10 +220,11 @@ export class OriginalsWatch {
     }
   }
 
-  async #find({ path, sinceMs, seed }: Folder, walk: Parameters<typeof changesSince>[2], max: number) {
+  async #find({ path, sinceMs, seed, copiedIn }: Folder, walk: Parameters<typeof changesSince>[2], max: number) {
     const found: FileChange[] = [];
     let lastAt = 0;
     for await (const change of changesSince(path, sinceMs, walk)) {
+      if (isCopiedIn(change, copiedIn)) continue;
       lastAt = Math.max(lastAt, change.at);
       if (found.length < max && !found.some((one) => one.path === change.path)) found.push(change);
       if (found.length === max && seed === undefined) break;
@@ -204,16 +238,24 @@ export class OriginalsWatch {
   }
 }
 
-function remedyFor({ stack, specs, path, volume, dockerVolume, seed }: Folder, change: FileChange): string {
-  if (seed !== undefined) return "task-org up, in the project's folder, delivers it";
-  const inVolume = posix.join('/', dockerVolume ? '' : SEED_CONTENT, posix.relative(path, change.path));
-  const [target] = specs.flatMap(({ service, volumes }) =>
+/** Where services can write to the cluster's version of a file of the folder, as `SERVICE:PATH`. */
+function targetsOf({ specs, path, volume, dockerVolume }: Folder, file: string): string[] {
+  const inVolume = posix.join('/', dockerVolume ? '' : SEED_CONTENT, posix.relative(path, file));
+  return specs.flatMap(({ service, volumes }) =>
     volumes.flatMap(({ name, path: mountedAt, subPath = '', readOnly }) => {
       const root = posix.join('/', subPath);
       const isThere = service !== undefined && name === volume && !readOnly && isWithin(inVolume, root);
       return isThere ? `${service}:${posix.join(mountedAt, posix.relative(root, inVolume))}` : [];
     }),
   );
+}
+
+function remedyFor(folder: Folder, change: FileChange): string {
+  const { stack, path, seed } = folder;
+  if (seed !== undefined) return "task-org up, in the project's folder, delivers it";
+  if (isPartOfDatabase(change.path, path))
+    return "it is part of a database, and a copy would damage the cluster's; move what you need with the database's own tools";
+  const [target] = targetsOf(folder, change.path);
   if (target === undefined) return 'no service can write to that place; copy it in with task-org volume cp';
   if (change.kind === 'entries') return `entries were removed or moved there; compare it with ${target}`;
   const from = change.kind === 'directory' ? `${change.path}/.` : change.path;

@@ -2,10 +2,11 @@ import { resolve } from 'node:path';
 import type { ApiClient } from '../../../client/api-client.ts';
 import type { Adoption } from '../../../core/state/adoptions.ts';
 import { hasCode } from '../../../model/errors.ts';
+import { isWithin } from '../../../model/host-access.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import { resolveLocalLinks } from '../../host-access/client.ts';
 import { holdsDatabase } from '../../live-folders/client.ts';
-import { changesSince } from '../../mounts/client.ts';
+import { changesSince, isCopiedIn } from '../../mounts/client.ts';
 import type { Project } from '../loader/load-project.ts';
 import { liveBinds } from '../translate/mount-kinds.ts';
 import { stackRoute } from './project.ts';
@@ -28,20 +29,39 @@ export async function warnOfEditedFolders(
   adoption: Adoption | undefined,
 ): Promise<void> {
   if (adoption?.phase !== 'adopted') return;
-  // `adopt --changes` may have marked edits as seen.
-  type Originals = { items: { path: string; sinceMs: number }[] };
-  const originals = client.isLocal ? await client.get<Originals>('/v1/moves/originals').catch(() => {}) : undefined;
+  const originals = await fetchOriginals(client);
   const live = liveBinds(project).map(({ source }) => source);
   for (const { path } of adoption.choices?.binds.filter(({ as }) => as === 'replicated') ?? []) {
     const root = resolve(project.directory, path);
     if (live.includes(root)) continue;
-    const real = originals && (await resolveLocalLinks(root));
-    const sinceMs = originals?.items.find((one) => one.path === real)?.sinceMs ?? adoption.at;
-    for await (const change of changesSince(root, sinceMs, { examined: 0, limit: MAX_EXAMINED })) {
+    const real = await resolveLocalLinks(root);
+    const { sinceMs = adoption.at, copiedIn = [] } = originals.find((one) => one.path === real) ?? {};
+    const edited = new Set<string>();
+    for await (const change of changesSince(real, sinceMs, { examined: 0, limit: MAX_EXAMINED }))
+      if (!isCopiedIn(change, copiedIn)) edited.add(change.path);
+    const [first] = edited;
+    if (first !== undefined)
       printWarnings([
-        `${change.path} is not delivered: ${path} became a volume when it was adopted; copy files into it with task-org compose cp${holdsDatabase(root) ? '' : ', or give it the kind live'}`,
+        `${first} is not delivered${edited.size > 1 ? ', nor are others' : ''}: ${path} became a volume when it was adopted; copy files into it with task-org compose cp${holdsDatabase(root) ? '' : ', or give it the kind live'}`,
       ]);
-      break;
-    }
   }
+}
+
+interface Original {
+  readonly path: string;
+  readonly sinceMs: number;
+  readonly copiedIn: { path: string; at: number }[];
+}
+
+/** Only an admin on the machine of an adoption gets any. */
+const fetchOriginals = async (client: ApiClient): Promise<Original[]> =>
+  (client.isLocal && (await client.get<{ items: Original[] }>('/v1/moves/originals').catch(() => {}))?.items) || [];
+
+/** Tells the peer of a copy out of an adopted folder, which began at `at`. If that fails, the peer goes on reporting the file. */
+export async function noteCopy(
+  client: ApiClient,
+  copy: { stack: string; path: string; target: string; at: number },
+): Promise<void> {
+  if ((await fetchOriginals(client)).some(({ path }) => isWithin(copy.path, path)))
+    await client.json('POST', '/v1/moves/copies', copy).catch(() => {});
 }
