@@ -161,4 +161,4 @@ export async function unmountFolder(client: ApiClient, directory: string, whereF
 }
 
 export const unmountCommand = (directory: string): string => `task-org volume unmount ${quoteWord(directory)}`;
-export { holdsDatabase, isPartOfDatabase } from './databases.ts';
+export { holdsDatabase, holdsSqliteWithoutWal, isPartOfDatabase } from './databases.ts';

@@ -8,17 +8,24 @@ const SQLITE = Buffer.from('SQLite format 3\0');
 /** Files of SQLite, PostgreSQL, MySQL, MongoDB, Redis, LMDB, LevelDB and their like. */
 const NAMES = /\.(db|sqlite3?|rdb|aof|mdb|ibd|wt|bolt)$|^(PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+)$/;
 
-function isSqlite(path: string): boolean {
-  const [head, fd] = [Buffer.alloc(SQLITE.length), openSync(path, 'r')];
+/** Byte 18 of the header is 1 with a rollback journal, and 2 with a write-ahead log. Undefined for any other file. */
+function sqliteVersion(path: string): number | undefined {
+  const [head, fd] = [Buffer.alloc(19), openSync(path, 'r')];
   try {
-    return readSync(fd, head) === head.length && head.equals(SQLITE);
+    return readSync(fd, head) >= SQLITE.length && head.indexOf(SQLITE) === 0 ? head[18] : undefined;
   } finally {
     closeSync(fd);
   }
 }
 
-/** File locks do not reach the application through a live folder, so such a folder is not offered as one. It looks from the top down. */
-export function holdsDatabase(root: string): boolean {
+/** File locks do not reach the application through a live folder, so such a folder is not offered as one. */
+export const holdsDatabase = (root: string): boolean =>
+  holdsFile(root, (path) => NAMES.test(basename(path)) || sqliteVersion(path) !== undefined);
+
+export const holdsSqliteWithoutWal = (root: string): boolean => holdsFile(root, (path) => sqliteVersion(path) === 1);
+
+/** It looks from the top down. */
+function holdsFile(root: string, matches: (path: string) => boolean): boolean {
   let examined = 0;
   const directories = [root];
   for (const directory of directories)
@@ -27,7 +34,7 @@ export function holdsDatabase(root: string): boolean {
         const path = join(directory, entry.name);
         if (++examined > MAX_EXAMINED) return false;
         if (entry.isDirectory()) directories.push(path);
-        else if (entry.isFile() && (NAMES.test(entry.name) || isSqlite(path))) return true;
+        else if (entry.isFile() && matches(path)) return true;
       }
     } catch (error) {
       // A database server usually closes its directory to other users.

@@ -209,7 +209,7 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
           mkdir -p /etc/cron.d; echo "@daily root tar cf /a.tar $PWD/pages" >/etc/cron.d/wiki; task-org adopt -y`,
         );
         const [, line] = /is stopped, read them with (.*)/.exec(plan) ?? [];
-        expect(await sh('.', `${line} >/dev/null; cat DIR/a`)).toBe('page');
+        expect(await sh('.', `${line} >/dev/null; echo old >DIR/a; ${line} >/dev/null; cat DIR/a`)).toBe('page');
         await sh('wiki', 'task-org adopt --remove-originals -y; test ! -e pages; task-org eject -y');
         expect(await sh('wiki', 'cat pages/a; docker compose stop off >/dev/null 2>&1')).toBe('page');
         await sh(

@@ -9,7 +9,7 @@ import { findOtherUsers } from '../../../src/features/adopt/plan/other-users.ts'
 import { describeCrash } from '../../../src/features/adopt/plan/risks.ts';
 import { localOptions } from '../../../src/features/compose/cli/project.ts';
 import { loadProject } from '../../../src/features/compose/loader/load-project.ts';
-import { holdsDatabase } from '../../../src/features/live-folders/client.ts';
+import { holdsDatabase, holdsSqliteWithoutWal } from '../../../src/features/live-folders/client.ts';
 
 const root = mkdtempSync(join(tmpdir(), 'task-org-risks-'));
 afterAll(() => rmSync(root, { recursive: true }));
@@ -64,6 +64,11 @@ it('finds a database by its name or its first bytes', () => {
   folder('deep/pg', { PG_VERSION: '15' });
   const folders = [folder('a', { state: 'SQLite format 3\0..' }), join(root, 'deep'), folder('b', { 'a.pdf': '%PDF' })];
   expect([...folders, join(root, 'missing')].map(holdsDatabase)).toEqual([true, true, false, false]);
+});
+
+it('tells the journal mode of SQLite by its header', () => {
+  const folders = ['\x01', '\x02'].map((mode, i) => folder(`mode${i}`, { 'a.db': `SQLite format 3\0\x10\0${mode}` }));
+  expect(folders.map(holdsSqliteWithoutWal)).toEqual([true, false]);
 });
 
 it('finds the disks that the next boot would mount over a path', () => {

@@ -52,11 +52,13 @@ it.each([
 it.each([
   ['tar cf /b/a.tar /srv/shop/data', 'cp db:/data - >FILE.tar'],
   ['cd /srv/shop && tar cf /b/a.tar data', 'cp db:/data - >FILE.tar'],
+  ['tar cf /b/a.tar /srv/{wiki,shop}/data', 'cp db:/data - >'],
+  ['save() { tar cf /b/a.tar "/srv/$1/$2"; }', 'cp db:/data - >'],
   ['restic backup /srv/', 'cp db:/data - >FILE.tar'],
   ['mv /in/* /srv/shop/data/inbox/', 'cp FILE db:/data/inbox'],
   ['tar czf /b/a.tgz -C /srv shop', 'cp db:/data - >'],
   ['tar xf /b/a.tgz -C /srv/shop/data >/dev/null', 'cp FILE db:/data'],
-  ['docker stop other; tar cf /b/a.tar /srv/shop/data', 'volume cp -a shop-db:volume/v DIR'],
+  ['docker stop other; tar cf /b/a.tar /srv/shop/data', 'volume cp -a shop-db:volume/v/. DIR'],
   ['docker run --rm -v shop_files:/v busybox tar c /v', 'cp db:/files - >FILE.tar'],
   ['docker stop -t 5 shopdb other', 'task-org knows it as shop-db'],
   ['docker stop other; tar cf /b/a.tar /srv/inbox', 'errors while its service is stopped'],
@@ -114,6 +116,7 @@ it.each([
   ['etc/cron.d/a', '0 3 * * * root tar cf /b/a ~/shop/data', 0],
   ['etc/cron.d/a', 'HOME=/srv\n@daily root tar cf /b/a shop', 1],
   ['etc/cron.d/a', '@daily owner ROOT/home.sh', 1],
+  ['etc/cron.d/a', '@daily root run-parts ROOT/jobs', 1],
   ['var/spool/cron/crontabs/owner', '@daily tar cf /b/a shop/data', 1],
   ['var/spool/cron/crontabs/owner', '@daily cd ~/shop && docker compose pull', 1],
   ['etc/systemd/system/a.service', 'ExecStart=ROOT/home.sh\nUser=owner', 1],
@@ -125,6 +128,7 @@ it.each([
   const machine = {
     'etc/passwd': 'owner:x:9:9::/srv:/bin/sh\n',
     'home.sh': 'S="$HOME/shop"\nrsync -a $S/data /b',
+    'jobs/a': '#!/usr/bin/python3\nshutil.copytree("/srv/shop/data", out)',
     settings: 'TOP=/srv/shop',
   };
   expect(advise({ ...machine, [file]: text })).toHaveLength(count);
@@ -147,7 +151,7 @@ it('names no project in the replacement of a loop over folders', () => {
   ]);
 });
 
-it('reads any file, and follows only shell scripts', () => {
+it('reads any file, and follows no JavaScript', () => {
   const piece = fc.constantFrom(
     'A=',
     '$A',

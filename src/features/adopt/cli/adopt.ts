@@ -63,7 +63,6 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
     );
   const risky = views.flatMap(({ project, risks, scripts }) => (risks.length + scripts.length > 0 ? project : []));
   if (risky.length > 0) say(`See the top of the plan of ${risky.join(', ')} for what will be lost or stop working.`);
-  say('A job that computes its paths or names, or that neither cron nor systemd runs, is not in the plan.');
   await confirm(`Adopt ${plans.map(({ name }) => name).join(', ')}?`, flags.yes);
   if (flags.address !== undefined)
     say(`the cluster has the address ${(await setClusterAddress(client, flags.address)).address}`);

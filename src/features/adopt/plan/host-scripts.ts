@@ -59,6 +59,12 @@ export function wordsIn(text: string, variables: ScriptLine['variables']): strin
     );
   const plain = text
     .replaceAll(/\$\{(\w+):?[-=]([^{}]*)\}/g, (_, name, otherwise) => (variables.has(name) ? `\${${name}}` : otherwise))
+    .replaceAll(/(?<=^|\s)([^\s{]*\/)\{([\w.,/-]+)\}(\S*)/g, (_, start, names: string, end) =>
+      names
+        .split(',', LIMITS.values)
+        .map((name) => start + name + end)
+        .join(' '),
+    )
     .replaceAll(/(?<=^|[\s=])~(?=[\s/;]|$)/g, '$HOME');
   return (plain.replaceAll(/['"]/g, '').match(/[^\s`=:;,|&<>()]+/g) ?? []).slice(0, LIMITS.words).flatMap(expand);
 }
@@ -136,10 +142,11 @@ export function readHostScripts(root = '/'): ScriptLine[] {
   };
   const lines: ScriptLine[] = [];
   for (const [file, call] of queue) {
-    const whole = read(file, (text) => !call.directories || /^#!.*sh\b/.test(text) || file.endsWith('.sh'));
+    const whole = read(file, (text) => !call.directories || /^#!.*(sh\b|python)/.test(text) || /\.(sh|py)$/.test(file));
     for (const line of whole === undefined ? [] : parse(file, whole, { homes, read }, call)) {
       lines.push(line);
-      for (const path of pathsIn(line.text, line))
+      const parts = pathsIn(/run-parts ([^;&|>]*)/.exec(line.text)?.[1] ?? '', line).flatMap(entriesOf);
+      for (const path of [...pathsIn(line.text, line), ...parts])
         if (!queue.has(path) && !/\/task-org$|\.js$/.test(path)) queue.set(path, line);
     }
   }

@@ -3,7 +3,7 @@ import { formatBytes } from '../../../model/human-units.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';
 import { mayHangAt } from '../../host-access/client.ts';
-import { holdsDatabase } from '../../live-folders/client.ts';
+import { holdsDatabase, holdsSqliteWithoutWal } from '../../live-folders/client.ts';
 import { findOwnFiles } from '../docker/container-files.ts';
 import { driftOf } from '../docker/drift.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
@@ -55,6 +55,12 @@ export async function risksOf(plan: Plan): Promise<string[]> {
   return [
     ...new Set([
       ...lines,
+      ...about(
+        plan.copies.flatMap(({ source, dockerVolume }) =>
+          source && holdsSqliteWithoutWal(source) ? (dockerVolume ?? source) : [],
+        ),
+        'by default SQLite does not flush the end of a commit, so a power cut can undo the last one, as under Docker; to prevent that, use journal_mode=WAL with synchronous=FULL',
+      ),
       ...describeSharing(plan),
       ...about(plan.joiners, `uses the network of a container of ${name}, and has none until you adopt it too`),
       ...(generated?.differences ?? []),

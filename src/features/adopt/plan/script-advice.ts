@@ -67,7 +67,7 @@ export function adviseScripts(written: readonly ScriptLine[], subject: ScriptSub
     }
     // task-org finds the project as Compose does, so the rest of the line stays.
     if (isCompose) replacement = replacement.replaceAll(COMPOSE, () => `${subject.program} compose`);
-    if (isCompose && (directories.length > 1 || directories[0]?.includes('*')))
+    if (isCompose && (directories.length > 1 || /[*$]/.test(directories[0] ?? '')))
       notes.push('it visits several folders, so change it only once all their projects are adopted');
     // A live folder goes on working, except while its service is stopped.
     const data = subject.data.filter(({ isLive }) => !isLive || stopping.has(file));
@@ -77,10 +77,12 @@ export function adviseScripts(written: readonly ScriptLine[], subject: ScriptSub
   });
 }
 
-/** Whether one is at or below the other. In `pattern`, a name may be `*`. */
+/** Whether one is at or below the other. In `pattern`, a name may be `*`, or an argument such as `$1`. */
 function overlapsPattern(pattern: string, path: string): boolean {
   const names = path.split('/');
-  return pattern.split('/').every((name, i) => i >= names.length || name === names[i] || name === '*');
+  return pattern
+    .split('/')
+    .every((name, i) => i >= names.length || name === names[i] || name === '*' || (i > 1 && /^\$\d$/.test(name)));
 }
 
 /** Whether the Compose command of a line is about the project. */
@@ -156,7 +158,7 @@ function describeData(
       const [cp, to] = [`${program} compose -p ${name} cp`, quoteWord(place + below)];
       const stopped =
         inBackup && (stops || isStopped)
-          ? `; while the service is stopped, read them with ${program} volume cp -a ${quoteWord(inBackup + below)} DIR`
+          ? `; while the service is stopped, read them with ${program} volume cp -a ${quoteWord(`${inBackup}/.`)} DIR`
           : '';
       return `${path} keeps its old files; read the present ones with ${cp} ${to} - >FILE.tar, and add one with ${cp} FILE ${to}${stopped}`;
     },

@@ -177,6 +177,7 @@ async function differencesOf(plan: Plan, program: string): Promise<string[]> {
   const hasData = draft.holdings.some(({ backedUp }) => backedUp);
   return [
     `use ${await composeCommand(plan)} in place of docker compose, which would start it on old data`,
+    'check your other jobs yourself: adopt finds only the names and paths that are written in cron jobs, units and their scripts',
     ...(example && task
       ? [
           `the containers get other names: in place of docker exec ${example.container.Name.slice(1)}, scripts use ${program} exec ${task}`,
