@@ -144,6 +144,7 @@ const MachineFault = Closed({
   cause: Str(FAULT_LIMITS.textLength),
   remedy: Str(FAULT_LIMITS.textLength),
   unreachable: Type.Optional(Type.Array(NodeIdSchema, { maxItems: FAULT_LIMITS.unreachable })),
+  stacks: Type.Optional(Type.Array(Type.String({ maxLength: 63 }), { maxItems: FAULT_LIMITS.stacks })),
   recovering: Type.Optional(Type.Literal(true)),
 });
 

@@ -6,7 +6,7 @@ import type { TaskSpec } from './task-spec.ts';
 
 /** The first records version whose facts have `faults`. */
 export const FAULTS_VERSION = 9;
-export const FAULT_LIMITS = { perMachine: 16, kindLength: 64, textLength: 512, unreachable: 16 } as const;
+export const FAULT_LIMITS = { perMachine: 16, kindLength: 64, textLength: 512, unreachable: 16, stacks: 32 } as const;
 
 /**
  * What a fault breaks.
@@ -36,6 +36,8 @@ export interface MachineFault {
   readonly remedy: string;
   /** Machines that it does not reach through the service network. Both ends then prefer other replicas. */
   readonly unreachable?: readonly NodeId[];
+  /** Of a fault about originals: the stacks that it concerns, each of which gets an alert. Since version 12. */
+  readonly stacks?: readonly string[];
   /** Its check passes again, but not yet for long enough to clear it. */
   readonly recovering?: true;
 }

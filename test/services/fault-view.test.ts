@@ -76,3 +76,13 @@ test.each(['disk-slow', 'peer-starved'])('%s is listed for `why`, and leaves the
   expect([delays(), task().state]).toEqual([[fault], 'running']);
   expect(seenWith(DISK).delays()).toEqual([]);
 });
+
+test('each stack of a fault has an alert of its own, so that an open one hides no other', () => {
+  const { node } = seenWith({ ...DISK, kind: 'original-files', affects: [], stacks: ['house', 'site'] });
+  expect(faultAlerts(node())).toMatchObject(
+    ['house', 'site'].map((stack) => ({
+      key: expect.stringContaining(`original-files/${stack}`),
+      message: expect.stringContaining(`adopt --changes ${stack}`),
+    })),
+  );
+});

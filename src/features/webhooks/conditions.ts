@@ -9,6 +9,7 @@ import { describeDifference } from '../replication/text.ts';
 import { describeProgress } from '../../services/api/copies-text.ts';
 import type { NodeView, TaskView } from '../../services/api/schemas.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
+import { ORIGINAL_FAULTS } from '../../model/machine-faults.ts';
 import type { TaskRecord } from '../../model/records.ts';
 
 /** A backup is stale after three intervals, but not before this. */
@@ -24,11 +25,17 @@ export const alert = (type: Alert['type'], subject: string, message: string, id 
 export const machineAlerts = ({ name, status }: Pick<NodeView, 'name' | 'status'>): Alert[] =>
   status === 'dead' ? [alert('machine.lost', name, `machine ${name} is lost`)] : [];
 
-/** One alert for each fault, until it is cleared. */
+/** One alert for each fault, or for each stack of one, until it is cleared. */
 export const faultAlerts = ({ name, faults = [] }: Pick<NodeView, 'name' | 'faults'>): Alert[] =>
-  faults.map(({ kind, cause, remedy }) =>
-    alert('machine.fault', name, `machine ${name}: ${cause}; ${remedy}`, `${name}/${kind}`),
-  );
+  faults.flatMap(({ kind, cause, remedy, stacks }) => {
+    const raise = (text: string, id: string): Alert =>
+      alert('machine.fault', name, `machine ${name}: ${text}`, `${name}/${id}`);
+    const about = (stack: string): string =>
+      kind === ORIGINAL_FAULTS.files
+        ? `files that ${stack} no longer sees have changed; on that machine: sudo task-org adopt --changes ${stack}`
+        : `${stack} runs under Docker again, on old data; ${remedy}`;
+    return stacks?.map((stack) => raise(about(stack), `${kind}/${stack}`)) ?? raise(`${cause}; ${remedy}`, kind);
+  });
 
 export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): Alert[] {
   const { name, data, slots, startedAt } = task;

@@ -21,4 +21,8 @@ export const activeFault = (peer: Known, node: NodeId, spec: TaskSpec): MachineF
 export const delayFaults = (peer: Known, node: NodeId): MachineFault[] =>
   faultsOf(peer, node).filter(({ kind }) => isDelayFault(kind));
 
-export const viewFault = (fault: MachineFault) => ({ ...fault, affects: [...fault.affects] });
+export const viewFault = ({ stacks, ...fault }: MachineFault) => ({
+  ...fault,
+  affects: [...fault.affects],
+  ...(stacks && { stacks: [...stacks] }),
+});

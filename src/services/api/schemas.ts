@@ -14,6 +14,7 @@ const FaultView = Type.Object({
   affects: Type.Array(Type.String({ description: 'service-network | published-ports | storage' })),
   cause: Type.String(),
   remedy: Type.String(),
+  stacks: Type.Optional(Type.Array(Type.String(), { description: 'the adopted stacks that it concerns' })),
   recovering: Type.Optional(Type.Literal(true, { description: 'its check passes again, but not yet for long enough' })),
 });
 export type FaultView = Static<typeof FaultView>;

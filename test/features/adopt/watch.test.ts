@@ -39,12 +39,13 @@ async function adopted() {
   await tick();
   const spy = vi.spyOn(adoptions, 'all').mockReturnValue(new Map([['shop', record]]) as never);
   onTestFinished(() => spy.mockRestore());
+  const cluster = { version: 12 };
   let laterMs = 0;
   const watch = new OriginalsWatch({
     ...{
       dataDir: dir,
       self: 'n1',
-      state: () => ({ tasks, dataSets: new Map() }),
+      state: () => ({ cluster, tasks, dataSets: new Map() }),
       listContainers: async () => containers,
     },
     clock: { mono: () => laterMs, wall: () => Date.now() + laterMs },
@@ -55,27 +56,42 @@ async function adopted() {
   };
   expect([await watch.checkContainers(), await after(0)]).toEqual(['healthy', 'healthy']);
   const changes = async () => (await watch.changes('shop', true, NEVER)).items;
-  return { dir, write, containers, record, watch, after, changes };
+  return { dir, tasks, cluster, write, containers, record, watch, after, changes };
 }
 
 it('reports an old container that runs, until the stack is ejected', async () => {
-  const { containers, record, watch } = await adopted();
+  const { cluster, containers, record, watch } = await adopted();
   Object.assign(containers[0] ?? {}, { State: 'running' });
   expect(await watch.checkContainers()).toMatchObject({
     affects: [],
     remedy: expect.stringMatching(/--restart=no shop-db-1; docker stop shop-db-1$/),
   });
+  cluster.version = 11;
+  expect(await watch.checkContainers()).not.toHaveProperty('stacks');
   record.phase = 'ejected';
   expect(await watch.checkContainers()).toBe('healthy');
 });
 
-it('reports an old container also after an eject on another machine', async () => {
-  const { dir, containers, record, watch } = await adopted();
-  await writeOriginals(dir, 'shop', { version: 1, attempt: 'a', containers: ['shop-db-1'], paths: [] });
+it('reports an old container and a new file also after an eject on another machine', async () => {
+  const { dir, containers, record, watch, tasks, write, after, changes } = await adopted();
+  await writeOriginals(dir, 'shop', {
+    version: 1,
+    attempt: 'a',
+    containers: ['shop-db-1'],
+    paths: [{ path: join(dir, 'data'), volume: 'v' }],
+  });
+  tasks.clear();
   Object.assign(record, { phase: 'ejected', node: 'n2', attempt: 'b' });
   expect(await watch.checkContainers()).toBe('healthy');
   Object.assign(containers[0] ?? {}, { State: 'running' });
-  expect(await watch.checkContainers()).toMatchObject({ remedy: expect.stringMatching(/docker stop shop-db-1$/) });
+  expect(await watch.checkContainers()).toMatchObject({
+    remedy: expect.stringMatching(/docker stop shop-db-1$/),
+    stacks: ['shop'],
+  });
+  write('data/b');
+  expect(await after(0)).toMatchObject({ stacks: ['shop'] });
+  expect(await changes()).toMatchObject([{ remedy: expect.stringContaining('ejected on another machine') }]);
+  expect(await watch.list()).toEqual([]);
 });
 
 it('reports an old file that is moved in at once, also without containers, until it has been seen', async () => {

@@ -17,7 +17,9 @@ export async function reviewChanges(client: ApiClient, wanted: string | undefine
   const peer = await requireLocalPeer(client, 'adopt');
   const stack = wanted ?? (await nameOfThisFolder(await listContainers(), flags));
   const adoption = await (await loadProjectTools()).fetchAdoption(client, stack);
-  if (adoption?.phase !== 'adopted' || adoption.node !== peer.id)
+  const isWatched =
+    adoption?.node === peer.id ? adoption.phase === 'adopted' : adoption && (await readOriginals(peer.dataDir, stack));
+  if (!isWatched)
     throw new TaskOrgError('not_found', `the cluster has no stack ${stack} that was adopted from this machine`, {
       hint: 'run this on the machine that task-org status names',
     });
@@ -34,7 +36,7 @@ export async function reviewChanges(client: ApiClient, wanted: string | undefine
   if (flags.dryRun) return;
   if (!flags.yes && !process.stdin.isTTY) return say('to stop reporting these, add --yes');
   await confirm('Stop reporting these? They stay where they are.', flags.yes);
-  const originals = await readOriginals(peer.dataDir, stack, adoption.attempt);
+  const originals = await readOriginals(peer.dataDir, stack);
   if (originals !== undefined) await writeOriginals(peer.dataDir, stack, { ...originals, seenAt });
   say('only later changes are reported from now on');
 }

@@ -5,9 +5,10 @@ import type Docker from 'dockerode';
 import { adoptions } from '../../../core/state/adoptions.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf, newestBackup } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import type { CheckResult } from '../../../model/machine-faults.ts';
+import { type CheckResult, FAULT_LIMITS } from '../../../model/machine-faults.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
@@ -46,6 +47,7 @@ export interface WatchDeps {
 interface Folder extends Readonly<Originals['paths'][number]> {
   readonly stack: string;
   readonly specs: readonly TaskSpec[];
+  readonly isEjected: boolean;
   readonly copiedAt: number;
   readonly sinceMs: number;
   readonly copiedIn: NonNullable<Originals['copiedIn']>;
@@ -78,28 +80,24 @@ export class OriginalsWatch {
   }
 
   async checkContainers(): Promise<CheckResult> {
-    const { dataDir, self, state, listContainers } = this.#deps;
-    const running = (await listContainers()).filter((info) => isRunning(info) && !isOurs(info));
-    const names = (await this.#stacks()).flatMap(({ stack, specs, originals }) =>
+    const running = (await this.#deps.listContainers()).filter((info) => isRunning(info) && !isOurs(info));
+    const found = (await this.#stacks()).flatMap(({ stack, specs, originals }) =>
       running
         .filter(
           (info) =>
             originals.containers.includes(nameOf(info)) ||
             (isServiceOf(stack, info) && specs.some(({ service }) => service === info.Labels[`${COMPOSE}service`])),
         )
-        .map(nameOf),
+        .map((info) => ({ stack, name: nameOf(info) })),
     );
-    // After an eject on another machine, the data here is just as old.
-    for (const [stack, { node }] of adoptions.all(state())) {
-      const earlier = node === self ? undefined : await readOriginals(dataDir, stack);
-      names.push(...running.map(nameOf).filter((name) => earlier?.containers.includes(name)));
-    }
+    const names = found.map(({ name }) => name);
     if (names.length === 0) return 'healthy';
     const words = names.sort().slice(0, 5).join(' ');
     return {
       affects: [],
       cause: `${names[0]}${andMore(names.length)} of an adopted project ${names.length > 1 ? 'run' : 'runs'} under Docker again, on old data`,
       remedy: `on that machine: docker update --restart=no ${words}; docker stop ${words}`,
+      ...this.#concerned(found),
     };
   }
 
@@ -119,16 +117,18 @@ export class OriginalsWatch {
       affects: [],
       cause: `${first.path}${found.length > 1 ? ' and others' : ''} changed after the adoption, unseen by ${stacks.join(' and ')}`,
       remedy: `on that machine: ${stacks.map((stack) => `sudo task-org adopt --changes ${stack}`).join('; ')}`,
+      ...this.#concerned(found),
     };
   }
 
   /** The folders and volumes whose present files are in the cluster. */
   async list(): Promise<OriginalsList['items']> {
     const live = liveMounts();
-    return (await this.#folders()).flatMap(({ stack, path, dockerVolume, seed, copiedAt, sinceMs, copiedIn }) =>
-      seed || live.includes(path)
-        ? []
-        : { stack, path, copiedAt, sinceMs, copiedIn, ...(dockerVolume && { dockerVolume }) },
+    return (await this.#folders()).flatMap(
+      ({ stack, path, dockerVolume, seed, copiedAt, sinceMs, copiedIn, isEjected }) =>
+        seed || isEjected || live.includes(path)
+          ? []
+          : { stack, path, copiedAt, sinceMs, copiedIn, ...(dockerVolume && { dockerVolume }) },
     );
   }
 
@@ -146,17 +146,8 @@ export class OriginalsWatch {
   }
 
   /** Stops reporting a file or directory as it was at that time, if `target` is its place in the cluster. */
-  async noteCopy({
-    stack,
-    path,
-    target,
-    at,
-  }: {
-    stack: string;
-    path: string;
-    target: string;
-    at: number;
-  }): Promise<void> {
+  async noteCopy(copy: { stack: string; path: string; target: string; at: number }): Promise<void> {
+    const { stack, path, target, at } = copy;
     const folder = (await this.#folders()).find(
       (one) => one.stack === stack && isWithin(path, one.path) && targetsOf(one, path).includes(target),
     );
@@ -167,14 +158,21 @@ export class OriginalsWatch {
     this.#scans.delete(folder.path);
   }
 
+  /** Earlier releases drop facts that have this field. */
+  #concerned(found: readonly { stack: string }[]): { stacks?: string[] } {
+    const stacks = [...new Set(found.map(({ stack }) => stack))].slice(0, FAULT_LIMITS.stacks);
+    return clusterSupports(this.#deps.state(), 12) ? { stacks } : {};
+  }
+
+  /** Also those that have since been ejected on another machine, since the data here is just as old. */
   async #stacks() {
     const { dataDir, self, state, listContainers } = this.#deps;
     const stacks = [];
     for (const [stack, { phase, node, attempt, at }] of adoptions.all(state())) {
-      if (phase !== 'adopted' || node !== self) continue;
+      if (phase !== 'adopted' && node === self) continue;
       const specs = stackTasks(state(), stack).map(({ spec }) => spec);
-      let originals = await readOriginals(dataDir, stack, attempt);
-      if (originals === undefined && specs.length > 0) {
+      let originals = await readOriginals(dataDir, stack, node === self ? attempt : undefined);
+      if (originals === undefined && node === self && specs.length > 0) {
         originals = {
           version: 1,
           attempt,
@@ -183,7 +181,7 @@ export class OriginalsWatch {
         };
         await writeOriginals(dataDir, stack, originals);
       }
-      if (originals !== undefined) stacks.push({ stack, specs, originals, at });
+      if (originals !== undefined) stacks.push({ stack, specs, originals, at, isEjected: phase === 'ejected' });
     }
     return stacks;
   }
@@ -191,14 +189,23 @@ export class OriginalsWatch {
   async #folders(): Promise<Folder[]> {
     const { dataSets } = this.#deps.state();
     return (await this.#stacks()).flatMap(
-      ({ stack, specs, at, originals: { paths, copiedAt = at, seenAt = 0, copiedIn = [] } }) =>
+      ({ stack, specs, at, isEjected, originals: { paths, copiedAt = at, seenAt = 0, copiedIn = [] } }) =>
         paths.flatMap((original) => {
           const mounts = specs.flatMap(({ volumes }) => volumes).filter(({ name }) => name === original.volume);
           const seed = mounts.find((one) => one.seed)?.seed;
           const deliveredAt = (seed && newestBackup(dataSets.get(dataSetOf(seed, 0)))?.at) || 0;
-          return mounts.length === 0
+          return mounts.length === 0 && !isEjected
             ? []
-            : { ...original, stack, specs, seed, copiedAt, copiedIn, sinceMs: Math.max(copiedAt, seenAt, deliveredAt) };
+            : {
+                ...original,
+                stack,
+                specs,
+                isEjected,
+                seed,
+                copiedAt,
+                copiedIn,
+                sinceMs: Math.max(copiedAt, seenAt, deliveredAt),
+              };
         }),
     );
   }
@@ -252,6 +259,7 @@ function targetsOf({ specs, path, volume, dockerVolume }: Folder, file: string):
 
 function remedyFor(folder: Folder, change: FileChange): string {
   const { stack, path, seed } = folder;
+  if (folder.isEjected) return `${stack} was ejected on another machine, so take what you need there`;
   if (seed !== undefined) return "task-org up, in the project's folder, delivers it";
   if (isPartOfDatabase(change.path, path))
     return "it is part of a database, and a copy would damage the cluster's; move what you need with the database's own tools";
