@@ -73,7 +73,10 @@ describe.skipIf(lacks('lab', 'volumes', 'live-folders', 'program:docker-compose'
       expect(plan).toMatch(
         /LOST.*\n.*only the container has \/var\/lib\/graph\/db.* --volume db:\/var\/lib\/graph .*\n.*\/licence/,
       );
-      await sh('shop', 'task-org adopt -y --volume db:/var/lib/graph --storage db:/docs=live');
+      await sh('shop', 'docker exec shopdb cp /licence /var/lib/graph/a.sqlite');
+      expect(await sh('shop', 'task-org adopt -y --volume db:/var/lib/graph --storage db:/docs=live')).toContain(
+        '/var/lib/graph: by default SQLite',
+      );
       expect(await sh('shop', "task-org exec db sh -c 'cd /var/lib/graph; cat db; stat -c %u:%g . db'")).toBe(
         'edges\n7:8\n7:8',
       );

@@ -56,9 +56,7 @@ export async function risksOf(plan: Plan): Promise<string[]> {
     ...new Set([
       ...lines,
       ...about(
-        plan.copies.flatMap(({ source, dockerVolume }) =>
-          source && holdsSqliteWithoutWal(source) ? (dockerVolume ?? source) : [],
-        ),
+        await placesWithSqlite(plan),
         'by default SQLite does not flush the end of a commit, so a power cut can undo the last one, as under Docker; to prevent that, use journal_mode=WAL with synchronous=FULL',
       ),
       ...describeSharing(plan),
@@ -66,6 +64,19 @@ export async function risksOf(plan: Plan): Promise<string[]> {
       ...(generated?.differences ?? []),
     ]),
   ];
+}
+
+/** A file in a container is judged by its name alone. */
+async function placesWithSqlite({ copies }: Plan): Promise<string[]> {
+  const places: string[] = [];
+  for (const { source, dockerVolume, inContainer } of copies) {
+    if (source && holdsSqliteWithoutWal(source)) places.push(dockerVolume ?? source);
+    if (inContainer === undefined) continue;
+    const own = (await findOwnFiles(inContainer.id)).flatMap(({ files }) => files);
+    if (own.some((file) => file.startsWith(`${inContainer.path}/`) && /\.(db|sqlite3?)$/.test(file)))
+      places.push(inContainer.path);
+  }
+  return places;
 }
 
 export function describeCrash(
