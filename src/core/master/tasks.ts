@@ -97,7 +97,8 @@ function evaluateSlot(pass: Pass, task: TaskRecord, slot: SlotRecord, text: stri
   if (provisional.length > 0 && now < since + REPORT_MS) master.wakes.setEarlier(`t${task.id}`, since + REPORT_MS);
   const stopping = closeLeaseUnlessStopping(pass, task, slot);
   const unrenewedOn = isUnrenewed(pass, task, slot) ? at : undefined;
-  if (unrenewedOn !== undefined)
+  // A task that waits for its machine must be able to start there again at once.
+  if (unrenewedOn !== undefined && task.spec.onNodeLoss !== 'wait')
     master.avoidance.add(text, unrenewedOn, slot.generation, describeMove({ kind: 'unrenewed' }, 'it'), now);
   const need = needOf({
     task,
