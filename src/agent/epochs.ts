@@ -87,7 +87,9 @@ export function recoveryOrder(
         hint: 'task-org cluster status says who votes and who is in reach',
       },
     );
-  if (side.caretaker !== null && side.caretaker !== peer.self) {
+  // After two takeovers neither log contains the other, so the operator chooses.
+  const hasConflict = peer.facts().get(peer.self)?.tieBreaker?.state === 'conflict';
+  if (side.caretaker !== null && side.caretaker !== peer.self && !hasConflict) {
     const name = peerName(peer.state(), side.caretaker);
     throw new TaskOrgError('refused', `the records of ${name} are newer, or as new`, {
       hint: `run the same on ${name}: what only it knows would be lost from here`,

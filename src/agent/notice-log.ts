@@ -3,6 +3,8 @@ import type { Log } from '../ports/log.ts';
 
 /** What the peer's core says of itself, for whoever reads the log. */
 export function logNotice(log: Log, notice: PeerNotice): void {
+  if (notice.type === 'voters' && notice.committed && notice.membership.outgoing === null)
+    log.info({ voters: notice.membership.voters, tieBreakerPairing: notice.membership.pairing }, 'voters');
   if (notice.type === 'role') log.info({ role: notice.role, term: notice.term, leader: notice.leader }, 'role');
   else if (notice.type === 'member') {
     const { id, from, to, evidence } = notice.change;

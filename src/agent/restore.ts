@@ -6,6 +6,7 @@ import type { PeerOptions } from '../core/peer/options.ts';
 import { DEFAULT_PEER_TIMES, type PeerConfig } from '../core/peer/types.ts';
 import { parseReplicaId } from '../core/reconcile/replica-id.ts';
 import type { ReplicaId } from '../core/reconcile/types.ts';
+import { MEMORY_KEY } from '../core/tie-breaker/procedures.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import { nextIncarnation } from '../core/peer/rollback.ts';
 import { type DurationMs, type MonoMs, type NodeId, nodeId, type WallMs } from '../model/ids.ts';
@@ -112,6 +113,7 @@ export function restoredPeer(o: {
     })),
     introduced: membersInToken(o.settings, credentials.clusterId, o.wall),
     adoptedLeases,
+    tieBreaker: text(contents.local.get(MEMORY_KEY)),
     ...(o.epoch === undefined ? {} : { epoch: o.epoch.id }),
     // Consensus wants it between 0 and 1: who campaigns first when the master is lost.
     rank: (o.settings.priority + PRIORITY_SPAN) / (2 * PRIORITY_SPAN),

@@ -3,6 +3,7 @@ import { createPeer, type Peer } from '../core/peer/peer.ts';
 import type { PeerOptions } from '../core/peer/options.ts';
 import type { ClientProposal, ClientResult, PeerEffect, PeerEvent, PeerNotice } from '../core/peer/types.ts';
 import type { ReconcileEvent } from '../core/reconcile/types.ts';
+import { MEMORY_KEY } from '../core/tie-breaker/procedures.ts';
 import type { Command } from '../model/commands.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { formatGeneration } from '../model/generation.ts';
@@ -15,6 +16,7 @@ import {
   type GossipMessage,
 } from '../model/message-schemas.ts';
 import type { Submission } from '../model/records.ts';
+import type { StoreReply, StoreRequest } from '../model/tie-breaker.ts';
 import type { Channel, Topic } from '../model/wire.ts';
 import type { SupervisorLink, SupervisorProber } from '../ports/boot.ts';
 import type { Clock } from '../ports/clock.ts';
@@ -66,6 +68,8 @@ export interface PeerDriver {
   storeStall(): DiskRefusal | undefined;
   /** The listener is called each time the store's writes begin to stall. */
   onStoreStall(listener: () => void): void;
+  /** Until this is called, requests to the tie-breaker's store fail. `ask` must not reject. */
+  useTieBreaker(ask: (request: StoreRequest) => Promise<StoreReply>): void;
   delays(): Delays;
   readonly catchUp: CatchUp;
   readonly persistence: Persistence;
@@ -96,6 +100,7 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
 
   let stall: { readonly refusal: DiskRefusal; readonly lastIndex: number } | undefined;
   const stallListeners: (() => void)[] = [];
+  let askTieBreaker = async (_: StoreRequest): Promise<StoreReply> => ({ error: 'this peer is starting' });
   const fail = (error: unknown): void => {
     // Closing the store ends a write that waits for the disk.
     if (stopped && stall !== undefined) return;
@@ -202,6 +207,14 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
         return deps.onCredentialsChanged();
       case 'incarnation':
         return persistence.local('incarnation', new TextEncoder().encode(String(effect.incarnation)));
+      case 'tie-breaker':
+        return void askTieBreaker(effect.request).then((reply) =>
+          post({ type: 'tie-breaker-reply', id: effect.id, reply }),
+        );
+      case 'tie-breaker-memory':
+        return persistence.local(MEMORY_KEY, new TextEncoder().encode(effect.text), () =>
+          post({ type: 'tie-breaker-reply', id: effect.id, reply: { value: null } }),
+        );
       case 'runtime':
         return runtimes.run(effect.effect);
       case 'lease-deadline': {
@@ -305,6 +318,9 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
     rejects,
     storeStall: () => stall?.refusal,
     onStoreStall: (listener) => void stallListeners.push(listener),
+    useTieBreaker: (ask) => {
+      askTieBreaker = ask;
+    },
     delays: () => meter.read(),
     submit: async (submission) => {
       // A submission is accepted only once it is on this disk.

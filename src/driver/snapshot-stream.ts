@@ -7,8 +7,9 @@ import { TaskOrgError } from '../model/errors.ts';
 import { frame, splitFrames } from '../model/framing.ts';
 import { logIndex } from '../model/ids.ts';
 import { LIMITS } from '../model/limits.ts';
-import { checker, EpochStamp, IndexSchema, NodeIdSchema, Null, TermSchema } from '../model/record-schemas.ts';
+import { checker, EpochStamp, IndexSchema, TermSchema } from '../model/record-schemas.ts';
 import { checkStatePair, KERNEL_CATALOG } from '../core/state/catalog.ts';
+import { MembershipSchema } from '../model/message-schemas.ts';
 
 // Wire format of a snapshot of the replicated state: dag-cbor parts, each `u32 length | bytes`. First {h: header}, then
 // {p: [[key, value], ...]}. The decoder validates the whole snapshot before it returns any of it.
@@ -24,19 +25,16 @@ export interface ReceivedSnapshot extends SnapshotHeader {
   readonly pairs: StatePut[];
 }
 
-const Voters = Type.Array(NodeIdSchema, { maxItems: 64 });
 const Header = Type.Object({
   index: IndexSchema,
   term: TermSchema,
-  membership: Type.Object({ voters: Voters, outgoing: Null(Voters) }),
+  membership: Type.Object(MembershipSchema.properties),
   epoch: EpochStamp,
 });
 const checkHeader = checker(Header);
 
 export function* encodeSnapshot(header: SnapshotHeader, pairs: readonly StatePut[]): Generator<Uint8Array> {
-  const { voters, outgoing } = header.membership;
-  const membership = { voters: [...voters], outgoing: outgoing && [...outgoing] };
-  yield frame(encode({ h: { ...header, membership } }));
+  yield frame(encode({ h: header }));
   for (let i = 0; i < pairs.length; i += PAIRS_PER_PART)
     yield frame(encode({ p: pairs.slice(i, i + PAIRS_PER_PART).map((p) => [p.key, p.value]) }));
 }

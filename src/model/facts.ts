@@ -26,6 +26,7 @@ import {
 } from './record-schemas.ts';
 import type { TypeOf } from './schema-type.ts';
 import { Ipv4 } from './task-spec.ts';
+import { TieBreakerFact } from './tie-breaker.ts';
 
 // Observed facts: gossiped, one document per peer, owned by it. Last writer wins per (incarnation, version).
 
@@ -215,6 +216,8 @@ const FACTS_HEAD = {
   epoch: Type.Optional(EpochFact),
   /** Absent while all its connections are direct and work. Since version 10. */
   links: Type.Optional(LinksFact),
+  /** Absent unless it uses a tie-breaker. Since version 12. */
+  tieBreaker: Type.Optional(TieBreakerFact),
   /** Its standbys that save a failover noticeable time. Absent: none. Since version 10. */
   standbys: Type.Optional(Type.Array(StandbyFact, { maxItems: STANDBY_FACTS.max })),
   /** Image references present in the local engine (bounded list); `*` first: any other can be pulled there. */

@@ -26,6 +26,7 @@ import { SubmissionSchema } from './records.ts';
 import { describeValue } from './schema-check.ts';
 import type { UnionOf, TypeOf } from './schema-type.ts';
 import { type Channel, type Topic, WIRE_VERSION } from './wire.ts';
+import { TieBreakerId } from './tie-breaker.ts';
 
 // Messages between peers as bytes: dag-cbor of [wire version, message]. Everything a peer receives is checked here, once,
 // against a compiled schema; what does not fit is a value with a reason, never an exception.
@@ -70,7 +71,12 @@ export const MEMBERSHIP_MESSAGES = {
 // ---- consensus -------------------------------------------------------------------------------------------------------
 
 const Voters = list(NodeIdSchema, 64);
-export const MembershipSchema = Closed({ voters: Voters, outgoing: Null(Voters) });
+export const MembershipSchema = Closed({
+  voters: Voters,
+  outgoing: Null(Voters),
+  /** Two voters have a tie-breaker, or one has taken over through it (core/tie-breaker). Since version 12. */
+  pairing: Type.Optional(TieBreakerId),
+});
 export const LogEntrySchema = Closed({
   index: IndexSchema,
   term: TermSchema,

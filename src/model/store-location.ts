@@ -79,6 +79,14 @@ export function locationUrl(location: StoreLocation): string {
   }
 }
 
+export type SftpLocation = Extract<StoreLocation, { kind: 'sftp' }>;
+
+/** A client offers only these. Otherwise the server may present a key of a type that is not pinned. */
+export const hostKeyAlgorithms = ({ hostKeys }: SftpLocation): string[] =>
+  hostKeys.flatMap((key) =>
+    key.startsWith('ssh-rsa ') ? ['rsa-sha2-512', 'rsa-sha2-256', 'ssh-rsa'] : key.split(' ', 1),
+  );
+
 /** False for the name of a target and for a path. */
 export const isStoreUrl = (text: string): boolean => /^([a-z][a-z0-9+]*:\/\/|rclone:)/i.test(text);
 

@@ -70,12 +70,16 @@ function readBody(index: number, bytes: Buffer): LogEntry | undefined {
 export const plainMembership = (m: Membership): Membership => ({
   voters: [...m.voters],
   outgoing: m.outgoing && [...m.outgoing],
+  ...(m.pairing !== undefined && { pairing: m.pairing }),
 });
 
 const isNames = (v: unknown): v is NodeId[] => Array.isArray(v) && v.every((name) => typeof name === 'string');
 
 export const isMembership = (v: unknown): v is Membership =>
-  isRecord(v) && isNames(v.voters) && (v.outgoing === null || isNames(v.outgoing));
+  isRecord(v) &&
+  isNames(v.voters) &&
+  (v.outgoing === null || isNames(v.outgoing)) &&
+  (v.pairing === undefined || typeof v.pairing === 'string');
 
 function header(out: Buffer, term: number, kind: number): number {
   out[4] = 0x83;

@@ -1,6 +1,11 @@
 import { text } from 'node:stream/consumers';
 import { TaskOrgError } from '../../model/errors.ts';
-import type { StoreConnection, StoreLocation } from '../../model/store-location.ts';
+import {
+  hostKeyAlgorithms,
+  type SftpLocation,
+  type StoreConnection,
+  type StoreLocation,
+} from '../../model/store-location.ts';
 import { type Launch, PASSED_FILE, startRclone } from './process.ts';
 
 type Settings = Readonly<Record<string, string | undefined>>;
@@ -46,14 +51,8 @@ export async function launchFor(
   };
 }
 
-type SftpLocation = Extract<StoreLocation, { kind: 'sftp' }>;
-
 const knownHosts = ({ host, port, hostKeys }: SftpLocation): string =>
   hostKeys.map((key) => `[${host}]:${port} ${key}\n`).join('');
-
-/** Otherwise the server may present a key of a type that is not pinned. */
-const hostKeyAlgorithms = ({ hostKeys }: SftpLocation): string =>
-  hostKeys.map((key) => key.split(' ')[0]?.replace(/^ssh-rsa$/, 'rsa-sha2-512 rsa-sha2-256 ssh-rsa')).join(' ');
 
 const S3_SETTINGS = {
   // A key that is limited to one bucket may not create buckets, and a mistyped name must not create one.
@@ -86,7 +85,7 @@ async function remoteSettings(program: string, { location, credentials }: StoreC
         key_pem: credentials.privateKey?.replace(/\r?\n/g, '\\n'),
         pass: credentials.password && (await obscure(program, credentials.password)),
         known_hosts_file: PASSED_FILE,
-        host_key_algorithms: hostKeyAlgorithms(location),
+        host_key_algorithms: hostKeyAlgorithms(location).join(' '),
         // The account may have no shell.
         shell_type: 'none',
         disable_hashcheck: 'true',

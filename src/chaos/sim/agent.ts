@@ -2,6 +2,7 @@ import { createPeer, type Peer } from '../../core/peer/peer.ts';
 import type { PeerOptions } from '../../core/peer/options.ts';
 import { nextIncarnation } from '../../core/peer/rollback.ts';
 import type { PeerEffect, PeerEvent } from '../../core/peer/types.ts';
+import { MEMORY_KEY } from '../../core/tie-breaker/procedures.ts';
 import { incarnation, wallMs } from '../../model/ids.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import { DiskWriter, type Snapshot } from './disk.ts';
@@ -71,6 +72,7 @@ export class SimAgent {
       seeds: world.machines.slice(0, index).map((m) => ({ id: m.id, addresses: [`/sim/${m.index}`] })),
       rank: index / 100,
       adoptedLeases: boot.kept(),
+      tieBreaker: disk.local.get(MEMORY_KEY),
       read: readCommand,
       features: FEATURE_CORES,
     };
@@ -225,6 +227,12 @@ export class SimAgent {
         return;
       case 'incarnation':
         return writer.local('incarnation', String(effect.incarnation));
+      case 'tie-breaker':
+        throw new Error('this world has no tie-breaker');
+      case 'tie-breaker-memory':
+        return writer.local(MEMORY_KEY, effect.text, () =>
+          machine.post({ type: 'tie-breaker-reply', id: effect.id, reply: { value: null } }),
+        );
       case 'runtime':
         return engine.run(effect.effect);
       case 'lease-deadline':

@@ -212,7 +212,8 @@ export class DiskWriter {
     this.#pending.remove.push(...ids);
     this.#kick();
   }
-  local(key: string, value: string): void {
+  local(key: string, value: string, then?: () => void): void {
+    if (then) this.#pending.after.push(then);
     this.#pending.local.push([key, value]);
     this.#pending.sync = true;
     this.#kick();

@@ -29,7 +29,7 @@ export interface Bystander {
 const sameNodes = (a: readonly NodeId[] | null, b: readonly NodeId[] | null): boolean =>
   a === b || (a !== null && b !== null && a.length === b.length && a.every((id) => b.includes(id)));
 const sameMembership = (a: Membership, b: Membership): boolean =>
-  sameNodes(a.voters, b.voters) && sameNodes(a.outgoing, b.outgoing);
+  sameNodes(a.voters, b.voters) && sameNodes(a.outgoing, b.outgoing) && a.pairing === b.pairing;
 
 const sameEntry = (a: LogEntry, b: LogEntry): boolean => {
   if (a === b) return true;
@@ -178,7 +178,8 @@ export class LogRules {
     if (this.#replays || before === undefined || sameMembership(before, after)) return;
     const entered = before.outgoing === null && sameNodes(after.outgoing, before.voters);
     const left = before.outgoing !== null && after.outgoing === null && sameNodes(after.voters, before.voters);
-    if (!entered && !left)
+    const isTakeover = after.pairing !== undefined && after.pairing === before.pairing && after.voters.length === 1;
+    if (!entered && !left && !isTakeover)
       throw new InvariantViolation(
         'voters change by joint consensus',
         `at ${index} from ${JSON.stringify(before)} to ${JSON.stringify(after)}`,

@@ -43,6 +43,8 @@ export class Watch {
     const { id, peer } = machine;
     const by = this.#preVotes.get(`${id}/${term}`);
     if (peer === undefined || this.#told.has(`${id}/${term}`)) return;
+    // The winner at a tie-breaker needs no other vote.
+    if (peer.facts().get(id)?.tieBreaker?.state === 'claimed') return;
     if (!quorum(peer.consensus().membership, (voter) => voter === id || by?.has(voter) === true))
       throw new InvariantViolation('no campaign without pre-votes', `${id} campaigns in term ${term}`);
   }

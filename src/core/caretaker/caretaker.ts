@@ -39,6 +39,8 @@ export function majorityInReach(ctx: Pick<CaretakerContext, 'consensus' | 'membe
   // A joining peer that knows no voters yet waits for its records.
   if (membership.voters.length === 0) return true;
   if (role === 'leader' || (role === 'follower' && leader !== null)) return true;
+  // It has taken over through a tie-breaker and then given up the only vote.
+  if (membership.pairing !== undefined && membership.voters.join() === self && !ctx.consensus.mayVote) return false;
   const reached = (voters: readonly NodeId[]): boolean => {
     let count = 0;
     for (const id of voters) if (id === self || ctx.members.get(id)?.status === 'alive') count += 1;

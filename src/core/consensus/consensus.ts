@@ -10,7 +10,7 @@ import {
   onPersisted,
   takeEffects,
 } from './core.ts';
-import { onLeaderLost, onVoteReply, onVoteRequest, onElectionTimeout, tally } from './election.ts';
+import { onLeaderLost, onTakeOver, onVoteReply, onVoteRequest, onElectionTimeout, tally } from './election.ts';
 import { onAppend, onSnapshotInstalled, onSnapshotOffer } from './follower.ts';
 import { onCommittedEntries, onFetchDue } from './learner.ts';
 import { advanceChange, membershipAt, onChangeVoters } from './membership.ts';
@@ -152,7 +152,10 @@ function handle(core: Core, event: ConsensusEvent): void {
       if (core.lead !== null) syncProgress(core, core.lead);
       return;
     case 'change-voters':
-      onChangeVoters(core, event.voters, event.proposalId);
+      onChangeVoters(core, event);
+      return;
+    case 'take-over':
+      onTakeOver(core, event.pairing);
       return;
     case 'transfer':
       onTransfer(core, event.to, false);

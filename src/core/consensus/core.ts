@@ -116,6 +116,8 @@ export interface Core {
   readonly votes: Map<NodeId, boolean>;
   /** Own vote counts once this batch is durable. */
   votePersistId: number;
+  /** The pairing that this candidate has won at the tie-breaker. It then needs only its own vote. */
+  wonPairing: string | undefined;
   /** When this peer last voted for itself. */
   votedAt: MonoMs;
   /** Pre-votes refused because the leader was alive. They are granted if its connection is lost. */
@@ -222,6 +224,7 @@ export function createCore(options: ConsensusOptions, now: MonoMs): Core {
     wasLate: false,
     votes: new Map(),
     votePersistId: 0,
+    wonPairing: undefined,
     votedAt: LONG_AGO,
     refusedPreVotes: new Map(),
     haveVoted: new Set(history.flatMap((h) => electorsOf(h.membership))),

@@ -5,6 +5,7 @@ import { leaderAppend } from './membership.ts';
 import { syncProgress } from './peers.ts';
 import { hasQuorum } from './progress.ts';
 import { becomeFollower, failRemoteReads, hearsLeader, resetCampaign, resetElection, setTerm } from './roles.ts';
+import { mayTakeOver, takeOver } from './take-over.ts';
 import type { RaftMessage } from './types.ts';
 
 // Leader election (Raft 5.2, 5.4.1) with PreVote (thesis 9.6) and leader stickiness (4.2.3). Departures:
@@ -69,7 +70,16 @@ function startPreVote(core: Core): void {
   askVotes(core, true, false, core.term + 1);
 }
 
+export function onTakeOver(core: Core, pairing: string): void {
+  if (!mayTakeOver(core, pairing)) return;
+  if (core.lead !== null) return takeOver(core, core.lead, pairing);
+  // A slow disk may still be writing the vote of an earlier call.
+  if (core.role !== 'candidate' || core.votes.has(core.self)) startElection(core, false);
+  core.wonPairing = pairing;
+}
+
 export function startElection(core: Core, transfer: boolean): void {
+  core.wonPairing = undefined;
   setTerm(core, core.term + 1);
   core.role = 'candidate';
   core.leader = null;
@@ -185,10 +195,12 @@ export function tally(core: Core): void {
     // The others have yet to write their votes, to disks that may be as slow as this one.
     core.electionAt = (core.electionAt + 2 * (core.now - core.votedAt)) as MonoMs;
   }
-  if (hasQuorum(core.membership, (id) => core.votes.get(id) === true)) becomeLeader(core);
+  const won = core.wonPairing;
+  if (won !== undefined && core.votes.has(core.self) && mayTakeOver(core, won)) takeOver(core, becomeLeader(core), won);
+  else if (hasQuorum(core.membership, (id) => core.votes.get(id) === true)) becomeLeader(core);
 }
 
-function becomeLeader(core: Core): void {
+function becomeLeader(core: Core): LeaderState {
   core.role = 'leader';
   core.leader = core.self;
   core.attempts = 0;
@@ -225,4 +237,5 @@ function becomeLeader(core: Core): void {
   const [first] = core.history;
   if (core.history.length === 1 && first?.index === 0 && core.membership.voters.length === 1)
     leaderAppend(core, lead, [{ kind: 'membership', membership: core.membership }]);
+  return lead;
 }

@@ -12,7 +12,7 @@ import {
 } from './core.ts';
 import { copiesOf, syncProgress } from './peers.ts';
 import { updateRole, proposalFailure } from './roles.ts';
-import type { LogEntry, Membership } from './types.ts';
+import type { ConsensusEvent, LogEntry, Membership } from './types.ts';
 
 // Changes of Raft's voter set by joint consensus (thesis 4.3): append {voters: new, outgoing: old}, and once that is
 // committed, {voters: new}. An entry takes effect when appended, even uncommitted (4.1), and is undone if truncated.
@@ -99,7 +99,15 @@ export function leaderAppend(core: Core, lead: LeaderState, payloads: readonly L
   lead.flushAll = true;
 }
 
-export function onChangeVoters(core: Core, voters: readonly NodeId[], proposalId: number): void {
+/** A joint membership carries a pairing only if it involves no third machine: as that pairing begins or ends. */
+function jointOf(current: Membership, voters: readonly NodeId[], offered: string | undefined): Membership {
+  const joint = { voters, outgoing: current.voters };
+  const pairing = current.voters.length === 1 ? offered : current.pairing;
+  return pairing !== undefined && electorsOf(joint).length === 2 ? { ...joint, pairing } : joint;
+}
+
+export function onChangeVoters(core: Core, event: Extract<ConsensusEvent, { type: 'change-voters' }>): void {
+  const { voters, pairing, proposalId } = event;
   const lead = core.lead;
   if (lead === null) {
     note(core, proposalFailure(proposalId, 'not-leader'));
@@ -117,7 +125,7 @@ export function onChangeVoters(core: Core, voters: readonly NodeId[], proposalId
     note(core, { type: 'proposal', proposalId, result });
   } else {
     lead.change = { proposalId };
-    leaderAppend(core, lead, [{ kind: 'membership', membership: { voters: next, outgoing: current } }]);
+    leaderAppend(core, lead, [{ kind: 'membership', membership: jointOf(core.membership, next, pairing) }]);
   }
 }
 
@@ -146,7 +154,9 @@ export function advanceChange(core: Core, lead: LeaderState): boolean {
   if (index > core.commit || core.commit < lead.noopIndex) return false;
   if (core.membership.outgoing !== null) {
     keepAsLearners(core, core.membership);
-    leaderAppend(core, lead, [{ kind: 'membership', membership: { voters: core.membership.voters, outgoing: null } }]);
+    const { voters, pairing } = core.membership;
+    const membership = { voters, outgoing: null, ...(pairing !== undefined && voters.length === 2 && { pairing }) };
+    leaderAppend(core, lead, [{ kind: 'membership', membership }]);
     return false;
   }
   if (lead.change !== null) {
@@ -158,7 +168,7 @@ export function advanceChange(core: Core, lead: LeaderState): boolean {
 }
 
 /** Outgoing voters must still receive the final membership, so they are learners until the next `learners` event. */
-function keepAsLearners(core: Core, joint: Membership): void {
+export function keepAsLearners(core: Core, joint: Membership): void {
   const leaving = (joint.outgoing ?? []).filter((id) => !joint.voters.includes(id) && !core.learners.includes(id));
   if (leaving.length > 0) {
     core.learners = [...core.learners, ...leaving];

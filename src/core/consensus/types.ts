@@ -83,7 +83,15 @@ export type ConsensusEvent =
       readonly learners: readonly NodeId[];
       readonly direct: readonly NodeId[];
     }
-  | { readonly type: 'change-voters'; readonly voters: readonly NodeId[]; readonly proposalId: number }
+  /** `pairing`: the only voter adds a second one under a tie-breaker. */
+  | {
+      readonly type: 'change-voters';
+      readonly voters: readonly NodeId[];
+      readonly pairing?: string;
+      readonly proposalId: number;
+    }
+  /** This peer has won that pairing at the tie-breaker. */
+  | { readonly type: 'take-over'; readonly pairing: string }
   | { readonly type: 'transfer'; readonly to: NodeId }
   /** `patient`: the read may wait for the next heartbeat instead of starting its own round. */
   | { readonly type: 'read-index'; readonly id: number; readonly patient?: boolean }

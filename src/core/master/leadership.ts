@@ -12,6 +12,7 @@ import {
   type VoterCandidate,
 } from '../consensus/voters.ts';
 import { hasQueuedStarts } from '../starts/start-times.ts';
+import { choosePair } from './pair.ts';
 import type { MasterConfig } from './config.ts';
 import { areApart, areRelayed, followsMaster } from './reach.ts';
 import { isOfEpoch } from './recovery.ts';
@@ -105,6 +106,7 @@ export function createLeadership(config: MasterConfig): Leadership {
     const { membership, logLost } = ctx.consensus;
     const current = membership.voters.join();
     if (membership.outgoing !== null) return [];
+    if (changeFrom !== current) changeFrom = '';
     if (changeFrom === current && now < changeUntil) {
       wake(changeUntil);
       return [];
@@ -144,12 +146,16 @@ export function createLeadership(config: MasterConfig): Leadership {
     if (soonest !== undefined) wake(soonest);
     if (admitted.some((m) => (m.healthy ? !m.caughtUp || m.logLost : !isOfEpoch(ctx, m.id)))) wake(now + RECHECK_MS);
     const shrink = shrinksVoters(ctx.state.settings);
-    const next = chooseVoters({ admitted, current: membership.voters, now, leader: self, shrink });
+    let next = choosePair(ctx, admitted, self, now);
+    if (next === undefined) {
+      const voters = chooseVoters({ admitted, current: membership.voters, now, leader: self, shrink });
+      next = voters && { voters };
+    }
     if (next === null) return [];
     changeFrom = current;
     changeUntil = now + config.proposalTimeoutMs;
     wake(changeUntil);
-    return [{ type: 'change-voters', voters: next }];
+    return [{ type: 'change-voters', ...next }];
   };
 
   /** Has a slow disk or a starved peer. A recovering fault still disqualifies a successor, but not the master. */

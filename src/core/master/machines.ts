@@ -33,6 +33,7 @@ export function evaluateFacts(master: MasterState, ctx: MasterContext, id: NodeI
   const facts = ctx.facts.get(id);
   if (facts === undefined) return;
   trackRuntimes(master, facts, now);
+  if (facts.tieBreaker !== undefined) master.leadershipDirty = true;
   if (master.fleet.headChanged(facts)) {
     trackFaults(master, facts, now);
     master.capacityFreed = true;

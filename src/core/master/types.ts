@@ -26,7 +26,7 @@ export interface MasterContext {
 export type MasterEffect =
   /** Propose these as one batch, in order. Call `proposalDone(false)` if any of them is not accepted. */
   | { readonly type: 'propose'; readonly commands: readonly Command[] }
-  | { readonly type: 'change-voters'; readonly voters: readonly NodeId[] }
+  | { readonly type: 'change-voters'; readonly voters: readonly NodeId[]; readonly pairing?: string }
   | { readonly type: 'transfer'; readonly to: NodeId; readonly reason: string };
 
 /** What changed since the last evaluation. */

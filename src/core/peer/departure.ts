@@ -9,7 +9,7 @@ import { isShuttingDown } from '../state/shutdown.ts';
 import { control, type PeerContext, later } from './context.ts';
 import type { Proposals } from './proposals.ts';
 
-// A clean stop of this peer: announce it in the records, hand over the vote if this is the only voter, and for a
+// A clean stop of this peer: announce it in the records, hand over the vote if the others need it, and for a
 // shutdown let the agent move the tasks with data, then stop every replica. Each step has a time limit and none is
 // needed for safety, since an exit at any point is an ordinary failure: the announcement only delays failover, the vote
 // moves by joint consensus, and leases are enforced throughout.
@@ -62,7 +62,7 @@ function isVoteSettled(ctx: PeerContext, parts: Parts): boolean {
   if (outgoing !== null) return false;
   if (!voters.includes(ctx.self)) return ctx.leader() !== ctx.self;
   const peers = [...ctx.state().peers.values()];
-  return voters.length > 1 || !peers.some((peer) => peer.maintenance === undefined && parts.isAlive(peer.nodeId));
+  return voters.length > 2 || !peers.some((peer) => peer.maintenance === undefined && parts.isAlive(peer.nodeId));
 }
 
 /** Includes other machines that are shutting down: their leases and last backups need a majority until they finish. */

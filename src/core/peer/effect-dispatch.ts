@@ -40,7 +40,7 @@ export function createEffectDispatch(
       if (effect.type === 'read-index') reads.ask({ kind: 'lease', id: effect.id, patient: effect.patient });
       else if (effect.type === 'lease-message') leaseTo(effect.to, effect.message);
       else if (effect.type === 'propose') proposals.propose(effect.commands, { kind: 'master' });
-      else if (effect.type === 'change-voters') proposals.changeVoters(effect.voters);
+      else if (effect.type === 'change-voters') proposals.changeVoters(effect);
       else ctx.stepConsensus({ type: 'transfer', to: effect.to });
     }
   }

@@ -4,6 +4,7 @@ import type { FactsMessage } from '../../model/message-schemas.ts';
 import type { Consensus } from '../consensus/consensus.ts';
 import type { Membership } from '../membership/membership.ts';
 import type { MembershipEvent } from '../membership/types.ts';
+import type { TieBreaker } from './tie-breaker.ts';
 import type { Caretaking } from './caretaking.ts';
 import type { Departure } from './departure.ts';
 import type { MemberSync } from './member-sync.ts';
@@ -61,6 +62,7 @@ export function createEventRouter(
     readonly departure: Departure;
     readonly restartLease: RestartLease;
     readonly rollback: RollbackDetector;
+    readonly tieBreaker: TieBreaker;
     readonly memberStep: (event: MembershipEvent) => void;
     readonly onSnapshot: (event: Extract<PeerEvent, { type: 'snapshot-installed' }>) => void;
     /** Starts a ReadIndex round, unless the records are known to be up to date. */
@@ -150,6 +152,7 @@ export function createEventRouter(
     at = earlier(at, parts.controllers.nextWake());
     at = earlier(at, parts.departure.nextWake());
     at = earlier(at, parts.restartLease.nextWake());
+    at = earlier(at, parts.tieBreaker.nextWake());
     return earlier(at, search.nextWake());
   }
 
@@ -159,7 +162,7 @@ export function createEventRouter(
         return onTick(event.lateMs);
       case 'message':
         if (topology.allowed(event.from)) parts.rollback.inspect(event);
-        return messages.message(event);
+        return event.channel === 'raft' && parts.tieBreaker.isIsolated() ? undefined : messages.message(event);
       case 'gossip':
         return messages.gossip(event.from, event);
       case 'connected': {
@@ -185,6 +188,8 @@ export function createEventRouter(
         return ctx.stepConsensus(event);
       case 'state-written':
         return ctx.stepConsensus({ type: 'applied', index: event.index });
+      case 'tie-breaker-reply':
+        return parts.tieBreaker.reply(event.id, event.reply);
       case 'submission-kept':
         return submissions.kept(event.id);
       case 'host-facts':

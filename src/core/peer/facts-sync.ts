@@ -57,6 +57,7 @@ function sameMachine(before: NodeFacts | undefined, head: HostFacts): boolean {
     'cpuVariant',
     'epoch',
     'links',
+    'tieBreaker',
     'standbys',
   ] as const;
   return keys.every((key) => before[key] === head[key] || JSON.stringify(before[key]) === JSON.stringify(head[key]));
@@ -70,6 +71,7 @@ export function createFactsSync(
     readonly replicas: () => readonly ReplicaFact[];
     readonly epoch: () => EpochFact | undefined;
     readonly links: () => LinksFact | undefined;
+    readonly tieBreaker: () => NodeFacts['tieBreaker'];
     /** Connected peers. */
     readonly neighbours: () => readonly NodeId[];
     readonly members: () => ReadonlyMap<NodeId, MemberView>;
@@ -155,7 +157,8 @@ export function createFactsSync(
     machine = hostFacts;
     const epoch = deps.epoch();
     const links = deps.links();
-    const head = { ...hostFacts, ...(epoch && { epoch }), ...(links && { links }) };
+    const tieBreaker = deps.tieBreaker();
+    const head = { ...hostFacts, ...(epoch && { epoch }), ...(links && { links }), ...(tieBreaker && { tieBreaker }) };
     // The store changes only when a delta is sent: a peer that misses a version has to fetch all of these facts.
     const isFirst = store.own() === undefined;
     const isChange = hasRefuted || !sameMachine(store.own(), head);

@@ -19,7 +19,7 @@ export type LeaderRoleEffect =
   | { readonly type: 'read-index'; readonly id: number; readonly patient: boolean }
   | { readonly type: 'lease-message'; readonly to: NodeId; readonly message: RenewAckMessage }
   | { readonly type: 'propose'; readonly commands: readonly Command[] }
-  | { readonly type: 'change-voters'; readonly voters: readonly NodeId[] }
+  | { readonly type: 'change-voters'; readonly voters: readonly NodeId[]; readonly pairing?: string }
   | { readonly type: 'transfer'; readonly to: NodeId };
 
 export type LeaderRoleContext = Omit<MasterContext, 'granter' | 'evidenceOf'>;

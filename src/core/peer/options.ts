@@ -25,6 +25,8 @@ export interface PeerOptions {
   readonly adoptedLeases: readonly { readonly key: LeaseKey; readonly deadline: MonoMs }[];
   /** The epoch (history of the log) that this peer recovered into or was told to join. Default: that of its records. */
   readonly epoch?: string;
+  /** The text of the last `tie-breaker-memory` effect. */
+  readonly tieBreaker?: string | undefined;
   /** Preference in leader and caretaker elections: configured priority, then capability; ties go by peer id. */
   readonly rank: number;
   /** A shared decoder, so that the many peers of a simulation decode each entry only once. */

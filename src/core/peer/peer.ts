@@ -14,6 +14,7 @@ import type { MemberChange, MembershipEvent, MemberView } from '../membership/ty
 import { createCatalog } from '../state/catalog.ts';
 import { restoreState } from '../state/snapshot.ts';
 import type { ClusterState } from '../state/types.ts';
+import { createTieBreaker, type TieBreaker } from './tie-breaker.ts';
 import { createCaretaking } from './caretaking.ts';
 import type { PeerContext } from './context.ts';
 import { createControllers } from './controllers.ts';
@@ -136,7 +137,17 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     })),
     isOnlyVoter: () => memberSync.voting().every((id) => id === self),
   });
-  const dispatch: EffectDispatch = createEffectDispatch(ctx, epochs, () => ({
+  const tieBreaker: TieBreaker = createTieBreaker(ctx, options, {
+    facts: () => facts.all,
+    member: membership.view,
+    isRetiring: () => departure.isReady() || epochs.abstains(),
+    factChanged: () => {
+      facts.restate();
+      leaderRole.mark({ all: true });
+    },
+  });
+  const unconfirmed = (): boolean => epochs.unconfirmed() || tieBreaker.isIsolated();
+  const dispatch: EffectDispatch = createEffectDispatch(ctx, { ...epochs, unconfirmed }, () => ({
     leaderRole,
     localReplicas,
     proposals,
@@ -155,6 +166,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     replicas: localReplicas.facts,
     epoch: epochs.own,
     links: links.fact,
+    tieBreaker: tieBreaker.fact,
     neighbours,
     members: membership.members,
     rng,
@@ -247,6 +259,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       case 'persist':
         return ctx.emit({ type: 'persist', persistId: effect.persistId, ops: effect.ops });
       case 'send': {
+        if (tieBreaker.isIsolated()) return;
         const { epoch } = epochs.stamp();
         const known = raftMessageFor(facts.all.get(effect.to)?.wireVersion, effect.message);
         const message = epoch === undefined ? known : { ...known, epoch };
@@ -376,6 +389,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     departure,
     restartLease,
     rollback,
+    tieBreaker,
     controllers,
     memberStep,
     onSnapshot,
@@ -407,6 +421,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       wall = wallNow;
       if (!started) start();
       eventRouter.receive(event);
+      tieBreaker.evaluate();
       dispatch.leaderRole(leaderRole.evaluate(leaderContext(), now));
       caretaking.evaluate();
       restartLease.evaluate();

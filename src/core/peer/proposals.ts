@@ -12,6 +12,7 @@ import type { LocalReplicasEffect } from './local-replicas.ts';
 import { VERSION_SETTING } from '../../model/cluster-version.ts';
 import { checkProposal } from './version-gate.ts';
 import type { Catalog } from '../state/types.ts';
+import type { VoterChange } from '../master/pair.ts';
 
 // Proposes commands to the log for local clients, other peers and the master, and returns each result to its origin. A
 // follower forwards commands to the master. Every command must pass `checkProposal` before it is appended.
@@ -35,7 +36,7 @@ const NO_REPLY = 0;
 
 export interface Proposals {
   propose(commands: readonly Command[], origin: Origin): void;
-  changeVoters(voters: readonly NodeId[]): void;
+  changeVoters(change: VoterChange): void;
   onProposal(effect: Extract<ConsensusEffect, { type: 'proposal' }>): void;
   applied(index: LogIndex, result: ApplyResult): void;
   fromClients(asked: readonly ClientProposal[]): void;
@@ -134,8 +135,8 @@ export function createProposals(
   return {
     propose,
     report,
-    changeVoters: (voters) =>
-      ctx.stepConsensus({ type: 'change-voters', voters, proposalId: requests.proposed({ kind: 'master' }) }),
+    changeVoters: (change) =>
+      ctx.stepConsensus({ ...change, type: 'change-voters', proposalId: requests.proposed({ kind: 'master' }) }),
     onProposal: (effect) => {
       const assignment = assigning.get(effect.proposalId);
       assigning.delete(effect.proposalId);

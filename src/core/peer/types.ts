@@ -3,6 +3,7 @@ import type { EpochFact, NodeFacts } from '../../model/facts.ts';
 import type { Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
 import type { ChannelMessage, CommittedEntries, GossipMessage } from '../../model/message-schemas.ts';
 import type { ClusterEvent, Maintenance, Submission } from '../../model/records.ts';
+import type { StoreReply, StoreRequest } from '../../model/tie-breaker.ts';
 import type { ProvisionalOrder } from '../caretaker/types.ts';
 import type { ConsensusConfig, ConsensusRole, Membership, PersistOp, SnapshotPoint } from '../consensus/types.ts';
 import type { LeaseConfig, LeaseDeadline, LeaseKey, SlotKey } from '../lease/types.ts';
@@ -68,6 +69,7 @@ export type PeerEvent =
   | { readonly type: 'store-stalled'; readonly isStalled: boolean }
   /** The state batch with puts up to `index` is written. */
   | { readonly type: 'state-written'; readonly index: LogIndex }
+  | { readonly type: 'tie-breaker-reply'; readonly id: number; readonly reply: StoreReply }
   | { readonly type: 'submission-kept'; readonly id: TaskId }
   /** This machine's current properties and load. */
   | { readonly type: 'host-facts'; readonly head: HostFacts }
@@ -128,6 +130,9 @@ export type PeerEffect =
   /** Invitations or the cluster secret changed in the records. */
   | { readonly type: 'credentials-changed' }
   | { readonly type: 'incarnation'; readonly incarnation: Incarnation }
+  /** Both are answered by `tie-breaker-reply`: a request to the store, and a text for this machine's disk. */
+  | { readonly type: 'tie-breaker'; readonly id: number; readonly request: StoreRequest }
+  | { readonly type: 'tie-breaker-memory'; readonly id: number; readonly text: string }
   | { readonly type: 'runtime'; readonly effect: RuntimeEffect }
   /** A lease's new deadline, for the supervisor. Undefined: expired; the supervisor fences by the deadline it has. */
   | ({ readonly type: 'lease-deadline' } & LeaseDeadline)

@@ -11,6 +11,7 @@ import { beginRestartLease, endRestartLease, restartLeases } from './restart-lea
 import { OK, refused } from './results.ts';
 import type { Catalog, StatePut } from './types.ts';
 import { cancelOperation } from './operations.ts';
+import { setTieBreaker, tieBreakers } from './tie-breaker.ts';
 
 // The catalog lists the record kinds and feature commands that this program knows, for validating and applying them.
 
@@ -51,8 +52,8 @@ export function createCatalog(features: readonly StateExtension[]): Catalog {
   const all = [
     KERNEL,
     {
-      records: [restartLeases, formerNames],
-      commands: [beginRestartLease, endRestartLease, recordStartCost, cancelOperation],
+      records: [restartLeases, formerNames, tieBreakers],
+      commands: [beginRestartLease, endRestartLease, recordStartCost, cancelOperation, setTieBreaker],
     },
     ...features,
   ];
