@@ -48,6 +48,7 @@ const entries = {
   'chain-planner': 'src/features/chains/planner-worker.ts',
   'offsite-runner': 'src/features/offsite/runner/main.ts',
   'offsite-writer': 'src/features/offsite/restore/write-worker.ts',
+  'tie-breaker': 'src/features/tie-breaker/stores/main.ts',
   upgrader: 'src/features/upgrade/upgrader.ts',
   demo: 'src/cli/demo.ts',
 };

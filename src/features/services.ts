@@ -41,6 +41,7 @@ import { createWebService } from './web/service.ts';
 import { createPairingService } from './pairing/service.ts';
 import { createPowerService } from './power/service.ts';
 import { createTelemetryService } from './telemetry/service.ts';
+import { createTieBreakerService } from './tie-breaker/service.ts';
 import { createUpgradeService } from './upgrade/service.ts';
 import { createWebhookService } from './webhooks/service.ts';
 import { createWhatIfService } from './what-if/service.ts';
@@ -142,6 +143,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     ),
     createWhatIfService(ctx),
     createKeyService(),
+    createTieBreakerService(ctx),
     createOperationService(ctx),
     createWebService(ownersOf),
     machine,

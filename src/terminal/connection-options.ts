@@ -54,8 +54,11 @@ const invalid = (message: string, hint: string): TaskOrgError => new TaskOrgErro
 
 const CREDENTIAL_OPTIONS = OPTIONS.filter(([key]) => !['endpoint', 'region', 'caCert', 'knownHosts'].includes(key));
 
-export const addConnectionOptions = (command: Command): Command =>
-  OPTIONS.reduce((result, [, flags, , help]) => result.option(flags, help), command);
+export const addConnectionOptions = (command: Command, only?: readonly Kind[]): Command =>
+  OPTIONS.filter(([, , kinds]) => only?.some((kind) => kinds.includes(kind)) ?? true).reduce(
+    (result, [, flags, , help]) => result.option(flags, help),
+    command,
+  );
 
 export const addCredentialOptions = (command: Command): Command =>
   CREDENTIAL_OPTIONS.reduce((result, [, flags, , help]) => result.option(flags, help), command);

@@ -181,6 +181,7 @@ export function statusOf(
   const capacity = cluster.quorum.ok ? found : undefined;
   const { items, offsiteProblems, certificateProblems = [], rebootProblem, rebootProgress, soleImages = [] } = tasks;
   const { imageCheckProblem } = tasks;
+  const { tieBreaker } = cluster;
   const risks = items.flatMap((task): Problem[] => {
     const risk = dataRiskOf(task);
     return risk ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next }] : [];
@@ -206,6 +207,9 @@ export function statusOf(
     ...(capacity && { capacity }),
     problems: [
       ...clusterProblems(cluster),
+      ...(tieBreaker?.next
+        ? [{ kind: 'cluster', name: '', problem: tieBreaker.message, next: tieBreaker.next } as const]
+        : []),
       ...(rebootProblem
         ? [{ kind: 'cluster', name: '', problem: rebootProblem, next: 'task-org cluster reboot --status' } as const]
         : []),
@@ -258,7 +262,7 @@ export function problemsShown(problems: readonly Problem[]): Problem[] {
   return problems.filter((problem) => shown.has(problem));
 }
 
-function printStatus(status: Status, { quorum }: ClusterView): void {
+function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void {
   const { hasQuorum, master, machines, tasks, data, outdated, problems } = status;
   const width = (process.stdout.isTTY && process.stdout.columns) || Infinity;
   const list = (counts: Status['tasks']): string =>
@@ -267,6 +271,8 @@ function printStatus(status: Status, { quorum }: ClusterView): void {
       .join(', ');
   const lack = quorum.alive < quorum.needed ? 'NO QUORUM' : 'NO MASTER';
   print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : lack}`);
+  if (tieBreaker?.state === 'ready' || tieBreaker?.state === 'alone')
+    print(cutToWidth(`          ${escapeLine(tieBreaker.message)}`, width));
   print(`Tasks     ${list(tasks) || 'none'}${hasQuorum ? '' : ' (may be out of date)'}`);
   for (const line of [...startLines(status), ...capacityLines(status), ...operationLines(status)])
     print(cutToWidth(escapeLine(line), width));

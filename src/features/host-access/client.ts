@@ -81,4 +81,4 @@ export const allowOnAll = async (client: ApiClient, entries: readonly string[]):
   entries.length === 0 ? [] : (await changeAllowLists(client, 'add', { entries: [...entries], all: true })).warnings;
 export const allowHere = async (client: ApiClient, entries: readonly string[]): Promise<string[]> =>
   entries.length === 0 ? [] : (await changeAllowLists(client, 'add', { entries: [...entries] })).warnings;
-export { isNetwork, mayHang, mayHangAt } from './mount-table.ts';
+export { isNetwork, mayHang, mayHangAt, mountOf } from './mount-table.ts';

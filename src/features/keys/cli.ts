@@ -16,6 +16,7 @@ interface Options {
 
 const ADVICE: Record<CredentialKind, string> = {
   'offsite-target': 'Change the storage credentials of off-site targets (task-org offsite update)',
+  'tie-breaker': "Change the tie-breaker's credentials, and give it a new key (task-org cluster tie-breaker set)",
   registry: 'Change registry logins (task-org secret ls)',
   secret: 'Change secrets (task-org secret create --replace)',
   'stack-secret': "Change projects' secrets in their files, and run task-org compose up",

@@ -6,6 +6,7 @@ import {
   rotationMark,
   rotationsOf,
 } from '../../core/state/key-rotations.ts';
+import { tieBreakers } from '../../core/state/tie-breaker.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -34,6 +35,7 @@ function outsideCredentials(state: ClusterState): RotationView['credentials'] {
     .filter(({ env, managed }) => !managed && Object.keys(env).some((name) => !name.startsWith('TASKORG_')));
   const found: Record<CredentialKind, Iterable<string>> = {
     'offsite-target': targets.all(state).keys(),
+    'tie-breaker': [...tieBreakers.all(state).values()].map(({ url }) => url),
     registry: secrets.flatMap(({ registry }) => registry ?? []),
     secret: secrets.flatMap(({ name, versionOf, registry }) => ((versionOf ?? registry) === undefined ? name : [])),
     'stack-secret': secrets.flatMap(({ versionOf }) => versionOf ?? []),

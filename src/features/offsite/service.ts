@@ -8,7 +8,7 @@ import { createRpc } from './service/rpc.ts';
 import { offsiteViews } from './service/views.ts';
 
 export { createLiveRestoreService } from './restore/routes.ts';
-export { withRecoveryKey } from './service/access.ts';
+export { openAccess, readConnection, withRecoveryKey } from './service/access.ts';
 
 export function createOffsiteService(ctx: FeatureContext, blobs: Pick<BlobService, 'register'>): FeatureService {
   const { peer } = ctx.driver;

@@ -61,7 +61,7 @@ export async function leave(ctx: FeatureContext, force: boolean): Promise<void> 
     });
   await ctx.membership.leave(async () => {
     const { voters, outgoing } = peer.consensus().membership;
-    if (outgoing !== null || voters.every((id) => id === peer.self))
+    if (outgoing !== null || (voters.length < 3 && voters.includes(peer.self)))
       throw refused('its vote has not passed to another machine', 'try again');
     await ctx.transport.request(other, METHOD_LEAVE, new Uint8Array(), { timeoutMs: TIMEOUT_MS });
   });

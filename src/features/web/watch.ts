@@ -31,6 +31,7 @@ export interface WatchUpdate {
   readonly removed: readonly string[];
   readonly events: readonly PageEvent[];
   readonly failover: Failover | null;
+  readonly tieBreaker?: ClusterView['tieBreaker'];
   readonly offsiteProblems?: readonly OffsiteProblemView[];
   readonly certificateProblems?: readonly CertificateProblem[];
   readonly operations?: readonly OperationView[];

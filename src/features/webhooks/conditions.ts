@@ -11,6 +11,7 @@ import type { NodeView, TaskView } from '../../services/api/schemas.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
 import { ORIGINAL_FAULTS } from '../../model/machine-faults.ts';
 import type { TaskRecord } from '../../model/records.ts';
+import type { TieBreakerView } from '../../model/tie-breaker.ts';
 
 /** A backup is stale after three intervals, but not before this. */
 const MIN_STALE_MS = 120_000;
@@ -127,6 +128,9 @@ export const shortfallsOfLost = (open: readonly Alert[], conditions: readonly Al
     ({ type, subject }) =>
       type === 'capacity.short' && conditions.some((one) => one.type === 'machine.lost' && one.subject === subject),
   );
+
+export const tieBreakerAlerts = (view: TieBreakerView | undefined): Alert[] =>
+  view?.state === 'failing' ? [alert('tie-breaker.failing', 'cluster', `${view.message}; ${view.next}`)] : [];
 
 export const rebootAlerts = (problem: string | undefined): Alert[] =>
   problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];

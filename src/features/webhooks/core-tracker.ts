@@ -17,6 +17,8 @@ const FIRE_AFTER_MS: Partial<Record<Alert['type'], number>> = {
   'certificate.failed': 60_000,
   // Copies may be on their way to a machine with room.
   'capacity.short': 300_000,
+  // A single request may fail.
+  'tie-breaker.failing': 15_000,
 };
 
 export interface Delivery {

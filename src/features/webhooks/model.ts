@@ -24,6 +24,7 @@ export const ALERT_TYPES = [
   'update.failed',
   'update.paused',
   'capacity.short',
+  'tie-breaker.failing',
 ] as const;
 /** These report an event, so no message follows when they are resolved. */
 export const EVENT_ALERT_TYPES: readonly string[] = [

@@ -21,6 +21,7 @@ import {
   replicationAlerts,
   shortfallsOfLost,
   taskAlerts,
+  tieBreakerAlerts,
   waitingAlerts,
 } from './conditions.ts';
 import { openAlerts, webhooks } from './core.ts';
@@ -59,7 +60,7 @@ export function createWebhookService(
     const view = look(peer, new Map(), lastBackups, await api.views.ask());
     const { peers, tasks, dataSets } = peer.state();
     const nodes = [...peers.keys()].map((id) => viewNode(peer, id, clock.mono()));
-    const { offsiteProblems = [], certificateProblems = [], rebootProblem } = api.views.problemFields();
+    const { offsiteProblems = [], certificateProblems = [], rebootProblem, tieBreaker } = api.views.problemFields();
     return [
       ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
       ...nodes.flatMap(machineAlerts),
@@ -67,6 +68,7 @@ export function createWebhookService(
       ...offsiteProblems.flatMap(offsiteAlerts),
       ...certificateProblems.map(certificateAlert),
       ...rebootAlerts(rebootProblem),
+      ...tieBreakerAlerts(tieBreaker),
       ...shortfalls.map(capacityAlert),
       ...(clusterSupports(peer.state(), FAULTS_VERSION) ? [...tasks.values()].flatMap(waitingAlerts) : []),
       ...[...tasks.values()].flatMap((task) => {

@@ -1,4 +1,5 @@
 import { hasQuorum } from '../../core/consensus/progress.ts';
+import { successorOf } from '../../core/master/pair.ts';
 import { followsMaster, type Reach, separatedWithout } from '../../core/master/reach.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -47,15 +48,17 @@ export const reachOf = (peer: VoterSight): Reach => ({
 
 /**
  * During a change of voters, a majority of both the old and the new set is needed. If the loss of `node` would separate the others,
- * one group must hold it.
+ * one group must hold it. A machine that can win at the tie-breaker needs no other.
  */
 export function hasMajorityWithout(peer: VoterSight, node: NodeId | null): boolean {
   const { membership } = peer.consensus();
+  const successor = node && successorOf({ facts: peer.facts(), consensus: peer.consensus() }, node);
+  if (successor && counts(peer, successor)) return true;
   const groups = node === null ? [] : separatedWithout(reachOf(peer), node);
   if (groups.length === 0) return hasQuorum(membership, (id) => id !== node && counts(peer, id));
   return groups.some((group) => hasQuorum(membership, (id) => group.includes(id) && counts(peer, id)));
 }
 
-/** Whether removing a member would take a majority away that exists now. The only voter passes its vote on first. */
+/** Whether removing a member would take a majority away that exists now. One of fewer than three voters passes its vote on first. */
 export const isNeededForMajority = (peer: VoterSight, node: NodeId): boolean =>
-  peer.consensus().membership.voters.length > 1 && hasMajorityWithout(peer, null) && !hasMajorityWithout(peer, node);
+  peer.consensus().membership.voters.length > 2 && hasMajorityWithout(peer, null) && !hasMajorityWithout(peer, node);

@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { isPaired } from '../../core/consensus/take-over.ts';
 import { shrinksVoters } from '../../core/consensus/voters.ts';
 import { upgradeBlockers } from '../../core/peer/version-gate.ts';
 import { clusterVersion } from '../../model/cluster-version.ts';
@@ -150,6 +151,11 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
       if (nodeId === ctx.self)
         throw new TaskOrgError('refused', 'a peer cannot remove itself', {
           hint: 'run task-org node rm on another peer',
+        });
+      // It would be cut off while it still has its vote, and could win at the tie-breaker.
+      if (isPaired(peer.consensus().membership))
+        throw new TaskOrgError('refused', `${name} has one of the two votes`, {
+          hint: 'run task-org node leave on it, or task-org cluster tie-breaker rm first',
         });
       if (isNeededForMajority(peer, nodeId))
         throw new TaskOrgError('refused', `without ${name} the voters in reach would have no majority`, {

@@ -247,7 +247,7 @@ export function taskRoutes(app: Routes, ctx: ApiContext): void {
       );
       const failoverWaits = view.slots.flatMap(({ failoverWait }) => failoverWait ?? []);
       const recovery = describeRecovery(view);
-      const noMajority = explainNoMajority(peer, task.spec);
+      const noMajority = explainNoMajority(peer, task.spec, ctx.views.problemFields().tieBreaker);
       return {
         id: task.id,
         name: task.spec.name,

@@ -6,6 +6,7 @@ import { OUTAGE_PHASES } from '../../model/outage.ts';
 import { CertificateProblem } from '../../model/task-domains.ts';
 import { Nullable, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
 import { OperationView } from '../../model/operations.ts';
+import { TieBreakerView } from '../../model/tie-breaker.ts';
 
 // The API's words: stable field names, one schema for validation, the OpenAPI document and the client's types.
 
@@ -220,6 +221,7 @@ const PROBLEM_FIELDS = {
     }),
   ),
   imageCheckProblem: Type.Optional(Type.String({ description: 'set while scheduled checks for newer images fail' })),
+  tieBreaker: Type.Optional(TieBreakerView),
   offsiteProblems: OffsiteProblems,
   certificateProblems: Type.Optional(Type.Array(CertificateProblem, { description: 'absent if there are none' })),
 };

@@ -5,6 +5,7 @@ import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
 import { hasMajorityWithout, quorumOf, reachOf } from './quorum.ts';
 import type { ClusterView } from './schemas.ts';
 import { nodeName } from './views.ts';
+import type { TieBreakerView } from '../../model/tie-breaker.ts';
 
 // What the loss of a relay would do, or has done.
 
@@ -27,7 +28,7 @@ export function viewSoleRelays(peer: Peer): NonNullable<ClusterView['soleRelays'
 }
 
 /** Why this machine has no majority, and what follows for a task. Undefined while it has one, or has only just lost it. */
-export function explainNoMajority(peer: Peer, spec: TaskSpec): string | undefined {
+export function explainNoMajority(peer: Peer, spec: TaskSpec, tieBreaker?: TieBreakerView): string | undefined {
   if (peer.side() === undefined || quorumOf(peer).ok) return undefined;
   const isConnected = (id: NodeId): boolean => peer.members().get(id)?.connected === true;
   const relayed = peer.facts().get(peer.self)?.links?.relayed ?? [];
@@ -36,7 +37,9 @@ export function explainNoMajority(peer: Peer, spec: TaskSpec): string | undefine
   const [relays, peers] = [names(lost.map((link) => link.relay)), names(lost.map((link) => link.peer))];
   const cause =
     lost.length === 0
-      ? ''
+      ? tieBreaker?.next === undefined
+        ? ''
+        : ` (${tieBreaker.message})`
       : ` since ${relays}, which relayed its connection to ${peers}, is unreachable (${peers} may still be up)`;
   const effect = isExclusive(spec)
     ? 'The task runs only where a majority is: on this side it is frozen and is not started, so it never runs twice'

@@ -247,7 +247,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
 }
 
 export function Overview() {
-  const { nodes, tasks, failover, events, certificateProblems = [] } = useCluster();
+  const { nodes, tasks, failover, events, tieBreaker, certificateProblems = [] } = useCluster();
   const active = tasks.filter(({ state }) => state !== 'stopped' && state !== 'finished');
   const replicas = active.flatMap((task) =>
     task.slots.filter(({ state }) => state !== 'finished').map((slot) => ({ ...slot, task })),
@@ -260,6 +260,11 @@ export function Overview() {
         <PrimaryLink to="#/deploy" label="Deploy" />
       </Heading>
       <Summary active={active} />
+      {tieBreaker?.next && (
+        <Notice>
+          Failover: {tieBreaker.message}. Next: {tieBreaker.next}
+        </Notice>
+      )}
       <StrategyNotices />
       <CapacityNotices />
       <OffsiteNotices />

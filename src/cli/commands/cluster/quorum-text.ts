@@ -1,6 +1,6 @@
 import type { ClusterView } from '../../../services/api/schemas.ts';
 
-type Status = Pick<ClusterView, 'quorum' | 'voters' | 'master' | 'voting' | 'peers'>;
+type Status = Pick<ClusterView, 'quorum' | 'voters' | 'master' | 'voting' | 'peers' | 'tieBreaker'>;
 
 /** The verdict and the numbers behind it. Where the numbers alone would suggest another verdict, it says why. */
 export function quorumText({ quorum, voters, master, voting }: Status): string {
@@ -21,7 +21,7 @@ export const groupsText = (groups: readonly (readonly string[])[]): string =>
   groups.map((group) => group.join(', ')).join(' | ');
 
 /** What an operator should know about the voters; usually nothing. A peer of an earlier release does not report `voting`. */
-export function voterNotes({ voters, voting, peers, master }: Status): string[] {
+export function voterNotes({ voters, voting, peers, master, tieBreaker }: Status): string[] {
   if (voting === undefined) return [];
   const notes: string[] = [];
   if (voting.outgoing !== null) notes.push(`changing from ${voting.outgoing.join(', ')} to ${voters.join(', ')}`);
@@ -33,6 +33,7 @@ export function voterNotes({ voters, voting, peers, master }: Status): string[] 
     );
   if (voters.length === 1 && peers.length >= 3)
     notes.push(`only ${voters[0]} votes: if it fails, exclusive tasks wait for it`);
+  if (tieBreaker !== undefined) notes.push(tieBreaker.message);
   if (voting.shrink) notes.push('may shrink to one (task-org cluster configure --shrink-voters off)');
   return notes;
 }

@@ -22,6 +22,7 @@ export function recoveryCommands(cluster: Command): void {
   );
   clientAction(recover, async (client, options: { force?: boolean; dead: string[] }) => {
     const before = await client.get<ClusterView>('/v1/cluster');
+    if (before.tieBreaker?.atStake !== undefined) print(`loses     ${before.tieBreaker.atStake}`);
     if (options.force !== true) {
       const gone = before.peers
         .filter((p) => p.status !== 'alive')

@@ -3,6 +3,7 @@ import { rotateKeysCommand } from '../../../features/keys/cli.ts';
 import { type NetworkStatus, printNetworkSummary } from '../../../features/network/client.ts';
 import { powerCommands } from '../../../features/power/cli.ts';
 import { provisionCommands } from '../../../features/provision/cli.ts';
+import { tieBreakerCommands } from '../../../features/tie-breaker/cli.ts';
 import type { ClusterView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { print, printTable } from '../../../terminal/output.ts';
@@ -20,6 +21,7 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
   rebalanceCommand(cluster);
   configureCommand(cluster);
   rotateKeysCommand(cluster);
+  tieBreakerCommands(cluster);
   const command = wideOption(cluster.command('status'))
     .description('show the master, term, quorum and connectivity between peers')
     .addOption(formatOption('table, or json'));

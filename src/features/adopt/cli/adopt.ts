@@ -16,6 +16,7 @@ import { requireLocalPeer, say, withJournal } from './local-move.ts';
 import { moveIn } from './move-in.ts';
 import { printPlan, printScripts } from './print-plan.ts';
 import { programForScripts } from '../plan/host-scripts.ts';
+import type { ClusterView } from '../../../services/api/schemas.ts';
 
 export async function adopt(client: ApiClient, wanted: string | undefined, flags: AdoptFlags): Promise<void> {
   if (flags.all && wanted !== undefined)
@@ -43,6 +44,8 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
         plans.flatMap(({ needs }) => needs),
       ),
     );
+  const { tieBreaker } = await client.get<ClusterView>('/v1/cluster');
+  if (tieBreaker?.next !== undefined) printWarnings([`${tieBreaker.message}; next: ${tieBreaker.next}`]);
   if (flags.dryRun || plans.length === 0) return;
   const newer = plans.find(({ earlier }) => earlier === 'unknown');
   if (newer?.dockerOn !== undefined && !flags.replaceData)

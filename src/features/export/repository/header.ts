@@ -25,7 +25,7 @@ const LATER_KEY_HINT = 'if the keys were rotated, give the newest key file; if t
 const HINT = 'restore with: task-org cluster restore --from LOCATION --key-file FILE';
 const NEW_KEY_HINT = 'give --key-file with the name of a new file, which gets a new key';
 /** Names that do not make a location non-empty. `exporting` is the lock of `backup export`. */
-const IGNORED_NAME = /^(exporting|\.DS_Store|export\.json\..*|lost\+found\/.*)$/;
+const IGNORED_NAME = /^(exporting|\.DS_Store|export\.json\..*|(lost\+found|tie-breaker-[^/]+)\/.*)$/;
 
 const checkHeader = checker(
   Type.Object({ version: Whole(1), clusterId: Str(128), keyId: Str(64), sealedKey: Str(8192) }),

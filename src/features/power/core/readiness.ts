@@ -126,9 +126,9 @@ export function rebootCost(ctx: ControllerContext, node: NodeId): { awaited: str
     const why = whyNotBack(ctx, id) ?? (absences.get(state, id) && 'is starting');
     if (why) return { awaited: `${peerName(state, id)}, which ${why}` };
   }
-  // The only voter hands its vote over before it stops.
+  // One of fewer than three voters hands its vote over before it stops.
   const { losses, yields, hasMajority } = whatIf(
-    { ...ctx, voters, ...(voters.length === 1 && { hasMajorityWithout: () => true }) },
+    { ...ctx, voters, ...(voters.length < 3 && { hasMajorityWithout: () => true }) },
     node,
   );
   if (!hasMajority) return { awaited: 'a majority of voters that does not depend on it; see task-org cluster status' };

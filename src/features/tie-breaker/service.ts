@@ -1,0 +1,154 @@
+import { type Static, Type } from 'typebox';
+import { isPaired } from '../../core/consensus/take-over.ts';
+import { peerName } from '../../core/state/peer-name.ts';
+import { setTieBreaker, TieBreakerRecord, tieBreakerOf } from '../../core/state/tie-breaker.ts';
+import { pollUntil } from '../../driver/retry.ts';
+import { encodeCbor, readMessage } from '../../model/cbor.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { Closed, checker, Null, Str } from '../../model/record-schemas.ts';
+import { locationUrl, type StoreConnection } from '../../model/store-location.ts';
+import { TIE_BREAKER_VERSION, TieBreakerView } from '../../model/tie-breaker.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../services/api/context.ts';
+import { fields, route } from '../../services/api/openapi.ts';
+import { isThere } from '../../services/api/task-data.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import { readConnection } from '../offsite/service.ts';
+import { connectionOfTarget, createStoreClient, type StoreClient, seal } from './access.ts';
+import { proveStore } from './proof.ts';
+import { HANG_MS } from './store-helper.ts';
+import { viewTieBreaker } from './view.ts';
+
+const WHAT = 'the tie-breaker';
+const PATH = '/cluster/tie-breaker';
+/** During set-up, one machine has the other make requests to the store. */
+const METHOD = 'tie-breaker.request';
+const MAX_MESSAGE_BYTES = 128 * 1024;
+/** How long a change waits for the voters to follow. */
+const SETTLING = { everyMs: 100, timeoutMs: 15_000 };
+
+const name = Type.String({ pattern: '^[a-z0-9][a-z0-9.]{0,63}$' });
+const checkRequest = checker(
+  Closed({
+    store: TieBreakerRecord,
+    request: Type.Union([
+      Closed({ op: Type.Literal('create'), name, value: Str(256) }),
+      Closed({ op: Type.Literal('read'), name }),
+      Closed({ op: Type.Literal('locate') }),
+      Closed({ op: Type.Literal('close') }),
+    ]),
+  }),
+);
+const checkReply = checker(Type.Union([Closed({ value: Null(Str(4096)) }), Closed({ error: Str(4096) })]));
+
+// The connection is checked by hand, because a schema error would quote the credentials.
+const SetBody = fields({
+  target: Type.Optional(Type.String({ maxLength: 128, description: 'an off-site target, instead of a location' })),
+  location: Type.Optional(Type.Unknown({ description: 'as for an off-site target' })),
+  credentials: Type.Optional(Type.Unknown()),
+});
+
+function connectionOf(ctx: FeatureContext, { target, location, credentials }: Static<typeof SetBody>): StoreConnection {
+  if (target !== undefined && (location ?? credentials) !== undefined)
+    throw new TaskOrgError('invalid_input', 'expected either target, or location and credentials');
+  const connection = target === undefined ? readConnection(location, credentials) : connectionOfTarget(ctx, target);
+  const hint = 'name an absolute directory, sftp://USER@HOST/PATH, s3://BUCKET/PATH or a target of task-org offsite ls';
+  if (connection === undefined) throw new TaskOrgError('not_found', `there is no off-site target ${target}`, { hint });
+  if (connection.location.kind === 'rclone')
+    throw new TaskOrgError('invalid_input', 'location: an rclone remote cannot create a record atomically', { hint });
+  return connection;
+}
+
+/** The addresses of the machines, and the floating addresses of tasks. */
+function addressOwners({ driver: { peer } }: FeatureContext): Map<string, string> {
+  const owners = new Map<string, string>();
+  for (const { name, addresses } of peer.facts().values())
+    for (const address of addresses) owners.set(address.split('/')[2] as string, `the machine ${name}`);
+  for (const { spec } of peer.state().tasks.values())
+    if (spec.address !== undefined) owners.set(spec.address.split('/')[0] as string, `the task ${spec.name}`);
+  return owners;
+}
+
+export function createTieBreakerService(ctx: FeatureContext): FeatureService {
+  const { driver, transport } = ctx;
+  const { peer } = driver;
+  const askHere = createStoreClient(ctx);
+  let isTesting = false;
+  driver.useTieBreaker(async (request) => {
+    const store = tieBreakerOf(peer.state());
+    return store === undefined ? { error: 'it was removed' } : await askHere(store, request);
+  });
+
+  const contender = (node: NodeId, store: TieBreakerRecord) => ({
+    name: peerName(peer.state(), node),
+    ask: async (request: Parameters<StoreClient>[1]) => {
+      if (node === peer.self) return await askHere(store, request);
+      const reply = await transport.request(node, METHOD, encodeCbor({ store, request }), { timeoutMs: 2 * HANG_MS });
+      return readMessage(reply, checkReply, 'malformed reply', MAX_MESSAGE_BYTES);
+    },
+  });
+
+  async function set(api: ApiContext, body: Static<typeof SetBody>): Promise<TieBreakerView & { races: number }> {
+    expectOk(await driver.readCurrent(), WHAT);
+    const connection = connectionOf(ctx, body);
+    const others = [...peer.state().peers.keys()].filter((id) => id !== peer.self);
+    const isUp = (id: NodeId) => isThere(peer)(id) && peer.members().get(id)?.connected && peer.facts().has(id);
+    // A machine that has just joined takes a moment to connect.
+    const partner = others.length > 0 ? await pollUntil(() => others.find(isUp), SETTLING) : undefined;
+    if (partner === undefined)
+      throw new TaskOrgError('refused', 'a tie-breaker is tested by two machines, and only this one is up', {
+        hint: 'start the other machine, or join one with task-org token',
+      });
+    if (!clusterSupports(peer.state(), TIE_BREAKER_VERSION))
+      throw new TaskOrgError('refused', 'a tie-breaker needs this release on every machine', {
+        hint: 'finish the upgrade; task-org node ls shows the releases',
+      });
+    if (isTesting) throw new TaskOrgError('busy', 'another tie-breaker is being tested', { retryable: true });
+    const random = (bytes: number): string => Buffer.from(ctx.random.bytes(bytes)).toString('hex');
+    const store = {
+      id: random(6),
+      url: locationUrl(connection.location),
+      ...(body.target !== undefined && { target: body.target }),
+      sealed: seal(ctx, { ...connection, folder: `tie-breaker-${ctx.clusterId}`, key: random(32) }),
+    };
+    const pair = [contender(peer.self, store), contender(partner, store)] as const;
+    isTesting = true;
+    const races = await proveStore(pair, store.id, addressOwners(ctx)).finally(async () => {
+      await Promise.allSettled(pair.map(({ ask }) => ask({ op: 'close' })));
+      isTesting = false;
+    });
+    await commitAndApply(api, WHAT, setTieBreaker.create(metaOf(api), { store }));
+    await pollUntil(() => ['ready', 'unused'].includes(viewTieBreaker(peer).state), SETTLING);
+    return { ...viewTieBreaker(peer), races };
+  }
+
+  async function remove(api: ApiContext): Promise<TieBreakerView> {
+    expectOk(await driver.readCurrent(), WHAT);
+    if (tieBreakerOf(peer.state()) === undefined) throw new TaskOrgError('not_found', 'no tie-breaker is set');
+    await commitAndApply(api, WHAT, setTieBreaker.create(metaOf(api), { store: null }));
+    await pollUntil(() => !isPaired(peer.consensus().membership), SETTLING);
+    return viewTieBreaker(peer);
+  }
+
+  return {
+    views: {
+      problemFields: () =>
+        peer.state().peers.size === 2 || tieBreakerOf(peer.state()) ? { tieBreaker: viewTieBreaker(peer) } : {},
+    },
+    onRequest: (method, payload) => {
+      if (method !== METHOD) return undefined;
+      const { store, request } = readMessage(payload, checkRequest, 'malformed request', MAX_MESSAGE_BYTES);
+      return askHere(store, request).then(encodeCbor);
+    },
+    routes: (app, api) => {
+      const Tested = Type.Object({ ...TieBreakerView.properties, races: Type.Integer() });
+      app.get(PATH, route('viewer', 'Show the tie-breaker', TieBreakerView), () => viewTieBreaker(peer));
+      app.put(PATH, route('admin', 'Test a store and make it the tie-breaker', Tested, { body: SetBody }), ({ body }) =>
+        set(api, body),
+      );
+      app.delete(PATH, route('admin', 'Stop using the tie-breaker', TieBreakerView), () => remove(api));
+    },
+  };
+}

@@ -1,0 +1,64 @@
+import { createHmac } from 'node:crypto';
+import { lookup } from 'node:dns/promises';
+import { realpath } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { readMounts } from '../../../adapters/host/mounts.ts';
+import { type StoreReply, TIE_BREAKER_ERROR_LENGTH } from '../../../model/tie-breaker.ts';
+import { mayHangAt, mountOf } from '../../host-access/client.ts';
+import { fileStore, LOCAL_FILES } from './files.ts';
+import { endpointOf, s3Store } from './s3.ts';
+import type { HelperRequest, RecordStore, StoreAccess } from './types.ts';
+
+// The helper process that talks to one store. A call on a hanging share may never return, so the agent makes none itself.
+
+let opened: Promise<RecordStore> | undefined;
+const forget = (): void => {
+  opened = undefined;
+};
+
+async function open({ location, credentials, folder }: StoreAccess): Promise<RecordStore> {
+  const path = posix.join(location.path, folder);
+  if (location.kind === 's3') return s3Store(location, credentials, path);
+  if (location.kind !== 'sftp') return fileStore(LOCAL_FILES, path);
+  const { sftpFiles } = await import('./sftp.ts');
+  return fileStore(await sftpFiles(location, credentials, forget), path);
+}
+
+async function locate({ location }: StoreAccess): Promise<string | null> {
+  if (location.kind === 's3' || location.kind === 'sftp') {
+    const host = location.kind === 's3' ? endpointOf(location).hostname.replace(/^\[|\]$/g, '') : location.host;
+    return (await lookup(host, { all: true })).map(({ address }) => address).join(' ');
+  }
+  const path = await realpath(location.path);
+  const options = mountOf(readMounts(), path)?.options ?? [];
+  return mayHangAt(path) ? options.flatMap((option) => /^addr=(.+)/.exec(option)?.[1] ?? []).join(' ') : null;
+}
+
+async function perform(access: StoreAccess, request: HelperRequest): Promise<string | null> {
+  if (request.op === 'locate') return await locate(access);
+  opened ??= open(access);
+  const store = await opened;
+  if (request.op === 'make-folder') return await store.makeFolder().then(() => null);
+  const { name } = request;
+  const sign = (value: string): string =>
+    `${value}\n${createHmac('sha256', access.key).update(`${name}\n${value}`).digest('hex')}`;
+  if (request.op === 'create') return (await store.create(name, sign(request.value))) ? request.value : null;
+  if (request.op === 'remove') return await store.remove(name).then(() => null);
+  const text = await store.read(name);
+  if (text === null) return null;
+  const [value = ''] = text.split('\n');
+  if (text !== sign(value)) throw new Error('one of its records is damaged');
+  return value;
+}
+
+/** Leaves out the file's name, which differs with every attempt and would make each failure look new. */
+const describe = ({ message, code = 'it has failed' }: NodeJS.ErrnoException): StoreReply => ({
+  error: (message.replace(/, \w+ '.*/s, '') || code).slice(0, TIE_BREAKER_ERROR_LENGTH),
+});
+
+process.on('message', async ({ id, access, request }: { id: number; access: StoreAccess; request: HelperRequest }) => {
+  const reply = await perform(access, request).then((value) => ({ value }), describe);
+  process.send?.({ id, reply }, () => {});
+});
+// An orderly exit would wait for the threads that hang.
+process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));

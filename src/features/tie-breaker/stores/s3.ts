@@ -1,0 +1,59 @@
+import { once } from 'node:events';
+import http, { type IncomingMessage } from 'node:http';
+import https from 'node:https';
+import aws4 from 'aws4';
+import type { StoreCredentials, StoreLocation } from '../../../model/store-location.ts';
+import { STORE_TIMEOUT_MS } from '../../../model/tie-breaker.ts';
+import { RECORD_BYTES, type RecordStore } from './types.ts';
+
+type S3Location = Extract<StoreLocation, { kind: 's3' }>;
+
+const DEFAULT_REGION = 'us-east-1';
+/** 409 means that another write of the name was under way. */
+const NOT_CREATED = [409, 412];
+const ADVICE: Readonly<Record<number, string>> = {
+  301: "; give the bucket's --region",
+  403: '; the key needs to list, read, write and delete, and the clock must be right',
+  501: '; it has no conditional writes',
+};
+
+export const endpointOf = ({ endpoint, region = DEFAULT_REGION }: S3Location): URL =>
+  new URL(endpoint ?? `https://s3.${region}.amazonaws.com`);
+
+export function s3Store(location: S3Location, credentials: StoreCredentials, folder: string): RecordStore {
+  const { bucket, region = DEFAULT_REGION, caCert: ca } = location;
+  const url = endpointOf(location);
+
+  /** Returns the body of a success, or null for one of the `expected` failures. */
+  async function send(method: string, name: string, expected: readonly number[], body = ''): Promise<string | null> {
+    const parts = [url.pathname, bucket, folder, name].flatMap((part) => part.split('/')).filter(Boolean);
+    const path = `/${parts.map(encodeURIComponent).join('/')}`;
+    const conditional = method === 'PUT' ? { 'If-None-Match': '*', 'Content-Type': 'text/plain' } : {};
+    const signed = aws4.sign(
+      { service: 's3', region, host: url.host, method, path, headers: conditional, body },
+      { accessKeyId: '', secretAccessKey: '', ...credentials },
+    );
+    const options = { method, path, headers: signed.headers, ca, signal: AbortSignal.timeout(STORE_TIMEOUT_MS) };
+    const request = (url.protocol === 'https:' ? https : http).request(url, options);
+    // An error after the response has begun also ends the reading of its body.
+    request.on('error', () => {}).end(body);
+    const [response] = (await once(request, 'response')) as [IncomingMessage];
+    let text = '';
+    for await (const chunk of response) {
+      text += chunk;
+      if (text.length > RECORD_BYTES) break;
+    }
+    const status = response.statusCode ?? 0;
+    if (status >= 200 && status < 300) return text;
+    if (expected.includes(status)) return null;
+    const code = /<Code>(\w+)</.exec(text)?.[1] ?? response.statusMessage;
+    throw new Error(`the server answers ${status} ${code}${ADVICE[status] ?? ''}`);
+  }
+
+  return {
+    makeFolder: async () => {},
+    create: async (name, text) => (await send('PUT', name, NOT_CREATED, text)) !== null,
+    read: (name) => send('GET', name, [404]),
+    remove: async (name) => void (await send('DELETE', name, [404])),
+  };
+}
