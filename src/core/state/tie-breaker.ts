@@ -22,6 +22,10 @@ const KEY = 'cluster';
 
 export const tieBreakerOf = (state: ClusterState): TieBreakerRecord | undefined => tieBreakers.get(state, KEY);
 
+/** Two machines with a tie-breaker are a complete cluster, so a backup on the other one lacks no copy. */
+export const copiesExpected = (state: ClusterState, copies: number): number =>
+  state.peers.size === 2 && tieBreakerOf(state) !== undefined ? Math.min(1, copies) : copies;
+
 export const setTieBreaker = defineCommand({
   name: 'tie-breaker.set',
   since,

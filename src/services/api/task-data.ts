@@ -20,6 +20,7 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { LastBackup } from '../../ports/task-backups.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
+import { copiesExpected } from '../../core/state/tie-breaker.ts';
 
 // What would survive if a slot's machine died now, from the records and the latest reports of the machines that run replicas.
 
@@ -77,7 +78,10 @@ export function viewSlotData(
     recoveryPointAt,
     ...(look?.isFinal && { final: true }),
     copies: newest === undefined ? 0 : copiesHeld(newest, isThere(peer), known ? runsOn(peer.state(), known) : null),
-    copiesWanted: task === undefined || (known && task.spec.group) ? DEFAULT_COPIES : (task.spec.backup?.copies ?? 0),
+    copiesWanted: copiesExpected(
+      peer.state(),
+      task === undefined || (known && task.spec.group) ? DEFAULT_COPIES : (task.spec.backup?.copies ?? 0),
+    ),
     verifiedAt: known?.verified?.at ?? null,
     verifiedError: known?.verified?.error ?? '',
     ...checksOf(
@@ -120,7 +124,7 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
     recoveryPointAt: worst((v) => v.recoveryPointAt, Math.min),
     ...(views.every((v) => v.final) && { final: true }),
     copies: Math.min(...views.map((v) => v.copies)),
-    copiesWanted: task.spec.backup.copies,
+    copiesWanted: copiesExpected(peer.state(), task.spec.backup.copies),
     verifiedAt: worst((v) => v.verifiedAt, Math.min),
     verifiedError: views.map((v) => v.verifiedError).find((e) => e !== '') ?? '',
     ...checksOf(

@@ -25,6 +25,7 @@ import { isPartOf } from './find-task.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
 import { dataOwner, findTask, named, nodeName } from './views.ts';
+import { copiesExpected } from '../../core/state/tie-breaker.ts';
 
 // Backups, branches and data sets as people and programs see them, and found by what they type.
 
@@ -106,7 +107,7 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
   if (set === undefined) return [];
   const { taskName } = partsOfDataSet(id);
   const runner = runsOn(peer.state(), set);
-  const copiesWanted = task?.spec.backup?.copies ?? DEFAULT_COPIES;
+  const copiesWanted = copiesExpected(peer.state(), task?.spec.backup?.copies ?? DEFAULT_COPIES);
   const all = [...set.backups.toReversed(), ...set.branches.toReversed()];
   const view = (b: BackupRecord | BranchRecord): BackupView => {
     const copies = copiesHeld(b, isThere(peer), runner);
