@@ -118,7 +118,7 @@ const SOAK = ['test/soak/**/*.test.ts'];
 
 /** These need an idle machine, assert latencies, or start an engine outside a lab: they run one at a time. */
 const SOAK_ALONE = [
-  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,stock-memory,stock-shares,whole-home,wordpress}.test.ts',
+  'test/soak/{arm64,chains,code-containers,container-options,detection,flood,release-upgrade,rollout,stock-machine,stock-memory,stock-shares,stock-tie-breaker,whole-home,wordpress}.test.ts',
 ];
 
 const isSoak = process.env.TASKORG_TEST_SOAK === '1';

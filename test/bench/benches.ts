@@ -37,6 +37,7 @@ import { benchLogs } from './logs.ts';
 import { benchOffsite, OFFSITE_PARTS } from './offsite.ts';
 import { benchNetwork } from './network.ts';
 import { benchTelemetry } from './telemetry.ts';
+import { benchTwoMachines } from './two-machines.ts';
 
 /** Every measurement, by the name it is asked for. */
 export const BENCHES: ReadonlyMap<
@@ -53,6 +54,14 @@ export const BENCHES: ReadonlyMap<
     {
       about: 'a host loses power: its task runs elsewhere after ... (against Docker Swarm)',
       run: benchRecovery,
+      trials: 5,
+    },
+  ],
+  [
+    'two-machines',
+    {
+      about: 'failover of a replicated task with two machines and a tie-breaker, and with three',
+      run: benchTwoMachines,
       trials: 5,
     },
   ],

@@ -85,6 +85,7 @@ describe('the current schemas', () => {
       'feature.body',
       'record.import.value',
       // Encrypted bytes, which applying a command never reads.
+      'tie-breaker.set.store.sealed',
       'stack.stage-files.data',
       'secret.create.record.sealed',
       'architecture.add.sealed',

@@ -13,6 +13,7 @@ import type { Machine } from './world/machine.ts';
 import type { NatOptions } from './world/nat-network.ts';
 import { keepVolumeRecords } from './replicated-tasks.ts';
 import { checkRecords, unsettled } from './settled.ts';
+import { injectStoreFault, pair, pullPlug } from './two-machines.ts';
 import type { Tally } from './world/counters.ts';
 import { DEFAULT_PEER_CONFIG, formCluster } from '../../src/chaos/sim/setup.ts';
 import { makeWorld, type World } from './world/world.ts';
@@ -60,6 +61,8 @@ export interface CampaignOptions {
   readonly replicated?: boolean;
   /** Some machines are behind NAT; see `natOf`. */
   readonly nat?: boolean;
+  /** The cluster has a tie-breaker, whose store has faults too. */
+  readonly tieBreaker?: boolean;
   /** Faults that come more often than they would. */
   readonly favour?: readonly FaultName[];
 }
@@ -156,6 +159,7 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
       adapt(makeSpec(`task${i}`, i % 2 === 0, i % 5 === 4 ? 3 : 1, backupOf(rng))),
     );
   settle(world, 'the first tasks');
+  if (options.tieBreaker) pair(world);
   world.faultsOn = true;
 
   const joining = options.machines === undefined ? JOINS.mixed : rng.next() < 0.25 ? JOINS.given : 0;
@@ -173,12 +177,19 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
     else
       while (world.now < stretch) {
         injectFault(world, rng, { joining, favour: options.favour ?? [] });
+        if (options.tieBreaker && rng.next() < 0.5) injectStoreFault(world, rng);
         work();
         world.run(world.now + options.faultEveryMs * (0.5 + rng.next()));
       }
     // Faults stop, the cables are mended, the machines are back: everything must be whole within SETTLE_MS.
     healAll(world);
     settle(world, 'healing');
+    if (options.tieBreaker) {
+      if (rng.next() < 0.25) pullPlug(world, rng);
+      healAll(world);
+      pair(world);
+      settle(world, 'pairing');
+    }
     if (round % RECORDS_EVERY === 0 || world.now >= end) checkRecords(world);
     world.faultsOn = true;
   }

@@ -19,6 +19,7 @@ const USAGE = `Usage: npm run simulate -- [options]
 
   --hours N        cluster-hours to simulate (default 1)
   --machines N     machines in each cluster, or 'mixed': 1 to 9, by the seed (default 5)
+  --tie-breaker    with a tie-breaker and faults of its store; for --machines 2
   --seed TEXT      first part of every seed (default: the date)
   --seconds N      simulated seconds under faults per seed (default 1800)
   --fault-every S  seconds between faults, on average (default 10)
@@ -51,6 +52,7 @@ interface Settings {
   readonly faultEveryMs: number;
   readonly favour: readonly FaultName[];
   readonly natShare: number;
+  readonly tieBreaker: boolean;
 }
 
 interface Job {
@@ -68,6 +70,7 @@ function runSeed(settings: Settings, seed: string): CampaignResult {
     seconds: settings.seconds,
     faultEveryMs: settings.faultEveryMs,
     favour: settings.favour,
+    tieBreaker: settings.tieBreaker,
     tasks: 6,
     replicated: createRng(`${seed}/replicated`).next() < 0.5,
     nat: createRng(`${seed}/topology`).next() < settings.natShare,
@@ -94,7 +97,7 @@ function work(): void {
 
 /** What a seed alone does not say. */
 const replayFlags = (s: Settings): string =>
-  `--machines ${s.machines ?? 'mixed'} --seconds ${s.seconds} --fault-every ${s.faultEveryMs / 1000} --nat ${s.natShare}${s.favour.map((name) => ` --favour ${name}`).join('')}`;
+  `--machines ${s.machines ?? 'mixed'} --seconds ${s.seconds} --fault-every ${s.faultEveryMs / 1000} --nat ${s.natShare}${s.tieBreaker ? ' --tie-breaker' : ''}${s.favour.map((name) => ` --favour ${name}`).join('')}`;
 
 /** One hash over the traces of all seeds, whatever the order in which they ended. */
 function traceOf(traces: ReadonlyMap<string, string>): string {
@@ -273,6 +276,7 @@ const { values, positionals } = parseArgs({
     replay: { type: 'string' },
     'replay-check': { type: 'string' },
     defects: { type: 'boolean' },
+    'tie-breaker': { type: 'boolean', default: false },
     stalls: { type: 'boolean' },
     chunks: { type: 'boolean' },
     volumes: { type: 'boolean' },
@@ -290,6 +294,7 @@ const settings: Settings = {
   faultEveryMs: Number(values['fault-every']) * 1000,
   favour: values.favour.map(faultNamed),
   natShare: Number(values.nat),
+  tieBreaker: values['tie-breaker'],
 };
 const knownDefects = Object.keys(values.chunks ? CHUNK_DEFECTS : values.volumes ? VOLUME_DEFECTS : DEFECTS);
 const unknownDefect = positionals.find((name) => !knownDefects.includes(name));

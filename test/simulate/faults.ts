@@ -294,6 +294,7 @@ export function injectFault(world: World, rng: Rng, limits: FaultLimits): void {
 /** Cables mended, machines and engines on, nobody drained. */
 export function healAll(world: World): void {
   world.faultsOn = false;
+  world.tieStore.heal();
   world.network.heal();
   for (const m of world.machines) {
     m.thaw();

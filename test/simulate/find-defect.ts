@@ -7,8 +7,13 @@ import { InvariantViolation } from '../../src/chaos/sim/invariant-violation.ts';
 /** Seeds that a planted defect may survive. */
 export const HUNT_SEEDS = 12;
 
+const TIED = { machines: 2, tieBreaker: true, seconds: 1800, favour: ['split', 'majorityDown'] } as const;
+
 /** Where a defect can show at all. The rest is left to the seed. */
 const GROUND: Partial<Record<Defect, Partial<CampaignOptions>>> = {
+  'claims-overwrite': TIED,
+  'attempt-counts': TIED,
+  'cached-marks': TIED,
   'learners-count': { machines: 4 },
   'uncommitted-neighbours': { machines: 4, learnersByTopic: true, favour: ['deposedTwo'] },
   'stale-snapshot': { shortLog: true },

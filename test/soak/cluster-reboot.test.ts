@@ -8,40 +8,23 @@ import { EXAMPLE_NEEDS } from '../fixtures/example-app.ts';
 import { report } from '../fixtures/example-cluster.ts';
 import { loadExampleImages } from '../fixtures/example-images.ts';
 import { HOSTS, useInstalledCluster, WAIT } from '../fixtures/installed-cluster.ts';
+import { PREPARE_BOOT, powerOrders } from '../fixtures/power-orders.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { Uploader } from '../fixtures/uploader.ts';
 
-// `cluster reboot` and `cluster shutdown` under the Compose example. Lab hosts have no systemd: their `systemctl` only notes the
-// order, and the test then stops the peer as systemd would, and cuts the host's power. The tests build on each other.
+// `cluster reboot` and `cluster shutdown` under the Compose example. The tests build on each other.
 
 const EXAMPLE = resolve(import.meta.dirname, '../../examples/uploads');
 const CLIENT = 4;
-/** Runs inside a host, whose mounts and /usr are its own. It hides the real program, and gives the host a boot id. */
-const PREPARE_BOOT = `set -e
-  [ "$(findmnt -n -o FSTYPE /usr | tail -n 1)" = overlay ]
-  cat >/run/systemctl <<'END'
-#!/bin/sh
-case $1 in reboot | poweroff) ;; *) exit 1 ;; esac
-if [ -e /run/refuse ]; then echo 'planted refusal' >&2; exit 1; fi
-echo $1 >/run/order
-END
-  chmod +x /run/systemctl
-  for real in /usr/bin/systemctl /bin/systemctl; do if [ -e $real ]; then mount --bind /run/systemctl $real; fi; done
-  cp /run/systemctl /usr/local/bin/systemctl
-  cmp /run/systemctl "$(command -v systemctl)"
-  cat /proc/sys/kernel/random/uuid >/run/boot-id
-  mount --bind /run/boot-id /proc/sys/kernel/random/boot_id`;
 const RECEIVER = `require('http').createServer((request, response) =>
   request.on('data', (data) => console.log(String(data))).on('end', () => response.end())).listen(9000)`;
-const STOP_PEER = `set -e; pid=$(grep -o '[0-9]*' /var/lib/task-org/run/boot.lock | head -n 1)
-  kill -TERM $pid; while kill -0 $pid 2>/dev/null; do sleep 0.1; done`;
 /** Besides the example, whose volumes are replicated: tasks whose last write reaches another machine only in a last backup, or never. */
 const NOTES = { saved: '1h', local: 'off' };
 
 describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cluster', { timeout: 900_000 }, () => {
   const cluster = useInstalledCluster('toboot', '10.174.0.0/24', { docker: true, deb: false });
   const { lab } = cluster;
-  const orders: string[] = [];
+  const { orders, orderFile, powerOn, obey } = powerOrders(cluster);
   let client: Uploader;
   afterAll(() => client?.stop());
 
@@ -49,29 +32,6 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS))('reboots and a shutdown of a cl
   const taskOrg = (...args: string[]): Promise<string> => cluster.taskOrg(anyHost(), ...args);
   const hostOf = async (task: string): Promise<number> =>
     Number((await cluster.list(anyHost(), 'ps')).find(({ name }) => name === task).node.at(-1));
-  const orderFile = (host: number): string => join(lab.paths(host).run, 'order');
-
-  async function powerOn(host: number): Promise<void> {
-    await lab.start(host);
-    await lab.run(host, ['sh', '-c', PREPARE_BOOT]);
-    await cluster.taskOrg(host, 'service', 'start');
-  }
-
-  /** Does what systemd and the firmware would, until `isDone`. */
-  async function obey(isDone: () => Promise<boolean> | boolean, { staysOff = false } = {}): Promise<void> {
-    do {
-      const ordered = HOSTS.filter((host) => lab.isUp(host) && existsSync(orderFile(host)));
-      const stops = ordered.map(async (host) => {
-        const order = readFileSync(orderFile(host), 'utf8').trim();
-        orders.push(`${order} ${host}`);
-        await lab.run(host, ['sh', '-c', STOP_PEER]);
-        await lab.flush(host);
-        await lab.kill(host);
-        if (order === 'reboot' && !staysOff) await powerOn(host);
-      });
-      await Promise.all([...stops, delay(200)]);
-    } while (!(await isDone()));
-  }
 
   async function rebootStatus() {
     const { stdout, stderr } = await cluster.exec(anyHost(), ['cluster', 'reboot', '--status']);

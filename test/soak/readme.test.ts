@@ -1,7 +1,7 @@
-import { readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { createHostLab, type HostLab } from '../fixtures/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { LAB_PATH } from '../../src/chaos/scenario/hosts/requirements.ts';
@@ -9,9 +9,9 @@ import { lacks } from '../fixtures/prerequisites.ts';
 import { readmeCommands } from '../fixtures/readme.ts';
 
 // Runs the README's commands as they are written. The hosts reach no registry and have no systemd, so install.sh is replaced by
-// this build's peer, and the image is made locally under the README's tag. The floating address is one of the lab's.
+// this build's peer, and the image is made locally under the README's tag. The floating address is one of the lab's, and the NAS a directory.
 
-const HOSTS = [1, 2, 3];
+const HOSTS = [1, 2];
 const WAIT = { timeout: 60_000, interval: 500 };
 const ADDRESS = '10.142.0.50';
 const BIN = '/run/readme-bin';
@@ -27,9 +27,11 @@ async function linkPrograms(lab: HostLab, host: number): Promise<void> {
 }
 
 async function startCluster(lab: HostLab): Promise<void> {
+  const nas = mkdtempSync(join(tmpdir(), 'taskorg-nas-'));
+  onTestFinished(() => rmSync(nas, { recursive: true }));
   let token = '';
   for (const written of readmeCommands('Start a cluster', 0)) {
-    const line = written.replace('sh install.sh', 'task-org-peer');
+    const line = written.replace('sh install.sh', 'task-org-peer').replace('/mnt/nas', nas);
     const named = /# machines? ([^:]+)/.exec(line)?.[1] ?? '';
     const hosts = HOSTS.filter((host) => named.includes(String(host)));
     expect(hosts, `machines named in: ${line}`).not.toEqual([]);
@@ -42,18 +44,18 @@ async function startCluster(lab: HostLab): Promise<void> {
       }
     }
   }
-  await expect.poll(() => shell(lab, 1, 'task-org cluster status'), WAIT).toContain('3 of 3 voters');
+  await expect.poll(() => shell(lab, 1, 'task-org cluster status'), WAIT).toContain('2 of 2 voters');
 }
 
 describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:arping', 'program:curl'))(
   'the README',
   () => {
-    it('forms a cluster of three whose first task survives a power cut at the same address', {
+    it('forms a cluster of two whose first task survives a power cut at the same address', {
       timeout: 240_000,
     }, async () => {
       const prefix = 'toreadme';
       const lab = createHostLab({
-        hosts: 3,
+        hosts: HOSTS.length,
         dir: join(tmpdir(), prefix),
         prefix,
         subnet: '10.142.0.0/24',

@@ -82,6 +82,7 @@ export class Agent extends SimAgent {
     }
     world.trace.effect(effect);
     if (effect.type === 'rejoin') return machine.epochs.rejoin(effect.epochId);
+    if (effect.type === 'tie-breaker') return world.tieStore.ask(machine, effect.id, effect.request);
     super.run(world.defects.size === 0 ? effect : this.#flawed(effect));
   }
 

@@ -15,6 +15,9 @@ export const NO_TALLY = {
   rejoins: 0,
   /** Disks restored from a snapshot. */
   rollbacks: 0,
+  /** One of two machines won at the tie-breaker; its store was emptied or rolled back. */
+  takeovers: 0,
+  storeRollbacks: 0,
   drains: 0,
   snapshots: 0,
   falseDeaths: 0,

@@ -80,6 +80,10 @@ export const DEFECTS = {
   'witness-works': 'a witness is given replicas',
   // recoveries by force
   'living-named-dead': 'an operator names machines dead that are only out of reach',
+  // tie-breakers
+  'claims-overwrite': 'the store ignores the condition when a claim is created',
+  'attempt-counts': 'a machine reads back the claim that it tried to create, whether or not it was first',
+  'cached-marks': 'a machine still finds its mark in a store that was emptied or rolled back',
   // sides without a majority
   'exclusive-provisional': 'a caretaker revives exclusive tasks too',
   'provisional-with-majority': 'replicas are revived without a commit while there is a master',

@@ -18,6 +18,7 @@ import type { Meter } from './meter.ts';
 import { NatNetwork, type NatOptions } from './nat-network.ts';
 import { Network, type NetworkOptions } from './network.ts';
 import { Rollbacks } from './rollbacks.ts';
+import { TieStore } from './tie-store.ts';
 import { createTrace, NO_TRACE, type Trace } from './trace.ts';
 
 // The world of tests, campaigns and benchmarks: that of scenarios, with more faults, planted defects, counts and a trace.
@@ -56,6 +57,7 @@ export class World extends ScenarioWorld {
   override readonly backups: SimBackups;
   override readonly network: Network;
   readonly rollbacks: Rollbacks = new Rollbacks(this);
+  readonly tieStore: TieStore = new TieStore(this);
   readonly tally: Tally = { ...NO_TALLY };
   readonly trace: Trace;
   readonly defects: ReadonlySet<Defect>;
@@ -182,6 +184,9 @@ export class World extends ScenarioWorld {
       this.tally.elections += 1;
       machine.epochs.leads();
     }
+    if (notice.type === 'voters' && notice.committed && notice.membership.pairing !== undefined)
+      if (notice.membership.outgoing === null && notice.membership.voters.join() === machine.id)
+        this.tally.takeovers += 1;
     if (notice.type === 'caretaker' && notice.caretaker === machine.id) this.tally.caretakers += 1;
     if (notice.type !== 'member' || notice.change.to !== 'dead') return;
     const { id, powered, frozen } = this.machine(notice.change.id);
