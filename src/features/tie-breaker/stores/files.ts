@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto';
-import { mkdir, open, rename, rmdir, unlink } from 'node:fs/promises';
+import { link, mkdir, open, rename, rmdir, unlink } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { hasErrno } from '../../../model/errors.ts';
 import { RECORD_BYTES, type RecordStore } from './types.ts';
@@ -21,15 +21,19 @@ export interface Files {
   unlink(path: string): Promise<void>;
   rmdir(path: string): Promise<void>;
   isMissing(error: unknown): boolean;
-  /** Makes the client forget which names it found missing in a directory. */
-  revalidate?(path: string): Promise<void>;
+  /** Makes the client forget that it found these paths below a folder missing. */
+  revalidate?(folder: string, paths: readonly string[]): Promise<void>;
 }
 
 export const LOCAL_FILES: Files = {
   ...{ open, mkdir, rename, unlink, rmdir },
   isMissing: (error) => hasErrno(error, 'ENOENT'),
-  // NFS asks the server about a directory when it is opened.
-  revalidate: async (path) => await (await open(path, 'r')).close(),
+  async revalidate(folder, paths) {
+    // NFS asks the server about a directory when it is opened.
+    await (await open(folder, 'r')).close();
+    // SMB remembers a missing name for a second, unless it is to be created. A hard link to a directory always fails after that lookup.
+    for (const path of paths) await link(folder, path).catch(() => {});
+  },
 };
 
 export function fileStore(files: Files, folder: string): RecordStore {
@@ -39,6 +43,8 @@ export function fileStore(files: Files, folder: string): RecordStore {
     if (files.isMissing(error)) return null;
     throw error;
   };
+  const revalidate = (name: string) =>
+    files.revalidate?.(folder, [directoryOf(name), fileOf(name)]).catch(unlessMissing);
 
   async function write(name: string, bytes: Buffer, position: number): Promise<void> {
     const file = await files.open(fileOf(name), position === 0 ? 'wx' : 'r+');
@@ -51,7 +57,7 @@ export function fileStore(files: Files, folder: string): RecordStore {
   }
 
   async function read(name: string): Promise<string | null> {
-    await files.revalidate?.(folder).catch(unlessMissing);
+    await revalidate(name);
     const file = await files.open(fileOf(name), 'r').catch(unlessMissing);
     if (file === null) return null;
     const buffer = Buffer.alloc(RECORD_BYTES);
@@ -60,6 +66,7 @@ export function fileStore(files: Files, folder: string): RecordStore {
   }
 
   async function remove(name: string): Promise<void> {
+    await revalidate(name);
     await files.unlink(fileOf(name)).catch(unlessMissing);
     await files.rmdir(directoryOf(name)).catch(unlessMissing);
   }
