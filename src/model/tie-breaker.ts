@@ -7,6 +7,8 @@ export const TIE_BREAKER_VERSION = 12;
 export const TIE_BREAKER_ERROR_LENGTH = 300;
 export const STORE_TIMEOUT_MS = 8000;
 export const SET_TIE_BREAKER = 'task-org cluster tie-breaker set';
+export const LOCATIONS_HINT =
+  'name an absolute directory, sftp://USER@HOST/PATH, s3://BUCKET/PATH or a target of task-org offsite ls';
 
 /** Of a store or a pairing. It becomes part of file names. */
 export const TieBreakerId = Type.String({ pattern: '^[a-z0-9-]{1,64}$' });
@@ -24,10 +26,11 @@ export type StoreReply = { readonly value: string | null } | { readonly error: s
  * - `ready`: this machine could take over. `watching`: it could once the store has answered for long enough.
  * - `claimed`: its own claim has used the pairing up. `lost`: its partner's has.
  * - `alone`: it has the only vote. `conflict`: both machines have taken over.
+ * - `superseded`: its partner has recovered by force, and has declared it dead.
  * - `failing`: a request failed. `missing`: the store is empty or not mounted. `overwrites`: it has replaced a record.
  */
 const STATES = [
-  ...(['offered', 'ready', 'watching', 'claimed', 'lost', 'alone', 'conflict'] as const),
+  ...(['offered', 'ready', 'watching', 'claimed', 'lost', 'alone', 'conflict', 'superseded'] as const),
   ...(['failing', 'missing', 'rolled-back', 'overwrites'] as const),
 ];
 

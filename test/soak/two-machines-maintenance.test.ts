@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, describe, expect, it } from 'vitest';
 import { artifactName } from '../../src/features/install/model.ts';
 import { useInstalledCluster, WAIT } from '../fixtures/installed-cluster.ts';
 import { PREPARE_BOOT, powerOrders } from '../fixtures/power-orders.ts';
@@ -22,14 +22,14 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:curl'))(
     async function expectEveryWrite(): Promise<void> {
       await expect
         .poll(() => cluster.taskOrg(1, 'status'), WAIT)
-        .toMatch(/either machine can take over.*No problem found/s);
+        .toMatch(/either machine can take over.*at risk in 0 of 1(?!.*data of)/s);
       await cluster.moreWrites();
       const acknowledged = cluster.writes('ok');
       const stored = (await lab.run(1, ['curl', '-fsS', '--noproxy', '*', '127.0.0.1:8080'])).split('\n');
       expect(acknowledged.filter(({ name }) => !stored.includes(`content of ${name}`))).toEqual([]);
     }
 
-    beforeAll(async () => {
+    it('installs', async () => {
       nas = mkdtempSync(join(tmpdir(), 'taskorg-nas-'));
       const tarball = join(await cluster.release('1.0.0'), artifactName('1.0.0', process.arch, 'tar'));
       for (const host of PAIR) await lab.run(host, ['sh', '-c', PREPARE_BOOT]);
@@ -40,7 +40,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:curl'))(
       await cluster.taskOrg(1, 'run', '--wait', ...task, '--runtime', 'process', '--', process.execPath, SERVER);
       await cluster.startClient([8080]);
       await expectEveryWrite();
-    }, 400_000);
+    });
     afterAll(() => rmSync(nas, { recursive: true, force: true }));
 
     it('upgrades both without a failed write', async () => {

@@ -1,4 +1,4 @@
-import { cpSync, mkdirSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -88,6 +88,14 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'file:/usr/sbin/sshd'))('two mac
     await site.untilState(1, 'none');
   });
 
+  it('keep the setting when the client gives up during the test', async () => {
+    const body = { location: { kind: 'directory', path: site.nas } };
+    await expect(site.fleet.client(1).request('PUT', '/v1/cluster/tie-breaker', body, 200)).rejects.toThrow();
+    await delay(20_000);
+    expect(readdirSync(site.nas)).toHaveLength(1);
+    expect(await site.cli(1, 'cluster', 'tie-breaker', 'status')).toContain('location  none');
+  });
+
   it('report an emptied store, and go on', async () => {
     expect(await set(site.nas)).toContain('ready');
     rmSync(site.nas, { recursive: true });
@@ -161,6 +169,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'file:/usr/sbin/sshd'))('two mac
     expect(await site.cli(1, 'cluster', 'recover', '--force')).toContain('epoch 2 begins');
     site.forgetLines();
     await site.untilWhole();
+    expect(readFileSync(join(site.lab.paths(1).log, 'task-org-peer'), 'utf8')).not.toContain('cannot be mounted');
     expect(site.lines()[0]?.count).toBeGreaterThanOrEqual(written);
   });
 });

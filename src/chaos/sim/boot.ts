@@ -53,7 +53,10 @@ export class SimBoot {
   kept(): { key: LeaseKey; deadline: MonoMs }[] {
     for (const [name, lease] of this.leases)
       if (lease.expired && this.replicas(name).length === 0) this.leases.delete(name);
-    return [...this.leases.values()].map(({ key, deadline }) => ({ key, deadline: monoMs(deadline) }));
+    // The real supervisor keeps a deadline with its replica, so a new agent adopts none for a replica that is gone.
+    return [...this.leases].flatMap(([name, { key, deadline }]) =>
+      this.replicas(name).length > 0 ? { key, deadline: monoMs(deadline) } : [],
+    );
   }
   /** World time until which replicas under `key` may live; undefined: no lease. */
   until(key: LeaseKey): number | undefined {

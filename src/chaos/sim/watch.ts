@@ -1,4 +1,5 @@
 import { majorityDelayMs } from '../../core/membership/delay.ts';
+import { awaitedVoters } from '../../core/consensus/core.ts';
 import type { LogEntry, Membership, RaftMessage } from '../../core/consensus/types.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { formatGeneration } from '../../model/generation.ts';
@@ -89,7 +90,7 @@ export class Watch {
     for (const m of world.machines) {
       const view = m.peer?.consensus();
       if (m.frozen || view?.role !== 'leader') continue;
-      const delayMs = majorityDelayMs(m.peer?.members() ?? new Map(), view.membership.voters);
+      const delayMs = majorityDelayMs(m.peer?.members() ?? new Map(), awaitedVoters(view.membership));
       if (world.now - world.disturbedAt < QUIET_MS + delayMs) continue;
       if (!quorum(view.membership, (id) => this.#inReach(m, id)))
         throw new InvariantViolation('a leader reaches a majority', `${m.id} leads term ${view.term}, cut off`);

@@ -206,10 +206,10 @@ export function statusOf(
     ...startsOf(tasks),
     ...(capacity && { capacity }),
     problems: [
-      ...clusterProblems(cluster),
       ...(tieBreaker?.next
         ? [{ kind: 'cluster', name: '', problem: tieBreaker.message, next: tieBreaker.next } as const]
         : []),
+      ...clusterProblems(cluster),
       ...(rebootProblem
         ? [{ kind: 'cluster', name: '', problem: rebootProblem, next: 'task-org cluster reboot --status' } as const]
         : []),

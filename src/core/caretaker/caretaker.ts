@@ -34,13 +34,13 @@ export function compareBids(a: Bid, aId: NodeId, b: Bid, bId: NodeId): number {
 }
 
 /** For a voter, a known leader proves a majority (CheckQuorum). A learner must count the live voters. */
-export function majorityInReach(ctx: Pick<CaretakerContext, 'consensus' | 'members'>, self: NodeId): boolean {
+export function majorityInReach(ctx: Pick<CaretakerContext, 'consensus' | 'members' | 'facts'>, self: NodeId): boolean {
   const { role, leader, membership } = ctx.consensus;
   // A joining peer that knows no voters yet waits for its records.
   if (membership.voters.length === 0) return true;
   if (role === 'leader' || (role === 'follower' && leader !== null)) return true;
-  // It has taken over through a tie-breaker and then given up the only vote.
-  if (membership.pairing !== undefined && membership.voters.join() === self && !ctx.consensus.mayVote) return false;
+  // The tie-breaker has made it give up the only vote.
+  if (!ctx.consensus.mayVote && membership.voters.join() === self && ctx.facts.get(self)?.tieBreaker) return false;
   const reached = (voters: readonly NodeId[]): boolean => {
     let count = 0;
     for (const id of voters) if (id === self || ctx.members.get(id)?.status === 'alive') count += 1;

@@ -275,7 +275,11 @@ export function electorsOf(sets: Membership): readonly NodeId[] {
  */
 export const isElector = (core: Core): boolean => core.mayVote && core.eligible && !core.isStalled;
 
-export const delayMs = (core: Core): number => core.delayOf?.(core.membership.voters) ?? 0;
+/** The voters whose delay counts. A pairing needs both machines until it has ended. */
+export const awaitedVoters = (sets: Membership): readonly NodeId[] =>
+  sets.pairing === undefined ? sets.voters : electorsOf(sets);
+
+export const delayMs = (core: Core): number => core.delayOf?.(awaitedVoters(core.membership)) ?? 0;
 
 export function computeEligible(core: Core): void {
   core.eligible = false;

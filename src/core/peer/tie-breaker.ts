@@ -41,7 +41,7 @@ const GUARD_MS = 2000;
 export const WATCH_MS = STORE_TIMEOUT_MS + 4000;
 /** An offer that has not led to a pairing is replaced after this long. */
 const OFFER_MS = 15_000;
-/** How long a winner that starts again waits for the store, which may know of a second winner. */
+/** How long the only voter waits for the store after a start. Its partner may have gone on without it. */
 const STARTUP_MS = 5000;
 const ROLLBACK_SHOWN_MS = 120_000;
 const NEVER = Number.POSITIVE_INFINITY;
@@ -146,7 +146,8 @@ export function createTieBreaker(ctx: PeerContext, options: PeerOptions, parts: 
     const theirs = ctx.leader() === partner && factOf(partner)?.state === 'offered' ? factOf(partner) : undefined;
     const pairing = (isMaster ? offer : theirs)?.pairing;
     if (pairing === undefined) return undefined;
-    const start = (): Procedure => prepare({ pairing, partner, mark: 0 }, self, isMaster, memory);
+    const epoch = ctx.state().cluster?.epoch ?? 0;
+    const start = (): Procedure => prepare({ pairing, partner, mark: 0, epoch }, self, isMaster, memory);
     return { kind: isMaster ? 'offer' : 'confirm', pairing, start };
   }
 
@@ -155,11 +156,11 @@ export function createTieBreaker(ctx: PeerContext, options: PeerOptions, parts: 
     if (own === undefined || !isOnlyVoter() || !ctx.state().peers.has(own.partner)) return preparation(store);
     const { pairing } = own;
     if (!hasTakenOver())
-      return preparation(store) ?? { kind: 'close', pairing, start: () => close(own, self, ctx.wall()) };
+      return preparation(store) ?? { kind: 'close', pairing, start: () => close(own, self, ctx.state().cluster) };
     result ??= { pairing, state: 'alone' };
     const theirs = factOf(own.partner);
     if (own.lostAt === undefined && !(theirs?.hasTakenOver && theirs.pairing === pairing))
-      return preparation(store) ?? { kind: 'guard', pairing, start: () => guard(own, self, ctx.wall()) };
+      return preparation(store) ?? { kind: 'guard', pairing, start: () => guard(own, self) };
     result = { pairing, state: 'conflict' };
     if (own.lostAt === undefined) remember({ ...own, lostAt: 0 });
     if (ctx.consensus().mayVote) ctx.stepConsensus({ type: 'rolled-back' });
@@ -173,8 +174,8 @@ export function createTieBreaker(ctx: PeerContext, options: PeerOptions, parts: 
     running = undefined;
     result = { pairing, state, ...(error && { error: error.slice(0, TIE_BREAKER_ERROR_LENGTH).toWellFormed() }) };
     if (state === 'rolled-back') rollbackShownUntil = now + ROLLBACK_SHOWN_MS;
-    if (kind === 'close') dueAt = state === 'alone' ? NEVER : now + GUARD_MS;
-    else if (kind === 'guard') {
+    if (kind === 'close' || kind === 'guard') {
+      if (state === 'superseded') ctx.stepConsensus({ type: 'rolled-back' });
       if (state !== 'failing') unconfirmedUntil = 0;
       dueAt = Math.max(now, since + GUARD_MS);
     } else if (kind === 'offer' || kind === 'confirm') {
@@ -185,14 +186,13 @@ export function createTieBreaker(ctx: PeerContext, options: PeerOptions, parts: 
     } else {
       trustedAt = isSound ? Math.min(trustedAt, now + WATCH_MS) : NEVER;
       dueAt = now + (claimAt === NEVER && now >= trustedAt ? INSPECT_MS : RETRY_MS);
-      if (kind !== 'claim' || state !== 'claimed' || since < trustedAt) return;
-      unconfirmedUntil = 0;
-      ctx.stepConsensus({ type: 'take-over', pairing });
+      if (kind === 'claim' && state === 'claimed' && since >= trustedAt)
+        ctx.stepConsensus({ type: 'take-over', pairing });
     }
   }
 
   function remember(next: Memory): void {
-    if (next !== memory) markAt = ctx.now() + MARK_MS;
+    if (next.mark !== memory?.mark || next.pairing !== memory.pairing) markAt = ctx.now() + MARK_MS;
     memory = next;
     ctx.emit({ type: 'tie-breaker-memory', id: requests, text: JSON.stringify(next) });
   }
@@ -215,7 +215,7 @@ export function createTieBreaker(ctx: PeerContext, options: PeerOptions, parts: 
   }
 
   function noteStall(): void {
-    if (ctx.now() - lastStepAt > electionTimeoutMaxMs + RETRY_MS) trustedAt = NEVER;
+    if (ctx.now() - lastStepAt > STORE_TIMEOUT_MS) trustedAt = NEVER;
     lastStepAt = ctx.now();
   }
 
@@ -247,6 +247,7 @@ export function createTieBreaker(ctx: PeerContext, options: PeerOptions, parts: 
     else job = isPaired(membership) ? pairedJob(membership.pairing as string) : unpairedJob(store.id);
     if (job !== undefined && storeOf(job.pairing) !== store?.id) job = undefined;
     if (job?.kind !== 'offer') offer = undefined;
+    if (job?.kind !== 'guard' && job?.kind !== 'close') unconfirmedUntil = 0;
     if (job?.kind !== previous?.kind || job?.pairing !== previous?.pairing) {
       running = undefined;
       dueAt = job === undefined ? NEVER : ctx.now();
@@ -269,7 +270,8 @@ export function createTieBreaker(ctx: PeerContext, options: PeerOptions, parts: 
       if (id === requests) resume(reply);
     },
     fact: () => published,
-    isIsolated: () => hasTakenOver() && (memory?.lostAt !== undefined || ctx.now() < unconfirmedUntil),
+    isIsolated: () =>
+      (memory?.lostAt !== undefined && hasTakenOver()) || (job !== undefined && ctx.now() < unconfirmedUntil),
     nextWake: () =>
       job && monoMs(Math.min(dueAt, lastStepAt + RETRY_MS, ...[claimAt, trustedAt].filter((at) => at > lastStepAt))),
   };

@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import type { NodeId } from '../../model/ids.ts';
 import { parseJson } from '../../model/json.ts';
 import { checker, NodeIdSchema, Whole } from '../../model/record-schemas.ts';
+import type { ClusterRecord } from '../../model/records.ts';
 import { type StoreReply, type StoreRequest, type TieBreakerFact, TieBreakerId } from '../../model/tie-breaker.ts';
 
 // What a machine asks of the tie-breaker's store. Each procedure is a generator that yields one request at a time and
@@ -12,7 +13,11 @@ const Memory = Type.Object({
   pairing: TieBreakerId,
   partner: NodeIdSchema,
   mark: Whole(),
-  /** The partner has won, with a claim of this time. */
+  /** The cluster's epoch when the pairing was prepared. */
+  epoch: Whole(),
+  /** The time of this machine's last attempt to claim it. */
+  claimedAt: Type.Optional(Whole()),
+  /** The partner has won, with a claim of this time; 0 if that is unknown. */
   lostAt: Type.Optional(Whole()),
 });
 export type Memory = Static<typeof Memory>;
@@ -39,7 +44,8 @@ export const storeOf = (pairing: string): string => pairing.split('-')[0] as str
 const markName = ({ pairing, mark }: Memory, node: NodeId): string => `${pairing}.mark.${node}.${mark}`;
 const claimName = ({ pairing }: Memory): string => `${pairing}.claim`;
 const aloneName = ({ pairing }: Memory, node: NodeId): string => `${pairing}.alone.${node}`;
-const signature = (node: NodeId, wall: number): string => `${node} ${Math.floor(wall)}`;
+const recoveredName = ({ pairing }: Memory, node: NodeId): string => `${pairing}.recovered.${node}`;
+const signature = (node: NodeId, { claimedAt = 0 }: Memory): string => `${node} ${claimedAt}`;
 const isBy = (value: string | null, node: NodeId): value is string => value?.startsWith(`${node} `) === true;
 
 function* ask(request: Request): Procedure<string | null> {
@@ -104,10 +110,11 @@ export function* inspect(memory: Memory, self: NodeId): Procedure {
 }
 
 /** Only the inspection decides, because a creation can succeed and still report a failure. */
-export function* claim(memory: Memory, self: NodeId, wall: number): Procedure {
+export function* claim(before: Memory, self: NodeId, wall: number): Procedure {
+  const memory = { ...before, claimedAt: Math.max(0, Math.floor(wall)) };
   // A machine whose disk hangs could not use its win.
   yield* ask({ op: 'remember', memory });
-  const created = yield { op: 'create', name: claimName(memory), value: signature(self, wall) };
+  const created = yield { op: 'create', name: claimName(memory), value: signature(self, memory) };
   const state = yield* inspect(memory, self);
   if (state === 'ready' && 'error' in created) throw new RequestFailed(created.error);
   return state;
@@ -132,23 +139,35 @@ export function* renewMark(memory: Memory, self: NodeId, partnersMark: number | 
   return 'ready';
 }
 
-/** After a planned stop or a forced recovery: uses the pairing up, in case the partner's disk does not know of its end. */
-export function* close(memory: Memory, self: NodeId, wall: number): Procedure {
+/** Returns `alone` if the record is there afterwards. */
+function* ensure(memory: Memory, name: string, self: NodeId): Procedure {
+  if (yield* has(name)) return 'alone';
   if (!(yield* has(storeOf(memory.pairing)))) return 'missing';
-  yield* ask({ op: 'create', name: claimName(memory), value: signature(self, wall) });
+  yield* ask({ op: 'create', name, value: signature(self, memory) });
   return 'alone';
 }
 
+/**
+ * After a planned stop or a forced recovery: uses the pairing up, in case the partner's disk does not know of its end.
+ * A recovery that no longer waits for the partner also tells it to stop.
+ */
+export function* close(memory: Memory, self: NodeId, cluster: ClusterRecord | undefined): Procedure {
+  const hasRecovered = cluster?.epoch !== memory.epoch;
+  if (!hasRecovered && (yield* has(recoveredName(memory, memory.partner)))) return 'superseded';
+  if (hasRecovered && cluster?.unsettled === undefined) yield* ensure(memory, recoveredName(memory, self), self);
+  return yield* ensure(memory, claimName(memory), self);
+}
+
 /** After a takeover: restores the evidence of it that the store has lost, and looks for a second winner. */
-export function* guard(memory: Memory, self: NodeId, wall: number): Procedure {
+export function* guard(memory: Memory, self: NodeId): Procedure {
   const rival = yield* read(aloneName(memory, memory.partner));
   if (rival !== null) {
     yield* lose(memory, rival);
     return 'conflict';
   }
-  if (yield* has(aloneName(memory, self))) return 'alone';
-  if (!(yield* has(storeOf(memory.pairing)))) return 'missing';
-  const value = signature(self, wall);
-  yield* ask({ op: 'create', name: aloneName(memory, self), value });
-  return (yield* ask({ op: 'create', name: claimName(memory), value })) === null ? 'alone' : 'rolled-back';
+  if ((yield* ensure(memory, aloneName(memory, self), self)) === 'missing') return 'missing';
+  if (yield* has(recoveredName(memory, memory.partner))) return 'superseded';
+  if (yield* has(claimName(memory))) return 'alone';
+  yield* ensure(memory, claimName(memory), self);
+  return 'rolled-back';
 }

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
-import { SET_TIE_BREAKER, type TieBreakerView } from '../../model/tie-breaker.ts';
+import { LOCATIONS_HINT, SET_TIE_BREAKER, type TieBreakerView } from '../../model/tie-breaker.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import {
   addConnectionOptions,
@@ -34,6 +34,8 @@ export function tieBreakerCommands(cluster: Command): void {
     ),
   );
   clientAction(set, async (client, location: string, options: ConnectionOptions) => {
+    if (location.startsWith('rclone:') || (/^[^/].*\//.test(location) && !/^(s3|sftp):\/\//.test(location)))
+      throw new TaskOrgError('invalid_input', 'location: this kind cannot be a tie-breaker', { hint: LOCATIONS_HINT });
     const isTarget = !/[/:]/.test(location);
     if (isTarget && hasConnectionOptions(options))
       throw new TaskOrgError('invalid_input', 'an off-site target has its own credentials', {

@@ -9,7 +9,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { Closed, checker, Null, Str } from '../../model/record-schemas.ts';
 import { locationUrl, type StoreConnection } from '../../model/store-location.ts';
-import { TIE_BREAKER_VERSION, TieBreakerView } from '../../model/tie-breaker.ts';
+import { LOCATIONS_HINT, TIE_BREAKER_VERSION, TieBreakerView } from '../../model/tie-breaker.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../services/api/context.ts';
 import { fields, route } from '../../services/api/openapi.ts';
 import { isThere } from '../../services/api/task-data.ts';
@@ -54,7 +54,7 @@ function connectionOf(ctx: FeatureContext, { target, location, credentials }: St
   if (target !== undefined && (location ?? credentials) !== undefined)
     throw new TaskOrgError('invalid_input', 'expected either target, or location and credentials');
   const connection = target === undefined ? readConnection(location, credentials) : connectionOfTarget(ctx, target);
-  const hint = 'name an absolute directory, sftp://USER@HOST/PATH, s3://BUCKET/PATH or a target of task-org offsite ls';
+  const hint = LOCATIONS_HINT;
   if (connection === undefined) throw new TaskOrgError('not_found', `there is no off-site target ${target}`, { hint });
   if (connection.location.kind === 'rclone')
     throw new TaskOrgError('invalid_input', 'location: an rclone remote cannot create a record atomically', { hint });
@@ -90,7 +90,11 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
     },
   });
 
-  async function set(api: ApiContext, body: Static<typeof SetBody>): Promise<TieBreakerView & { races: number }> {
+  async function set(
+    api: ApiContext,
+    body: Static<typeof SetBody>,
+    isCancelled: () => boolean,
+  ): Promise<TieBreakerView & { races: number }> {
     expectOk(await driver.readCurrent(), WHAT);
     const connection = connectionOf(ctx, body);
     const others = [...peer.state().peers.keys()].filter((id) => id !== peer.self);
@@ -119,6 +123,7 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
       await Promise.allSettled(pair.map(({ ask }) => ask({ op: 'close' })));
       isTesting = false;
     });
+    if (isCancelled()) throw new TaskOrgError('aborted', 'the client has gone, so the tie-breaker stays as it was');
     await commitAndApply(api, WHAT, setTieBreaker.create(metaOf(api), { store }));
     await pollUntil(() => ['ready', 'unused'].includes(viewTieBreaker(peer).state), SETTLING);
     return { ...viewTieBreaker(peer), races };
@@ -145,8 +150,10 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
     routes: (app, api) => {
       const Tested = Type.Object({ ...TieBreakerView.properties, races: Type.Integer() });
       app.get(PATH, route('viewer', 'Show the tie-breaker', TieBreakerView), () => viewTieBreaker(peer));
-      app.put(PATH, route('admin', 'Test a store and make it the tie-breaker', Tested, { body: SetBody }), ({ body }) =>
-        set(api, body),
+      app.put(
+        PATH,
+        route('admin', 'Test a store and make it the tie-breaker', Tested, { body: SetBody }),
+        ({ body, socket }) => set(api, body, () => socket.destroyed),
       );
       app.delete(PATH, route('admin', 'Stop using the tie-breaker', TieBreakerView), () => remove(api));
     },

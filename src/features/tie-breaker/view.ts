@@ -22,7 +22,10 @@ function storeProblem(fact: TieBreakerFact | undefined, url: string, name: strin
     case 'failing':
       return failing(`fails (${fact.error})`, `check the store from ${name}, or run ${SET_TIE_BREAKER} again`);
     case 'missing':
-      return failing('is empty or not mounted', `mount it on ${name}; if it was emptied, run ${SET_TIE_BREAKER} again`);
+      return failing(
+        'is empty or not mounted',
+        `mount it on ${name}; if it was emptied or restored, run ${SET_TIE_BREAKER} again`,
+      );
     case 'overwrites':
       return failing('has overwritten a record', `choose another store with ${SET_TIE_BREAKER}`);
     case 'rolled-back':
@@ -60,6 +63,20 @@ function report(peer: Known, partner: NodeId, id: string, url: string): Report {
       message: `both machines have run alone, because the tie-breaker ${url} lost its decision; ${self} has stopped`,
       next: `on the machine whose data is to stay: ${RECOVER}`,
       atStake: `all that ${other} has done while it ran alone`,
+    };
+  if (facts[0]?.state === 'superseded')
+    return {
+      state: 'waiting',
+      message: `${self} has stopped, because ${other} has recovered the cluster without it`,
+      next: `start or reconnect ${other}, which ${self} then joins`,
+      atStake: `all that ${other} has done since its recovery`,
+    };
+  const { parents, epochId } = peer.state().cluster ?? {};
+  if (parents !== undefined && present.length === 2 && peer.facts().get(partner)?.epoch?.id !== epochId)
+    return {
+      state: 'pairing',
+      message: `${other} has not joined the recovered cluster yet`,
+      next: `if that lasts for a minute, run on ${other}: task-org cluster rejoin --epoch ${epochId}`,
     };
   const [problem] = present.flatMap((node, i) => storeProblem(facts[i], url, name(node)) ?? []);
   const isAlone = present.length === 1;

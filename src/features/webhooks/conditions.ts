@@ -12,6 +12,7 @@ import { type Alert, WEBHOOK_LIMITS } from './model.ts';
 import { ORIGINAL_FAULTS } from '../../model/machine-faults.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { TieBreakerView } from '../../model/tie-breaker.ts';
+import { digestOf } from '../../core/state/stable.ts';
 
 /** A backup is stale after three intervals, but not before this. */
 const MIN_STALE_MS = 120_000;
@@ -130,7 +131,9 @@ export const shortfallsOfLost = (open: readonly Alert[], conditions: readonly Al
   );
 
 export const tieBreakerAlerts = (view: TieBreakerView | undefined): Alert[] =>
-  view?.state === 'failing' ? [alert('tie-breaker.failing', 'cluster', `${view.message}; ${view.next}`)] : [];
+  view?.state === 'failing'
+    ? [alert('tie-breaker.failing', 'cluster', `${view.message}; ${view.next}`, digestOf(view.location))]
+    : [];
 
 export const rebootAlerts = (problem: string | undefined): Alert[] =>
   problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];

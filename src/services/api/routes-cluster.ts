@@ -143,6 +143,11 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
       const nodeId = findNode(peer, request.params.node);
       const status = viewNode(peer, nodeId, ctx.clock.mono()).status;
       const name = nodeName(peer, nodeId);
+      // It would be cut off while it still has its vote, and could win at the tie-breaker.
+      if (isPaired(peer.consensus().membership))
+        throw new TaskOrgError('refused', `${name} has one of the two votes`, {
+          hint: 'run task-org node leave on it, or task-org cluster tie-breaker rm first',
+        });
       if (status === 'alive' && request.query.force !== true) {
         throw new TaskOrgError('refused', `${name} is alive`, {
           hint: `stop task-org-peer on ${name} first, or task-org node rm --force ${name}`,
@@ -151,11 +156,6 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
       if (nodeId === ctx.self)
         throw new TaskOrgError('refused', 'a peer cannot remove itself', {
           hint: 'run task-org node rm on another peer',
-        });
-      // It would be cut off while it still has its vote, and could win at the tie-breaker.
-      if (isPaired(peer.consensus().membership))
-        throw new TaskOrgError('refused', `${name} has one of the two votes`, {
-          hint: 'run task-org node leave on it, or task-org cluster tie-breaker rm first',
         });
       if (isNeededForMajority(peer, nodeId))
         throw new TaskOrgError('refused', `without ${name} the voters in reach would have no majority`, {

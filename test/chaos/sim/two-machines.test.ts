@@ -108,6 +108,7 @@ describe('two machines with a tie-breaker', () => {
     wait(30_000);
     expect(tieBreakerAlerts(view(a))).toMatchObject([{ message: expect.stringContaining('does not answer') }]);
     expect([running(a) + running(b), hasMajorityWithout(a.peer as Peer, a.id)]).toEqual([2, false]);
+    expect(tieBreakerAlerts({ ...view(a), location: '/other' })[0]?.key).not.toBe(tieBreakerAlerts(view(a))[0]?.key);
     a.powerOff();
     wait(30_000);
     expect(running(b)).toBe(0);
@@ -165,6 +166,26 @@ describe('two machines with a tie-breaker', () => {
     b.powerOn();
     wait(60_000);
     expect([running(b), view(b).state]).toEqual([0, 'waiting']);
+  });
+
+  it.each(['a takeover', 'a clean stop'])('stop a machine that ran alone after %s and was declared dead', (kind) => {
+    const { world, a, b, wait } = two();
+    if (kind === 'a takeover') b.powerOff();
+    else stopCleanly(b, 'shutdown', 600_000);
+    wait(15_000);
+    a.powerOff();
+    b.powerOn();
+    wait(15_000);
+    b.epochs.recover('second', [a.id]);
+    wait(20_000);
+    world.network.cut(a, b);
+    a.powerOn();
+    wait(60_000);
+    expect([running(a), running(b)]).toEqual([0, 2]);
+    expect(view(a).message).toContain('node2 has recovered the cluster without it');
+    world.network.heal();
+    wait(30_000);
+    expect([view(a).state, unsettled(world)]).toEqual(['ready', undefined]);
   });
 
   it('do not let a machine whose disk hangs use up the claim', () => {

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { claim, type Procedure, readMemory, renewMark } from '../../../src/core/tie-breaker/procedures.ts';
+import { claim, guard, type Procedure, readMemory, renewMark } from '../../../src/core/tie-breaker/procedures.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 
 const [X, Y] = [nodeId('x'), nodeId('y')];
-const MEMORY = { pairing: 's-1', partner: X, mark: 0 };
+const MEMORY = { pairing: 's-1', partner: X, mark: 0, epoch: 1 };
 const paired = () => new Map(Object.entries({ s: 's', 's-1.mark.x.0': 'first', 's-1.mark.y.0': 'first' }));
 
 /** `before` runs ahead of each request, with its number. */
@@ -41,12 +41,18 @@ describe('the procedures of a tie-breaker', () => {
     },
   );
 
+  it('restore a lost claim with the time of the takeover', () => {
+    const records = paired();
+    expect(run(guard({ ...MEMORY, claimedAt: 5 }, Y), records)).toBe('rolled-back');
+    expect([records.get('s-1.claim'), records.get('s-1.alone.y')]).toEqual(['y 5', 'y 5']);
+  });
+
   it('notice a store that has begun to overwrite records', () => {
     expect(run(renewMark(MEMORY, Y, 0), paired())).toBe('ready');
     expect(run(renewMark(MEMORY, Y, 0), paired(), undefined, true)).toBe('overwrites');
   });
 
-  it.each(['', '{', 'null', '{"pairing":"../x","partner":"x","mark":0}'])('have no memory of %j', (text) => {
+  it.each(['', '{', 'null', '{"pairing":"../x","partner":"x","mark":0,"epoch":1}'])('have no memory of %j', (text) => {
     expect(readMemory(text)).toBeUndefined();
   });
 });

@@ -22,6 +22,7 @@ describe.skipIf(lacks('lab', 'volumes'))('two machines with a tie-breaker', () =
     await lab.up();
     await site.form();
     expect(await site.cli(2, 'status')).toMatch(/the loss of node1 stops .*\n.*task-org cluster tie-breaker set/);
+    expect(await site.cli(2, 'what-if', 'node1')).toContain('task-org cluster tie-breaker set');
     expect(await site.cli(2, 'cluster', 'tie-breaker', 'set', site.nas)).toContain('ready: either machine');
     const host = await site.untilWhole();
     const master = (await site.fleet.master()) as number;

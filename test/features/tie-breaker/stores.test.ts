@@ -40,14 +40,19 @@ function directory() {
 
 async function bucket(condition: 'honours' | 'ignores' | 'checks too early' | 'rejects'): Promise<Contender['ask']> {
   const objects = new Map<string | undefined, string>();
+  const refused = new WeakSet();
   const server = createServer(async (request, response) => {
     const { method, url, headers } = request;
+    // Like MinIO, it does not serve a connection again after a 412.
+    if (refused.has(request.socket)) return request.socket.destroy();
     const body = await text(request);
     if (method === 'GET') return response.writeHead(objects.has(url) ? 200 : 404).end(objects.get(url));
     if (method === 'DELETE') return response.writeHead(objects.delete(url) ? 204 : 404).end();
     if (condition === 'rejects') return response.writeHead(501).end('<Error><Code>NotImplemented</Code></Error>');
-    if (condition !== 'ignores' && headers['if-none-match'] === '*' && objects.has(url))
+    if (condition !== 'ignores' && headers['if-none-match'] === '*' && objects.has(url)) {
+      refused.add(request.socket);
       return response.writeHead(412).end();
+    }
     if (condition === 'checks too early') await delay(20);
     objects.set(url, body);
     return response.end();

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { tasksOfStack } from '../../../client/stack-tasks.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatBytes } from '../../../model/human-units.ts';
-import type { NodeView } from '../../../services/api/schemas.ts';
+import type { ClusterView, NodeView } from '../../../services/api/schemas.ts';
 import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts';
 import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
@@ -96,6 +96,9 @@ export function whatIfCommand(program: Command): void {
         { ...found, ...(plans && { plans }), ...(soleImages && { soleImages }), items, yields, onlyThere },
         options,
       );
+      if (found.majority || options.format === 'json') continue;
+      const { tieBreaker } = await client.get<ClusterView>('/v1/cluster');
+      if (tieBreaker?.next !== undefined) print(`  ${tieBreaker.message}; next: ${tieBreaker.next}`);
     }
   });
 }

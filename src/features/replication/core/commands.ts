@@ -77,7 +77,9 @@ export const createVolume = defineCommand({
     // It was never used, so it holds nothing but a backup.
     if (before !== undefined && parent === undefined && before.active === undefined) discardVolume(c, set);
     const inherited = parent === undefined ? {} : { parent, ...(before?.active && { active: before.active }) };
-    const first = { term: 1, revision: 1, primary: by, inSync: [by], stale: [], checkpoint: 0 };
+    // The copy of `parent` keeps its header, and refuses a primary of an earlier term.
+    const term = parent !== undefined && clusterSupports(state, 12) ? (before?.term ?? 0) + 1 : 1;
+    const first = { term, revision: 1, primary: by, inSync: [by], stale: [], checkpoint: 0 };
     replicatedVolumes.put(c, set, { id, mountId, epochId: epochIdIn(state), ...first, ...inherited });
     return OK;
   },

@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';
 import aws4 from 'aws4';
+import { hasErrno } from '../../../model/errors.ts';
 import type { StoreCredentials, StoreLocation } from '../../../model/store-location.ts';
 import { STORE_TIMEOUT_MS } from '../../../model/tie-breaker.ts';
 import { RECORD_BYTES, type RecordStore } from './types.ts';
@@ -37,7 +38,12 @@ export function s3Store(location: S3Location, credentials: StoreCredentials, fol
     const request = (url.protocol === 'https:' ? https : http).request(url, options);
     // An error after the response has begun also ends the reading of its body.
     request.on('error', () => {}).end(body);
-    const [response] = (await once(request, 'response')) as [IncomingMessage];
+    const [response] = (await once(request, 'response').catch((error: unknown) => {
+      // MinIO closes the connection after a 412 without announcing it. Each retry uses up one idle connection.
+      if (request.reusedSocket && hasErrno(error, 'ECONNRESET', 'EPIPE')) return [];
+      throw hasErrno(error, 'EPROTO') ? new Error('TLS has failed; does the server use http://?') : error;
+    })) as [IncomingMessage?];
+    if (response === undefined) return await send(method, name, expected, body);
     let text = '';
     for await (const chunk of response) {
       text += chunk;
