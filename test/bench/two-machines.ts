@@ -28,6 +28,8 @@ function measure(context: BenchContext, hosts: number, subject: string): Promise
       });
       return { subject, metric: 'power cut -> next flushed write', unit: 'ms', samples };
     } finally {
+      // The peers and the counter write to its directory.
+      await lab.down();
       site.close();
     }
   });

@@ -1,4 +1,5 @@
 import type { PeerConfig } from '../../src/core/peer/types.ts';
+import { overloadLeaseMs } from '../../src/core/state/restart-leases.ts';
 import { taskId } from '../../src/model/ids.ts';
 import { createRng, type Rng } from '../../src/model/random.ts';
 import { parseTaskDocument } from '../../src/model/task-document.ts';
@@ -251,10 +252,14 @@ function rollBack(world: World, rng: Rng, faultEveryMs: number, work: () => void
   checkRecords(world);
 }
 
+/** With a tie-breaker, one machine often carries everything. Its overload lease alone is longer than SETTLE_MS, so it is added. */
 function settle(world: World, what: string): void {
-  const until = world.now + SETTLE_MS;
-  while (world.now < until) {
+  const since = world.now;
+  let limitMs = SETTLE_MS;
+  while (world.now < since + limitMs) {
     world.run(world.now + LOOK_MS);
+    const state = world.tieStore.requests > 0 ? world.leader()?.peer?.state() : undefined;
+    if (state) limitMs = Math.max(limitMs, ...world.machines.map(({ id }) => SETTLE_MS + overloadLeaseMs(state, id)));
     if (unsettled(world) === undefined) return;
   }
   const peers = world.machines
@@ -266,7 +271,7 @@ function settle(world: World, what: string): void {
   const waiting = [...(world.leader()?.peer?.waiting() ?? [])].map(([id, w]) => `${id}: ${w.reason}`).join('; ');
   throw new InvariantViolation(
     'progress',
-    `${what}: not whole ${SETTLE_MS} ms after the faults stopped (at ${world.now}): ${unsettled(world)}; ${peers}; ${waiting}`,
+    `${what}: not whole ${limitMs} ms after the faults stopped (at ${world.now}): ${unsettled(world)}; ${peers}; ${waiting}`,
   );
 }
 

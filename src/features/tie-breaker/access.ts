@@ -1,6 +1,6 @@
 import type { TieBreakerRecord } from '../../core/state/tie-breaker.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
-import { allowCommand, bindGrants } from '../../model/host-access.ts';
+import { allowCommand, bindGrants, missingGrants } from '../../model/host-access.ts';
 import type { StoreConnection } from '../../model/store-location.ts';
 import type { StoreReply } from '../../model/tie-breaker.ts';
 import type { FeatureContext } from '../context.ts';
@@ -47,10 +47,10 @@ export function createStoreClient(ctx: FeatureContext): StoreClient {
     const entries = ctx.allowList.entries();
     const question = JSON.stringify([source, entries]);
     if (kind === 'directory' && question !== allowed) {
-      if (!(await allowsTarget({ source }, entries))) {
-        const command = allowCommand(bindGrants({ source }), '--all');
-        return { error: `the directory is not allowed there, or does not answer; to allow it: ${command}` };
-      }
+      const missing = missingGrants(bindGrants({ source }), entries);
+      if (missing.length > 0) return { error: `the directory is not allowed; run ${allowCommand(missing, '--all')}` };
+      if (!(await allowsTarget({ source }, entries)))
+        return { error: 'the directory does not answer, or links to one that is not allowed' };
       allowed = question;
     }
     return await askStore(access, request);

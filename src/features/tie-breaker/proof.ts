@@ -26,7 +26,7 @@ async function must({ name, ask }: Contender, request: HelperRequest): Promise<s
   const reply = await ask(request);
   if ('value' in reply) return reply.value;
   throw new TaskOrgError('store_failed', `${name} cannot use the store: ${reply.error}`, {
-    hint: 'check that the location exists, and that both machines may write and delete there',
+    hint: 'check the location and the credentials, and that both machines may write and delete there',
   });
 }
 

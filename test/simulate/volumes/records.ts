@@ -29,9 +29,9 @@ export class Records {
   readonly #state: ClusterState = createState(createCatalog([replicationCore]));
   readonly #first: NodeId;
 
-  constructor(nodes: readonly NodeId[]) {
+  constructor(nodes: readonly NodeId[], version?: number) {
     this.#first = nodes[0] as NodeId;
-    const cluster = { clusterId: clusterId('sim'), epoch: 1, epochId: 'e1', name: 'sim' };
+    const cluster = { clusterId: clusterId('sim'), epoch: 1, epochId: 'e1', name: 'sim', ...(version && { version }) };
     for (const nodeId of nodes) {
       const identity = { nodeId, name: nodeId, addresses: [], labels: {}, priority: 0, witness: false };
       const peer = { ...identity, availability: 'active' as const };

@@ -3,13 +3,12 @@ import { lookup } from 'node:dns/promises';
 import { realpath } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { readMounts } from '../../../adapters/host/mounts.ts';
-import { type StoreReply, TIE_BREAKER_ERROR_LENGTH } from '../../../model/tie-breaker.ts';
-import { mayHangAt, mountOf } from '../../host-access/client.ts';
+import type { StoreReply } from '../../../model/tie-breaker.ts';
 import { fileStore, LOCAL_FILES } from './files.ts';
-import { endpointOf, s3Store } from './s3.ts';
-import type { HelperRequest, RecordStore, StoreAccess } from './types.ts';
+import { type HelperRequest, RECORD_BYTES, type RecordStore, type StoreAccess } from './types.ts';
 
 // The helper process that talks to one store. A call on a hanging share may never return, so the agent makes none itself.
+// Its start counts against the first request's time limit, so it loads only what its kind of store needs.
 
 let opened: Promise<RecordStore> | undefined;
 const forget = (): void => {
@@ -18,7 +17,7 @@ const forget = (): void => {
 
 async function open({ location, credentials, folder }: StoreAccess): Promise<RecordStore> {
   const path = posix.join(location.path, folder);
-  if (location.kind === 's3') return s3Store(location, credentials, path);
+  if (location.kind === 's3') return (await import('./s3.ts')).s3Store(location, credentials, path);
   if (location.kind !== 'sftp') return fileStore(LOCAL_FILES, path);
   const { sftpFiles } = await import('./sftp.ts');
   return fileStore(await sftpFiles(location, credentials, forget), path);
@@ -26,9 +25,11 @@ async function open({ location, credentials, folder }: StoreAccess): Promise<Rec
 
 async function locate({ location }: StoreAccess): Promise<string | null> {
   if (location.kind === 's3' || location.kind === 'sftp') {
+    const { endpointOf } = await import('./s3.ts');
     const host = location.kind === 's3' ? endpointOf(location).hostname.replace(/^\[|\]$/g, '') : location.host;
     return (await lookup(host, { all: true })).map(({ address }) => address).join(' ');
   }
+  const { mayHangAt, mountOf } = await import('../../host-access/client.ts');
   const path = await realpath(location.path);
   const options = mountOf(readMounts(), path)?.options ?? [];
   return mayHangAt(path) ? options.flatMap((option) => /^addr=(.+)/.exec(option)?.[1] ?? []).join(' ') : null;
@@ -53,7 +54,7 @@ async function perform(access: StoreAccess, request: HelperRequest): Promise<str
 
 /** Leaves out the file's name, which differs with every attempt and would make each failure look new. */
 const describe = ({ message, code = 'it has failed' }: NodeJS.ErrnoException): StoreReply => ({
-  error: (message.replace(/, \w+ '.*/s, '') || code).slice(0, TIE_BREAKER_ERROR_LENGTH),
+  error: (message.replace(/, \w+ '.*/s, '') || code).slice(0, RECORD_BYTES),
 });
 
 process.on('message', async ({ id, access, request }: { id: number; access: StoreAccess; request: HelperRequest }) => {

@@ -6,8 +6,8 @@ const [A, B, C] = ['a', 'b', 'c'] as [NodeId, NodeId, NodeId];
 const [NEW_ID, NEW_MOUNT] = [randomIdOf(1), randomIdOf(2)];
 
 /** An active volume whose primary is A, with B in sync. */
-function volumeOnTwo() {
-  const records = new Records([A, B, C]);
+function volumeOnTwo(version?: number) {
+  const records = new Records([A, B, C], version);
   const current = () => ({ id: records.volume.id, revision: records.volume.revision });
   const setMembers = (by: NodeId, inSync: NodeId[], checkpoint = 0) =>
     records.run(by, 'replication.members', { ...current(), term: records.volume.term, inSync, checkpoint, reason: '' });
@@ -84,6 +84,15 @@ test("an active volume is replaced only by one that continues a member's copy", 
   moveTo(B);
   expect(create(B, { parent })).toBe(true);
   expect(records.volume).toMatchObject({ id: NEW_ID, parent, term: 1, inSync: [B], active: { chosen: '' } });
+});
+
+test("from version 12, such a volume begins above the term in that copy's header", () => {
+  const { records, open, moveTo } = volumeOnTwo(12);
+  moveTo(B);
+  open(B, NEW_MOUNT);
+  const { id: parent, term } = records.volume;
+  expect(records.run(B, 'replication.create', { id: NEW_ID, mountId: NEW_MOUNT, parent })).toBe(true);
+  expect([term, records.volume.term]).toEqual([2, 3]);
 });
 
 test('an active volume is retired only by its holder, in its current term, once it is saved', () => {
