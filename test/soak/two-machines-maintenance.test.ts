@@ -76,6 +76,12 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:curl'))(
       await obey(() => !PAIR.some((host) => lab.isUp(host)));
       await powerOn(first);
       await powerOn(3 - first);
+      const since = Date.now();
+      await expect
+        .poll(() => lab.run(1, ['curl', '-fsSm5', '--noproxy', '*', '127.0.0.1:8080']), WAIT)
+        .toContain('content');
+      console.log(`it answers ${Date.now() - since} ms after both peers have started`);
+      // The client may still wait for its requests from before the shutdown to time out.
       await expectEveryWrite();
     });
   },

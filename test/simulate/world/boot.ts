@@ -24,6 +24,9 @@ export class Boot extends SimBoot {
     const { world } = this.#machine;
     const kept = super.kept();
     if (world.has('restart-thaws')) for (const name of this.leases.keys()) this.thaw(name);
+    // A registry that has survived still lists the replicas that the power cut ended.
+    if (world.has('leases-outlive-power'))
+      return [...this.leases.values()].map(({ key, deadline }) => ({ key, deadline: monoMs(deadline) }));
     if (!world.has('eternal-adoption')) return kept;
     return kept.map(({ key }) => ({ key, deadline: monoMs(this.#machine.now() + 3_600_000) }));
   }
