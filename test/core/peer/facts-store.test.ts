@@ -173,6 +173,7 @@ it('replicas that are adopted before the first head enter the facts, with the no
     replicas: () => [replica(1)],
     epoch: none,
     links: none,
+    tieBreaker: none,
     neighbours: () => [],
     members: () => new Map(),
   };
@@ -191,7 +192,14 @@ it('a large cluster gets no gossip of deltas that few peers could apply: while a
   const emit = emitted.push.bind(emitted);
   const ctx = { self: A, config, now: () => now, peerCount: () => 50, leader: () => B, emit };
   const members = () => new Map([[nodeId('C'), { status: 'alive', connected: false }]]);
-  const deps = { epoch: () => undefined, links: () => undefined, neighbours: () => [B], members, firstVersion: 0 };
+  const deps = {
+    epoch: () => undefined,
+    links: () => undefined,
+    tieBreaker: () => undefined,
+    neighbours: () => [B],
+    members,
+    firstVersion: 0,
+  };
   const sync = createFactsSync(ctx as never, incarnation(1), deps as never);
   const effectsOf = (name: string): string[] => {
     sync.head({ ...head(0), name });
