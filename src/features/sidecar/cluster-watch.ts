@@ -23,7 +23,7 @@ import {
   subnetOf,
 } from '../network/core.ts';
 import type { ProxyRoute } from '../proxy/model.ts';
-import { hasStableNames, stableNames, type Target } from '../strategies/core.ts';
+import { hasStableNames, relays, type StableName, stableNames, type Target } from '../strategies/core.ts';
 
 /** `master` keeps its address for this long without a leader, so that no lookup fails during an election. */
 const ELECTION_GRACE_MS = 10_000;
@@ -34,8 +34,8 @@ export interface ClusterSnapshot {
   readonly clientUpstreams: NonNullable<DnsConfig['clientUpstreams']>;
   /** Tasks outside the service network, whose ingress ports the kernel does not serve. */
   readonly proxied: readonly TaskEntry[];
-  /** The stable ports of strategies. */
-  readonly strategies: readonly (Omit<ProxyRoute, 'listen'> & { readonly port: number })[];
+  /** The stable ports of strategies, and the relay ports of their replicas. */
+  readonly strategies: readonly (Omit<ProxyRoute, 'listen'> & { readonly port: number; readonly isLocal: boolean })[];
 }
 
 /** Opens this machine's entry to a chain, on loopback. */
@@ -124,17 +124,20 @@ export class ClusterWatch {
         machines: [...nodes.values()],
         tasks,
         dockerContainers: dockerContainers(state),
-        stableNames: strategies.map(({ task: name, port }) => ({ name, port, machine })),
+        stableNames: strategies.named.map(({ task: name, port }) => ({ name, port, machine })),
         clients: clients.map(({ address, slot, service }) => ({ address, slot, task: service.spec.name })),
       },
       clientUpstreams: clientUpstreams(clients, services),
       bridge: this.#bridge(),
       proxied: tasks.filter(({ vip }) => vip === undefined),
-      strategies,
+      strategies: [...strategies.named, ...strategies.relays],
     };
   }
 
-  #strategies(services: readonly Service[], nodes: ReadonlyMap<NodeId, MachineEntry>): ClusterSnapshot['strategies'] {
+  #strategies(
+    services: readonly Service[],
+    nodes: ReadonlyMap<NodeId, MachineEntry>,
+  ): Record<'named' | 'relays', ClusterSnapshot['strategies']> {
     const peer = this.#peer;
     const known = this.#chainEntries;
     this.#chainEntries = new Map();
@@ -148,15 +151,16 @@ export class ClusterWatch {
       return known.get(target.chain) ?? [];
     };
     const isAlive = (node: NodeId): boolean => peer.members().get(node)?.status !== 'dead';
-    return stableNames({ ...peer.clusterView(this.#clock.mono(), this.#clock.wall()), isAlive }, services).map(
-      (one) => ({
-        task: one.name,
-        port: one.port,
-        http: one.protocol === 'http',
-        backends: one.ready.flatMap(endpointOf),
-        draining: one.draining.flatMap(endpointOf),
-      }),
-    );
+    const view = { ...peer.clusterView(this.#clock.mono(), this.#clock.wall()), isAlive };
+    const routeOf = (one: StableName): ClusterSnapshot['strategies'][number] => ({
+      task: one.name,
+      port: one.port,
+      isLocal: one.isLocal === true,
+      http: one.protocol === 'http',
+      backends: one.ready.flatMap(endpointOf),
+      draining: one.draining.flatMap(endpointOf),
+    });
+    return { named: stableNames(view, services).map(routeOf), relays: relays(view, services).map(routeOf) };
   }
 
   /** After a failure, the next change tries again. */

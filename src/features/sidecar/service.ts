@@ -138,7 +138,10 @@ export class SidecarService implements FeatureService {
       },
       proxy: [
         ...proxyRoutes(proxied, proxyHost),
-        ...strategies.map(({ port, ...route }) => ({ ...route, listen: { host: proxyHost, port } })),
+        ...strategies.map(({ port, isLocal, ...route }) => ({
+          ...route,
+          listen: { host: isLocal && !isLoopback(proxyHost) ? '127.0.0.1' : proxyHost, port },
+        })),
       ],
     };
     this.#link.configure(this.#config, this.#supervisorPid);

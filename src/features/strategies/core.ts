@@ -21,7 +21,7 @@ import {
 } from './model/records.ts';
 
 export { passingReports, strategyOutcomes } from './core/outcomes.ts';
-export { hasStableNames, stableNames, type Target } from './core/stable-names.ts';
+export { hasStableNames, relays, type StableName, stableNames, type Target } from './core/stable-names.ts';
 
 const controller: LeaderController = {
   name: 'strategies',

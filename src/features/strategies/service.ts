@@ -3,7 +3,7 @@ import type { FeatureContext } from '../context.ts';
 import { configurations } from './model/records.ts';
 import { architectureRoutes, instanceRoutes } from './service/architecture-routes.ts';
 import type { Prober } from './service/prober.ts';
-import { fillReferences } from './service/references.ts';
+import { prepareEntity } from './service/pre-start.ts';
 import { strategyRoutes } from './service/strategy-routes.ts';
 
 export { ownersOf } from './core/owners.ts';
@@ -34,7 +34,7 @@ export function createStrategyService(ctx: FeatureContext): FeatureService {
       instanceRoutes(app, api);
       strategyRoutes(app, api);
     },
-    preStart: fillReferences(ctx),
+    preStart: prepareEntity(ctx),
     start: () => {
       unsubscribe = ctx.notices.subscribe(({ type }) => {
         if (['records-changed', 'replicas-changed', 'remote-replicas-changed', 'member'].includes(type)) changed();

@@ -3,9 +3,10 @@ import { checkValue, isRecord, joinPath, MAX_ISSUES } from '../../../model/schem
 import { coerceValue } from '../../../model/schema-coerce.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { mapTexts } from '../../../model/template-text.ts';
 import { ArchitectureDocument, ArchitectureOutline, type ParameterValues } from '../model/documents.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
-import { type DraftIssue, mapTexts } from '../model/template.ts';
+import type { DraftIssue } from '../model/template.ts';
 import { type Draft, draftArchitecture } from './draft.ts';
 import { linkDraft, type Surroundings } from './link.ts';
 

@@ -6,6 +6,7 @@ import { coerceValue } from '../../../model/schema-coerce.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { mapTexts } from '../../../model/template-text.ts';
 import type { ChainSpec } from '../../chains/model.ts';
 import { parseChainDocument } from '../../chains/document.ts';
 import type { StackValue } from '../../compose/schemas.ts';
@@ -22,7 +23,7 @@ import {
 } from '../model/documents.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { Configuration, Entity } from '../model/records.ts';
-import { type DraftIssue, fillIn, mapTexts, markReferences } from '../model/template.ts';
+import { type DraftIssue, fillIn, markReferences } from '../model/template.ts';
 
 // From an architecture document and parameter values to task specs. References are marked, and link.ts resolves them.
 
@@ -91,12 +92,15 @@ function draftEntity(
       path: joinPath(entity.path, 'data'),
       message: `${dataPath} is the path of a volume or of files; choose another`,
     });
+  if (dataPath === null && own.dataPart !== undefined)
+    issues.push({ path: joinPath(entity.path, 'dataPart'), message: 'needs a path to appear at; add data: /data' });
   return {
     ...entity,
     spec: withRequirements(entity.spec, needs, entity.path, issues),
     phase: own.phase ?? 'deploy',
     storageBytes: parseBytes(needs.storage) ?? 0,
     dataPath,
+    ...(own.dataPart !== undefined && { dataPart: own.dataPart }),
     references: [],
     output: null,
     outputDocument: own.output,
@@ -106,9 +110,9 @@ function draftEntity(
 function draftTasks(ctx: Context, tasks: NonNullable<ArchitectureDocument['tasks']>): DraftEntity[] {
   const { issues } = ctx;
   const names = tasks.map(({ name }) => name);
-  return tasks.flatMap(({ phase, requirements, data, output, files, ...document }, i) => {
+  return tasks.flatMap(({ phase, requirements, data, dataPart, output, files, ...document }, i) => {
     const path = `tasks[${i}]`;
-    const given = JSON.parse(JSON.stringify({ phase, requirements, data, output, files })) as unknown;
+    const given = JSON.parse(JSON.stringify({ phase, requirements, data, dataPart, output, files })) as unknown;
     const settings = coerceValue(TaskSettings, given) as TaskSettings;
     const parsed = parseTaskDocument(document);
     const found = [...checkValue(TaskSettings, settings), ...(parsed.ok ? [] : parsed.issues)];

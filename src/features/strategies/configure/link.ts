@@ -4,10 +4,11 @@ import { didYouMean } from '../../../model/suggest.ts';
 import { readWords } from '../../../model/task-document-words.ts';
 import { networkMode, networksOf } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { mapTexts } from '../../../model/template-text.ts';
 import type { CheckDocument } from '../model/documents.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
-import type { Check } from '../model/records.ts';
-import { type DraftIssue, mapMentions, mapTexts, type Mention, placeholder, referenceKey } from '../model/template.ts';
+import { type Check, type Reference, waitsFor } from '../model/records.ts';
+import { type DraftIssue, mapMentions, type Mention, placeholder, referenceKey } from '../model/template.ts';
 import type { Draft, DraftEntity } from './draft.ts';
 
 // Resolves the references between entities, and refuses what could never start. It changes the drafts in place, because a
@@ -82,7 +83,7 @@ interface Link {
   report(message: string, about?: Pick<DraftIssue, 'isUnknownName'>): void;
 }
 
-function findTarget({ draft, entity, around, report }: Link, { text, auxiliary, entity: name }: Mention) {
+function findTarget({ draft, entity, around, report }: Link, { text, auxiliary, entity: name, field }: Mention) {
   if (auxiliary !== undefined && around.auxiliaries === undefined) return undefined;
   const owner = auxiliary === undefined ? draft : around.auxiliaries?.get(auxiliary);
   if (owner === undefined)
@@ -91,6 +92,9 @@ function findTarget({ draft, entity, around, report }: Link, { text, auxiliary, 
   const target = owner.entities.find((one) => one.name === name);
   if (target === undefined)
     return void report(`${text}: there is no entity ${name}${didYouMean(name, names)}`, { isUnknownName: true });
+  if (field === 'addresses') return { owner, target };
+  if (target === entity && field !== 'output')
+    return void report(`${text}: ${name} cannot wait for itself; \${${name}.addresses} lists all its replicas`);
   if (entity.phase === 'deploy' && target.phase === 'serve')
     return void report(`${text}: ${name} starts only at serve; move one of them to the other phase`);
   return { owner, target };
@@ -101,8 +105,8 @@ function resolveMention(link: Link, mention: Mention): string {
   const { text, field } = mention;
   const { owner, target } = findTarget(link, mention) ?? {};
   if (owner === undefined || target === undefined) return '';
-  const refer = (port: number | null): string => {
-    const reference = { instance: owner.name, entity: target.name, port };
+  const refer = (port: number | null, replicas?: Reference['replicas']): string => {
+    const reference = { instance: owner.name, entity: target.name, port, ...(replicas && { replicas }) };
     if (!entity.references.some((one) => referenceKey(one) === referenceKey(reference)))
       entity.references.push(reference);
     return placeholder(reference, field);
@@ -120,10 +124,14 @@ function resolveMention(link: Link, mention: Mention): string {
     return '';
   }
   checkPort(target, port);
-  if (!around.hasServiceNetwork || !sharesNetwork(entity.spec, target.spec)) {
-    publish(target, port);
-    return refer(port);
+  const hasName = around.hasServiceNetwork && sharesNetwork(entity.spec, target.spec);
+  if (!hasName) publish(target, port);
+  if (field === 'addresses') {
+    if (target.spec.replicas > STRATEGY_LIMITS.listedReplicas)
+      report(`${text}: expected at most ${STRATEGY_LIMITS.listedReplicas} replicas of ${target.name}`);
+    return refer(port, hasName ? 'dns' : 'relay');
   }
+  if (!hasName) return refer(port);
   // On the service network a task's name is stable, so nothing has to be resolved later.
   const { name } = target.spec;
   const { dependsOn = [] } = entity.spec;
@@ -156,7 +164,7 @@ function checkOrder({ name, entities }: Draft, issues: FieldIssue[]): void {
       (other) =>
         spec.group === other.spec.name ||
         spec.dependsOn?.some(({ task }) => task === other.spec.name) ||
-        references.some(({ instance, entity }) => instance === name && entity === other.name),
+        waitsFor(references, name, other.name),
     );
   const done = new Set<DraftEntity>();
   const visit = (entity: DraftEntity, trail: readonly string[]): void => {
@@ -164,7 +172,7 @@ function checkOrder({ name, entities }: Draft, issues: FieldIssue[]): void {
       const cycle = [...trail.slice(trail.indexOf(entity.name)), entity.name].join(' -> ');
       issues.push({
         path: entity.path,
-        message: `these entities wait for each other: ${cycle}; remove one dependency`,
+        message: `these entities wait for each other: ${cycle}; remove one dependency, or use .addresses, which does not wait`,
       });
     }
     if (trail.includes(entity.name) || done.has(entity)) return;

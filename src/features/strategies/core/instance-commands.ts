@@ -30,6 +30,7 @@ import {
   updateInstance,
 } from './lifecycle.ts';
 import { configurationOf, instanceOf } from './mapping.ts';
+import { isPortFree, relayPortsOf } from './replica-addresses.ts';
 
 const ALLOWED_FROM: Readonly<Record<string, readonly Instance['state'][]>> = {
   associate: ['configured'],
@@ -146,6 +147,9 @@ export const bindValues = defineCommand({
     const { name, values } = body;
     const instance = currentInstance(change.state, body);
     if (instance === undefined || !isUp(instance)) return STALE;
+    // Another command may have taken a port since the master chose it.
+    const own = new Set(relayPortsOf(instance));
+    if (relayPortsOf(body).some((port) => !own.has(port) && !isPortFree(change.state, port))) return STALE;
     const isReplaced = (key: string): boolean =>
       key in values && key in instance.values && values[key] !== instance.values[key];
     for (const { spec, references } of configurationOf(change.state, name).entities)

@@ -8,11 +8,12 @@ import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { machines } from '../../network/core.ts';
 import { formatEndpoint } from '../../../model/endpoint.ts';
-import { configurations, type Instance, instances, isUp, type Reference } from '../model/records.ts';
+import { type Instance, instances, isUp, type Reference, waitsFor } from '../model/records.ts';
 import { referenceKey } from '../model/template.ts';
 import { readyReplicas } from './health.ts';
 import { bindValues, windDown } from './instance-commands.ts';
 import { configurationOf } from './mapping.ts';
+import { slotPorts, targetOf } from './replica-addresses.ts';
 import type { Timers } from './timers.ts';
 
 // What the master does for every instance: it resolves references while the instance is deployed, and carries out its undeployment.
@@ -20,7 +21,7 @@ import type { Timers } from './timers.ts';
 /** A last backup gets this long beyond the stop grace, as in `compose down`. */
 const LAST_BACKUP_MS = 150_000;
 
-function machineAddress({ state, facts }: ClusterView, node: NodeId): string | undefined {
+export function machineAddress({ state, facts }: ClusterView, node: NodeId): string | undefined {
   const all = (facts.get(node)?.addresses ?? []).flatMap((address) => /^\/ip[46]\/([^/]+)/.exec(address)?.[1] ?? []);
   return machines.get(state, node)?.address ?? all.find((ip) => !ip.startsWith('127.') && ip !== '::1') ?? all[0];
 }
@@ -39,7 +40,7 @@ function resolve(clusterView: ClusterView, { instance, entity, port }: Reference
     const { outputs = {} } = instances.get(clusterView.state, instance) ?? {};
     return Object.hasOwn(outputs, entity) ? outputs[entity] : undefined;
   }
-  const target = configurations.get(clusterView.state, instance)?.entities.find(({ name }) => name === entity);
+  const target = targetOf(clusterView.state, { instance, entity, port });
   if (target === undefined) return undefined;
   const addresses = readyReplicas(clusterView, target).flatMap(({ node, fact }) => {
     const [host, bound] = [machineAddress(clusterView, node), machinePort(target.spec, fact.ports, port)];
@@ -50,13 +51,15 @@ function resolve(clusterView: ClusterView, { instance, entity, port }: Reference
 
 function changedValues(clusterView: ClusterView, instance: Instance): Record<string, string> {
   const references = configurationOf(clusterView.state, instance.name).entities.flatMap((entity) => entity.references);
-  return Object.fromEntries(
-    references.flatMap((reference) => {
-      const key = referenceKey(reference);
-      const value = resolve(clusterView, reference, instance.values[key]);
-      return value === undefined || value === instance.values[key] ? [] : [[key, value]];
-    }),
-  );
+  const changed: Record<string, string> = {};
+  for (const reference of references) {
+    const key = referenceKey(reference);
+    const value = reference.replicas
+      ? slotPorts(clusterView.state, { ...instance, values: { ...instance.values, ...changed } }, reference)
+      : resolve(clusterView, reference, instance.values[key]);
+    if (value !== undefined && value !== instance.values[key]) changed[key] = value;
+  }
+  return changed;
 }
 
 const hasReplicas = (clusterView: ClusterView, { id }: TaskRecord): boolean =>
@@ -77,13 +80,11 @@ function nextToStop(clusterView: ClusterView, instance: Instance, timers: Timers
     !timers.passed(`stopping ${task.id}`, task.spec.stopGraceMs + LAST_BACKUP_MS);
   if (!timers.passed('drain', instance.drainMs) || tasks.filter(isStopping).length > 0) return undefined;
   const running = tasks.filter(({ desired }) => desired === 'running').map(({ spec }) => spec);
+  const entityOf = ({ name }: TaskSpec) => entities.find(({ spec }) => spec.name === name);
   const needs = (spec: TaskSpec, other: TaskSpec): boolean =>
     spec.group === other.name ||
     spec.dependsOn?.some(({ task }) => task === other.name) === true ||
-    (entities.find((entity) => entity.spec.name === spec.name)?.references ?? []).some(
-      ({ instance: owner, entity }) =>
-        owner === instance.name && entities.some((one) => one.name === entity && one.spec.name === other.name),
-    );
+    waitsFor(entityOf(spec)?.references ?? [], instance.name, entityOf(other)?.name ?? '');
   const free = running.filter((spec) => !running.some((other) => needs(other, spec)));
   if (running.length > 0) return (free.length > 0 ? free : running).map(({ name }) => name);
   // A task of the same name would not wait for the lease of a removed one, so it must have run out by now.

@@ -33,7 +33,7 @@ import { taskNamed } from '../../../core/state/task-named.ts';
 // The transitions of an instance. Commands of users and steps of the watcher share them. Each changes the instance and its tasks in
 // one log entry, so no task exists that an instance does not account for.
 
-const DATA_VOLUME = 'architecture-data';
+export const DATA_VOLUME = 'architecture-data';
 export const NO_OBSERVATIONS = { values: {}, outputs: {}, outputErrors: {}, reports: [] };
 
 export function updateInstance(change: Change, name: string, fields: Partial<Instance>): void {

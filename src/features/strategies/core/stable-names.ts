@@ -1,12 +1,15 @@
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { networkMode } from '../../../model/task-network.ts';
 import { chainStatus } from '../../chains/core.ts';
 import type { Service, ServiceReplica } from '../../network/core.ts';
-import { hasTasks, type Strategy, sorted, strategies } from '../model/records.ts';
+import { hasTasks, instances, type Strategy, sorted, strategies } from '../model/records.ts';
+import { referenceKey } from '../model/template.ts';
 import { machinePort } from './instance-controller.ts';
 import { configurationOf, instanceOf } from './mapping.ts';
+import { parsePorts, relayPortsOf, targetOf } from './replica-addresses.ts';
 
-// Where the stable port of each serving strategy leads. Every peer works this out from its own records and facts.
+// Where the stable port of each serving strategy and each relay port lead. Every peer works this out from its records and facts.
 
 /** A port of a machine, or this machine's entry to a chain. */
 export type Target = { readonly node: NodeId; readonly port: number } | { readonly chain: string };
@@ -16,10 +19,13 @@ export interface StableName extends Pick<Strategy, 'name' | 'port' | 'protocol'>
   readonly ready: readonly Target[];
   /** These may finish the requests that they have. */
   readonly draining: readonly Target[];
+  /** No container needs the port, so it is opened on loopback only. */
+  readonly isLocal?: boolean;
 }
 
 export const hasStableNames = (state: ClusterState): boolean =>
-  [...strategies.all(state).values()].some((strategy) => strategy.state === 'serving');
+  [...strategies.all(state).values()].some((strategy) => strategy.state === 'serving') ||
+  [...instances.all(state).values()].some((instance) => relayPortsOf(instance).length > 0);
 
 export function stableNames(ctx: Parameters<typeof chainStatus>[0], services: readonly Service[]): StableName[] {
   const { state } = ctx;
@@ -46,4 +52,26 @@ export function stableNames(ctx: Parameters<typeof chainStatus>[0], services: re
     }
     return { name, port, protocol, ready, draining };
   });
+}
+
+/** Each relay port leads to the newest replica of its slot, healthy or not: replicas may need each other to become healthy. */
+export function relays(
+  { state, isAlive }: Parameters<typeof chainStatus>[0],
+  services: readonly Service[],
+): StableName[] {
+  const byPort = new Map<number, StableName>();
+  for (const { name, values } of instances.all(state).values())
+    for (const user of configurationOf(state, name).entities)
+      for (const reference of user.references.filter(({ replicas }) => replicas === 'relay')) {
+        const task = targetOf(state, reference)?.spec.name ?? '';
+        const service = services.find(({ spec }) => spec.name === task);
+        for (const [slot, port] of parsePorts(values[referenceKey(reference)]).entries()) {
+          const replica = service?.replicas.find((one) => one.slot === slot && isAlive(one.node));
+          const bound = service && replica && machinePort(service.spec, replica.ports, reference.port ?? 0);
+          const ready = replica && bound ? [{ node: replica.node, port: bound }] : [];
+          const isLocal = networkMode(user.spec) === 'host' && byPort.get(port)?.isLocal !== false;
+          byPort.set(port, { name: task, port, protocol: 'tcp', ready, draining: [], isLocal });
+        }
+      }
+  return [...byPort.values()];
 }

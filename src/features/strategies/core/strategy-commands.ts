@@ -22,6 +22,7 @@ import {
 } from '../model/records.ts';
 import { configure, configureRefusal, forget, missingData, undeploy, updateInstance } from './lifecycle.ts';
 import { configurationOf, instanceOf } from './mapping.ts';
+import { relayOwner } from './replica-addresses.ts';
 
 // What users do with a strategy. The watcher's steps are in switch-commands.ts.
 
@@ -34,19 +35,24 @@ const clashOf = ({ name, port }: StrategyDefinition, spec: TaskSpec): string | u
   return spec.ports.some(({ host, protocol }) => host === port && protocol === 'tcp') ? `port ${port}` : undefined;
 };
 
-/** No task may take the name or the port of a strategy. */
+/** No task may take the name or the port of a strategy, or a relay port. */
 export function checkTask(state: ClusterState, spec: TaskSpec): Refusal | undefined {
   for (const strategy of sorted(strategies.all(state))) {
     const clash = clashOf(strategy, spec);
     if (clash !== undefined)
       return refused('refused', `${clash} is taken by strategy ${strategy.name}; choose another`);
   }
-  return undefined;
+  return spec.ports.map(({ host }) => relayRefusal(state, host)).find(Boolean);
+}
+
+function relayRefusal(state: ClusterState, port: number): Refusal | undefined {
+  const owner = relayOwner(state, port);
+  return owner ? refused('refused', `port ${port} is taken by ${owner}; choose another`) : undefined;
 }
 
 export function portOwner(state: ClusterState, port: number): string | undefined {
   const owner = sorted(strategies.all(state)).find((strategy) => strategy.port === port);
-  return owner && `strategy ${owner.name}`;
+  return owner ? `strategy ${owner.name}` : relayOwner(state, port);
 }
 
 function definitionRefusal(
@@ -66,6 +72,8 @@ function definitionRefusal(
     return refused('refused', `name: ${name} is the DNS name of a machine; choose another`);
   const rival = sorted(strategies.all(state)).find((other) => other.name !== name && other.port === port);
   if (rival !== undefined) return refused('refused', `port ${port} is taken by strategy ${rival.name}; choose another`);
+  const relay = relayRefusal(state, port);
+  if (relay !== undefined) return relay;
   const [chain] = [...chains.all(state).values(), ...all.flatMap((one) => one.chain ?? [])]
     .filter(({ spec }) => spec.port === port)
     .map(({ spec }) => spec.name)

@@ -80,6 +80,14 @@ const ENTITY_FIELDS = {
   ),
   requirements: Type.Optional(Requirements),
   data: DataPath,
+  dataPart: Type.Optional(
+    Type.String({
+      pattern: '^(?!/|(.*/)?\\.\\.(/|$))([^$\\u0000-\\u001f]|\\$TASKORG_SLOT)+$',
+      maxLength: 256,
+      expected: 'a relative path without .., such as parts/$TASKORG_SLOT.csv',
+      description: 'The file or directory of the data set that a replica sees, in place of all of it.',
+    }),
+  ),
   output: Type.Optional(Check),
 };
 const TASK_FIELDS = { ...ENTITY_FIELDS, files: Type.Optional(FilesField) };

@@ -6,6 +6,8 @@ export const STRATEGY_LIMITS = {
   entities: 32,
   parameters: 64,
   referencesPerEntity: 16,
+  /** Replicas in one list of addresses, from slot 0. */
+  listedReplicas: 256,
   replacements: 8,
   auxiliaries: 8,
   probes: 8,

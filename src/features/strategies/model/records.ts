@@ -46,8 +46,14 @@ const Check = Type.Union([
 ]);
 export type Check = Static<typeof Check>;
 
-/** `port` null: the entity's output. */
-const Reference = Closed({ instance: InstanceName, entity: EntityName, port: Null(Port) });
+const Reference = Closed({
+  instance: InstanceName,
+  entity: EntityName,
+  /** Null: the entity's output. */
+  port: Null(Port),
+  /** It lists every replica, by DNS name or by relay port, and does not wait for them. Since version 12. */
+  replicas: Type.Optional(OneOf('dns', 'relay')),
+});
 export type Reference = Static<typeof Reference>;
 
 const Entity = Closed({
@@ -56,12 +62,18 @@ const Entity = Closed({
   spec: TaskSpec,
   storageBytes: Whole(),
   dataPath: Null(Str(256)),
+  /** What it sees there in place of the whole data set. Since version 12. */
+  dataPart: Type.Optional(Str(256)),
   /** Values that are known only at run time. The spec has a placeholder for each. */
   references: Type.Array(Reference, { maxItems: LIMITS.referencesPerEntity }),
   /** `stdout`: its last line, once the entity has completed. */
   output: Null(Type.Union([Type.Literal('stdout'), Check])),
 });
 export type Entity = Static<typeof Entity>;
+
+/** Whether one of these references makes its entity start after that one, and stop before it. */
+export const waitsFor = (references: readonly Reference[], instance: string, entity: string): boolean =>
+  references.some((one) => one.instance === instance && one.entity === entity && one.replicas === undefined);
 
 const Probe = Closed({
   entity: EntityName,

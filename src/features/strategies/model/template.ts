@@ -1,18 +1,20 @@
 import type { FieldIssue } from '../../../model/errors.ts';
-import { isRecord, joinPath } from '../../../model/schema-check.ts';
 import { didYouMean } from '../../../model/suggest.ts';
+import { EXPRESSION } from '../../../model/template-text.ts';
 import type { Reference } from './records.ts';
 
 // `${parameter}` is filled in when an architecture is configured. `${entity.field}` becomes a placeholder, which the replica's
 // machine fills in at each start. `$${` is a literal `${`.
 
-const EXPRESSION = /\$\$\{|\$\{([^{}]{0,200})\}/g;
-const MENTION = /^(?:([a-z0-9-]+)\.)?([\w-]+)\.(host|port|address|output)(?::(\d{1,5}))?$/;
+const MENTION = /^(?:([a-z0-9-]+)\.)?([\w-]+)\.(host|port|address|addresses|output)(?::(\d{1,5}))?$/;
 /** Plain text to both YAML and the shell. */
 const MARKED = /task-org-ref~([^~]*)~/g;
 const PLACEHOLDER = /\{\{task-org-value:([^{}:]*):(\w+)\}\}/g;
 
-export type Field = 'host' | 'port' | 'address' | 'output';
+/** In `dataPart`, this stands for the replica's number. */
+export const SLOT_VARIABLE = '$TASKORG_SLOT';
+
+export type Field = 'host' | 'port' | 'address' | 'addresses' | 'output';
 
 /** A reference as it was written. */
 export interface Mention {
@@ -21,16 +23,6 @@ export interface Mention {
   readonly entity: string;
   readonly field: Field;
   readonly port: number | undefined;
-}
-
-/** Copies a document with each text replaced. */
-export function mapTexts<T>(value: T, path: string, map: (text: string, path: string) => string): T {
-  if (typeof value === 'string') return map(value, path) as T;
-  if (Array.isArray(value)) return value.map((item: unknown, i) => mapTexts(item, joinPath(path, i), map)) as T;
-  if (!isRecord(value)) return value;
-  return Object.fromEntries(
-    Object.entries(value).map(([key, item]) => [key, mapTexts(item, joinPath(path, key), map)]),
-  ) as T;
 }
 
 const mark = (expression: string): string => `task-org-ref~${expression}~`;
@@ -51,9 +43,10 @@ export function fillIn(text: string, path: string, values: ReadonlyMap<string, s
   return text.replace(EXPRESSION, (all, expression?: string) => {
     if (expression === undefined) return '${';
     if (MENTION.test(expression)) return mark(expression);
+    if (`$${expression}` === SLOT_VARIABLE && path.endsWith('.dataPart')) return SLOT_VARIABLE;
     const value = values.get(expression);
     const problem = expression.includes('.')
-      ? 'is not a reference: expected ENTITY.address, .host, .port or .output'
+      ? 'is not a reference: expected ENTITY.address, .addresses, .host, .port or .output'
       : `is not a parameter${didYouMean(expression, values.keys())}: declare it under parameters`;
     if (value === undefined)
       issues.push({ path, message: `${all} ${problem}, or write $${all} for the text itself`, isUnknownName: true });
@@ -75,13 +68,13 @@ export const mapMentions = (text: string, map: (mention: Mention) => string): st
     });
   });
 
-export const referenceKey = ({ instance, entity, port }: Reference): string =>
-  `${instance}/${entity}/${port ?? 'output'}`;
+export const referenceKey = ({ instance, entity, port, replicas }: Reference): string =>
+  `${instance}/${entity}/${port ?? 'output'}${replicas ? `/${replicas}` : ''}`;
 
 export const placeholder = (reference: Reference, field: Field): string =>
   `{{task-org-value:${referenceKey(reference)}:${field}}}`;
 
-/** `values`: by `referenceKey`, an output or HOST:PORT. */
+/** `values`: by `referenceKey`, an output, HOST:PORT, or a list of those. */
 export const resolvePlaceholders = (text: string, values: ReadonlyMap<string, string>): string =>
   text.replace(PLACEHOLDER, (all, key: string, field: string) => {
     const value = values.get(key);

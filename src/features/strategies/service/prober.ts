@@ -13,7 +13,7 @@ import { extract, judge, type Sample, sampleOf } from '../core/quality.ts';
 import { clip, STRATEGY_LIMITS } from '../model/limits.ts';
 import { type Entity, type Instance, instances, isUp, type Probe } from '../model/records.ts';
 import { ask, type LocalReplica } from './checks.ts';
-import { sealOutput } from './references.ts';
+import { sealOutput } from './pre-start.ts';
 
 // Each machine probes its own replicas and reads their outputs. Only changes of a verdict are urgent enough for the log.
 
