@@ -3,7 +3,15 @@ import type { Command } from 'commander';
 import { inputName, readInput } from '../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { clientAction, examples, formatOption, listOptions, wideOption } from '../../terminal/command.ts';
+import {
+  clientAction,
+  collect,
+  examples,
+  formatOption,
+  listOptions,
+  pairs,
+  wideOption,
+} from '../../terminal/command.ts';
 import { type ListOptions, print, printList, printTable } from '../../terminal/output.ts';
 import { Poll } from '../../terminal/poll.ts';
 import { showProgress } from '../../terminal/progress.ts';
@@ -57,7 +65,7 @@ async function untilStarted(client: ApiClient, started: SessionView, quiet: bool
     session = (await chainClient(client).get(started.chain)).sessions.find(({ name }) => name === started.name);
   }
   progress.end();
-  if (session?.state === 'running') return session;
+  if (session?.state === 'running' || session?.ended) return session;
   throw new TaskOrgError(
     'refused',
     `chain ${sessionLabel(started)} was not started: ${session?.message || 'it was stopped'}`,
@@ -159,19 +167,29 @@ function sessionCommands(chain: Command): void {
   const verb = (usage: string, description: string) =>
     chain.command(usage).description(description).addOption(sessionOption());
 
-  const init = verb('init <chain>', 'create a session without starting it');
-  clientAction(init, async (client, name: string, { session }: SessionOptions) => {
-    print(sessionLabel(await chainClient(client).init(name, session)));
+  const withValues = (usage: string, description: string) =>
+    verb(usage, description).option(
+      '--set <name=value>',
+      'a parameter, which the session keeps (repeatable)',
+      collect,
+      [],
+    );
+  type Options = SessionOptions & { readonly set: string[]; readonly detach?: true };
+
+  const init = withValues('init <chain>', 'create a session without starting it');
+  clientAction(init, async (client, name: string, { session, set }: Options) => {
+    print(sessionLabel(await chainClient(client).init(name, session, pairs('--set', set))));
   });
 
-  const start = verb('start <chain>', 'plan a session and start its handlers, all or none')
+  const start = withValues('start <chain>', 'plan a session and start its handlers, all or none')
     .option('-d, --detach', 'do not wait until the handlers are ready')
     .addOption(formatOption('table, or json'));
-  clientAction(start, async (client, name: string, { session, detach, format }: SessionOptions & { detach?: true }) => {
-    const started = await chainClient(client).start(name, session);
+  clientAction(start, async (client, name: string, { session, set, detach, format }: Options) => {
+    const started = await chainClient(client).start(name, session, pairs('--set', set));
     const view = detach ? started : await untilStarted(client, started, format === 'json');
     if (format === 'json') print(JSON.stringify(view));
     else if (view.plan) printPlan(view.plan);
+    else print(`chain ${sessionLabel(view)}: ${view.message}`);
   });
 
   const stop = verb('stop <chain>', "remove a session's tasks");

@@ -2,6 +2,7 @@ import { createInterface } from 'node:readline';
 import type { ApiClient } from '../../client/api-client.ts';
 import { queryString } from '../../client/query-string.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import type { ParameterValues } from '../../model/parameters.ts';
 import type { TelemetryPage } from '../telemetry/schemas.ts';
 import { encodeFrame, PACKETS_TYPE, readFrames } from './frames.ts';
 import { CHAIN_LIMITS, DEFAULT_SESSION, handlersWithFiles } from './model.ts';
@@ -61,12 +62,16 @@ async function profile(
   client: ApiClient,
   chain: string,
   sample: Packet,
-  options: { readonly count?: number | undefined; readonly onEvent?: (event: Views.ProfileEvent) => void } = {},
+  options: {
+    readonly session?: string | undefined;
+    readonly count?: number | undefined;
+    readonly onEvent?: (event: Views.ProfileEvent) => void;
+  } = {},
 ): Promise<readonly Views.ProfileRow[]> {
   async function* body(): AsyncGenerator<Uint8Array> {
     yield sample.body;
   }
-  const path = `${chainPath(chain)}/profile${queryString({ count: options.count })}`;
+  const path = `${chainPath(chain)}/profile${queryString({ count: options.count, session: options.session })}`;
   const response = await client.stream('POST', path, { 'content-type': sample.type ?? DEFAULT_MEDIA_TYPE }, body());
   for await (const line of createInterface({ input: response })) {
     const event = JSON.parse(line) as Views.ProfileEvent;
@@ -108,11 +113,11 @@ export const chainClient = (client: ApiClient) => ({
       : client.json('POST', '/v1/chain-plans', (await readFiles(chain, options)).document),
   profile: (chain: string, sample: Packet, options?: Parameters<typeof profile>[3]) =>
     profile(client, chain, sample, options),
-  init: (chain: string, session = DEFAULT_SESSION): Promise<Views.SessionView> =>
-    client.json('POST', `${sessionPath(chain, session)}/init`),
+  init: (chain: string, session = DEFAULT_SESSION, parameters?: ParameterValues): Promise<Views.SessionView> =>
+    client.json('POST', `${sessionPath(chain, session)}/init`, { parameters }),
   /** Resolves while the session is still starting. Packets may be sent at once; they wait for it. */
-  start: (chain: string, session = DEFAULT_SESSION): Promise<Views.SessionView> =>
-    client.json('POST', `${sessionPath(chain, session)}/start`),
+  start: (chain: string, session = DEFAULT_SESSION, parameters?: ParameterValues): Promise<Views.SessionView> =>
+    client.json('POST', `${sessionPath(chain, session)}/start`, { parameters }),
   stop: (chain: string, session = DEFAULT_SESSION): Promise<Views.SessionView> =>
     client.json('POST', `${sessionPath(chain, session)}/stop`),
   /** The chain, or only one session. */

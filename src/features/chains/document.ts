@@ -6,7 +6,8 @@ import { didYouMean } from '../../model/suggest.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
 import { readSingleSource } from '../../model/yaml-source.ts';
 import { withFiles } from '../mounts/model.ts';
-import { ANY_NODE_TYPE, CHAIN_LIMITS, type ChainSpec, type Handler, type Variant } from './model.ts';
+import { ANY_NODE_TYPE, CHAIN_LIMITS, type ChainSpec, type Handler, lastHandlers, type Variant } from './model.ts';
+import { usageIssues } from './model/parameters.ts';
 import { ChainDocument, type HandlerDocument, TASK_FIELDS, type VariantDocument } from './schemas.ts';
 
 type Refused = { readonly ok: false; readonly issues: readonly FieldIssue[] };
@@ -30,6 +31,8 @@ export function parseChainDocument(document: unknown): ChainDocumentResult {
   const read = entries.map(([name, handler]) => readHandler(name, handler, issues, budget));
   if (budget.bytes < 0) return TOO_LARGE;
   const handlers = sortHandlers(read, issues);
+  issues.push(...sourceIssues(read));
+  const parameters = readParameters(doc, issues);
   if (issues.length > 0) return { ok: false, issues: issues.slice(0, MAX_ISSUES) };
   const delivery = doc.delivery ?? 'retry';
   const spec: ChainSpec = {
@@ -44,6 +47,8 @@ export function parseChainDocument(document: unknown): ChainDocumentResult {
     replanAfterMs: parseDurationMs(doc.replanAfter) ?? 10_000,
     ...(doc.port !== undefined && { port: doc.port }),
     ...(doc.source !== undefined && { source: doc.source }),
+    ...(parameters && { parameters }),
+    ...(lastHandlers(handlers).length > 1 && { joinsResults: true }),
     handlers,
   };
   if (new TextEncoder().encode(JSON.stringify(spec)).length <= CHAIN_LIMITS.specBytes) return { ok: true, spec };
@@ -70,10 +75,37 @@ const TOO_LARGE = refuse(
   `exceed ${CHAIN_LIMITS.specBytes / 1024} KiB; move long values into configs or images`,
 );
 
+function readParameters({ parameters = {}, handlers }: ChainDocument, issues: FieldIssue[]): ChainSpec['parameters'] {
+  const names = Object.keys(parameters);
+  if (names.length === 0) return undefined;
+  if (names.length > CHAIN_LIMITS.parameters)
+    issues.push({ path: 'parameters', message: `expected at most ${CHAIN_LIMITS.parameters}` });
+  else issues.push(...usageIssues(handlers, names).slice(0, MAX_ISSUES));
+  return Object.fromEntries(names.map((name) => [name, parameters[name]?.toString() ?? null]));
+}
+
+function sourceIssues(handlers: readonly Handler[]): FieldIssue[] {
+  const source = handlers.find(({ isSource }) => isSource);
+  if (source === undefined) return [];
+  const own = `handlers.${source.name}`;
+  const conditions: [isWrong: boolean, path: string, message: string][] = [
+    [source.after.length > 0, `${own}.after`, 'a source has no input; leave it out'],
+    [(source.pin.replicas ?? 1) > 1, `${own}.replicas`, 'a source has one replica; start a session for each stream'],
+    [handlers.length === 1, own, `nothing receives its packets; add a handler with after: ${source.name}`],
+  ];
+  for (const { name, isSource, after } of handlers.filter((one) => one !== source))
+    conditions.push(
+      isSource
+        ? [true, `handlers.${name}.source`, `${source.name} is the source already; start a session for each stream`]
+        : [after.length === 0, `handlers.${name}`, `has no input; add after: ${source.name}`],
+    );
+  return conditions.flatMap(([isWrong, path, message]) => (isWrong ? { path, message } : []));
+}
+
 /** Each variant reads the handler's fields again, and takes their size from `budget`. None is read once that is used up. */
 function readHandler(name: string, doc: HandlerDocument, issues: FieldIssue[], budget: { bytes: number }): Handler {
   const path = `handlers.${name}`;
-  const { after = [], variants, variant, node, replicas, maxReplicas = 8, ...defaults } = doc;
+  const { after = [], source, variants, variant, node, replicas, maxReplicas = 8, ...defaults } = doc;
   const entries = Object.entries(variants ?? { [ONLY_VARIANT]: {} });
   if (entries.length === 0 || entries.length > CHAIN_LIMITS.variants)
     issues.push({
@@ -100,6 +132,7 @@ function readHandler(name: string, doc: HandlerDocument, issues: FieldIssue[], b
   return {
     name,
     after: [after].flat(),
+    ...(source && { isSource: true }),
     variants: entries.slice(0, CHAIN_LIMITS.variants).flatMap(read),
     maxReplicas,
     pin: {
@@ -157,11 +190,10 @@ function readVariant(name: string, doc: VariantDocument, report: (issue: FieldIs
   ];
 }
 
-/** Topological order by depth-first search. Reports unknown inputs, cycles, and more than one last handler. */
+/** Topological order by depth-first search. Reports unknown inputs and cycles. */
 function sortHandlers(handlers: readonly Handler[], issues: FieldIssue[]): Handler[] {
   const byName = new Map(handlers.map((handler) => [handler.name, handler]));
   const sorted = new Set<Handler>();
-  const issuesBefore = issues.length;
   const visit = (handler: Handler, trail: readonly string[]): void => {
     if (sorted.has(handler)) return;
     const report = (message: string) => issues.push({ path: `handlers.${handler.name}.after`, message });
@@ -180,13 +212,5 @@ function sortHandlers(handlers: readonly Handler[], issues: FieldIssue[]): Handl
     sorted.add(handler);
   };
   for (const handler of handlers) visit(handler, []);
-  const last = handlers
-    .filter(({ name }) => !handlers.some(({ after }) => after.includes(name)))
-    .map(({ name }) => name);
-  if (last.length > 1 && issues.length === issuesBefore)
-    issues.push({
-      path: 'handlers',
-      message: `expected one last handler, but nothing comes after ${last.join(' and ')}; connect them with after`,
-    });
   return [...sorted];
 }

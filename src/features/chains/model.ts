@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Closed, NodeIdSchema, Str, WallSchema, Whole } from '../../model/record-schemas.ts';
+import { Closed, NodeIdSchema, Null, Str, WallSchema, Whole } from '../../model/record-schemas.ts';
 import { TaskSpec } from '../../model/task-spec.ts';
 import { shippedSeeds } from '../mounts/model.ts';
 
@@ -12,6 +12,9 @@ export const CHAIN_LIMITS = {
   sessionsPerChain: 16,
   handlers: 16,
   variants: 8,
+  parameters: 32,
+  /** The values of one session, as JSON. */
+  valueBytes: 8 * 1024,
   nodeTypes: 16,
   replicas: 64,
   concurrency: 256,
@@ -64,6 +67,8 @@ export const Handler = Closed({
   name: HandlerName,
   /** Empty: it receives the chain's input. */
   after: Type.Array(HandlerName, { maxItems: CHAIN_LIMITS.handlers }),
+  /** It produces the packets, and is the only handler without `after`. From records version 12. */
+  isSource: Type.Optional(Type.Literal(true)),
   variants: Type.Array(Variant, { minItems: 1, maxItems: CHAIN_LIMITS.variants }),
   maxReplicas: Whole(1, CHAIN_LIMITS.replicas),
   pin: Closed({
@@ -73,6 +78,13 @@ export const Handler = Closed({
   }),
 });
 export type Handler = Static<typeof Handler>;
+
+/** The handlers whose outputs are the result. */
+export const lastHandlers = (handlers: readonly Handler[]): Handler[] =>
+  handlers.filter(({ name }) => !handlers.some(({ after }) => after.includes(name)));
+
+export const SessionValues = Type.Record(Str(64), Str(4096));
+export type SessionValues = Static<typeof SessionValues>;
 
 export const ChainSpec = Closed({
   name: ChainName,
@@ -89,7 +101,11 @@ export const ChainSpec = Closed({
   replanAfterMs: Whole(1, CHAIN_LIMITS.timeoutMs),
   port: Type.Optional(Whole(1, 65535)),
   source: Type.Optional(Str(128)),
-  /** Each comes after its inputs. The output of the last is the result. */
+  /** Each with its default, or null if it is required. From records version 12. */
+  parameters: Type.Optional(Type.Record(Str(64), Null(Str(4096)))),
+  /** It has several last handlers. Peers before records version 12 would return one's output, so they must refuse it. */
+  joinsResults: Type.Optional(Type.Literal(true)),
+  /** Each comes after its inputs. */
   handlers: Type.Array(Handler, { minItems: 1, maxItems: CHAIN_LIMITS.handlers }),
 });
 export type ChainSpec = Static<typeof ChainSpec>;
@@ -165,6 +181,8 @@ export const Stage = Closed({
   concurrency: Variant.properties.concurrency,
   /** All its replicas have been ready at least once. */
   started: Type.Boolean(),
+  /** Of a source: why it gives no packets, or why they do not complete. From records version 12. */
+  problem: Type.Optional(Str(1024)),
 });
 export type Stage = Static<typeof Stage>;
 const Stages = Type.Array(Stage, { maxItems: CHAIN_LIMITS.handlers });
@@ -200,6 +218,10 @@ export const SessionRecord = Closed({
   isUnrepaired: Type.Optional(Type.Literal(true)),
   /** Of a profiling session: it keeps its plan, and is deleted at this time at the latest. */
   expiresAt: Type.Optional(WallSchema),
+  /** The values that it was given. From records version 12. */
+  parameters: Type.Optional(SessionValues),
+  /** It was stopped by the end of its source's stream. From records version 12. */
+  hasEnded: Type.Optional(Type.Literal(true)),
 });
 export type SessionRecord = Static<typeof SessionRecord>;
 

@@ -1,7 +1,8 @@
 import type { ApiClient } from '../../client/api-client.ts';
 import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '../restore.ts';
 import { chainClient } from './client.ts';
-import { sessions } from './core/records.ts';
+import { chains, sessions } from './core/records.ts';
+import { keptValues } from './model/parameters.ts';
 import { CHAIN_LABEL, isActive, type SessionRecord, sessionLabel } from './model.ts';
 
 /** A session's plan names machines of the exported cluster, so it is started anew. Handlers have no data. */
@@ -16,8 +17,10 @@ export function chainRestore(
   async function start(session: SessionRecord): Promise<void> {
     const existing = (await api.get(session.chain)).sessions.find(({ name }) => name === session.name);
     if (existing?.state === 'starting' || existing?.state === 'running') return;
-    if (isActive(session)) await api.start(session.chain, session.name);
-    else if (existing === undefined) await api.init(session.chain, session.name);
+    const spec = recordsOf(manifest, chains).get(session.chain)?.spec;
+    const values = spec && keptValues(spec, session.parameters);
+    if (isActive(session)) await api.start(session.chain, session.name, values);
+    else if (existing === undefined) await api.init(session.chain, session.name, values);
   }
 
   return {

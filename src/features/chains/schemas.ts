@@ -1,4 +1,5 @@
 import { type Static, type TSchema, Type } from 'typebox';
+import { ParameterDefaults } from '../../model/parameters.ts';
 import { Closed } from '../../model/record-schemas.ts';
 import { CONTAINER_DOCUMENT_FIELDS } from '../../model/task-container.ts';
 import { Duration, Size, Whole } from '../../model/document-fields.ts';
@@ -67,6 +68,7 @@ const HandlerDocument = Closed(
         expected: "a handler's name, or a list of them",
       }),
     ),
+    source: Type.Optional(Type.Boolean({ description: "It produces the chain's packets, one for each GET." })),
     variants: Type.Optional(MapOf(VariantName, VariantDocument, "Alternatives. The handler's fields are defaults.")),
     variant: Type.Optional(Type.String({ maxLength: 64, description: 'Pins the variant.' })),
     node: Type.Optional(Machine('Pins the machine, by name or id.')),
@@ -103,6 +105,7 @@ export const ChainDocument = Closed(
     source: Type.Optional(Machine('The machine where packets enter, for link times.')),
     startTimeout: Type.Optional(Timeout(1000, 'Time for handlers to become ready; 2m by default.')),
     replanAfter: Type.Optional(Timeout(1000, 'How long a machine must be up before it is used; 10s by default.')),
+    parameters: Type.Optional(ParameterDefaults),
     handlers: MapOf(HandlerName, HandlerDocument, 'The steps of the chain, by name.'),
   },
   { description: 'A graph of HTTP handlers.', aliases: { mode: 'delivery', fps: 'rate' } },

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
+import { ParameterValues } from '../../model/parameters.ts';
 import { Closed, Null } from '../../model/record-schemas.ts';
-import { Constraints, InstanceName, Name, ParameterValues } from './model/documents.ts';
+import { Constraints, InstanceName, Name } from './model/documents.ts';
 import { DataSet, HistoryEntry, InstanceState, OneOf, Phase, StrategyState } from './model/records.ts';
 
 // Bodies and answers of the routes.

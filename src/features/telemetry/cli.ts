@@ -40,7 +40,7 @@ export function telemetryCommand(program: Command): void {
       );
       const all = Object.keys(TABLES[table].properties);
       // The table leaves out ids, and sensors that no machine has.
-      const columns = [...new Set([...LEADING, ...all.filter((name) => !name.endsWith('_ID'))])]
+      const columns = [...new Set([...LEADING, ...all.filter((name) => !name.endsWith('_ID') && name !== 'replica')])]
         .filter(
           (name) => all.includes(name) && (LEADING.includes(name) || page.items.some((row) => row[name] !== null)),
         )

@@ -19,9 +19,12 @@ export const Span = Type.Object({
   handler: Text,
   variant: Text,
   node: Text,
+  /** The task and slot of the replica. Releases before 0.6.0 record neither. */
+  task: Type.Optional(Text),
+  replica: Type.Optional(Amount),
   /** The handler whose output arrived last; empty for the chain's input. */
   via: Text,
-  /** Packets that the handler's replicas can process at a time. */
+  /** Packets that the handler's replicas can process at a time; 0 for a source. */
   capacity: Amount,
   recv: Amount,
   start: Amount,

@@ -19,7 +19,7 @@ export function viewRows({ table, at, nodeId, node, rows }: Sample): Record<stri
     timestamp: at / 1000,
     node_ID: nodeId,
     node,
-    ...(replica && { session_ID: replica.id, handler_ID: replica.slot, task: replica.name }),
+    ...(replica && { session_ID: replica.id, handler_ID: replica.slot, task: replica.name, replica: replica.slot }),
     ...Object.fromEntries(columns.map((column, i) => [column, values[i] ?? null])),
   }));
 }

@@ -36,6 +36,7 @@ export const ProcInfo = Type.Object({
   task: Type.String(),
   node_ID: Type.String(),
   node: Type.String(),
+  replica: Type.Integer({ description: "replica slot; with task, the key to a chain's packet_info" }),
 });
 export type ProcInfo = Static<typeof ProcInfo>;
 

@@ -99,6 +99,14 @@ export function route<const Role extends string, Details extends RouteDetails>(
   };
 }
 
+/** Options for a route that takes a request without a body as one with an empty object. */
+export const OPTIONAL_BODY = {
+  preValidation: (request: { body: unknown }, _reply: unknown, done: () => void): void => {
+    request.body ||= {};
+    done();
+  },
+};
+
 /** The options of a route that the OpenAPI document leaves out. */
 export const hiddenRoute = <const Role extends string>(role: Role) => ({ config: { role }, schema: { hide: true } });
 

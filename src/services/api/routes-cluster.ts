@@ -9,7 +9,7 @@ import type { NodeId } from '../../model/ids.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { replicatesByDefault } from './default-replication.ts';
-import { fields, flag, NodeParam, route, type Routes } from './openapi.ts';
+import { fields, flag, NodeParam, OPTIONAL_BODY, route, type Routes } from './openapi.ts';
 import { hasMajorityWithout, isCutOff, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
 import { recoveryRoutes } from './routes-recovery.ts';
 import { ChangeView, ClusterView, EventView, itemsOf, listOf, NodeView, SettingView, TokenView } from './schemas.ts';
@@ -176,11 +176,7 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
           uses: Type.Optional(Type.Integer({ minimum: 1, maximum: 10_000 })),
         }),
       }),
-      // No body asks for the defaults.
-      preValidation: (request, _reply, done) => {
-        request.body ??= {};
-        done();
-      },
+      ...OPTIONAL_BODY,
     },
     async (request) => {
       const expiresMs = request.body.expiresMs ?? 3_600_000;

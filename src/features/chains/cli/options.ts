@@ -7,8 +7,8 @@ export interface SessionOptions {
   readonly format?: string;
 }
 
-export const sessionOption = (): Option =>
-  new Option('-s, --session <name>', 'the session (default: main)').argParser((text) => {
+export const sessionOption = (meaning = 'the session'): Option =>
+  new Option('-s, --session <name>', `${meaning} (default: main)`).argParser((text) => {
     const [issue] = checkValue(SessionName, text);
     if (issue) throw new InvalidArgumentError(issue.message);
     return text;

@@ -154,16 +154,23 @@ export function profileCommand(chain: Command): void {
     .command('profile <chain> <sample>')
     .description('measure the links, and each variant on each node type, with a typical packet (- for standard input)')
     .addOption(typeOption())
+    .addOption(sessionOption('use the parameters of this session'))
     .option('-n, --count <packets>', 'packets per measurement (default: 10)', whole(1, 1000))
     .addOption(formatOption('table, or json (one object a line)'));
   clientAction(
     profile,
-    async (client, name: string, sample: string, options: { type?: string; count?: number; format: string }) => {
+    async (
+      client,
+      name: string,
+      sample: string,
+      options: SessionOptions & { type?: string; count?: number; format: string },
+    ) => {
       checkFiles([sample]);
       const progress = showProgress(false);
       const items = await chainClient(client)
         .profile(name, await readPacket(sample, options.type), {
           count: options.count,
+          session: options.session,
           onEvent: ({ progress: step, warning }) => {
             progress.end();
             if (step) progress.step(step);

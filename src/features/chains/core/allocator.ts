@@ -19,7 +19,7 @@ export interface Option {
 
 /** Plain data, so that it can go to a worker thread. */
 export interface Problem {
-  /** In topological order; `inputs` are positions in this list. The last handler gives the result. */
+  /** In topological order; `inputs` are positions in this list. Handlers that are no input give the result. */
   readonly handlers: readonly { readonly inputs: readonly number[]; readonly options: readonly Option[] }[];
   /** Per machine: free cores, memory and GPUs. */
   readonly capacity: readonly (readonly number[])[];

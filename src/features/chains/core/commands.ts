@@ -5,7 +5,7 @@ import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import { sameValue } from '../../../core/state/stable.ts';
 import type { Change, ClusterState } from '../../../core/state/types.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
-import { Closed, NodeIdSchema, WallSchema } from '../../../model/record-schemas.ts';
+import { Closed, NodeIdSchema, Str, WallSchema } from '../../../model/record-schemas.ts';
 import { shippedRefusal } from '../../mounts/core.ts';
 import {
   CHAIN_LIMITS,
@@ -19,6 +19,8 @@ import {
   Plan,
   SessionName,
   type SessionRecord,
+  SessionValues,
+  type Stage,
   seedsOfChain,
   sessionLabel,
 } from '../model.ts';
@@ -33,7 +35,8 @@ const noChain = (name: string): Refusal =>
 const noSession = (name: string): Refusal =>
   refused('not_found', `there is no session ${name}; task-org chain start creates it`);
 
-const graphOf = ({ handlers }: ChainSpec) => handlers.map(({ name, after }) => [name, after]);
+const graphOf = ({ handlers }: ChainSpec) =>
+  handlers.map(({ name, after, isSource = false }) => [name, after, isSource]);
 
 /** Why `putChain` would refuse. */
 export function checkChain(state: ClusterState, spec: ChainSpec): Refusal | undefined {
@@ -45,6 +48,8 @@ export function checkChain(state: ClusterState, spec: ChainSpec): Refusal | unde
   const active = sessionsOf(state, spec.name).find(isActive);
   if (before && active && !sameValue(graphOf(before.spec), graphOf(spec)))
     return refused('refused', `handlers and links cannot change while session ${active.name} runs; stop it first`);
+  if (before && active && !sameValue(before.spec.parameters ?? {}, spec.parameters ?? {}))
+    return refused('refused', `parameters and defaults cannot change while session ${active.name} runs; stop it first`);
   return shippedRefusal(state, seedsOfChain(spec));
 }
 
@@ -93,7 +98,7 @@ function startSession(
   change: Change,
   chain: string,
   name = DEFAULT_SESSION,
-  { plan, expiresAt }: Pick<SessionRecord, 'plan' | 'expiresAt'> = {},
+  { plan, expiresAt, parameters }: Pick<SessionRecord, 'plan' | 'expiresAt' | 'parameters'> = {},
 ): ApplyResult {
   const before = sessionOf(change.state, chain, name);
   if (before && isActive(before)) return refused('refused', `session ${name} is ${before.state} already`);
@@ -103,6 +108,7 @@ function startSession(
     ...newSession(change, chain, name),
     state: 'starting',
     ...(expiresAt !== undefined && { expiresAt }),
+    ...(parameters && { parameters }),
   };
   if (plan) return deployPlan(change, session, plan, []);
   putSession(change, session, 'starting');
@@ -151,6 +157,7 @@ export function runChain(change: Change, spec: ChainSpec): ApplyResult {
 }
 
 const SESSION = { chain: ChainName, session: SessionName };
+const NEW_SESSION = { ...SESSION, parameters: Type.Optional(SessionValues) };
 
 export const applyChainCommand = defineCommand({
   name: 'chain.apply',
@@ -169,13 +176,13 @@ export const removeChainCommand = defineCommand({
 export const initSessionCommand = defineCommand({
   name: 'chain.init',
   since: 8,
-  schema: Closed(SESSION),
-  apply: (change, { chain, session: name }) => {
+  schema: Closed(NEW_SESSION),
+  apply: (change, { chain, session: name, parameters }) => {
     const before = sessionOf(change.state, chain, name);
     if (before) return refused('already_exists', `session ${name} exists and is ${before.state}; choose another name`);
     const refusal = checkNewSession(change.state, chain);
     if (refusal) return refusal;
-    putSession(change, newSession(change, chain, name), 'initialized');
+    putSession(change, { ...newSession(change, chain, name), ...(parameters && { parameters }) }, 'initialized');
     return OK;
   },
 });
@@ -183,7 +190,7 @@ export const initSessionCommand = defineCommand({
 export const startSessionCommand = defineCommand({
   name: 'chain.start',
   since: 8,
-  schema: Closed({ ...SESSION, plan: Type.Optional(Plan), expiresAt: Type.Optional(WallSchema) }),
+  schema: Closed({ ...NEW_SESSION, plan: Type.Optional(Plan), expiresAt: Type.Optional(WallSchema) }),
   apply: (change, { chain, session, ...options }) => startSession(change, chain, session, options),
 });
 
@@ -201,6 +208,25 @@ export const deleteSessionCommand = defineCommand({
   apply: (change, { chain, session, force }) => {
     const record = sessionOf(change.state, chain, session);
     return record ? deleteSessions(change, [record], force) : noSession(session);
+  },
+});
+
+/** From the machine of a source: its stream has ended, or it has a problem. An empty message ends the problem. */
+export const reportSource = defineCommand({
+  name: 'chain.source',
+  since: 12,
+  schema: Closed({ ...SESSION, task: Str(63), hasEnded: Type.Boolean(), message: Str(1024) }),
+  apply: (change, { chain, session: name, task, hasEnded, message }) => {
+    const session = sessionOf(change.state, chain, name);
+    if (!session || ![...session.stages, ...session.previous].some((stage) => stage.task === task))
+      return refused('stale', 'the session has another source');
+    const update = (stage: Stage): Stage => (stage.task === task ? { ...stage, problem: message } : stage);
+    if (hasEnded) endSession(change, { ...withMessage(session, message), hasEnded }, 'stopped');
+    else {
+      putSession(change, { ...session, stages: session.stages.map(update), previous: session.previous.map(update) });
+      addEvent(change, 'chain.source', chain, `chain ${sessionLabel(session)}: ${message || 'its source works again'}`);
+    }
+    return OK;
   },
 });
 
@@ -245,4 +271,5 @@ export const requestCommands = [
   deleteSessionCommand,
   recordMeasurements,
   recordLinks,
+  reportSource,
 ];

@@ -76,6 +76,7 @@ export class Entry {
   /** Those of `#open` that are to be sent again. */
   readonly #due = new Set<Pending>();
   readonly #byId = new Map<number, Pending>();
+  #nextSequence = 1;
   #heldBytes = 0;
   #progressAt = 0;
   /** How many packets may be open beyond the handlers' capacity. */
@@ -84,6 +85,19 @@ export class Entry {
 
   get isIdle(): boolean {
     return this.#waiting.length === 0 && this.#open.size === 0;
+  }
+
+  get hasWaiting(): boolean {
+    return this.#waiting.length > 0;
+  }
+
+  get nextSequence(): number {
+    return this.#nextSequence;
+  }
+
+  /** Later packets get at least this sequence number. */
+  skipTo(sequence: number): void {
+    this.#nextSequence = Math.max(this.#nextSequence, sequence);
   }
 
   /** In retry mode, submit only while this holds. In drop mode, old packets are discarded. */
@@ -95,7 +109,7 @@ export class Entry {
     return this.#byId.has(id);
   }
 
-  /** A submitted packet has the sequence number `counts.accepted` afterwards, and is settled exactly once. */
+  /** A submitted packet gets the number `nextSequence`, and is settled exactly once. */
   step(event: EntryEvent, ctx: EntryContext, now: number): EntryEffect[] {
     this.#effects = [];
     if (event.type === 'submit') this.#accept(event.packet, event.size, ctx, now);
@@ -118,8 +132,9 @@ export class Entry {
   }
 
   #accept(packet: Packet, size: number, { spec }: EntryContext, now: number): void {
+    this.counts.accepted++;
     const pending: Pending = {
-      sequence: ++this.counts.accepted,
+      sequence: this.#nextSequence++,
       packet,
       acceptedAt: now,
       deadline: now + spec.timeoutMs,

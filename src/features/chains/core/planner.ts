@@ -30,8 +30,12 @@ function timeline(problem: Problem, options: readonly Option[]): { linksMs: numb
     finishMs[h] = last.sentMs + last.linkMs + option.timeMs;
     return last.linkMs;
   });
-  const { machine, outputBytes } = options.at(-1) as Option;
-  return { linksMs, latencyMs: (finishMs.at(-1) ?? 0) + linkMs(problem, machine, problem.source, outputBytes) };
+  const returnsMs = options.map(({ machine, outputBytes }, h) =>
+    problem.handlers.some(({ inputs }) => inputs.includes(h))
+      ? 0
+      : (finishMs[h] ?? 0) + linkMs(problem, machine, problem.source, outputBytes),
+  );
+  return { linksMs, latencyMs: Math.max(...returnsMs) };
 }
 
 /** For each handler that could be more accurate: what stands in the way. */

@@ -15,9 +15,11 @@ import {
   type Handler,
   NODE_TYPE_LABEL,
   type SessionRecord,
+  type SessionValues,
   type Stage,
   type Variant,
 } from '../model.ts';
+import { fillParameters } from '../model/parameters.ts';
 import type { Option, Problem } from './allocator.ts';
 import { links, sessions, tasksOfSession } from './records.ts';
 import { reusableStages } from './stages.ts';
@@ -32,6 +34,8 @@ const ASSUMED_LINK = { rttMs: 1, bytesPerMs: 12_500 };
 interface PlanOptions {
   /** The session that the plan is for: its resources count as free, and its stages stay where they can. */
   readonly session?: SessionRecord | undefined;
+  /** The values of the chain's parameters; the session's by default. */
+  readonly parameters?: SessionValues | undefined;
   /** Other tasks whose resources count as free. */
   readonly without?: readonly TaskId[];
   /** Why a variant is not to run on a machine for now. */
@@ -100,6 +104,8 @@ function timeOf(chain: ChainRecord, handler: Handler, variant: Variant, nodeType
   const outputBytes = measured[0]?.outputBytes ?? variant.outputBytes;
   const declared = [nodeType, ANY_NODE_TYPE].flatMap((type) => variant.times.filter((one) => one.nodeType === type))[0];
   if (declared === undefined && variant.times.length > 0) return undefined;
+  // A packet's time begins when the source has produced it, so one replica is always enough.
+  if (handler.isSource) return { timeMs: 0, outputBytes, source: 'declared' as const };
   const exact = measured.find((one) => one.nodeType === nodeType);
   if (exact) return { timeMs: exact.ms, outputBytes, source: 'measured' as const };
   if (declared) return { timeMs: declared.ms, outputBytes, source: 'declared' as const };
@@ -197,12 +203,14 @@ function linkTables(state: ClusterState, machines: readonly Candidate[]) {
 
 export function planInput(ctx: ClusterView, chain: ChainRecord, options: PlanOptions = {}): PlanInput {
   const { spec, measured, revision } = chain;
-  const { session, without = [], avoid } = options;
+  const { session, without = [], avoid, parameters = session?.parameters } = options;
   const ownTasks = tasksOfSession(ctx.state, session).map(({ id }) => id);
   const { candidates, imagesElsewhere } = machinesOf(ctx, [...without, ...ownTasks]);
   const running = session ? reusableStages(ctx.state, spec, session) : [];
   const setting = { chain, machines: prepareMachines(candidates, imagesElsewhere), running, avoid };
-  const perVariant = spec.handlers.map((handler) => handler.variants.map((one) => optionsOf(setting, handler, one)));
+  const perVariant = spec.handlers
+    .map((handler) => ({ ...handler, pin: fillParameters(handler.pin, spec, parameters) }))
+    .map((handler) => handler.variants.map((one) => optionsOf(setting, handler, one)));
   const { hasMeasuredLinks, ...tables } = linkTables(ctx.state, candidates);
   const source = candidates.findIndex((machine) => isNamed(machine, spec.source ?? ''));
   return {

@@ -8,9 +8,10 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { wallMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
-import { Closed, Str, Whole } from '../../../model/record-schemas.ts';
+import { Closed, checker, Str, Whole } from '../../../model/record-schemas.ts';
 import type { Submission } from '../../../model/records.ts';
 import { submissionId } from '../../../model/submission-id.ts';
+import { TaskSpec } from '../../../model/task-spec.ts';
 import {
   CHAIN_LABEL,
   CHAIN_LIMITS,
@@ -26,11 +27,13 @@ import {
   StartFailure,
   type Variant,
 } from '../model.ts';
+import { fillParameters } from '../model/parameters.ts';
 import { chains, sessionKey, sessionOf, sessions, variantDigest } from './records.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 
 // From plans to tasks. A session and its tasks change in one log entry, so no failure of the master can separate them.
 
+const checkSpec = checker(TaskSpec);
 const SUFFIXES = 36 ** 4;
 const UNREPAIRED_VERSION = 9;
 
@@ -86,7 +89,7 @@ export function reusableStages(state: ClusterState, spec: ChainSpec, session: Se
 export const isSameChoice = (a: Stage | Choice, b: Stage | Choice): boolean =>
   a.handler === b.handler && a.variant === b.variant && a.node === b.node && a.replicas === b.replicas;
 
-function newStage(change: Change, session: SessionRecord, choice: Choice, variant: Variant) {
+function newStage(change: Change, chain: ChainSpec, session: SessionRecord, choice: Choice, variant: Variant) {
   const { handler, node, replicas } = choice;
   const nameAt = (n: number) => `${session.chain}.${session.name}.${handler}.${(n % SUFFIXES).toString(36)}`;
   let suffix: number = change.index;
@@ -94,6 +97,7 @@ function newStage(change: Change, session: SessionRecord, choice: Choice, varian
   const { task, port, path, concurrency } = variant;
   const spec = {
     ...task,
+    ...fillParameters({ env: task.env, command: task.command, args: task.args }, chain, session.parameters),
     name: nameAt(suffix),
     replicas,
     constraints: [...task.constraints.slice(0, 31), `node.id==${node}`],
@@ -128,10 +132,15 @@ export function deployPlan(change: Change, session: SessionRecord, plan: Plan, e
     const variant = choice?.handler === name ? variantOf(chain.spec, choice) : undefined;
     if (choice === undefined || variant === undefined) return stale;
     const kept = reusable.find((stage) => isSameChoice(stage, choice));
-    const made = kept ? { stage: kept, submission: undefined } : newStage(change, session, choice, variant);
+    const made = kept ? { stage: kept, submission: undefined } : newStage(change, chain.spec, session, choice, variant);
     stages.push(made.stage);
     if (made.submission) submissions.push(made.submission);
   }
+  if (chain.spec.parameters && !submissions.every(({ spec }) => checkSpec(spec).ok))
+    return refused(
+      'refused',
+      "parameters: their values make a handler's command or environment too long; shorten them",
+    );
   const refusal = checkSubmissions(state, submissions);
   if (refusal) return refusal;
   const others = [...session.stages, ...session.previous].filter((stage) => !stages.includes(stage));

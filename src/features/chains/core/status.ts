@@ -44,7 +44,7 @@ export interface ChainStatus {
   readonly state: SessionState | 'missing';
   /** Every handler has a ready replica, so packets get results. */
   readonly ready: boolean;
-  /** Ready, with a plan that meets the chain's bounds. */
+  /** Ready, with a plan that meets the chain's bounds, and with a source, if any, whose packets complete. */
   readonly healthy: boolean;
   /** Why it is not healthy. */
   readonly reason: string;
@@ -63,6 +63,8 @@ export function chainStatus(ctx: ClusterView, chain: string, sessionName?: strin
     return notReady(`handler ${down.handler} on ${peerName(ctx.state, down.node)}: ${cause}`);
   }
   if (state === 'starting') return notReady('it is starting');
+  const problem = session.stages[0] && servingStage(ctx, session, session.stages[0])?.problem;
+  if (problem) return { state, ready: true, healthy: false, reason: problem };
   const { meetsBounds, explanation } = session.plan;
   return { state, ready: true, healthy: meetsBounds, reason: meetsBounds ? '' : (explanation[0] ?? '') };
 }

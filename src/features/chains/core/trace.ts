@@ -47,7 +47,8 @@ export function summarize(
 ): Pick<TraceView, 'packets' | 'handlers' | 'bottleneck'> {
   const packets = records.map(({ record, entry }) => waterfall(record, entry));
   const completed = packets.filter(({ status }) => status === 'ok');
-  const newest = records.find(({ record }) => record.status === 'ok')?.record.spans ?? [];
+  const spans = records.find(({ record }) => record.status === 'ok')?.record.spans ?? [];
+  const newest = spans.filter(({ capacity }) => capacity > 0);
   const handlers = newest.map(({ handler, variant, node, capacity }) => {
     const steps = completed.flatMap((packet) =>
       packet.steps.filter((step) => step.handler === handler && step.variant === variant && step.node === node),
@@ -85,5 +86,7 @@ export const packetRows = ({ session, sequence, spans }: PacketRecord, entry: st
       variant: span.variant,
       node: span.node,
       entry,
+      task: span.task ?? null,
+      replica: span.replica ?? null,
     })),
   );

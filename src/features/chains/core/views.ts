@@ -47,6 +47,7 @@ export function viewSession(ctx: ClusterView, session: SessionRecord): SessionVi
   const isDegraded = state === 'running' && !healthy;
   return {
     ...{ chain, name, state, ready, healthy, updatedAt, stages },
+    ...(session.hasEnded && { ended: true }),
     message: isDegraded ? [reason, message].filter(Boolean).join('; ') : message,
     accuracy: servedAccuracy(ctx, session),
     plan: plan ? viewPlan(ctx.state, plan) : null,
@@ -60,6 +61,12 @@ export const viewChain = (ctx: ClusterView, { spec, revision }: ChainRecord): Ch
   rate: spec.rate,
   latencyMs: spec.latencyMs || null,
   port: spec.port ?? null,
-  handlers: spec.handlers.map(({ name, after, variants }) => ({ name, after, variants: variants.map((v) => v.name) })),
+  parameters: Object.keys(spec.parameters ?? {}),
+  handlers: spec.handlers.map(({ name, isSource = false, after, variants }) => ({
+    name,
+    source: isSource,
+    after,
+    variants: variants.map((v) => v.name),
+  })),
   sessions: sessionsOf(ctx.state, spec.name).map((session) => viewSession(ctx, session)),
 });

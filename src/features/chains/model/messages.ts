@@ -25,7 +25,7 @@ const Work = Closed({
   id: Whole(),
   sequence: Whole(),
   route: Route,
-  /** Positions in the route. -1 is the entry. */
+  /** Positions in the route. The entry is -1 as a sender, and the route's length where it joins several results. */
   from: Whole(-1, CHAIN_LIMITS.handlers),
   to: Whole(0, CHAIN_LIMITS.handlers),
   /** Time left, rather than a deadline: clocks differ. */

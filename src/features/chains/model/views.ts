@@ -37,7 +37,8 @@ export const SessionView = Type.Object({
   name: Text(),
   state: Text('initialized, starting, running, stopped or failed'),
   ready: Type.Boolean({ description: 'packets get results' }),
-  healthy: Type.Boolean({ description: 'ready, and the plan meets the bounds' }),
+  healthy: Type.Boolean({ description: "ready, the plan meets the bounds, and a source's packets complete" }),
+  ended: Type.Optional(Type.Boolean({ description: "it was stopped by the end of its source's stream" })),
   message: Text('why it is not healthy, or the reason for the latest plan'),
   updatedAt: Amount('epoch ms'),
   accuracy: Null(Amount('of the variants that serve, or else are planned; null if one is no longer defined')),
@@ -61,7 +62,8 @@ export const ChainView = Type.Object({
   rate: Amount('packets per second'),
   latencyMs: Null(Amount('the bound')),
   port: Null(Amount()),
-  handlers: List(Type.Object({ name: Text(), after: List(Text()), variants: List(Text()) })),
+  parameters: List(Text(), 'their names'),
+  handlers: List(Type.Object({ name: Text(), source: Type.Boolean(), after: List(Text()), variants: List(Text()) })),
   sessions: List(SessionView),
 });
 export type ChainView = Static<typeof ChainView>;
@@ -114,6 +116,8 @@ export const PacketInfo = Type.Object({
   variant: Text(),
   node: Text(),
   entry: Text('the machine that gave the sequence number'),
+  task: Null(Text("the handler's task, as in proc_info; null if a release before 0.6.0 handled the packet")),
+  replica: Null(Amount('the slot of its replica')),
 });
 export type PacketInfo = Static<typeof PacketInfo>;
 

@@ -2,7 +2,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { TelemetryService } from '../../telemetry/service.ts';
-import { sessionKey, sessionOf, sessions } from '../core/records.ts';
+import { chains, sessionKey, sessionOf, sessions } from '../core/records.ts';
 import { DEFAULT_SESSION, isActive, sessionLabel } from '../model.ts';
 import { type Message, NO_BODY } from '../model/messages.ts';
 import type { Counts } from '../model/views.ts';
@@ -10,6 +10,7 @@ import { findChain } from './cluster.ts';
 import { LocalStages } from './local-stages.ts';
 import { PeerStreams } from './peer-streams.ts';
 import { type EntryParts, SessionEntry } from './session-entry.ts';
+import { SourceReader } from './source-reader.ts';
 
 /** This machine's part in moving packets: their entries, its handlers, and the streams to other machines. */
 export class DataPlane {
@@ -18,6 +19,8 @@ export class DataPlane {
   readonly #parts: EntryParts;
   /** By session key. */
   readonly #entries = new Map<string, SessionEntry>();
+  /** By the source's task. */
+  #readers = new Map<string, SourceReader>();
 
   constructor(ctx: FeatureContext, telemetry: TelemetryService) {
     this.streams = new PeerStreams(ctx, {
@@ -55,14 +58,36 @@ export class DataPlane {
     return this.#entries.get(key)?.core.counts;
   }
 
-  /** Releases what belongs to sessions and tasks that are gone. */
+  /** Releases what belongs to sessions and tasks that are gone, and reads the sources that are new. */
   sweep(): void {
     const all = sessions.all(this.#parts.ctx.driver.peer.state());
     for (const key of this.#entries.keys()) if (!all.has(key)) this.#entries.delete(key);
     this.#stages.sweep();
+    this.#syncSources();
+  }
+
+  /** A profiling session gets the user's sample instead of its source's packets. */
+  #syncSources(): void {
+    const { ctx } = this.#parts;
+    const state = ctx.driver.peer.state();
+    const earlier = this.#readers;
+    this.#readers = new Map();
+    for (const session of sessions.all(state).values()) {
+      const first = chains.get(state, session.chain)?.spec.handlers[0];
+      if (!first?.isSource || session.state !== 'running' || session.expiresAt !== undefined) continue;
+      for (const stage of [...session.stages, ...session.previous]) {
+        if (stage.handler !== first.name || stage.node !== ctx.transport.self) continue;
+        const reader =
+          earlier.get(stage.task) ?? new SourceReader(ctx, this.entry(session.chain, session.name), session, stage);
+        this.#readers.set(stage.task, reader);
+        void reader.report(stage);
+      }
+    }
+    for (const [task, reader] of earlier) if (!this.#readers.has(task)) reader.close();
   }
 
   close(): void {
+    for (const reader of this.#readers.values()) reader.close();
     for (const entry of this.#entries.values()) entry.post({ type: 'closed', reason: 'the peer is stopping' });
     this.#stages.close();
     this.streams.close();
@@ -70,7 +95,9 @@ export class DataPlane {
 
   #onMessage(from: NodeId, message: Message, body: Uint8Array): void {
     if (message.kind === 'work') {
-      this.#stages.receive(message, body);
+      const joined = this.#stages.receive(message, body);
+      const entry = joined && this.#entries.get(sessionKey(message.chain, message.session));
+      if (joined) entry?.post({ type: 'result', id: message.id, packet: joined.packet, spans: joined.work.spans });
       return;
     }
     for (const entry of this.#entries.values()) {

@@ -11,7 +11,8 @@ const KEEP_ALIVE_MS = 1000;
 export interface HandlerRequest {
   readonly path: string;
   readonly headers: Readonly<Record<string, string | number>>;
-  readonly packet: Packet;
+  /** Without one, the request is the GET that asks a source for a packet. */
+  readonly packet?: Packet;
   readonly maxBytes: number;
   readonly timeoutMs: number;
 }
@@ -24,6 +25,11 @@ export type HandlerAnswer =
 /** A media type that is safe to pass on in a header. */
 export const mediaType = (text: string | undefined): string =>
   text && /^[ -~]{1,256}$/.test(text) ? text : DEFAULT_MEDIA_TYPE;
+
+export function statusText({ status, body }: Extract<HandlerAnswer, { kind: 'answer' }>): string {
+  const text = body.toString('utf8', 0, 200).trim();
+  return `status ${status}${text && `: ${text}`}`;
+}
 
 /** Calls one replica. Idle connections close by themselves. */
 export class HandlerClient {
@@ -41,13 +47,12 @@ export class HandlerClient {
       host: this.#endpoint.host,
       port: this.#endpoint.port,
       agent: this.#agent,
-      method: 'POST',
+      method: packet ? 'POST' : 'GET',
       path: path.toWellFormed().replace(/[^!-~]+/g, encodeURIComponent),
       headers: {
         'Accept-Encoding': 'identity',
         ...headers,
-        'content-type': mediaType(packet.type),
-        'content-length': packet.body.length,
+        ...(packet && { 'content-type': mediaType(packet.type), 'content-length': packet.body.length }),
       },
       // A handler may be a shell script that ends its lines without CR.
       insecureHTTPParser: true,
@@ -65,7 +70,7 @@ export class HandlerClient {
       if (!response?.complete) finish({ kind: syscall === 'connect' ? 'refused' : 'broken' });
     });
     outgoing.on('close', () => response ?? finish({ kind: 'broken' }));
-    outgoing.end(packet.body);
+    outgoing.end(packet?.body);
     return promise;
   }
 }

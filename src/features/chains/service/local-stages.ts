@@ -3,12 +3,12 @@ import { nodeName } from '../../../services/api/views.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { Span } from '../../telemetry/model.ts';
 import { chains, sessionOf } from '../core/records.ts';
-import { type Stage, TYPED_FAILURES_VERSION } from '../model.ts';
+import { lastHandlers, type Stage, TYPED_FAILURES_VERSION } from '../model.ts';
 import { type Failure, MAX_ERROR_LENGTH, NO_BODY, type Work } from '../model/messages.ts';
 import { preciseNow } from './cluster.ts';
-import { joinPackets } from './handler-call.ts';
+import { joinPackets, statusText } from './handler-call.ts';
 import type { PeerStreams } from './peer-streams.ts';
-import { type Job, type StageEvents, StageQueue } from './stage-queue.ts';
+import { type Call, type Job, type StageEvents, StageQueue } from './stage-queue.ts';
 
 // The handlers on this machine: collects the inputs of joins, queues packets, and sends each output on to the next machines.
 
@@ -26,14 +26,11 @@ export class LocalStages {
 
   readonly #events: StageEvents = {
     onFailure: (job, cause, message) => this.#fail(job.work, cause, message),
-    onAnswer: (job, stage, start, { status, type, body }) => {
-      const spans = [...job.work.spans, this.#span(job, stage, start, body.length)];
+    onAnswer: (job, stage, call, answer) => {
+      const { status, type, body } = answer;
+      const spans = [...job.work.spans, this.#span(job, stage, call, body.length)];
       if (status >= 200 && status < 300) this.#forward(job, { type, spans }, body);
-      else {
-        const text = body.toString('utf8', 0, 200).trim();
-        const cause = status >= 400 && status < 500 ? 'rejected' : 'error';
-        this.#fail({ ...job.work, spans }, cause, `status ${status}${text && `: ${text}`}`);
-      }
+      else this.#fail({ ...job.work, spans }, status >= 400 && status < 500 ? 'rejected' : 'error', statusText(answer));
     },
   };
 
@@ -42,19 +39,22 @@ export class LocalStages {
     this.#streams = streams;
   }
 
-  receive(work: Work, body: Uint8Array): void {
+  /** Returns the packet's result if `work` is the output of the last of several last handlers. */
+  receive(work: Work, body: Uint8Array): Job | undefined {
     const state = this.#ctx.driver.peer.state();
     const spec = chains.get(state, work.chain)?.spec;
-    const handler = spec?.handlers[work.to];
+    const isResult = work.to === work.route.length;
     const queue = this.#queueOf(work);
-    if (!spec || !handler || !queue || work.route.length !== spec.handlers.length) {
+    if (!spec || !(queue || isResult) || work.route.length !== spec.handlers.length) {
       this.#fail(work, 'unavailable', 'it does not run there');
-      return;
+      return undefined;
     }
     const receivedAt = preciseNow();
     const job = { work, spec, packet: { body, type: work.type }, receivedAt, deadline: receivedAt + work.budgetMs };
-    const complete = handler.after.length > 1 ? this.#join(job, handler.after) : job;
-    if (complete) queue.add(complete);
+    const inputs = (spec.handlers[work.to]?.after ?? lastHandlers(spec.handlers)).length;
+    const complete = inputs > 1 ? this.#join(job, inputs) : job;
+    if (complete) queue?.add(complete);
+    return isResult ? complete : undefined;
   }
 
   /** Closes the queues of tasks that are gone, and forgets joins that can no longer finish. */
@@ -81,13 +81,13 @@ export class LocalStages {
   }
 
   /** The joined packet, once all inputs are here. */
-  #join(job: Job, inputs: readonly string[]): Job | undefined {
+  #join(job: Job, inputs: number): Job | undefined {
     const { work, spec } = job;
     const key = `${work.entry} ${work.id} ${work.to}`;
     const parts = [...(this.#joins.get(key) ?? []), job];
     this.#joins.set(key, parts);
     this.#joinBytes += job.packet.body.length;
-    if (parts.length < inputs.length) {
+    if (parts.length < inputs) {
       while (this.#joins.size > MAX_JOINS || this.#joinBytes > MAX_JOIN_BYTES) {
         const [oldest] = this.#removeJoin(this.#joins.keys().next().value ?? '');
         if (oldest) this.#fail(oldest.work, 'unavailable', 'too many packets wait for their other inputs');
@@ -109,17 +109,18 @@ export class LocalStages {
     return parts;
   }
 
-  #span({ work, spec, packet, receivedAt }: Job, stage: Stage, start: number, outputBytes: number): Span {
+  #span({ work, spec, packet, receivedAt }: Job, stage: Stage, call: Call, outputBytes: number): Span {
     const { peer } = this.#ctx.driver;
     const end = preciseNow();
     return {
       handler: stage.handler,
       variant: stage.variant,
+      task: stage.task,
       node: nodeName(peer, peer.self),
       via: spec.handlers[work.from]?.name ?? '',
       capacity: stage.replicas * stage.concurrency,
       recv: receivedAt,
-      start,
+      ...call,
       end,
       sent: end,
       inputBytes: packet.body.length,
@@ -130,13 +131,12 @@ export class LocalStages {
   #forward({ work, spec, deadline }: Job, output: Pick<Work, 'type' | 'spans'>, body: Uint8Array): void {
     const name = spec.handlers[work.to]?.name ?? '';
     const onward = { ...work, ...output, from: work.to, budgetMs: deadline - preciseNow() };
+    const next = work.route.flatMap(({ node }, to) => (spec.handlers[to]?.after.includes(name) ? { node, to } : []));
+    if (next.length === 0 && spec.joinsResults) next.push({ node: work.entry, to: work.route.length });
     const isSent =
-      work.to === spec.handlers.length - 1
+      next.length === 0
         ? this.#streams.send(work.entry, { kind: 'result', id: work.id, ...output }, body)
-        : work.route.every(
-            ({ node }, to) =>
-              !spec.handlers[to]?.after.includes(name) || this.#streams.send(node, { ...onward, to }, body),
-          );
+        : next.every(({ node, to }) => this.#streams.send(node, { ...onward, to }, body));
     if (!isSent) this.#fail(work, 'unavailable', 'the link to the next machine is congested');
   }
 

@@ -16,6 +16,7 @@ import { type ChainRecord, isActive, type Measurement, type Plan } from '../mode
 import { askPeers, findChain, METHODS } from './cluster.ts';
 import { measureLinks } from './links.ts';
 import type { ChainRuntime } from './runtime.ts';
+import { sessionValues } from './session-values.ts';
 
 // Measures every variant on every node type, in temporary sessions. The master deletes one that this peer leaves behind.
 
@@ -26,6 +27,8 @@ const MEASUREMENTS_PER_COMMAND = 128;
 
 export interface ProfileRequest {
   readonly chain: string;
+  /** The handlers run with the parameters of this session. */
+  readonly session: string | undefined;
   readonly packet: Packet;
   readonly count: number;
   readonly signal: AbortSignal;
@@ -56,7 +59,11 @@ async function runRound(
   const { chain, packet, count, signal } = request;
   const session = `prof${Buffer.from(random.bytes(2)).toString('hex')}`;
   const expiresAt = wallMs(Math.round(clock.wall() + spec.startTimeoutMs + 2 * ROUND_MS));
-  await runtime.commit(startSessionCommand, { chain, session, plan, expiresAt }, chain);
+  await runtime.commit(
+    startSessionCommand,
+    { chain, session, plan, expiresAt, ...sessionValues(driver.peer.state(), request) },
+    chain,
+  );
   try {
     while (!chainStatus(driver.clusterView(), chain, session).ready) {
       const record = sessionOf(driver.peer.state(), chain, session);
@@ -85,7 +92,7 @@ export async function* profile(runtime: ChainRuntime, request: ProfileRequest): 
   const { ctx } = runtime;
   const { peer } = ctx.driver;
   const chain = unconstrained(findChain(peer.state(), request.chain));
-  const input = planInput(ctx.driver.clusterView(), chain);
+  const input = planInput(ctx.driver.clusterView(), chain, sessionValues(peer.state(), request));
   const { plan, problem } = await runtime.planner.call('plan', input, request.signal);
   if (!plan?.meetsBounds) throw new TaskOrgError('refused', `chain ${request.chain} cannot be profiled: ${problem}`);
   yield { progress: 'Measuring links' };
@@ -120,7 +127,9 @@ export async function* profile(runtime: ChainRuntime, request: ProfileRequest): 
         digest: variantDigest(variant),
         ms: Math.round(median(({ start, end }) => end - start) * 100) / 100,
         inputBytes: median(({ inputBytes }) => inputBytes),
-        outputBytes: median(({ outputBytes }) => outputBytes),
+        outputBytes: chain.spec.handlers[h]?.isSource
+          ? request.packet.body.length
+          : median(({ outputBytes }) => outputBytes),
       });
     }
   }

@@ -1,8 +1,9 @@
 import { type Static, Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { wallMs } from '../../../model/ids.ts';
+import { ParameterValues } from '../../../model/parameters.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
-import { documentBody, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
+import { documentBody, fields, flag, OPTIONAL_BODY, route, type Routes } from '../../../services/api/openapi.ts';
 import { itemsOf } from '../../../services/api/schemas.ts';
 import { shippedBy } from '../../mounts/model.ts';
 import {
@@ -19,16 +20,18 @@ import { variantOf } from '../core/stages.ts';
 import { viewChain, viewPlan, viewSession } from '../core/views.ts';
 import { parseChainDocument } from '../document.ts';
 import { ChainView, PlanView, SessionView } from '../model/views.ts';
-import { type ChainSpec, handlersWithFiles, isActive, SessionName } from '../model.ts';
+import { type ChainSpec, handlersWithFiles, isActive, SessionName, type SessionRecord } from '../model.ts';
 import { ChainDocument } from '../schemas.ts';
 import { findChain } from './cluster.ts';
 import type { ChainRuntime } from './runtime.ts';
+import { sessionValues } from './session-values.ts';
 
 export type LoadRuntime = () => Promise<ChainRuntime>;
 export const ChainParam = Type.Object({ chain: Type.String() });
 export const SESSION_QUERY = { session: Type.Optional(Type.String({ ...SessionName, description: 'default: main' })) };
 const SessionParam = Type.Object({ chain: Type.String(), session: SessionName });
 const ForceQuery = fields({ force: flag('stop what runs') });
+const SessionBody = Type.Object({ parameters: Type.Optional(ParameterValues) });
 const Removed = Type.Object({ removed: Type.String() });
 const DocumentBody = documentBody(ChainDocument);
 
@@ -56,11 +59,11 @@ async function admitChain(api: ApiContext, document: unknown): Promise<ChainSpec
   return parsed.spec;
 }
 
-function unknownMachines({ driver }: ApiContext, { source, handlers }: ChainSpec) {
+function unknownMachines({ driver }: ApiContext, { source, handlers, parameters }: ChainSpec) {
   const known = new Set<string>([...driver.peer.state().peers.values()].flatMap(({ name, nodeId }) => [name, nodeId]));
   return [['source', source], ...handlers.map(({ name, pin }) => [`handlers.${name}.node`, pin.node])].flatMap(
     ([path = '', machine]) =>
-      machine === undefined || known.has(machine)
+      machine === undefined || known.has(machine) || (parameters && path !== 'source' && machine.includes('${'))
         ? []
         : { path, message: `no machine ${machine}; see task-org node ls` },
   );
@@ -125,23 +128,37 @@ export function chainRoutes(app: Routes, api: ApiContext, load: LoadRuntime): vo
     },
   );
 
-  const actions = {
-    init: ['Create a session', (runtime, target) => runtime.commit(initSessionCommand, target, target.chain)],
-    start: ['Plan a session and start its handlers', (runtime, target) => start(api, runtime, target)],
-    stop: ["Remove a session's tasks", (runtime, target) => runtime.commit(stopSessionCommand, target, target.chain)],
-  } satisfies Record<string, [string, (runtime: ChainRuntime, target: SessionParam) => Promise<void>]>;
-  for (const [action, [summary, run]] of Object.entries(actions))
+  function showSession({ chain, session }: SessionParam): SessionView {
+    const record = sessionOf(peer.state(), chain, session);
+    if (record === undefined) throw new TaskOrgError('timeout', 'the change is committed, but this peer lags behind');
+    return viewSession(api.driver.clusterView(), record);
+  }
+
+  for (const [action, summary] of [
+    ['init', 'Create a session'],
+    ['start', 'Plan a session and start its handlers'],
+  ] as const)
     app.post(
       `/chains/:chain/sessions/:session/${action}`,
-      route('operator', summary, SessionView, { params: SessionParam }),
-      async ({ params: { chain, session } }) => {
-        await run(await runtimeFor(chain), { chain, session });
-        const record = sessionOf(peer.state(), chain, session);
-        if (record === undefined)
-          throw new TaskOrgError('timeout', 'the change is committed, but this peer lags behind');
-        return viewSession(api.driver.clusterView(), record);
+      { ...route('operator', summary, SessionView, { params: SessionParam, body: SessionBody }), ...OPTIONAL_BODY },
+      async ({ params, body }) => {
+        const runtime = await runtimeFor(params.chain);
+        const target = { ...params, ...sessionValues(peer.state(), params, body.parameters) };
+        await (action === 'init'
+          ? runtime.commit(initSessionCommand, target, target.chain)
+          : start(api, runtime, target));
+        return showSession(params);
       },
     );
+
+  app.post(
+    '/chains/:chain/sessions/:session/stop',
+    route('operator', "Remove a session's tasks", SessionView, { params: SessionParam }),
+    async ({ params: { chain, session } }) => {
+      await (await runtimeFor(chain)).commit(stopSessionCommand, { chain, session }, chain);
+      return showSession({ chain, session });
+    },
+  );
 
   app.delete(
     '/chains/:chain/sessions/:session',
@@ -154,15 +171,20 @@ export function chainRoutes(app: Routes, api: ApiContext, load: LoadRuntime): vo
 }
 
 /** Refuses a start whose bounds cannot be met, before any task exists. */
-async function start(api: ApiContext, runtime: ChainRuntime, { chain, session }: SessionParam): Promise<void> {
+async function start(
+  api: ApiContext,
+  runtime: ChainRuntime,
+  target: SessionParam & Pick<SessionRecord, 'parameters'>,
+): Promise<void> {
+  const { chain, session, parameters } = target;
   const state = api.driver.peer.state();
   const record = sessionOf(state, chain, session);
   if (record && isActive(record))
     throw new TaskOrgError('refused', `chain ${chain}: session ${session} is ${record.state} already`);
-  const { plan, problem } = await runtime.plan(findChain(state, chain), record);
+  const { plan, problem } = await runtime.plan(findChain(state, chain), record, parameters);
   if (!plan?.meetsBounds)
     throw new TaskOrgError('refused', `chain ${chain} was not started: ${problem}`, {
       hint: 'change its bounds or variants, or add a machine; task-org chain plan shows the nearest plan',
     });
-  await runtime.commit(startSessionCommand, { chain, session, plan }, chain);
+  await runtime.commit(startSessionCommand, { ...target, plan }, chain);
 }

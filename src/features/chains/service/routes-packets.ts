@@ -9,6 +9,7 @@ import type { ProfileEvent } from '../model/views.ts';
 import { findChain } from './cluster.ts';
 import { readPacket, servePacket, serveStream } from './http-entry.ts';
 import { ChainParam, type LoadRuntime, SESSION_QUERY } from './routes-chains.ts';
+import { sessionValues } from './session-values.ts';
 
 const ANY_BYTES = 'application/octet-stream';
 const PROFILE_COUNT = Type.Integer({ minimum: 1, maximum: 1000, description: 'packets per measurement; default: 10' });
@@ -32,7 +33,10 @@ export function packetRoutes(parent: Routes, api: ApiContext, load: LoadRuntime)
     app.removeAllContentTypeParsers();
     app.addContentTypeParser('*', (_request, _payload, done) => done(null));
 
-    const single = bytesOf(ANY_BYTES, "the last handler's output, with its media type");
+    const single = bytesOf(
+      ANY_BYTES,
+      "the last handler's output, with its media type; multipart/form-data for several",
+    );
     app.post(
       '/chains/:chain/packets',
       sendRoute('Send one packet', single, bytesOf(ANY_BYTES, 'of any type')),
@@ -59,16 +63,18 @@ export function packetRoutes(parent: Routes, api: ApiContext, load: LoadRuntime)
       '/chains/:chain/profile',
       route('operator', 'Measure processing and link times', bytesOf(NDJSON_TYPE, 'progress, then the measurements'), {
         params: ChainParam,
-        querystring: fields({ count: Type.Optional(PROFILE_COUNT) }),
+        querystring: fields({ ...SESSION_QUERY, count: Type.Optional(PROFILE_COUNT) }),
         body: bytesOf(ANY_BYTES, 'a typical packet'),
       }),
-      async ({ params: { chain }, query: { count = 10 }, raw }, reply) => {
+      async ({ params: { chain }, query: { count = 10, session }, raw }, reply) => {
         const { packet, size } = await readPacket(raw, CHAIN_LIMITS.packetBytes);
         const { maxPacketBytes } = findChain(api.driver.peer.state(), chain).spec;
         if (size > maxPacketBytes)
           throw new TaskOrgError('too_large', `the sample exceeds maxPacket (${maxPacketBytes} bytes)`);
+        // Missing parameters are an ordinary error response, with their names.
+        sessionValues(api.driver.peer.state(), { chain, session });
         const { profile } = await import('./profile.ts');
-        const events = profile(await load(), { chain, packet, count, signal: whileWaited(reply) });
+        const events = profile(await load(), { chain, session, packet, count, signal: whileWaited(reply) });
         return reply.type(NDJSON_TYPE).send(await streamOf(withErrorLine(events), jsonLine));
       },
     );

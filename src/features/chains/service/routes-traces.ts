@@ -103,7 +103,6 @@ export function traceRoutes(app: Routes, api: ApiContext, load: LoadRuntime, tel
           ...row,
           session_ID: session,
           handler_ID: String(row.task).split('.')[2],
-          replica: row.handler_ID,
         }));
       return given.format === 'csv' ? sendCsv(reply, HandlerProcInfo, items, page.truncated) : { items, ...page };
     },

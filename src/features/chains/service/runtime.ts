@@ -13,7 +13,7 @@ import { adoptStep } from '../core/replan.ts';
 import { advanceSession } from '../core/stages.ts';
 import { chainStatus } from '../core/status.ts';
 import { Counts } from '../model/views.ts';
-import type { ChainRecord, SessionRecord } from '../model.ts';
+import type { ChainRecord, SessionRecord, SessionValues } from '../model.ts';
 import type { PlannerMethods } from '../planner-worker.ts';
 import { askPeers, METHODS } from './cluster.ts';
 import { DataPlane } from './data-plane.ts';
@@ -71,8 +71,8 @@ export class ChainRuntime {
   }
 
   /** Searches in the worker thread. */
-  plan(chain: ChainRecord, session: SessionRecord | undefined): Promise<PlanResult> {
-    const input = planInput(this.ctx.driver.clusterView(), chain, { session });
+  plan(chain: ChainRecord, session: SessionRecord | undefined, parameters?: SessionValues): Promise<PlanResult> {
+    const input = planInput(this.ctx.driver.clusterView(), chain, { session, parameters });
     return this.planner.call('plan', input, AbortSignal.timeout(PLAN_MS));
   }
 

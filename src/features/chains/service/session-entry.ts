@@ -1,12 +1,14 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { nodeName } from '../../../services/api/views.ts';
 import type { FeatureContext } from '../../context.ts';
+import type { Span } from '../../telemetry/model.ts';
 import type { TelemetryService } from '../../telemetry/service.ts';
 import { Entry, type EntryContext, type EntryEffect, type EntryEvent, type Outcome } from '../core/entry.ts';
 import { chains, sessionOf } from '../core/records.ts';
 import { chainStatus, servingStage } from '../core/status.ts';
 import type { Packet } from '../model/messages.ts';
-import { type ChainSpec, isActive, sessionLabel } from '../model.ts';
+import { type ChainSpec, isActive, type Stage, sessionLabel } from '../model.ts';
 import { preciseNow } from './cluster.ts';
 import { mediaType } from './handler-call.ts';
 import type { PeerStreams } from './peer-streams.ts';
@@ -27,6 +29,7 @@ export class SessionEntry {
   readonly #name: { readonly chain: string; readonly name: string };
   readonly core = new Entry();
   readonly #waiters = new Map<number, (outcome: Outcome) => void>();
+  readonly #sources = new WeakMap<Packet, Stage>();
   /** Of the machines that packets were routed through. A new incarnation may have lost its queues. */
   readonly #incarnations = new Map<NodeId, number | undefined>();
   #view: EntryContext & { readonly spec: ChainSpec };
@@ -55,8 +58,24 @@ export class SessionEntry {
         retryable: true,
         hint: 'send fewer packets at a time, or raise queue',
       });
+    return this.#accept(packet, size);
+  }
+
+  /** Whether that stage is the source that serves, and its next packet should be fetched now. */
+  wantsPacketOf(source: Stage): boolean {
+    const { delivery, rate } = this.spec;
+    return this.#view.route?.[0]?.task === source.task && (!this.core.hasWaiting || (delivery === 'drop' && rate > 0));
+  }
+
+  /** A packet that a source has given up is accepted even if clients have filled the queue meanwhile. */
+  submitFrom(source: Stage, packet: Packet): Promise<Outcome> {
+    this.#sources.set(packet, source);
+    return this.#accept(packet, packet.body.length);
+  }
+
+  #accept(packet: Packet, size: number): Promise<Outcome> {
     return new Promise((resolve) => {
-      this.#waiters.set(this.core.counts.accepted + 1, resolve);
+      this.#waiters.set(this.core.nextSequence, resolve);
       this.post({ type: 'submit', packet, size });
       this.#timer ??= setInterval(() => this.#tick(), TICK_MS);
     });
@@ -107,6 +126,17 @@ export class SessionEntry {
     };
   }
 
+  /** A source's span has no duration and no capacity, because its time is mostly spent waiting for the next packet. */
+  #sourceSpans(packet: Packet): Span[] {
+    const source = this.#sources.get(packet);
+    if (source === undefined) return [];
+    const { handler, variant, task, node } = source;
+    const now = preciseNow();
+    const place = { handler, variant, task, replica: 0, node: nodeName(this.#parts.ctx.driver.peer, node) };
+    const times = { recv: now, start: now, end: now, sent: now };
+    return [{ ...place, ...times, via: '', capacity: 0, inputBytes: 0, outputBytes: packet.body.length }];
+  }
+
   #run(effect: EntryEffect): void {
     const { ctx, streams, telemetry } = this.#parts;
     const { chain, name: session } = this.#name;
@@ -123,10 +153,14 @@ export class SessionEntry {
     const entry = ctx.transport.self;
     const type = mediaType(packet.type);
     const work = { kind: 'work', chain, session, entry, id, sequence, route, budgetMs, isolate, type } as const;
+    const { handlers } = this.#view.spec;
+    // In a chain with a source, a client's packet takes the place of the source's output.
+    const source = handlers.find(({ isSource }) => isSource);
+    const isFirst = (after: readonly string[] = []): boolean =>
+      source ? after.includes(source.name) : after.length === 0;
+    const start = { ...work, from: source ? 0 : -1, spans: this.#sourceSpans(packet) };
     const isSent = route.every(
-      ({ node }, to) =>
-        this.#view.spec.handlers[to]?.after.length !== 0 ||
-        streams.send(node, { ...work, from: -1, to, spans: [] }, packet.body),
+      ({ node }, to) => !isFirst(handlers[to]?.after) || streams.send(node, { ...start, to }, packet.body),
     );
     const message = 'the link to the first handler is congested';
     if (!isSent) streams.send(entry, { kind: 'failure', id, cause: 'unavailable', message, spans: [] }, packet.body);

@@ -26,8 +26,14 @@ export interface Job {
   readonly deadline: number;
 }
 
+/** When a packet was given to a replica, and that replica's slot. */
+export interface Call {
+  readonly start: number;
+  readonly replica: number;
+}
+
 export interface StageEvents {
-  onAnswer(job: Job, stage: Stage, startedAt: number, answer: Extract<HandlerAnswer, { kind: 'answer' }>): void;
+  onAnswer(job: Job, stage: Stage, call: Call, answer: Extract<HandlerAnswer, { kind: 'answer' }>): void;
   onFailure(job: Job, cause: Failure['cause'], message: string): void;
 }
 
@@ -36,6 +42,28 @@ interface Replica {
   client: Promise<HandlerClient | undefined> | undefined;
   readonly calls: Set<{ isShared: boolean; readonly isolate: boolean }>;
   pausedUntil: number;
+}
+
+export function localReplicas({ driver: { peer } }: FeatureContext, stage: Stage): ReplicaFact[] {
+  const task = taskNamed(peer.state(), stage.task);
+  return peer.replicas().filter(({ taskId }) => taskId === task?.id);
+}
+
+/** Undefined while there is no replica, or it has no port. */
+export async function connectTo(
+  ctx: FeatureContext,
+  { port }: Stage,
+  fact: ReplicaFact | undefined,
+): Promise<HandlerClient | undefined> {
+  if (fact === undefined) return undefined;
+  const task = ctx.driver.peer.state().tasks.get(fact.taskId);
+  const runtime = task && ctx.runtime(task.spec.runtime);
+  const id = formatReplicaId({ specVersion: 1, ...fact });
+  const published = fact.ports.find(({ container }) => container === port);
+  const endpoint = runtime?.endpoint
+    ? await runtime.endpoint(id, port, AbortSignal.timeout(3000)).catch(() => undefined)
+    : published && { host: '127.0.0.1', port: published.host };
+  return endpoint && new HandlerClient(endpoint);
 }
 
 export class StageQueue {
@@ -84,11 +112,8 @@ export class StageQueue {
   #refresh(now: number): void {
     if (now - this.#refreshedAt < POLL_MS) return;
     this.#refreshedAt = now;
-    const { peer } = this.#ctx.driver;
-    const task = taskNamed(peer.state(), this.#stage.task);
-    const facts = peer.replicas().filter(({ taskId }) => taskId === task?.id);
     this.#replicas = new Map(
-      facts.map((fact) => {
+      localReplicas(this.#ctx, this.#stage).map((fact) => {
         const key = `${fact.slot} ${fact.handle} ${fact.restarts}`;
         const replica = this.#replicas.get(key) ?? { fact, client: undefined, calls: new Set(), pausedUntil: 0 };
         replica.fact = fact;
@@ -131,39 +156,26 @@ export class StageQueue {
     }, POLL_MS);
   }
 
-  async #endpointOf(fact: ReplicaFact): Promise<{ host: string; port: number }> {
-    const { port } = this.#stage;
-    const task = this.#ctx.driver.peer.state().tasks.get(fact.taskId);
-    const runtime = task && this.#ctx.runtime(task.spec.runtime);
-    const id = formatReplicaId({ specVersion: 1, ...fact });
-    if (runtime?.endpoint) return await runtime.endpoint(id, port, AbortSignal.timeout(3000));
-    const published = fact.ports.find(({ container }) => container === port);
-    if (published === undefined) throw new Error('the replica has no port yet');
-    return { host: '127.0.0.1', port: published.host };
-  }
-
   async #call(job: Job, replica: Replica): Promise<void> {
     const { work, spec, packet } = job;
     const call = { isShared: false, isolate: work.isolate };
     replica.calls.add(call);
     if (replica.calls.size > 1) for (const one of replica.calls) one.isShared = true;
-    replica.client ??= this.#endpointOf(replica.fact).then(
-      (endpoint) => new HandlerClient(endpoint),
-      () => undefined,
-    );
+    replica.client ??= connectTo(this.#ctx, this.#stage, replica.fact);
     const client = await replica.client;
     // Half, so that the packets behind one that hangs still have time.
     const timeoutMs = spec.delivery === 'retry' ? spec.timeoutMs / 2 : Math.max(spec.timeoutMs, MIN_DROP_CALL_MS);
     const headers = { 'x-chain-sequence': work.sequence, 'x-chain-session': work.session };
     const request = { path: this.#stage.path, headers, packet, maxBytes: spec.maxPacketBytes, timeoutMs };
-    const startedAt = preciseNow();
+    const start = preciseNow();
     const answer: HandlerAnswer = client ? await client.call(request) : { kind: 'refused' };
     replica.calls.delete(call);
     if (answer.kind === 'refused' || answer.kind === 'broken') {
       replica.pausedUntil = preciseNow() + PAUSE_MS;
       replica.client = undefined;
     }
-    if (answer.kind === 'answer') this.#events.onAnswer(job, this.#stage, startedAt, answer);
+    if (answer.kind === 'answer')
+      this.#events.onAnswer(job, this.#stage, { start, replica: replica.fact.slot }, answer);
     else if (answer.kind === 'refused') {
       this.#jobs.unshift(job);
       this.#queuedBytes += packet.body.length;

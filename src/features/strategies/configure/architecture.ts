@@ -1,10 +1,9 @@
 import { type ErrorKind, type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
-import { checkValue, isRecord, joinPath, MAX_ISSUES } from '../../../model/schema-check.ts';
+import { checkValue, isRecord, MAX_ISSUES } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
-import { didYouMean } from '../../../model/suggest.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { mapTexts } from '../../../model/template-text.ts';
-import { ArchitectureDocument, ArchitectureOutline, type ParameterValues } from '../model/documents.ts';
+import { mapTexts, parameterIssues, type ParameterValues } from '../../../model/parameters.ts';
+import { ArchitectureDocument, ArchitectureOutline } from '../model/documents.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { DraftIssue } from '../model/template.ts';
 import { type Draft, draftArchitecture } from './draft.ts';
@@ -80,21 +79,10 @@ export function configureDraft(
   { name, given, at }: { readonly name: string; readonly given: ParameterValues; readonly at: string },
   around: Surroundings,
 ): Draft {
-  const declared = new Map(Object.entries(document.parameters ?? {}));
-  const values = new Map([...declared, ...Object.entries(given)]);
-  const issues = [...values].flatMap(([key, value]): FieldIssue[] => {
-    const path = joinPath(at, key);
-    if (!declared.has(key))
-      return [{ path, message: `${document.name} has no such parameter${didYouMean(key, declared.keys())}` }];
-    return value === null ? [{ path, message: `is required by ${document.name}; give it a value` }] : [];
-  });
+  const values = Object.entries({ ...document.parameters, ...given });
+  const issues = parameterIssues(document, given, at);
   throwIssues(`the configuration of ${name}`, issues);
-  const draft = draftArchitecture(
-    document,
-    name,
-    new Map([...values].map(([key, value]) => [key, String(value)])),
-    issues,
-  );
+  const draft = draftArchitecture(document, name, new Map(values.map(([key, value]) => [key, String(value)])), issues);
   if (issues.length === 0) linkDraft(draft, around, issues);
   throwIssues(`architecture ${document.name}, configured as ${name},`, issues, 'in_architecture');
   return draft;

@@ -6,7 +6,7 @@ import { coerceValue } from '../../../model/schema-coerce.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { mapTexts } from '../../../model/template-text.ts';
+import { mapTexts } from '../../../model/parameters.ts';
 import type { ChainSpec } from '../../chains/model.ts';
 import { parseChainDocument } from '../../chains/document.ts';
 import type { StackValue } from '../../compose/schemas.ts';
@@ -223,7 +223,11 @@ export function draftArchitecture(
   issues: FieldIssue[],
 ): Draft {
   const { name: architecture, description: _, parameters: __, compose, ...templates } = document;
-  const values = new Map([...given].map(([key, value]) => [key, markReferences(value)]));
+  // A chain's own parameters keep their defaults, unless the architecture declares them too.
+  const { parameters: ofChain, ...chainFields } = templates.chain ?? {};
+  if (templates.chain) templates.chain = chainFields;
+  const defaults = Object.entries(ofChain ?? {}).filter(([, value]) => value !== null);
+  const values = new Map([...defaults, ...given].map(([key, value]) => [key, markReferences(String(value))]));
   const { tasks, chain, ...rest } = mapTexts(templates, '', (text, path) => fillIn(text, path, values, issues));
   const settings = coerceValue(ArchitectureSettings, rest) as ArchitectureSettings;
   issues.push(...checkValue(ArchitectureSettings, settings));

@@ -1,6 +1,7 @@
-import { type Static, type TSchema, Type } from 'typebox';
+import { type Static, Type } from 'typebox';
 import { CLOSED, Closed } from '../../../model/record-schemas.ts';
 import { Duration, Size } from '../../../model/document-fields.ts';
+import { ParameterDefaults, ParameterValues, Scalar } from '../../../model/parameters.ts';
 import { TaskDocument } from '../../../model/task-document-schema.ts';
 import { ChainDocument } from '../../chains/schemas.ts';
 import { FilesField } from '../../mounts/model.ts';
@@ -21,16 +22,6 @@ export const InstanceName = Type.String({
 });
 const Text = (description: string, maxLength = 4096) => Type.String({ maxLength, description });
 const Port = (description: string) => Type.Integer({ minimum: 1, maximum: 65535, description });
-const Scalars = [Type.String({ maxLength: 4096 }), Type.Number(), Type.Boolean()] as const;
-const Scalar = Type.Union([...Scalars], { expected: 'text, a number, true or false' });
-const ByParameter = <T extends TSchema>(value: T, description: string) =>
-  Type.Record(Type.String({ pattern: '^(?!__proto__$)[A-Za-z_]\\w{0,63}$' }), value, {
-    names: 'a parameter name of letters, digits and _',
-    description,
-  });
-
-export const ParameterValues = ByParameter(Scalar, 'Values of the parameters.');
-export type ParameterValues = Static<typeof ParameterValues>;
 
 export const Constraints = Type.Array(Text('', 256), {
   maxItems: 8,
@@ -104,12 +95,7 @@ const Endpoint = Closed(
 export const ArchitectureDocument = Closed({
   name: Name,
   description: Type.Optional(Text('For listings.', 200)),
-  parameters: Type.Optional(
-    ByParameter(
-      Type.Union([...Scalars, Type.Null()], { expected: 'a default value, or nothing for a required parameter' }),
-      'Each with its default; one without a value is required.',
-    ),
-  ),
+  parameters: Type.Optional(ParameterDefaults),
   requirements: Type.Optional(Requirements),
   data: DataPath,
   endpoint: Type.Optional(Endpoint),

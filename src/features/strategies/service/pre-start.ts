@@ -7,7 +7,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';
 import { networkMode } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { mapTexts } from '../../../model/template-text.ts';
+import { mapTexts } from '../../../model/parameters.ts';
 import type { PreStartHook } from '../../../ports/replica-hooks.ts';
 import type { FeatureContext } from '../../context.ts';
 import { openEnv, sealEnv } from '../../secrets/service.ts';

@@ -1,0 +1,130 @@
+import type { FeatureContext } from '../../context.ts';
+import { reportSource } from '../core/commands.ts';
+import type { Outcome } from '../core/entry.ts';
+import { MAX_ERROR_LENGTH } from '../model/messages.ts';
+import type { SessionRecord, Stage } from '../model.ts';
+import { type HandlerAnswer, type HandlerClient, statusText } from './handler-call.ts';
+import type { SessionEntry } from './session-entry.ts';
+import { connectTo, localReplicas } from './stage-queue.ts';
+
+const POLL_MS = 50;
+const RETRY_MS = 500;
+const ANSWER_MS = 30_000;
+/** Failures make the session degraded once nothing has succeeded for this long. */
+const DEGRADED_AFTER_MS = 3000;
+const NO_PACKET_YET = 204;
+const END_OF_STREAM = 410;
+
+const CALL_FAILURES: Record<Exclude<HandlerAnswer['kind'], 'answer'>, string> = {
+  refused: 'it accepts no connection',
+  broken: 'it crashed or closed the connection',
+  too_large: 'its packet is too large; raise maxPacket',
+  timeout: `no answer within ${ANSWER_MS / 1000} s; it must answer ${NO_PACKET_YET} while it has no packet`,
+};
+
+/** Acts as the client of a session whose source runs on this machine: it fetches each packet with a GET, and submits it. */
+export class SourceReader {
+  readonly #ctx: FeatureContext;
+  readonly #entry: SessionEntry;
+  readonly #stage: Stage;
+  readonly #session: Pick<SessionRecord, 'chain' | 'name'>;
+  /** The latest failure of each kind, and when the failures began. A success of that kind removes it. */
+  readonly #failures = new Map<'source' | 'packet', { readonly since: number; readonly text: string }>();
+  readonly #counts = { submitted: 0, ok: 0, failed: 0, dropped: 0 };
+  #client: HandlerClient | undefined;
+  /** The start of the replica that the client leads to. Each start has another port. */
+  #connectedTo = '';
+  #state: 'reading' | 'ended' | 'closed' = 'reading';
+  #isReporting = false;
+  #wake = (): void => {};
+
+  constructor(ctx: FeatureContext, entry: SessionEntry, session: SessionRecord, stage: Stage) {
+    this.#ctx = ctx;
+    this.#entry = entry;
+    this.#session = session;
+    this.#stage = stage;
+    // A restarted agent keeps the recorded problem until it has seen a success.
+    if (stage.problem) this.#failures.set('source', { since: Number.NEGATIVE_INFINITY, text: stage.problem });
+    void this.#read();
+  }
+
+  /** Packets that have been fetched still complete. */
+  close(): void {
+    this.#state = 'closed';
+  }
+
+  /** Commits the end of the stream, or a change between working and failing. After a failed commit, the next call tries again. */
+  async report(recorded: Stage): Promise<void> {
+    const { driver, clock } = this.#ctx;
+    const { submitted, ok, failed, dropped } = this.#counts;
+    const hasEnded = this.#state === 'ended' && submitted === ok + failed + dropped;
+    const problem = [...this.#failures.values()].find(({ since }) => clock.mono() - since >= DEGRADED_AFTER_MS)?.text;
+    if (this.#isReporting || (!hasEnded && Boolean(problem) === Boolean(recorded.problem))) return;
+    const summary = `its source has ended: ${ok} packets ok, ${failed} failed, ${dropped} dropped`;
+    const message = (hasEnded ? summary : (problem ?? '')).slice(0, MAX_ERROR_LENGTH).toWellFormed();
+    const body = { chain: this.#session.chain, session: this.#session.name, task: recorded.task, hasEnded, message };
+    this.#isReporting = true;
+    await driver.propose(reportSource.create({ by: driver.peer.self, at: clock.wall() }, body)).catch(() => {});
+    this.#isReporting = false;
+  }
+
+  async #read(): Promise<void> {
+    const { clock } = this.#ctx;
+    for (let dueAt: number = clock.mono(); this.#state === 'reading'; ) {
+      const waitMs = this.#entry.wantsPacketOf(this.#stage) ? dueAt - clock.mono() : POLL_MS;
+      if (waitMs > 0) await this.#pause(Math.min(waitMs, RETRY_MS));
+      else {
+        // A late timer is made up for, but a long wait causes no burst.
+        dueAt = Math.max(dueAt, clock.mono() - POLL_MS);
+        dueAt += this.#onAnswer(await this.#fetch());
+      }
+    }
+  }
+
+  /** Ends early when a packet has completed. */
+  #pause(ms: number): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(resolve, ms);
+    this.#wake = resolve;
+    return promise.finally(() => clearTimeout(timer));
+  }
+
+  async #fetch(): Promise<HandlerAnswer> {
+    const [fact] = localReplicas(this.#ctx, this.#stage);
+    const start = `${fact?.handle} ${fact?.restarts}`;
+    if (start !== this.#connectedTo) this.#client = undefined;
+    this.#connectedTo = start;
+    this.#client ??= await connectTo(this.#ctx, this.#stage, fact);
+    const headers = { 'x-chain-session': this.#session.name };
+    const limits = { maxBytes: this.#entry.spec.maxPacketBytes, timeoutMs: ANSWER_MS };
+    return (await this.#client?.call({ path: this.#stage.path, headers, ...limits })) ?? { kind: 'refused' };
+  }
+
+  /** Returns the time from this request to the next. */
+  #onAnswer(answer: HandlerAnswer): number {
+    if (answer.kind !== 'answer' || (answer.status >= 300 && answer.status !== END_OF_STREAM)) {
+      const text = answer.kind === 'answer' ? statusText(answer) : CALL_FAILURES[answer.kind];
+      this.#fail('source', `GET ${this.#stage.path} of the source ${this.#stage.handler} fails: ${text}`);
+      this.#client = undefined;
+      return RETRY_MS;
+    }
+    this.#failures.delete('source');
+    if (answer.status === END_OF_STREAM) this.#state = 'ended';
+    if (answer.status === END_OF_STREAM || answer.status === NO_PACKET_YET) return POLL_MS;
+    // With at most one packet a millisecond, numbers that start at the time never repeat those of an earlier reader.
+    if (this.#counts.submitted++ === 0) this.#entry.core.skipTo(Math.floor(this.#ctx.clock.wall()));
+    void this.#entry.submitFrom(this.#stage, answer).then((outcome) => this.#onOutcome(outcome));
+    return Math.max(1, 1000 / (this.#entry.spec.rate || Number.POSITIVE_INFINITY));
+  }
+
+  #onOutcome({ status, error }: Outcome): void {
+    this.#counts[status]++;
+    if (status === 'ok') this.#failures.delete('packet');
+    else this.#fail('packet', `the source's packets do not complete: ${error}`);
+    this.#wake();
+  }
+
+  #fail(kind: 'source' | 'packet', text: string): void {
+    this.#failures.set(kind, { since: this.#failures.get(kind)?.since ?? this.#ctx.clock.mono(), text });
+  }
+}
