@@ -1,15 +1,17 @@
 import { parseArgs } from 'node:util';
 import { showChain } from '../demo/chain.ts';
 import { FailoverDemo } from '../demo/failover.ts';
+import { showLearning } from '../demo/learning.ts';
 import { LocalCluster } from '../demo/local-cluster.ts';
 import { showStrategy } from '../demo/strategy.ts';
 
-const USAGE = `Usage: npm run demo -- [--show failover|chain|strategy] [--exit] [--runtime auto|docker|process]
+const USAGE = `Usage: npm run demo -- [--show failover|chain|strategy|learning] [--exit] [--runtime auto|docker|process]
 
 Starts peers on this machine and kills one of them.
   failover  its task comes back elsewhere with its data (the default; --runtime applies to this one)
   chain     frames keep flowing through a chain of handlers, each exactly once
   strategy  a lighter architecture answers at the same URL until the main one returns
+  learning  gossip learning takes over from federated learning; plots the accuracy to accuracy.svg
 Then the cluster stays open until Ctrl-C, unless --exit is given. The exit code tells whether it worked.
 `;
 
@@ -38,8 +40,8 @@ if (help) {
   process.stdout.write(USAGE);
   process.exit(0);
 }
-if (show !== 'failover' && show !== 'chain' && show !== 'strategy')
-  refuse('--show: expected failover, chain or strategy');
+if (show !== 'failover' && show !== 'chain' && show !== 'strategy' && show !== 'learning')
+  refuse('--show: expected failover, chain, strategy or learning');
 if (runtime !== 'auto' && runtime !== 'docker' && runtime !== 'process')
   refuse('--runtime: expected auto, docker or process');
 if (runtime === 'docker' && show !== 'failover') refuse(`--runtime: the ${show} demo runs processes only`);
@@ -61,7 +63,7 @@ process.once('SIGTERM', () => end(143));
 try {
   await (show === 'failover'
     ? failover.run()
-    : { chain: showChain, strategy: showStrategy }[show](cluster, exit, print));
+    : { chain: showChain, strategy: showStrategy, learning: showLearning }[show](cluster, exit, print));
   if (exit) end(0);
   else setInterval(() => {}, 60_000);
 } catch (error) {

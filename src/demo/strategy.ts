@@ -39,6 +39,14 @@ function createCamera(url: string) {
   return { tally, untilAnswerOf };
 }
 
+export function printSwitches(history: readonly Parameters<typeof describeEntry>[0][], print: Print): void {
+  print('\nThe recorded switches:');
+  for (const entry of history) {
+    print(`  ${entry.event}: ${describeEntry(entry)}`);
+    for (const line of entry.evidence) print(`    ${line}`);
+  }
+}
+
 /** The accurate architecture loses its machine, the fast one answers at the same URL, and the accurate one returns. */
 export async function showStrategy(cluster: LocalCluster, exit: boolean, print: Print): Promise<void> {
   await cluster.form(3, peerSettings, print);
@@ -79,11 +87,7 @@ export async function showStrategy(cluster: LocalCluster, exit: boolean, print: 
   print(`  POST ${url}: ${accurate}`);
   print(`  ${failed} of ${tally.sent - before.sent} requests failed on the way back`);
 
-  print('\nThe recorded switches:');
-  for (const entry of (await strategies.get(NAME)).history) {
-    print(`  ${entry.event}: ${describeEntry(entry)}`);
-    for (const line of entry.evidence) print(`    ${line}`);
-  }
+  printSwitches((await strategies.get(NAME)).history, print);
   if (failed > 0) throw new Error(`${failed} requests failed while the main architecture returned`);
   if (!exit)
     await cluster.invite(

@@ -46,6 +46,13 @@ describe('architectures', () => {
     [{ parameters: { n: null }, tasks: [task('x', { memory: ref('n'), cpu: 1 })] }, 'tasks[0].cpu: unknown field'],
     [{ parameters: { n: null }, tasks: [task('x', { user: ref('n') + ref('m') })] }, 'is not a parameter'],
     [{ parameters: { n: null }, tasks: [task('x', { args: [ref('n') + ref('y.host')] })] }, 'there is no entity y'],
+    [{ tasks: [task('x', uses('x.address:80'))] }, `${ref('x.addresses')} lists all its replicas`],
+    [{ tasks: [task('x', { ...uses('x.addresses:80'), replicas: 257 })] }, 'at most 256 replicas'],
+    [{ tasks: [task('x', { dataPart: 'a' })] }, 'tasks[0].dataPart: needs a path'],
+    ...['..', 'a/../../b', '/a', 'a/$SLOT', ''].map((dataPart): [object, string] => [
+      { tasks: [task('x', { data: '/d', dataPart })] },
+      'tasks[0].dataPart: expected a relative path',
+    ]),
     [{ tasks: [task('x'), task('x')] }, 'tasks[1].name: x is given twice'],
     [{ tasks: [task('x')], requirements: { ram: '1g' } }, "requirements.ram: unknown field 'ram' (write memory)"],
     [{ tasks: [task('x'), task('y')], endpoint: { port: 80 } }, 'endpoint.entity: expected one of x, y'],
@@ -90,6 +97,23 @@ describe('architectures', () => {
         constraints: ['node.platform.arch==arm64', 'node.labels.site==n', 'node.labels.rack==2'],
       },
     });
+  });
+
+  test('lists of addresses set no order, and publish a port only outside the service network', () => {
+    const tasks = [
+      task('x', { image: 'i', ...uses('y.addresses:80'), data: '/d', dataPart: ref('TASKORG_SLOT') }),
+      task('y', { image: 'i', ...uses('x.addresses:80'), phase: 'serve' }),
+    ];
+    const [named, relayed] = [true, false].map((hasNetwork) => configure({ tasks }, {}, hasNetwork).entities[0]);
+    expect(named).toMatchObject({ references: [{ replicas: 'dns' }], spec: { ports: [] }, dataPart: '$TASKORG_SLOT' });
+    expect(named?.spec.dependsOn).toBeUndefined();
+    expect(relayed).toMatchObject({ references: [{ replicas: 'relay' }], spec: { ports: [{ container: 80 }] } });
+  });
+
+  test("a chain's parameters take the architecture's values, or keep their defaults", () => {
+    const chain = { parameters: { a: null, b: 2 }, handlers: { h: { command: [ref('a'), ref('b')] } } };
+    const { spec } = configure({ parameters: { a: 0 }, chain }, { a: 1 }).chain ?? {};
+    expect([spec?.parameters, spec?.handlers[0]?.variants[0]?.task.command]).toEqual([undefined, ['1', '2']]);
   });
 
   test('a Compose service gets a DNS name on the service network, and a published port without it', () => {
