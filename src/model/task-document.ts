@@ -1,6 +1,7 @@
 import { Compile } from 'typebox/compile';
 import { parseConstraint } from './constraint.ts';
 import type { FieldIssue } from './errors.ts';
+import { foreignIssues } from './foreign-documents.ts';
 import { parseBytes, parseDurationMs } from './human-units.ts';
 import { LIMITS } from './limits.ts';
 import { checkValue, isRecord, joinPath, MAX_ISSUES } from './schema-check.ts';
@@ -63,9 +64,10 @@ const specValidator = Compile(TaskSpec);
  */
 export function parseTaskDocument(document: unknown, source?: string): TaskDocumentResult {
   const input = coerceValue(TaskDocument, document);
-  const issues = checkValue(TaskDocument, input);
+  const foreign = foreignIssues(document);
+  const issues = foreign ?? checkValue(TaskDocument, input);
   // Once the list is full, the remaining fields are unchecked and cannot be read.
-  if (isRecord(input) && issues.length < MAX_ISSUES) {
+  if (!foreign && isRecord(input) && issues.length < MAX_ISSUES) {
     // Fields whose shape is wrong are already reported; the others are read all the same, so that all is said at once.
     const doc = soundFields(input, issues);
     const spec = withSocketView(withNetworking(readDocument(doc, input, issues), doc, issues), doc, issues);

@@ -1,4 +1,5 @@
 import type { FieldIssue } from '../../model/errors.ts';
+import { foreignIssues } from '../../model/foreign-documents.ts';
 import { parseBytes, parseDurationMs } from '../../model/human-units.ts';
 import { checkValue, MAX_ISSUES } from '../../model/schema-check.ts';
 import { coerceValue } from '../../model/schema-coerce.ts';
@@ -21,7 +22,7 @@ const EXPANSION = 4;
 /** Reads one chain document, already parsed from YAML or JSON. Never throws. */
 export function parseChainDocument(document: unknown): ChainDocumentResult {
   const input = coerceValue(ChainDocument, document);
-  const issues = checkValue(ChainDocument, input);
+  const issues = foreignIssues(document) ?? checkValue(ChainDocument, input);
   if (issues.length > 0) return { ok: false, issues };
   const doc = input as ChainDocument;
   const entries = Object.entries(doc.handlers);

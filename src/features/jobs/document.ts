@@ -1,4 +1,5 @@
 import type { FieldIssue } from '../../model/errors.ts';
+import { foreignIssues } from '../../model/foreign-documents.ts';
 import { parseDurationMs } from '../../model/human-units.ts';
 import { checkValue, isRecord, MAX_ISSUES } from '../../model/schema-check.ts';
 import { coerceValue } from '../../model/schema-coerce.ts';
@@ -45,7 +46,7 @@ export function parseJobDocument(document: unknown, defaultName: string): Parsed
 
 function parseOwnForm(document: unknown, defaultName: string): ParsedJob {
   const doc = coerceValue(JobDocument, document) as JobFields;
-  const issues = checkValue(JobDocument, doc);
+  const issues = foreignIssues(document) ?? checkValue(JobDocument, doc);
   if (issues.length > 0) return { ok: false, issues };
   const warnings: FieldIssue[] = [];
   const files = readFileFields(doc, issues);

@@ -1,12 +1,13 @@
 import { dirname, join, resolve } from 'node:path';
 import { sameValue } from '../../../core/state/stable.ts';
+import { foreignIssues } from '../../../model/foreign-documents.ts';
 import { joinPath } from '../../../model/schema-check.ts';
 import { TaggedValue } from '../../../model/yaml-bounded.ts';
 import { readSource, type SourceDocument } from '../../../model/yaml-source.ts';
 import type { Diagnostics, Location } from './diagnostics.ts';
 import { parseEnvFile } from './env-file.ts';
 import { type ComposeFile, composeFile, RESOURCE_KINDS, type Service } from './file-schema.ts';
-import { interpolate, type Variables } from './interpolate.ts';
+import { interpolate, ValueError, type Variables } from './interpolate.ts';
 import { keepsData } from './keeps-data.ts';
 import { type KeyPath, merge } from './merge.ts';
 import { type Cursor, isMap } from './readers.ts';
@@ -105,7 +106,11 @@ export class ProjectReader {
       const locate = (key: string) => diagnostics.at(file, () => lineOf(key), { key });
       const at: Cursor = { ...origin, path: '', locate, diagnostics, relativePaths };
       const resets: KeyPath[] = [];
-      const model = diagnostics.attempt(locate(''), () => composeFile(substitute(value, [], at, resets), at));
+      const model = diagnostics.attempt(locate(''), () => {
+        const foreign = foreignIssues(value);
+        if (foreign) throw new ValueError(foreign[0].message);
+        return composeFile(substitute(value, [], at, resets), at);
+      });
       return { file, model: model ?? {}, resets };
     });
   }

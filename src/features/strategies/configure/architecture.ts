@@ -1,5 +1,6 @@
 import { type ErrorKind, type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
 import { checkValue, isRecord, MAX_ISSUES } from '../../../model/schema-check.ts';
+import { foreignIssues } from '../../../model/foreign-documents.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { mapTexts, parameterIssues, type ParameterValues } from '../../../model/parameters.ts';
@@ -53,7 +54,7 @@ export function readArchitecture(input: unknown): {
     throw new TaskOrgError('invalid_input', 'this is a Compose file, not an architecture', {
       hint: 'write a file with name: NAME and compose: PATH, and add that',
     });
-  throwIssues('the architecture', checkValue(ArchitectureOutline, document));
+  throwIssues('the architecture', foreignIssues(input) ?? checkValue(ArchitectureOutline, document));
   const what = `architecture ${document.name}`;
   throwIssues(what, kindIssues(document));
   const parameters = Object.entries(document.parameters ?? {});

@@ -1,4 +1,5 @@
 import type { FieldIssue } from '../../../model/errors.ts';
+import { foreignIssues } from '../../../model/foreign-documents.ts';
 import { parseDurationMs } from '../../../model/human-units.ts';
 import { checkValue } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
@@ -87,7 +88,7 @@ export function readStrategy(
   repository: Repository,
 ): { definition: StrategyDefinition; drafts: Draft[] } {
   const document = coerceValue(StrategyDocument, input) as StrategyDocument;
-  throwIssues('the strategy', checkValue(StrategyDocument, document));
+  throwIssues('the strategy', foreignIssues(input) ?? checkValue(StrategyDocument, document));
   const { name, port, protocol = 'http' } = document;
   const list = (member: string | MemberDocument, path: string): Listed => {
     const fields = typeof member === 'string' ? { architecture: member } : member;
