@@ -109,6 +109,8 @@ const E2E_IN_SOAK = [
   'recovery/recover-force',
   'logs',
   'cli/network-status',
+  // model/foreign-documents checks the errors, and docs.test.ts the pages' links.
+  'cli/other-systems',
   // CI runs the demo, and builds the static lists of features with every test.
   'cli/{demo,new-feature}',
 ].map((name) => `test/e2e/${name}.test.ts`);
