@@ -130,7 +130,8 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
         const { importDockerCommand } = await import('../features/mounts/cli.ts');
         const { convertCommand, VOLUME_LIST_HOOK, verifyCommand } = await import('../features/replication/cli.ts');
         const { liveFolderCommands } = await import('../features/live-folders/cli.ts');
-        const others = [importDockerCommand, convertCommand, verifyCommand, liveFolderCommands];
+        const { fileCommands } = await import('../features/files/cli.ts');
+        const others = [fileCommands, importDockerCommand, convertCommand, verifyCommand, liveFolderCommands];
         return (program) => volumeCommands(program, VOLUME_LIST_HOOK, ...others);
       },
     ],

@@ -43,6 +43,7 @@ import { createPowerService } from './power/service.ts';
 import { createTelemetryService } from './telemetry/service.ts';
 import { createTieBreakerService } from './tie-breaker/service.ts';
 import { createUpgradeService } from './upgrade/service.ts';
+import { createFileService } from './files/service.ts';
 import { createWebhookService } from './webhooks/service.ts';
 import { createWhatIfService } from './what-if/service.ts';
 import { createSocketViewService } from './socket-view/service.ts';
@@ -151,7 +152,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createCodeService(ctx, blobs, images),
   ];
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);
-  all.push(jobFiles, createOffsiteService(ctx, blobs), createLiveRestoreService({ blobs, backup }));
+  const offsite = createOffsiteService(ctx, blobs);
+  all.push(jobFiles, offsite, createFileService(blobs, offsite.reader), createLiveRestoreService({ blobs, backup }));
   all.push(createStrategyService(ctx), createOneOffService(ctx, mounts.transfers), createUpgradeService(ctx, blobs));
   all.push(
     createAdoptService(ctx, replication.withActiveRoot, blobs, images),

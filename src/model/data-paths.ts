@@ -1,7 +1,8 @@
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
+import { type DataSetId, dataSetOf } from './backups.ts';
 import { TaskOrgError } from './errors.ts';
-import { type Volume, volumesOf } from './image-volumes.ts';
+import { isImageVolumePart, MEMBER_VOLUMES, type Volume, volumesOf } from './image-volumes.ts';
 import type { TaskRecord } from './records.ts';
 import { keepsLayer } from './task-spec.ts';
 
@@ -35,6 +36,20 @@ export function inBackup(task: Pick<TaskRecord, 'spec' | 'imageVolumes'> | undef
   throw new TaskOrgError('invalid_input', `${text} is in no volume of the task`, {
     hint: `volumes: ${mounts.map((v) => v.path).join(', ') || 'none'}; of a process task's work directory: work/FILE`,
   });
+}
+
+/** The data set that holds a path of a task's slot, and the path inside its backups. Throws invalid_input outside the volumes. */
+export function locate(
+  task: Pick<TaskRecord, 'spec' | 'imageVolumes'>,
+  slot: number,
+  text: string,
+): { set: DataSetId; path: string } {
+  const { name, group } = task.spec;
+  const path = inBackup(task, text);
+  if (group === undefined) return { set: dataSetOf(name, slot), path };
+  const isOfImage = isImageVolumePart(path.split('/', 2).join('/'));
+  const asMember = `volume/${MEMBER_VOLUMES}/${dataSetOf(name, slot)}/${path.slice('volume/'.length)}`;
+  return { set: dataSetOf(group, 0), path: isOfImage ? asMember : path };
 }
 
 /** Whether `path` is `top` or inside it. */

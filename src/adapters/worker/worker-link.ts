@@ -56,12 +56,13 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     method: K,
     argument: Given<D[K]>,
     signal: AbortSignal,
+    moved: readonly Transferable[] = [],
   ): AsyncGenerator<Item<D[K]>, void, undefined> {
     const id = ++this.#lastId;
     let ended = false;
     this.#streams++;
     try {
-      let answer = await this.#ask({ id, do: method, argument, stream: true }, signal, []);
+      let answer = await this.#ask({ id, do: method, argument, stream: true }, signal, moved);
       while (!answer.done) {
         yield answer.value as Item<D[K]>;
         answer = await this.#ask({ id, do: null }, signal, []);

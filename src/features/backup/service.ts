@@ -37,6 +37,7 @@ import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
 export { backUpSlot, pinBackup } from './routes/backup-now.ts';
 export { importIntoSlot } from './routes/import-slot.ts';
+export { VolumeParam } from './routes/volumes.ts';
 export type { MountedVolumes } from './service/context.ts';
 export type { VolumeData } from './service/volume-data.ts';
 export type { AgentDrills } from './service/start-drills.ts';

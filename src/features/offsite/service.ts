@@ -3,17 +3,23 @@ import type { BlobService } from '../../storage/blobs/types.ts';
 import type { FeatureContext } from '../context.ts';
 import { pins, targets } from './model.ts';
 import { createAttempts } from './service/attempts.ts';
+import { createReader, type OffsiteReader } from './service/reader.ts';
 import { offsiteRoutes } from './service/routes.ts';
 import { createRpc } from './service/rpc.ts';
 import { offsiteViews } from './service/views.ts';
 
+export type { OffsiteReader };
 export { createLiveRestoreService } from './restore/routes.ts';
 export { openAccess, readConnection, withRecoveryKey } from './service/access.ts';
 
-export function createOffsiteService(ctx: FeatureContext, blobs: Pick<BlobService, 'register'>): FeatureService {
+export function createOffsiteService(
+  ctx: FeatureContext,
+  blobs: Pick<BlobService, 'register'>,
+): FeatureService & { readonly reader: OffsiteReader } {
   const { peer } = ctx.driver;
   const attempts = createAttempts(ctx);
   const rpc = createRpc(ctx, attempts);
+  const reader = createReader(ctx);
   let unsubscribe: (() => void) | undefined;
   blobs.register({
     inUse: () => pins.all(peer.state()).size > 0,
@@ -25,7 +31,9 @@ export function createOffsiteService(ctx: FeatureContext, blobs: Pick<BlobServic
       () => peer.state(),
       () => ctx.clock.wall(),
     ),
+    reader,
     onRequest: rpc.onRequest,
+    onStream: reader.onStream,
     // A runner is a client of this peer's API.
     onApiReady: async () => {
       unsubscribe = ctx.notices.subscribe((notice) => {
@@ -37,6 +45,7 @@ export function createOffsiteService(ctx: FeatureContext, blobs: Pick<BlobServic
     },
     stop: async () => {
       unsubscribe?.();
+      reader.stop();
       await attempts.stop();
     },
   };

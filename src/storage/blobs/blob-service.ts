@@ -47,6 +47,8 @@ export function createBlobService(deps: BlobDeps): BlobService {
     },
     putRemotely: createPutRemotely(deps),
     get,
+    read: (ids, holders, signal) => exchange.read(ids, reachable(holders), signal),
+    push: (...args) => exchange.push(...args),
     register: (user) => void users.push(user),
     inUse: () => users.some((user) => user.inUse()),
     collect: (signal) => collectChunks(deps, users, signal),

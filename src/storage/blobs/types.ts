@@ -7,7 +7,7 @@ import type { Capture, CaptureRequest, ChunkChanges, DataTrees } from '../../por
 import type { Log } from '../../ports/log.ts';
 import type { ChunkExchange, Content } from '../transfer/chunk-exchange.ts';
 
-export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'> {
+export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<ChunkExchange, 'read' | 'push'> {
   /** Captures, restores and reads snapshots in the local store. A read fetches a damaged chunk again and continues. */
   readonly trees: DataTrees;
   /** Captures directories as a snapshot, then calls `keepCopies`. */

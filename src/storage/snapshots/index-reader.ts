@@ -22,7 +22,7 @@ import { MAX_FILES } from './tree.ts';
 // pieces add up to its size.
 
 /** Without a limit, a few branches that list the same children many times could describe a practically endless tree. */
-const MAX_INDEX_CHUNKS = 1_000_000;
+export const MAX_INDEX_CHUNKS = 1_000_000;
 
 export interface Entry {
   readonly kind: RowKind;

@@ -9,6 +9,7 @@ import {
   type Leaf,
   MAX_LEVELS,
   MAX_PIECES,
+  type Part,
   type Root,
   ROW_KINDS,
   type Row,
@@ -83,28 +84,16 @@ export class IndexWriter {
       this.#files += files;
       this.#sizeBytes += sizeBytes;
       if (name === 'memory' && files > 0) memory = { files, sizeBytes };
-      let below = segments.flatMap(({ leaves }) => leaves.map(([id]) => id));
-      let level = 0;
-      for (; below.length > BELOW_ROOT; level++) below = this.#branches(below);
+      const { level, below } = withBranches(
+        segments.flatMap(({ leaves }) => leaves.map(([id]) => id)),
+        this.#store,
+      );
       if (level > MAX_LEVELS) throw new TaskOrgError('too_large', `part ${name} has too many files for one snapshot`);
-      return { name, level, below: digestsOf(below), leftOut };
+      return { name, level, below, leftOut };
     });
     const root = this.#store(encodeIndex('root', { parts: written, files: this.#files, sizeBytes: this.#sizeBytes }));
     const leftOut = written.reduce((sum, part) => sum + part.leftOut, 0);
     return { root, files: this.#files, sizeBytes: this.#sizeBytes, leftOut, ...(memory && { memory }) };
-  }
-
-  #branches(below: readonly ChunkId[]): ChunkId[] {
-    const made: ChunkId[] = [];
-    let group: ChunkId[] = [];
-    for (const [i, id] of below.entries()) {
-      group.push(id);
-      const ends = (chunkDigest(id)[0] as number) % BRANCH_ODDS === 0 || group.length === BRANCH_ENDS;
-      if (!ends && i < below.length - 1) continue;
-      made.push(this.#store(encodeIndex('branch', { below: digestsOf(group) })));
-      group = [];
-    }
-    return made;
   }
 
   #segmentsOf(part: PartTree): Segment[] {
@@ -140,6 +129,35 @@ export class IndexWriter {
   }
 }
 
+function branches(below: readonly ChunkId[], store: (bytes: Uint8Array) => ChunkId): ChunkId[] {
+  const made: ChunkId[] = [];
+  let group: ChunkId[] = [];
+  for (const [i, id] of below.entries()) {
+    group.push(id);
+    const ends = (chunkDigest(id)[0] as number) % BRANCH_ODDS === 0 || group.length === BRANCH_ENDS;
+    if (!ends && i < below.length - 1) continue;
+    made.push(store(encodeIndex('branch', { below: digestsOf(group) })));
+    group = [];
+  }
+  return made;
+}
+
+/** Adds levels of branches above a part's leaves, until the root can list the top level. */
+export function withBranches(
+  leaves: readonly ChunkId[],
+  store: (bytes: Uint8Array) => ChunkId,
+): Pick<Part, 'level' | 'below'> {
+  let [below, level] = [leaves, 0];
+  for (; below.length > BELOW_ROOT; level++) below = branches(below, store);
+  return { level, below: digestsOf(below) };
+}
+
+export const rowWeight = (path: string, pieces: number): number => ROW_WEIGHT + path.length + PIECE_WEIGHT * pieces;
+
+/** Whether a leaf of this weight ends after the entry with this name. */
+export const endsLeaf = (weight: number, name: string): boolean =>
+  weight >= LEAF_ENDS || (weight >= LEAF_MAY_END && nameHash(name) % LEAF_ODDS === 0);
+
 interface PendingRow {
   readonly node: TreeNode;
   readonly path: string;
@@ -171,10 +189,9 @@ class OpenLeaf {
   add(pending: PendingRow): boolean {
     const { node, path, from } = pending;
     this.#pending.push(pending);
-    this.#weight += ROW_WEIGHT + path.length + (node.target?.length ?? 0);
-    this.#weight += PIECE_WEIGHT * Math.min((node.pieceCount ?? 0) - from, MAX_PIECES);
+    this.#weight += rowWeight(path, Math.min((node.pieceCount ?? 0) - from, MAX_PIECES)) + (node.target?.length ?? 0);
     for (const xattr of node.xattrs) this.#weight += xattr.value.length;
-    return this.#weight >= LEAF_ENDS || (this.#weight >= LEAF_MAY_END && nameHash(node.name) % LEAF_ODDS === 0);
+    return endsLeaf(this.#weight, node.name);
   }
 
   end(): LeafAndRows {
@@ -237,7 +254,7 @@ function contentOf(node: TreeNode, path: string): FileContent {
   return content;
 }
 
-function pieceNumbers(piece: Piece, chunks: Map<ChunkId, number>): [number, number, number] {
+export function pieceNumbers(piece: Omit<Piece, 'tag'>, chunks: Map<ChunkId, number>): [number, number, number] {
   if (piece.chunk === null) return [0, 0, piece.length];
   let index = chunks.get(piece.chunk);
   if (index === undefined) {

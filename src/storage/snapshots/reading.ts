@@ -257,7 +257,7 @@ function extentsOf(rows: readonly Entry[], sizeBytes: number): Extent[] {
   return extents;
 }
 
-const treeEntry = (part: string, entry: Entry): TreeEntry => ({
+export const treeEntry = (part: string, entry: Entry): TreeEntry => ({
   ...treeFile(part, entry),
   uid: entry.uid,
   gid: entry.gid,

@@ -35,6 +35,7 @@ const READ_BYTES = 4 * 1024 * 1024;
 /** More concurrent streams gain nothing, because one already fills a link. */
 const STREAMS_PER_PEER = 2;
 const ASK_TIMEOUT_MS = 10_000;
+const READ_TIMEOUT_MS = 60_000;
 /** A peer keeps the chunks that it reports or accepts for this long, so that the record that names them can be committed. */
 export const PIN_MS = 10 * 60_000;
 
@@ -61,6 +62,8 @@ export interface ChunkExchange {
     signal: AbortSignal,
     onBytes?: (bytes: number) => void,
   ): Promise<number>;
+  /** The stored forms of a few chunks, in order, from this store or else from `from` in turn. Stores nothing. Throws not_found. */
+  read(ids: readonly ChunkId[], from: readonly NodeId[], signal: AbortSignal): Promise<Uint8Array[]>;
   /** Returns undefined for other methods. */
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
   readonly onStream: StreamServer;
@@ -187,6 +190,28 @@ export function createChunkExchange(deps: {
       }
   };
 
+  const read: ChunkExchange['read'] = async (ids, from, signal) => {
+    const found = new Map<ChunkId, Uint8Array | undefined>();
+    for await (const { id, stored } of readStored(store, ids, signal)) found.set(id, stored);
+    const missing = (): ChunkId[] => ids.filter((id) => found.get(id) === undefined);
+    let lastError: unknown;
+    for (const holder of from)
+      try {
+        if (missing().length === 0) break;
+        const until = AbortSignal.any([signal, AbortSignal.timeout(READ_TIMEOUT_MS)]);
+        const stream = await transport.openStream(holder, METHOD_GET, encode(missing()), until);
+        await stream.end();
+        for await (const { body } of framesIn(stream)) {
+          const { id, stored } = decodeChunk(body);
+          if (found.has(id)) found.set(id, stored);
+        }
+      } catch (error) {
+        lastError = error;
+      }
+    if (missing().length > 0) throw notFound(missing().length, from.length, lastError);
+    return ids.map((id) => found.get(id) as Uint8Array);
+  };
+
   /** All holders take batches from one queue. Chunks that a holder lacks or fails to send are queued again for the others. */
   async function get(
     ids: readonly ChunkId[],
@@ -290,6 +315,7 @@ export function createChunkExchange(deps: {
     push,
     missingAt,
     fetch,
+    read,
     onRequest: (method, payload, signal) =>
       method === METHOD_MISSING
         ? missingHere(idsIn(payload), signal).then((ids) => encode([...ids]))

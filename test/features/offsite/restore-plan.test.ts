@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { findSavedPath, locate, renamed } from '../../../src/features/offsite/restore/paths.ts';
+import { findSavedPath, renamed } from '../../../src/features/offsite/restore/paths.ts';
 import { planRestore, type SavedTask, selectStack, selectTasks } from '../../../src/features/offsite/restore/plan.ts';
 import type { StoredTree } from '../../../src/features/offsite/restore/stored-tree.ts';
 import { chunkId } from '../../../src/model/backups.ts';
@@ -7,6 +7,7 @@ import { undoCommand } from '../../../src/terminal/replaced-data.ts';
 import { imageVolumeAt } from '../../../src/model/data-paths.ts';
 import { wallMs } from '../../../src/model/ids.ts';
 import { parseTaskDocument } from '../../../src/model/task-document.ts';
+import { locate } from '../../../src/model/data-paths.ts';
 
 function task(name: string, fields: object = {}) {
   const parsed = parseTaskDocument({ name, image: 'db:1', volumes: ['data:/data'], ...fields });

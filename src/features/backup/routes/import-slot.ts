@@ -2,13 +2,15 @@ import { dataSetOf, newestBackup, type TakenBackup } from '../../../model/backup
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, metaOf } from '../../../services/api/context.ts';
-import { replaceData } from '../../../services/api/replace-data.ts';
+import { type DataReplacement, replaceData } from '../../../services/api/replace-data.ts';
 import type { ImportView } from '../schemas.ts';
 import { policyToImport } from '../service/import-files.ts';
 import { pinBackup } from './backup-now.ts';
 
 export interface SlotImport {
   readonly readsData: boolean;
+  /** With this, a running task is stopped and started again instead of refused. */
+  readonly restore?: Pick<DataReplacement, 'what' | 'stop'>;
   /** Stores the new data. `isAddition`: it has every present file unchanged, so the former backup may expire as usual. */
   stage(): Promise<TakenBackup & { readonly isAddition?: boolean }>;
 }
@@ -18,12 +20,12 @@ export async function importIntoSlot(
   ctx: ApiContext,
   task: TaskRecord,
   slot: number,
-  { readsData, stage }: SlotImport,
+  { readsData, stage, restore }: SlotImport,
 ): Promise<ImportView> {
   const { name } = task.spec;
   const set = dataSetOf(name, slot);
   policyToImport(task);
-  if (task.desired === 'running')
+  if (task.desired === 'running' && !restore)
     throw new TaskOrgError('refused', `task ${name} is running: files are put into stopped tasks only`, {
       hint: `task-org stop ${name}; for a running one: task-org exec -i ${name} tar x`,
     });
@@ -33,6 +35,7 @@ export async function importIntoSlot(
     what: `import into ${set}`,
     kind: 'import',
     stop: [[task]],
+    ...(restore && { ...restore, kind: 'restore' }),
     sets: [set],
     readsData,
     stage: async () => {

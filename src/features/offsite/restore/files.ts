@@ -3,7 +3,7 @@ import { basename, dirname, resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { dataSetOf } from '../../../model/backups.ts';
-import { isBelow } from '../../../model/data-paths.ts';
+import { isBelow, locate } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { printableOf } from '../../../model/file-names.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
@@ -15,7 +15,7 @@ import { showProgress } from '../../../terminal/progress.ts';
 import { printReplaced } from '../../../terminal/replaced-data.ts';
 import type { Source } from '../../export/client.ts';
 import { livingTasks, moment, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
-import { findSavedPath, locate, renamed, type SavedPath, type TaskPath } from './paths.ts';
+import { findSavedPath, renamed, type SavedPath, type TaskPath } from './paths.ts';
 import { postSwitch } from './tasks.ts';
 import { writeFiles } from './write-files.ts';
 

@@ -1,10 +1,9 @@
-import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
-import { imageVolumeAt, inBackup, isBelow } from '../../../model/data-paths.ts';
+import { dataSetOf } from '../../../model/backups.ts';
+import { imageVolumeAt, isBelow, locate } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { printableOf } from '../../../model/file-names.ts';
-import { isImageVolumePart, MEMBER_VOLUMES } from '../../../model/image-volumes.ts';
 import type { ExportedData } from '../../export/client.ts';
-import { findSaved, type LivingTask, type SavedTask } from './plan.ts';
+import { findSaved, type SavedTask } from './plan.ts';
 import type { StoredTree } from './stored-tree.ts';
 
 // Finds `TASK:/path` in a snapshot, and in the data of the task as it is now. The two differ if its volumes have changed.
@@ -12,16 +11,6 @@ import type { StoredTree } from './stored-tree.ts';
 export interface TaskPath {
   readonly task: string;
   readonly path: string;
-}
-
-/** The data set that holds a path of a task's slot, and the path inside its backups. Throws invalid_input outside the volumes. */
-export function locate(task: LivingTask, slot: number, text: string): { set: DataSetId; path: string } {
-  const { name, group } = task.spec;
-  const path = inBackup(task, text);
-  if (group === undefined) return { set: dataSetOf(name, slot), path };
-  const isOfImage = isImageVolumePart(path.split('/', 2).join('/'));
-  const asMember = `volume/${MEMBER_VOLUMES}/${dataSetOf(name, slot)}/${path.slice('volume/'.length)}`;
-  return { set: dataSetOf(group, 0), path: isOfImage ? asMember : path };
 }
 
 export interface SavedPath {

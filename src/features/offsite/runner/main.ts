@@ -1,10 +1,11 @@
 import { readdirSync, writeFileSync } from 'node:fs';
 import { setPriority } from 'node:os';
+import { PassThrough } from 'node:stream';
 import { OOM_SCORE } from '../../../model/oom-score.ts';
 import type { Progress } from '../schemas.ts';
-import { type Agent, failureOf, type FromRunner, type Job, type ToRunner } from './protocol.ts';
+import { type Agent, failureOf, type FromRunner, type Job, type Serve, type ToRunner } from './protocol.ts';
 
-// The process that does one run or one test of a target. It leads a process group, which includes rclone.
+// The process that does one run or one test of a target, or reads from it. It leads a process group, which includes rclone.
 
 /** A third of a task's share: with less, a busy machine makes its requests time out. The I/O priority follows from it. */
 const NICENESS = 5;
@@ -30,6 +31,7 @@ const endGroup = (): void => void process.kill(-process.pid, 'SIGKILL');
 const send = (message: FromRunner): void => void process.send?.(message);
 
 const waiting = new Map<number, () => void>();
+const questions = new PassThrough({ objectMode: true });
 let calls = 0;
 let progress: Progress = { step: 'opening the target', bytes: 0 };
 let hasAdvanced = true;
@@ -46,6 +48,14 @@ const agent: Agent = {
   },
 };
 
+const serve: Serve = async (answer) => {
+  for await (const { question, id } of questions) {
+    send({ answer: await answer(question), id });
+    agent.advance();
+  }
+  throw new Error('the questions have ended');
+};
+
 async function work(job: Job): Promise<void> {
   setInterval(() => {
     if (hasAdvanced) send({ progress });
@@ -55,7 +65,7 @@ async function work(job: Job): Promise<void> {
     const { runJob } = await import('./run.ts');
     // A test is small, and has a deadline that a busy machine must meet.
     if (job.kind !== 'test') setNiceness(NICENESS);
-    send({ outcome: await runJob(job, agent) });
+    send({ outcome: await runJob(job, agent, serve) });
   } catch (error) {
     send({ outcome: { kind: 'failed', error: failureOf(error) } });
   }
@@ -66,6 +76,7 @@ setNiceness(0);
 process.on('disconnect', endGroup);
 process.on('message', (message: ToRunner) => {
   if ('job' in message) return void work(message.job);
+  if ('question' in message) return void questions.write(message);
   waiting.get(message.answered)?.();
   waiting.delete(message.answered);
 });

@@ -1,5 +1,7 @@
+import { type Static, Type } from 'typebox';
 import type { ChunkId } from '../../../model/backups.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
+import { Bytes, ChunkIdSchema, Closed, DataSetIdSchema, Whole } from '../../../model/record-schemas.ts';
 import type { StoreConnection } from '../../../model/store-location.ts';
 import type { Outcome } from '../core/commands.ts';
 import { type Failure, OFFSITE_LIMITS, type RunRequest, type Snapshot, type TargetSettings } from '../model.ts';
@@ -34,7 +36,21 @@ export interface TestJob extends CommonJob {
   readonly purpose: 'add' | 'update' | 'dry-run';
 }
 
-export type Job = RunJob | TestJob;
+/** Its runner answers questions until it is ended. */
+export interface ReadJob extends CommonJob {
+  readonly kind: 'read';
+  readonly recoveryKey: string;
+}
+
+export const CHUNKS_PER_QUESTION = 8;
+/** Asks for the snapshots of a data set, or for chunks. */
+export const Question = Type.Union([DataSetIdSchema, Type.Array(ChunkIdSchema, { maxItems: CHUNKS_PER_QUESTION })]);
+export type Question = Static<typeof Question>;
+/** Only another cluster's snapshot has `dataKeys`. */
+export const StoredSnapshot = Closed({ at: Whole(), root: ChunkIdSchema, dataKeys: Type.Optional(Type.Array(Bytes)) });
+export type StoredSnapshot = Static<typeof StoredSnapshot>;
+
+export type Job = RunJob | TestJob | ReadJob;
 export type Tested = { readonly kind: 'tested'; readonly isNew: boolean; readonly snapshots: number };
 
 /** The agent answers a call only if the run is still this runner's. Otherwise it ends the runner. */
@@ -51,12 +67,19 @@ export interface Agent {
   advance(progress?: Partial<Progress>): void;
 }
 
+/** Answers the agent's questions, one at a time. Rejects with the first failure. */
+export type Serve = (answer: (question: Question) => Promise<unknown>) => Promise<never>;
+
 export type FromRunner =
   | { readonly progress: Progress }
   | { readonly call: Call; readonly id: number }
+  | { readonly answer: unknown; readonly id: number }
   | { readonly outcome: Outcome | Tested };
 
-export type ToRunner = { readonly job: Job } | { readonly answered: number };
+export type ToRunner =
+  | { readonly job: Job }
+  | { readonly answered: number }
+  | { readonly question: Question; readonly id: number };
 
 /** A cut may split a surrogate pair, which the log's encoding would not preserve. */
 export const clip = (text: string, length: number = OFFSITE_LIMITS.textLength): string =>

@@ -10,11 +10,12 @@ import { openRepository, parseRecoveryKey, type Repository, includesKey } from '
 import type { Outcome } from '../core/commands.ts';
 import { openStore } from '../open-store.ts';
 import { guardedStore } from './guarded-store.ts';
-import { type Agent, clip, failureOf, type Job, NEVER, type RunJob, type Tested } from './protocol.ts';
+import { type Agent, clip, failureOf, type Job, NEVER, type RunJob, type Serve, type Tested } from './protocol.ts';
+import { openForReading } from './read.ts';
 import { runSteps, type Work } from './steps.ts';
 import { testTarget } from './test-target.ts';
 
-/** How long one request is retried: briefly while a user waits for a test. */
+/** How long one request is retried: briefly while a user waits. */
 const RETRY_FOR_MS = { test: 2000, run: 120_000 };
 const MIN_PACK_BYTES = 2 * 1024 ** 2;
 /** An upload holds four packs in memory. */
@@ -33,7 +34,7 @@ async function checkDirectory(source: string, allow: readonly string[]): Promise
 }
 
 /** From then on, the repository itself notices if the location vanishes. */
-async function checkHeader(repository: Repository, { recoveryKey }: RunJob): Promise<void> {
+async function checkHeader(repository: Repository, { recoveryKey }: Pick<RunJob, 'recoveryKey'>): Promise<void> {
   const header = await repository.header();
   if (header !== undefined && includesKey(parseRecoveryKey(recoveryKey), header.keyId)) return;
   // A listing tells a missing bucket or wrong credentials from a missing object.
@@ -64,19 +65,23 @@ function workOf(job: RunJob, store: ObjectStore, agent: Agent): Work {
 }
 
 /** The agent ends this process afterwards, and rclone with it. */
-export async function runJob(job: Job, agent: Agent): Promise<Outcome | Tested> {
+export async function runJob(job: Job, agent: Agent, serve: Serve): Promise<Outcome | Tested> {
   const { connection, settings } = job;
   const { location } = connection;
   let store: ObjectStore | undefined;
   let start: () => Promise<Outcome | Tested>;
   try {
     if (location.kind === 'directory') await checkDirectory(location.path, job.allow);
-    const retryForMs = RETRY_FOR_MS[job.kind === 'test' ? 'test' : 'run'];
+    const retryForMs = RETRY_FOR_MS[job.kind === 'test' || job.kind === 'read' ? 'test' : 'run'];
     const onRetry = ({ message }: Error): void => agent.advance({ retrying: clip(message) });
     store = await openStore(connection, { bytesPerSecond: settings.bytesPerSecond, retryForMs, onRetry });
     if (job.kind === 'test') {
       await store.list('manifests', NEVER);
       start = testTarget.bind(undefined, job, store);
+    } else if (job.kind === 'read') {
+      const repository = openRepository(store, NEVER);
+      await answering(store, checkHeader(repository, job));
+      start = async () => await serve(await openForReading(repository, job));
     } else {
       const work = workOf(job, store, agent);
       // The first listing starts a process, which can happen while the header is read.

@@ -3,7 +3,15 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { killGroup } from '../../../adapters/process/send-signal.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import type { Outcome } from '../core/commands.ts';
-import { type Call, clip, type FromRunner, type Job, type Tested, type ToRunner } from '../runner/protocol.ts';
+import {
+  type Call,
+  clip,
+  type FromRunner,
+  type Job,
+  type Question,
+  type Tested,
+  type ToRunner,
+} from '../runner/protocol.ts';
 import type { Progress } from '../schemas.ts';
 
 const PROGRAM = new URL(import.meta.url.endsWith('.ts') ? '../runner/main.ts' : './offsite-runner.js', import.meta.url);
@@ -18,6 +26,8 @@ export interface RunnerOptions {
   onProgress?(progress: Progress): void;
   /** The runner is ended if it rejects. */
   onCall?(call: Call): Promise<void>;
+  /** Gets the function that asks the runner of a `read` job. That rejects once the runner has failed or ended. */
+  onStart?(ask: (question: Question) => Promise<unknown>): void;
   onCrash?(stderr: string): void;
 }
 
@@ -52,8 +62,24 @@ export async function inRunner(job: Job, options: RunnerOptions): Promise<Outcom
       done();
     }),
   );
+  const asked = new Map<number, PromiseWithResolvers<unknown>>();
+  let questions = 0;
+  let failure: Error | undefined;
+  void outcome.then((ended) => {
+    failure = new Error('error' in ended ? ended.error.message : 'its process has ended');
+    for (const { reject } of asked.values()) reject(failure);
+  });
+  options.onStart?.(async (question) => {
+    if (failure) throw failure;
+    const [id, answer] = [++questions, Promise.withResolvers()];
+    asked.set(id, answer);
+    stall.refresh();
+    send({ question, id });
+    return await answer.promise.finally(() => asked.delete(id));
+  });
   child.on('message', (message: FromRunner) => {
     if ('outcome' in message) return resolve(message.outcome);
+    if ('answer' in message) return asked.get(message.id)?.resolve(message.answer);
     if ('progress' in message) {
       stall.refresh();
       return options.onProgress?.(message.progress);

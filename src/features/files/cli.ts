@@ -1,0 +1,210 @@
+import { type Command, Option } from 'commander';
+import type { ApiClient } from '../../client/api-client.ts';
+import { queryString } from '../../client/query-string.ts';
+import { type DataSetId, partsOfDataSet } from '../../model/backups.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { escapeLine } from '../../model/terminal-text.ts';
+import type { VolumeDetail } from '../../services/api/schemas-data.ts';
+import { clientAction, examples, formatOption } from '../../terminal/command.ts';
+import { confirm } from '../../terminal/confirm.ts';
+import { bytes, note, print, printWarnings, shortId, utcTime } from '../../terminal/output.ts';
+import { notePointInTime, parsePointInTime } from '../../terminal/point-in-time.ts';
+import { showProgress } from '../../terminal/progress.ts';
+import { printReplaced } from '../../terminal/replaced-data.ts';
+import {
+  type Differences,
+  type Entries,
+  type FileView,
+  PAGE_ROWS,
+  type RestorePlan,
+  type Snapshots,
+  type Versions,
+} from './schemas.ts';
+import { changesAnything, describePlan, RESTORE_VERBS } from './text.ts';
+
+interface Flags {
+  readonly backup?: string;
+  readonly at?: string;
+  readonly offsite?: true;
+  readonly search?: string;
+  readonly since?: string;
+  readonly versions?: true;
+  readonly deleted?: true;
+  readonly format?: string;
+  readonly delete?: true;
+  readonly dryRun?: true;
+  readonly yes?: true;
+}
+
+type Place = ReturnType<typeof placeOf>;
+
+function placeOf(client: ApiClient, text: string) {
+  const [task = '', path = ''] = text.split(/:(.*)/s);
+  const base = `/v1/volumes/${encodeURIComponent(task)}`;
+  const get = <T>(route: string, query: Parameters<typeof queryString>[0]) =>
+    client.get<T>(`${base}/${route}${queryString(query)}`);
+  return { client, base, get, path: path === '/' ? '' : path };
+}
+
+/** The snapshot that `--backup` or `--at` names. Without them, the newest backup is first brought up to date. */
+async function chooseSnapshot({ client, get }: Place, { backup, at, offsite }: Flags): Promise<string | undefined> {
+  if (backup !== undefined) return backup;
+  const { set, items, warnings } = await get<Snapshots>('snapshots', {
+    offsite: at === undefined ? undefined : offsite,
+  });
+  printWarnings(warnings);
+  if (at === undefined) {
+    const { taskName, slot } = partsOfDataSet(set as DataSetId);
+    if ((await client.get<VolumeDetail>(`/v1/volumes/${set}`)).node !== null)
+      await client
+        .json('POST', `/v1/tasks/${taskName}/backup?slot=${slot}`)
+        .catch(({ message }: Error) => printWarnings([`the latest writes are missing: ${message}`]));
+    return undefined;
+  }
+  const atMs = parsePointInTime(at, Date.now());
+  notePointInTime(at, atMs);
+  const kind = offsite ? 'offsite' : 'backup';
+  const found = items.sort((a, b) => b.at - a.at).find((one) => one.kind === kind && one.at <= atMs);
+  if (found !== undefined) return found.id;
+  throw new TaskOrgError('not_found', `${set} has no ${offsite ? 'off-site snapshot' : 'backup'} that old`, {
+    hint: offsite ? 'task-org offsite snapshots lists them' : `see task-org backup ls ${set}, or add --offsite`,
+  });
+}
+
+/** Lines have fixed columns, as in `ls -ln`, so that a long listing needs no memory. */
+function describeFile({ path, kind, mode, uid, gid, sizeBytes, modifiedAt, target }: FileView): string {
+  const size = kind === 'file' ? bytes(sizeBytes) : '-';
+  const name = path + (kind === 'directory' ? '/' : target && ` -> ${target}`);
+  return [
+    mode.toString(8).padStart(4, '0'),
+    `${uid}:${gid}`.padEnd(9),
+    size.padStart(10),
+    utcTime(modifiedAt),
+    name,
+  ].join('  ');
+}
+
+async function listPath({ get }: Place, path: string, backup: string | undefined, flags: Flags): Promise<void> {
+  const { versions, deleted, since, search, offsite, format } = flags;
+  const show = (row: FileView, ...before: string[]): void =>
+    print(format === 'json' ? JSON.stringify(row) : escapeLine([...before, describeFile(row)].join('  ')));
+  if (versions || deleted) {
+    const { items, warnings } = await get<Versions>(versions ? 'versions' : 'deleted', { path, offsite });
+    if (versions && items.length === 0)
+      throw new TaskOrgError('not_found', [`no backup has ${path}`, ...warnings].join('; '), {
+        hint: 'list its folder with --deleted --offsite',
+      });
+    for (const one of items) {
+      const { lastSeen } = one;
+      const seen = lastSeen.newest ? 'present' : `${lastSeen.kind} ${utcTime(lastSeen.at)}`;
+      show(one, lastSeen.kind === 'offsite' ? one.backup : shortId(one.backup), seen.padEnd(27));
+    }
+    return printWarnings(warnings);
+  }
+  let after: string | undefined;
+  do {
+    const paging = { path, after, limit: PAGE_ROWS.most };
+    if (since === undefined) {
+      const { entry, items, next } = await get<Entries>('entries', { ...paging, backup, search });
+      for (const one of entry && entry.kind !== 'directory' && !search ? [entry] : items) show(one);
+      after = next;
+    } else {
+      const { items, next } = await get<Differences>('differences', { ...paging, from: since, to: backup });
+      for (const one of items) show(one, one.change.padEnd(7));
+      after = next;
+    }
+  } while (after !== undefined);
+}
+
+async function listFiles(client: ApiClient, text: string, flags: Flags): Promise<void> {
+  const place = placeOf(client, text);
+  const { offsite, at, versions, deleted, search, since, format } = flags;
+  const backup = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? '0s' } : flags);
+  if (place.path !== '') return await listPath(place, place.path, backup, flags);
+  const { items, mounts } = await place.get<Entries>('entries', { backup });
+  for (const item of items) {
+    const { mountedAt = [] } = mounts.find(({ path }) => path === item.path) ?? {};
+    if (versions || deleted || search || since) await listPath(place, item.path, backup, flags);
+    else
+      print(
+        format === 'json'
+          ? JSON.stringify({ ...item, mountedAt })
+          : escapeLine([describeFile(item), ...mountedAt].join('  ')),
+      );
+  }
+}
+
+/** The last version of a path that has been deleted. */
+async function lastVersion({ get, path }: Place, { offsite }: Flags, text: string): Promise<string> {
+  const {
+    items: [last],
+    warnings,
+  } = await get<Versions>('versions', { path, offsite });
+  printWarnings(warnings);
+  if (last === undefined)
+    throw new TaskOrgError('not_found', `no backup has ${path}`, { hint: 'check the path, or add --offsite' });
+  if (!last.lastSeen.newest) return last.backup;
+  throw new TaskOrgError('invalid_input', `${path} exists, so choose a version with --backup or --at`, {
+    hint: `task-org volume files --versions ${text}`,
+  });
+}
+
+async function restoreFiles(client: ApiClient, text: string, flags: Flags): Promise<void> {
+  const place = placeOf(client, text);
+  if (place.path === '')
+    throw new TaskOrgError('invalid_input', `${text}: expected TASK:PATH`, {
+      hint: 'task-org backup restore returns all data of a task',
+    });
+  const backup = (await chooseSnapshot(place, flags)) ?? (await lastVersion(place, flags, text));
+  const post = (dryRun: boolean) =>
+    client.json<RestorePlan>('POST', `${place.base}/restore-files`, {
+      path: place.path,
+      backup,
+      delete: flags.delete,
+      dryRun,
+    });
+  const plan = await post(true);
+  for (const one of plan.items) print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one)}`));
+  note(describePlan(plan));
+  printWarnings(plan.warnings);
+  if (flags.dryRun || (!changesAnything(plan) && plan.warnings.length === 0)) return;
+  await confirm('Go on?', flags.yes);
+  const progress = showProgress(false);
+  progress.step('restoring');
+  const done = await post(false).finally(progress.end);
+  printReplaced({ items: done.backup ? [{ ...done, backup: done.backup }] : [], warnings: done.warnings });
+}
+
+export function fileCommands(volume: Command): void {
+  const verb = (usage: string, description: string): Command =>
+    volume
+      .command(usage)
+      .description(description)
+      .option('--backup <id>', 'a backup, a branch, or TARGET@TIME for an off-site snapshot')
+      .addOption(new Option('--at <when>', 'the last backup at or before an age (1d) or a time').conflicts('backup'))
+      .option('--offsite', 'use the off-site snapshots');
+  const inAll = ['backup', 'at', 'search', 'since'];
+  const files = verb('files <task:path>', "list a folder of a task's data or of a backup; without :PATH, its volumes")
+    .option('--search <text>', 'names that contain this, at any depth')
+    .addOption(new Option('--since <id>', 'what has changed since that backup, at any depth').conflicts('search'))
+    .addOption(new Option('--deleted', 'what only earlier backups have, at any depth').conflicts(inAll))
+    .addOption(new Option('--versions', "the path's versions in all backups").conflicts([...inAll, 'deleted']))
+    .addOption(formatOption('table, or json (one object a line)'))
+    .addHelpText(
+      'after',
+      examples('task-org volume files photos:/data --at 1d', 'task-org volume files photos --deleted'),
+    );
+  clientAction(files, listFiles);
+  const restore = verb(
+    'restore <task:path>',
+    'put one file or folder back; by default the last version of a deleted one',
+  )
+    .option('--delete', "also delete a folder's entries that the backup lacks")
+    .option('--dry-run', 'only show what would change')
+    .option('-y, --yes', 'do not ask')
+    .addHelpText(
+      'after',
+      examples('task-org volume restore photos:/data/cat.jpg', 'task-org volume restore wiki:/data/pages --at 1d'),
+    );
+  clientAction(restore, restoreFiles);
+}

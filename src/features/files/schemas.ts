@@ -1,0 +1,100 @@
+import { type Static, type TSchema, Type } from 'typebox';
+import { Closed } from '../../model/closed.ts';
+
+export const PAGE_ROWS = { default: 100, most: 1000 } as const;
+
+const Text = (description: string) => Type.String({ maxLength: 16_384, description });
+const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
+const Path = Text('as the task sees it (/data/file), or as entries name it (volume/data/file)');
+const SnapshotId = Text("a backup's or branch's id, or TARGET@TIME for an off-site snapshot");
+const OrNewest = Type.Optional(Text("a snapshot's id; default: the newest backup"));
+const offsite = Flag('also read the off-site targets');
+const PAGING = {
+  after: Type.Optional(Text("the previous page's next")),
+  limit: Type.Optional(Type.Integer({ minimum: 1, maximum: PAGE_ROWS.most, description: 'default: 100' })),
+};
+
+export const SnapshotsQuery = Closed({ offsite });
+export const HistoryQuery = Closed({ path: Path, offsite });
+export const ContentQuery = Closed({ path: Path, backup: OrNewest });
+export const DifferencesQuery = Closed({ path: Path, from: SnapshotId, to: OrNewest, ...PAGING });
+export const EntriesQuery = Closed({
+  path: Type.Optional(Path),
+  backup: OrNewest,
+  search: Type.Optional(Text('list the entries at any depth whose names contain this, in either case')),
+  ...PAGING,
+});
+export const RestoreRequest = Closed({
+  path: Path,
+  backup: SnapshotId,
+  delete: Flag("also delete a folder's entries that the snapshot lacks"),
+  dryRun: Flag('only list what would change'),
+});
+export type RestoreRequest = Static<typeof RestoreRequest>;
+
+export const SnapshotView = Type.Object({
+  id: SnapshotId,
+  kind: Type.Enum(['backup', 'branch', 'offsite']),
+  at: Type.Number({ description: 'epoch ms' }),
+  newest: Type.Boolean({ description: 'it stands for the present data' }),
+});
+export type SnapshotView = Static<typeof SnapshotView>;
+
+export const FileView = Type.Object({
+  path: Type.String({ description: 'PART/path, with bytes that are not UTF-8 as \\xNN' }),
+  kind: Type.Enum(['file', 'directory', 'link', 'other']),
+  sizeBytes: Type.Number(),
+  modifiedAt: Type.Number({ description: 'epoch ms' }),
+  mode: Type.Number(),
+  uid: Type.Number(),
+  gid: Type.Number(),
+  target: Type.String({ description: 'of a symbolic link' }),
+});
+export type FileView = Static<typeof FileView>;
+
+const Difference = Type.Object({
+  ...FileView.properties,
+  change: Type.Enum(['added', 'removed', 'changed'], { description: 'contents, owners and modes count; times do not' }),
+  was: Type.Optional(FileView),
+});
+export type Difference = Static<typeof Difference>;
+
+const Version = Type.Object({
+  ...FileView.properties,
+  backup: Text('a snapshot that has this version'),
+  lastSeen: SnapshotView,
+});
+export type Version = Static<typeof Version>;
+
+const warnings = Type.Array(Type.String(), { description: 'what could not be read, or was left out' });
+const pageOf = <T extends TSchema>(item: T) => ({
+  items: Type.Array(item),
+  next: Type.Optional(Text('present if there is another page')),
+});
+
+const Mount = Type.Object({ path: Type.String(), mountedAt: Type.Array(Text('TASK:/path')) });
+
+export const Snapshots = Type.Object({ set: Text('TASK.SLOT'), items: Type.Array(SnapshotView), warnings });
+export type Snapshots = Static<typeof Snapshots>;
+export const Entries = Type.Object({
+  snapshot: SnapshotView,
+  mounts: Type.Array(Mount, { description: 'the top entries, which are listed without a path' }),
+  entry: Type.Optional(FileView),
+  ...pageOf(FileView),
+});
+export type Entries = Static<typeof Entries>;
+export const Differences = Type.Object(pageOf(Difference));
+export type Differences = Static<typeof Differences>;
+export const Versions = Type.Object({ items: Type.Array(Version), warnings });
+export type Versions = Static<typeof Versions>;
+
+export const RestorePlan = Type.Object({
+  set: Type.String(),
+  counts: Type.Object({ added: Type.Number(), changed: Type.Number(), removed: Type.Number() }),
+  items: Type.Array(Difference, { description: 'the first 20 of each kind of change' }),
+  restarts: Type.Array(Type.String(), { description: 'the tasks that are stopped meanwhile' }),
+  backup: Type.Optional(Text('the new data, unless nothing was changed')),
+  former: Type.Optional(Text('the data from before, kept as a manual backup if anything was replaced')),
+  warnings: Type.Array(Type.String()),
+});
+export type RestorePlan = Static<typeof RestorePlan>;

@@ -1,0 +1,20 @@
+import { TaskOrgError } from '../../model/errors.ts';
+import type { RestorePlan } from './schemas.ts';
+
+export const noSuchPath = (path: string): TaskOrgError =>
+  new TaskOrgError('not_found', `the backup has no ${path}`, {
+    hint: 'look for its versions in the other backups; symbolic links in a path are not followed',
+  });
+
+export const changesAnything = ({ counts }: Pick<RestorePlan, 'counts'>): boolean =>
+  counts.added + counts.changed + counts.removed > 0;
+
+export const RESTORE_VERBS = { added: 'add', changed: 'replace', removed: 'delete' } as const;
+
+export function describePlan(plan: RestorePlan): string {
+  const { added, changed, removed } = plan.counts;
+  if (!changesAnything(plan)) return 'The present data has this version already.';
+  const kept = changed + removed > 0 ? ' The present data is kept as a manual backup.' : '';
+  const restart = plan.restarts.length > 0 ? ` It stops and restarts ${plan.restarts.join(', ')}.` : '';
+  return `The restore adds ${added} ${added === 1 ? 'entry' : 'entries'}, replaces ${changed} and deletes ${removed}.${restart}${kept}`;
+}

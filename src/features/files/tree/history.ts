@@ -1,0 +1,71 @@
+import { posix } from 'node:path';
+import { isBelow } from '../../../model/data-paths.ts';
+import { toTaskOrgError } from '../../../model/errors.ts';
+import type { TreeEntry } from '../../../ports/data-trees.ts';
+import { PAGE_ROWS, type SnapshotView, type Version, type Versions } from '../schemas.ts';
+import { differences, isSameVersion, lookUp } from './queries.ts';
+import type { SnapshotReader } from './snapshot-reader.ts';
+
+// Searches all snapshots of a data set, the present first. A version names the oldest backup that has it, because the latest few
+// can expire within a minute.
+
+export interface OpenSnapshot {
+  readonly view: SnapshotView;
+  readonly reader: SnapshotReader;
+}
+
+/** Returns warnings, so that one unreadable snapshot does not hide the others. */
+async function visit(
+  snapshots: readonly OpenSnapshot[],
+  work: (one: OpenSnapshot) => Promise<void>,
+): Promise<string[]> {
+  const errors: string[] = [];
+  for (const one of snapshots) await work(one).catch((error: unknown) => errors.push(toTaskOrgError(error).message));
+  return errors.length === 0 ? [] : [`${errors.length} of the backups could not be searched: ${errors[0]}`];
+}
+
+export async function versions(snapshots: readonly OpenSnapshot[], path: string): Promise<Versions> {
+  const items: (Version & TreeEntry)[] = [];
+  let previous: SnapshotReader | undefined;
+  const warnings = await visit(snapshots, async ({ view, reader }) => {
+    const entry = await lookUp(reader, path);
+    if (entry === undefined) return;
+    const same =
+      entry.kind === 'directory'
+        ? previous && (await differences(reader, previous, path).next()).done && items.at(-1)
+        : items.find((one) => isSameVersion(one, entry));
+    if (!same) items.push({ ...entry, backup: view.id, lastSeen: view });
+    else if (view.kind === 'backup' && same.modifiedAt === entry.modifiedAt) same.backup = view.id;
+    previous = reader;
+  });
+  return { items, warnings };
+}
+
+/**
+ * The last version of each entry below a path that the present data lacks, latest first. A folder stands for the entries that
+ * went with it. Each snapshot is compared with the one before it in the list, so the cost follows the changes.
+ */
+export async function deleted([present, ...others]: readonly OpenSnapshot[], path: string): Promise<Versions> {
+  if (present === undefined) return { items: [], warnings: [] };
+  const found = new Map<string, Version>();
+  const unchanged = new Map<string, Version>();
+  let previous = present.reader;
+  await previous.root();
+  const warnings = await visit(others, async ({ view, reader }) => {
+    let listed = '/';
+    for await (const { change, ...entry } of differences(reader, previous, path)) {
+      if (found.size >= PAGE_ROWS.most) return;
+      if (isBelow(entry.path, listed)) continue;
+      for (let at = entry.path; at !== '.'; at = posix.dirname(at)) unchanged.delete(at);
+      if (change !== 'removed' || found.has(entry.path) || (await lookUp(present.reader, entry.path))) continue;
+      const version = { ...entry, backup: view.id, lastSeen: view };
+      for (const map of [found, unchanged]) map.set(entry.path, version);
+      listed = entry.path;
+    }
+    if (view.kind === 'backup') for (const version of unchanged.values()) version.backup = view.id;
+    previous = reader;
+  });
+  if (found.size >= PAGE_ROWS.most)
+    warnings.push(`only the latest ${found.size} are listed; look in a subfolder, or compare two backups`);
+  return { items: [...found.values()], warnings };
+}

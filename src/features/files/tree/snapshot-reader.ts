@@ -1,0 +1,178 @@
+import { hash } from 'node:crypto';
+import type { ChunkId } from '../../../model/backups.ts';
+import { chunkDigest } from '../../../model/chunk-id.ts';
+import { isBelow } from '../../../model/data-paths.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { bytesOfName } from '../../../model/file-names.ts';
+import { Sealing } from '../../../storage/chunks/sealing.ts';
+import type { FileRows } from '../../../storage/snapshots/comparing.ts';
+import { type Entry, entriesOfLeaf, firstPathOf, MAX_INDEX_CHUNKS } from '../../../storage/snapshots/index-reader.ts';
+import { broken, decodeIndex, idsOf, type Root } from '../../../storage/snapshots/snapshot-format.ts';
+
+// Random access to a snapshot whose chunks may be on other machines or off site. A part's rows are sorted, so a binary search
+// over its leaves finds a path with a dozen reads. Paths are only ever looked up in the index, so no symbolic link is followed.
+
+export const CHUNKS_PER_FETCH = 8;
+/** Of encoded index chunks. Decoded, they take about eight times as much. */
+const CACHE_BYTES = 2 * 1024 * 1024;
+
+/** Returns the stored forms of up to CHUNKS_PER_FETCH chunks, in their order. */
+export type FetchChunks = (ids: readonly ChunkId[]) => Promise<readonly Uint8Array[]>;
+
+/** Keys compare in tree order. The keys of a path and all below it are those from `keyOf` up to, but not including, `endOf`. */
+export const keyOf = (path: string): string => path.replaceAll('/', '\0');
+export const endOf = (path: string): string => (path === '' ? '\uffff' : `${keyOf(path)}\x01`);
+export const isInside = (path: string, top: string): boolean => top === '' || isBelow(path, top);
+/** From a printable `PART/path` to the bytes of the path below that part. */
+export const pathIn = (part: string, path: string): string =>
+  bytesOfName(path.slice(part.length + 1)).toString('latin1');
+
+/** Least recently used first. Chunks are named by their content, so all snapshots share it. */
+const cache = new Map<string, { readonly value: unknown; readonly bytes: number }>();
+let cachedBytes = 0;
+
+function remember(key: string, entry: { readonly value: unknown; readonly bytes: number }): void {
+  if (!cache.delete(key)) cachedBytes += entry.bytes;
+  for (const [oldest, { bytes }] of cache.set(key, entry)) {
+    if (cachedBytes <= CACHE_BYTES) break;
+    cache.delete(oldest);
+    cachedBytes -= bytes;
+  }
+}
+
+export class SnapshotReader {
+  readonly #id: ChunkId;
+  readonly #fetch: FetchChunks;
+  readonly #sealing: Sealing;
+
+  constructor(id: ChunkId, dataKeys: readonly Uint8Array[], fetch: FetchChunks) {
+    this.#id = id;
+    this.#fetch = fetch;
+    this.#sealing = new Sealing(dataKeys);
+  }
+
+  /** Yields each chunk with its plain and its stored bytes. */
+  async *chunks(ids: readonly ChunkId[]): AsyncGenerator<[id: ChunkId, plain: Uint8Array, stored: Uint8Array]> {
+    for (let from = 0; from < ids.length; from += CHUNKS_PER_FETCH) {
+      const some = ids.slice(from, from + CHUNKS_PER_FETCH);
+      const all = await this.#fetch(some);
+      for (const [i, id] of some.entries()) {
+        const stored = all[i];
+        if (stored === undefined || !hash('sha256', stored, 'buffer').equals(chunkDigest(id)))
+          throw new TaskOrgError('internal', `chunk ${id} of the backup is damaged`, { hint: 'use another backup' });
+        yield [id, this.#sealing.open(stored), stored];
+      }
+    }
+  }
+
+  async root(): Promise<Root> {
+    return (await this.#decoded('root', [this.#id], (bytes, id) => decodeIndex('root', bytes, id)))[0] as Root;
+  }
+
+  leaves(ids: readonly ChunkId[]): Promise<(readonly Entry[])[]> {
+    return this.#decoded('leaf', ids, (bytes, id) => entriesOfLeaf({ load: () => bytes }, id));
+  }
+
+  /** The part that a printable path is in. One that the snapshot lacks is empty. */
+  async part(path: string): Promise<PartReader> {
+    const name = path.split('/', path.startsWith('volume/') ? 2 : 1).join('/');
+    const part = (await this.root()).parts.find((one) => one.name === name);
+    let ids = idsOf(part?.below ?? []);
+    for (let level = part?.level ?? 0; level > 0; level--) {
+      const below = await this.#decoded('branch', ids, (bytes, id) => idsOf(decodeIndex('branch', bytes, id).below));
+      if (below.reduce((sum, one) => sum + one.length, 0) > MAX_INDEX_CHUNKS) throw broken(this.#id, 'too many leaves');
+      ids = below.flat();
+    }
+    return new PartReader(this, name, ids);
+  }
+
+  async #decoded<T>(
+    kind: string,
+    ids: readonly ChunkId[],
+    decode: (bytes: Uint8Array, id: ChunkId) => T,
+  ): Promise<T[]> {
+    const found = new Map(ids.map((id) => [id, cache.get(kind + id)]));
+    for await (const [id, plain] of this.chunks([...found.keys()].filter((one) => !found.get(one))))
+      found.set(id, { value: decode(plain, id), bytes: plain.length });
+    for (const [id, entry] of found) if (entry) remember(kind + id, entry);
+    return ids.map((id) => found.get(id)?.value as T);
+  }
+}
+
+export class PartReader {
+  readonly #snapshot: SnapshotReader;
+  readonly name: string;
+  readonly leaves: readonly ChunkId[];
+
+  constructor(snapshot: SnapshotReader, name: string, leaves: readonly ChunkId[]) {
+    this.#snapshot = snapshot;
+    this.name = name;
+    this.leaves = leaves;
+  }
+
+  /** The entries with keys from `from` up to, but not including, `end`. Leaves in `skipped` are not read. */
+  async *range(from: string, end: string, skipped?: ReadonlySet<ChunkId>): AsyncGenerator<FileRows, undefined> {
+    const ids = skipped ? this.leaves.filter((id) => !skipped.has(id)) : this.leaves;
+    let open: FileRows | undefined;
+    // The read-ahead grows, because most ranges end in their first leaf.
+    scan: for (
+      let at = await this.#seek(ids, from), ahead = 1;
+      at < ids.length;
+      ahead = Math.min(ahead + 1, CHUNKS_PER_FETCH)
+    )
+      for (const leaf of await this.#snapshot.leaves(ids.slice(at, (at += ahead))))
+        for (const entry of leaf) {
+          const key = keyOf(entry.path);
+          if (key >= end) break scan;
+          if (entry.kind === 'more' && open?.entry.path === entry.path) open.rows.push(entry);
+          if (entry.kind === 'more' || key < from) continue;
+          if (open) yield open;
+          open = { entry, rows: [entry] };
+        }
+    if (open) yield open;
+  }
+
+  async get(path: string): Promise<FileRows | undefined> {
+    const { value } = await this.range(keyOf(path), `${keyOf(path)}\0`).next();
+    return value?.entry.path === path && value.entry.kind !== 'whiteout' ? value : undefined;
+  }
+
+  /** Turns a hard link into a file with its own rows. */
+  async withContent(file: FileRows): Promise<FileRows> {
+    if (file.entry.kind !== 'same') return file;
+    const first = await this.get(firstPathOf(file.entry));
+    if (first?.entry.kind !== 'file') throw broken(file.entry.leaf.id, 'a hard link to no file');
+    const { path, directory, name } = file.entry;
+    const rows = first.rows.map((row) => ({ ...row, path, directory, name }));
+    return { entry: rows[0] as Entry, rows };
+  }
+
+  /** The last leaf that begins before the key, or the first. */
+  async #seek(ids: readonly ChunkId[], key: string): Promise<number> {
+    let low = 0;
+    for (let high = key === '' ? 0 : ids.length - 1; low < high; ) {
+      const middle = (low + high + 1) >> 1;
+      const [leaf] = await this.#snapshot.leaves(ids.slice(middle, middle + 1));
+      if (keyOf(leaf?.[0]?.path ?? '') < key) low = middle;
+      else high = middle - 1;
+    }
+    return low;
+  }
+}
+
+type Files = AsyncIterator<FileRows, undefined>;
+
+/** Merges two ranges by path. */
+export async function* paired(
+  left: Files,
+  right: Files,
+): AsyncGenerator<[string, FileRows | undefined, FileRows | undefined]> {
+  let [a, b] = [(await left.next()).value, (await right.next()).value];
+  while (a || b) {
+    const { path } = (a && (!b || keyOf(a.entry.path) <= keyOf(b.entry.path)) ? a : (b as FileRows)).entry;
+    const [hasLeft, hasRight] = [a?.entry.path === path, b?.entry.path === path];
+    yield [path, hasLeft ? a : undefined, hasRight ? b : undefined];
+    if (hasLeft) a = (await left.next()).value;
+    if (hasRight) b = (await right.next()).value;
+  }
+}

@@ -1,0 +1,92 @@
+import { once } from 'node:events';
+import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
+import { unpackError } from '../../../adapters/worker/messages.ts';
+import { Moved, serve } from '../../../adapters/worker/serve.ts';
+import type { ChunkId } from '../../../model/backups.ts';
+import type { ChunkFiles } from '../../../ports/chunks.ts';
+import { type ChunkFilesOptions, openChunkFiles } from '../../../storage/chunks/chunk-files.ts';
+import { PAGE_ROWS, type SnapshotView } from '../schemas.ts';
+import { extract, graft } from './graft.ts';
+import { deleted, type OpenSnapshot, versions } from './history.ts';
+import { contents, differences, entries, lookUp, planRestore } from './queries.ts';
+import { SnapshotReader } from './snapshot-reader.ts';
+
+// The thread that decrypts and searches snapshots. Each call has a port on which it asks the main thread for chunks, one batch at a time.
+
+export interface SnapshotRef {
+  readonly view: SnapshotView;
+  readonly root: ChunkId;
+  /** Only for an off-site snapshot of another cluster. */
+  readonly dataKeys?: readonly Uint8Array[] | undefined;
+}
+
+export interface Query {
+  readonly path: string;
+  readonly after?: string | undefined;
+  readonly limit?: number | undefined;
+  readonly search?: string | undefined;
+  readonly deletes?: boolean | undefined;
+}
+
+export type Call = Query & { readonly snapshots: readonly SnapshotRef[]; readonly port: MessagePort };
+
+const options = (workerData as { options: ChunkFilesOptions }).options;
+
+const open = ({ snapshots, port }: Call, signal: AbortSignal): OpenSnapshot[] =>
+  snapshots.map(({ view, root, dataKeys = options.dataKeys }, index) => ({
+    view,
+    reader: new SnapshotReader(root, dataKeys, async (ids) => {
+      port.postMessage({ index, ids });
+      const [{ chunks, error }] = await once(port, 'message', { signal });
+      if (error) throw unpackError(error);
+      return chunks;
+    }),
+  }));
+
+/** For a method that takes one snapshot or two. */
+const reading =
+  <T>(work: (call: Call, first: SnapshotReader, second: SnapshotReader) => T) =>
+  (call: Call, signal: AbortSignal): T =>
+    work(call, ...(open(call, signal).map(({ reader }) => reader) as [SnapshotReader, SnapshotReader]));
+
+async function pageOf<T extends { path: string }>(
+  all: AsyncIterable<T>,
+  limit: number = PAGE_ROWS.default,
+): Promise<{ items: T[]; next?: string }> {
+  const items: T[] = [];
+  for await (const item of all)
+    if (items.length < limit) items.push(item);
+    else return { items, next: (items.at(-1) as T).path };
+  return { items };
+}
+
+function writing<T>(work: (store: ChunkFiles) => Promise<T>): Promise<T> {
+  const store = openChunkFiles(options);
+  return work(store).finally(() => store.close());
+}
+
+const methods = {
+  parts: reading(async (_call, one) => (await one.root()).parts.map(({ name }) => name)),
+  lookUp: reading(({ path }, one) => lookUp(one, path)),
+  entries: reading(({ path, after, search, limit }, one) => pageOf(entries(one, path, after, search), limit)),
+  differences: reading(({ path, after, limit }, older, newer) => pageOf(differences(older, newer, path, after), limit)),
+  versions: (call: Call, signal: AbortSignal) => versions(open(call, signal), call.path),
+  deleted: (call: Call, signal: AbortSignal) => deleted(open(call, signal), call.path),
+  contents: reading(async function* ({ path }, one) {
+    for await (const item of contents(one, path)) {
+      // A piece is copied, because others share its buffer.
+      const own = item instanceof Uint8Array ? new Uint8Array(item) : item;
+      yield new Moved(own, own instanceof Uint8Array ? [own] : []);
+    }
+  }),
+  plan: reading(({ path, deletes = false }, present, source) => planRestore(present, source, path, deletes)),
+  extract: reading(({ path, snapshots }, one) =>
+    writing((store) => extract(store, one, path, !!snapshots[0]?.dataKeys)),
+  ),
+  graft: reading(({ path, deletes = false }, present, one) =>
+    writing((store) => graft(store, present, one, path, deletes)),
+  ),
+};
+export type FileMethods = typeof methods;
+
+serve(parentPort as MessagePort, methods, () => {}, true);
