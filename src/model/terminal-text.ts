@@ -11,3 +11,5 @@ export const escapeLine = (text: string): string => text.replace(CONTROLS, escap
 /** Like escapeLine, but keeps newlines and tabs. It uses JSON's escapes, so serialized JSON keeps its value. */
 export const escapeText = (text: string): string =>
   text.replace(CONTROLS, (character) => (character === '\n' || character === '\t' ? character : escaped(character)));
+
+export const shortId = (id: string): string => id.slice(-12);

@@ -159,7 +159,7 @@ export function bytes(n: number): string {
   return `${i === 0 ? value : value.toFixed(1)}${units[i]}`;
 }
 
-export const shortId = (id: string): string => id.slice(-12);
+export { shortId } from '../model/terminal-text.ts';
 /** For text that names the zone itself. */
 export const utcTime = (epochMs: number): string => new Date(epochMs).toISOString().replace('T', ' ').replace('Z', '');
 /** In UTC. A terminal shows the zone, because a flag would take the time for local without it. */

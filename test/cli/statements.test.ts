@@ -1,6 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { printLosses } from '../../src/cli/commands/node/what-if.ts';
-import { problemsShown, statusOf } from '../../src/cli/commands/status.ts';
+import { problemsShown } from '../../src/features/status/text.ts';
+import { statusOf } from '../../src/cli/commands/status.ts';
 import { summarizeData } from '../../src/cli/commands/task/summaries.ts';
 import { whyNeverPlaced } from '../../src/core/master/place-on-cluster.ts';
 import { whatIf } from '../../src/core/master/what-if.ts';

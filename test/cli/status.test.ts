@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { quorumText, voterNotes } from '../../src/cli/commands/cluster/quorum-text.ts';
+import { quorumText, voterNotes } from '../../src/services/api/quorum-text.ts';
 import { seenBy } from '../../src/cli/commands/cluster/status.ts';
 
 describe('who sees a peer alive', () => {

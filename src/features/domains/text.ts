@@ -1,5 +1,7 @@
 import type { DomainView } from './schemas.ts';
 
+export { ADDRESS_TASK } from './core/names.ts';
+
 export const targetText = ({ task, port }: DomainView): string => `${task}:${port}`;
 
 export const notesOf = ({ problems, remarks = [] }: DomainView): string[] => [...problems, ...remarks];

@@ -1,16 +1,13 @@
 import type { Writable } from 'node:stream';
-import type { OffsiteProblemView } from '../../model/offsite-views.ts';
-import type { CertificateProblem } from '../../model/task-domains.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import type { ClusterView, NodeView, TaskView } from '../../services/api/schemas.ts';
+import type { NodeView, TaskView } from '../../services/api/schemas.ts';
 import type { LastLooks } from '../../services/api/task-data.ts';
 import { look, nodeName, viewEvent, viewNode, viewTask, type WaitingTasks } from '../../services/api/views.ts';
-import { quorumOf } from '../../services/api/quorum.ts';
-import type { FeatureViews } from '../../services/api/feature-views.ts';
+import { type ConsensusView, viewConsensus } from '../../services/api/views-consensus.ts';
+import type { FeatureViews, ProblemFields } from '../../services/api/feature-views.ts';
 import { mergeEvents, type PageEvent } from './event-order.ts';
 import type { Failover } from './failover.ts';
 import type { MemberHistory } from './member-history.ts';
-import type { OperationView } from '../../model/operations.ts';
 
 const MAX_WATCHERS = 64;
 const MAX_BACKLOG_BYTES = 16 * 1024 * 1024;
@@ -21,21 +18,17 @@ const PAUSE_FACTOR = 5;
 const RECENT_EVENTS = 30;
 
 /** One line of `GET /v1/watch`. The first has every task, later ones those that changed. */
-export interface WatchUpdate {
+export interface WatchUpdate extends ConsensusView, ProblemFields {
   readonly now: number;
   readonly self: string;
   readonly applied: number;
-  readonly quorum: ClusterView['quorum'];
   readonly nodes: readonly NodeView[];
   readonly tasks: readonly TaskView[];
   readonly removed: readonly string[];
   readonly events: readonly PageEvent[];
   readonly failover: Failover | null;
-  readonly tieBreaker?: ClusterView['tieBreaker'];
-  readonly offsiteProblems?: readonly OffsiteProblemView[];
-  readonly certificateProblems?: readonly CertificateProblem[];
-  readonly operations?: readonly OperationView[];
-  readonly pausedUpdates?: readonly { readonly stack: string }[];
+  /** False until the other machines have been asked about the tasks' data, and while asking fails. */
+  readonly hasReports: boolean;
 }
 
 /** Computes each update once for all watchers, and nothing while there are none. */
@@ -52,6 +45,7 @@ export class ClusterWatch {
   #scheduled: NodeJS.Timeout | undefined;
   #nextAt = 0;
   #isAsking = false;
+  #hasReports = false;
 
   constructor(api: ApiContext, history: MemberHistory) {
     this.#api = api;
@@ -64,6 +58,7 @@ export class ClusterWatch {
   }
 
   add(watcher: Writable): void {
+    if (this.#watchers.size === 0) this.#hasReports = false;
     this.#watchers.set(watcher, false);
     this.#heartbeat ??= setInterval(() => void this.#refresh(), HEARTBEAT_MS).unref();
     watcher.once('close', () => {
@@ -104,6 +99,7 @@ export class ClusterWatch {
       this.#api.views.ask(),
     ]);
     this.#isAsking = false;
+    this.#hasReports = [waiting, backups, views].every(({ status }) => status === 'fulfilled');
     if (waiting.status === 'fulfilled') this.#waiting = waiting.value;
     if (backups.status === 'fulfilled') this.#backups = backups.value;
     if (views.status === 'fulfilled') this.#views = views.value;
@@ -126,7 +122,8 @@ export class ClusterWatch {
       now: clock.wall(),
       self: nodeName(peer, peer.self),
       applied: state.applied,
-      quorum: quorumOf(peer),
+      ...viewConsensus(peer),
+      hasReports: this.#hasReports,
       nodes: [...state.peers.keys()].map((id) => viewNode(peer, id, clock.mono())),
       tasks: tasks.filter(({ id }) => before.get(id) !== this.#sent.get(id)),
       removed: [...before.keys()].filter((id) => !this.#sent.has(id)),

@@ -7,7 +7,7 @@ import type { DataSetId } from '../../model/backups.ts';
 type Rejections = readonly Pick<Rejection, 'filter'>[];
 type SlotFields = Partial<SlotView>;
 export type TaskFields = (task: TaskRecord) => Partial<TaskView>;
-type ProblemFields = Partial<Omit<TaskList, 'items'>>;
+export type ProblemFields = Partial<Omit<TaskList, 'items'>>;
 
 /** What a feature adds to the common views. Each field must be in the view's schema, or it is not sent. */
 export interface ViewHook<Report = unknown> {

@@ -1,6 +1,5 @@
 import { Type } from 'typebox';
 import { isPaired } from '../../core/consensus/take-over.ts';
-import { shrinksVoters } from '../../core/consensus/voters.ts';
 import { upgradeBlockers } from '../../core/peer/version-gate.ts';
 import { clusterVersion } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -10,10 +9,11 @@ import { RECORDS_VERSION } from '../../model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { replicatesByDefault } from './default-replication.ts';
 import { fields, flag, NodeParam, OPTIONAL_BODY, route, type Routes } from './openapi.ts';
-import { hasMajorityWithout, isCutOff, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
+import { isNeededForMajority } from './quorum.ts';
 import { recoveryRoutes } from './routes-recovery.ts';
 import { ChangeView, ClusterView, EventView, itemsOf, listOf, NodeView, SettingView, TokenView } from './schemas.ts';
 import { openLines } from './streaming.ts';
+import { viewConsensus } from './views-consensus.ts';
 import { viewSoleRelays } from './views-relays.ts';
 import { isThere } from './task-data.ts';
 import {
@@ -22,12 +22,10 @@ import {
   named,
   nodeName,
   oldestFactMs,
-  viewConflicts,
   viewEvent,
   viewMisconduct,
   viewNode,
   viewSide,
-  viewUnaccounted,
 } from './views.ts';
 import { expectNoConflict } from './operations.ts';
 
@@ -50,7 +48,6 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
     const views = await ctx.viewsOfPeers();
     const view = peer.consensus();
     const leader = peer.leader();
-    const cutOff = view.membership.voters.filter((v) => isCutOff(peer, v)).map((v) => nodeName(peer, v));
     const soleRelays = viewSoleRelays(peer);
     const seenBy = (id: NodeId): string[] =>
       [...views].filter(([from, seen]) => from !== id && seen[id] === 'alive').map(([from]) => nodeName(peer, from));
@@ -59,18 +56,9 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
       name: state.cluster?.name ?? '',
       epoch: state.cluster?.epoch ?? 0,
       self: ctx.self,
-      master: leader,
       masterName: leader === null ? null : nodeName(peer, leader),
       term: view.term,
-      quorum: quorumOf(peer),
-      voters: view.membership.voters.map((v) => nodeName(peer, v)),
-      voting: {
-        hasMajority: hasMajorityWithout(peer, null),
-        outgoing: view.membership.outgoing?.map((v) => nodeName(peer, v)) ?? null,
-        catchingUp: view.membership.voters.filter((v) => !mayVote(peer, v)).map((v) => nodeName(peer, v)),
-        ...(cutOff.length > 0 && { cutOff }),
-        shrink: shrinksVoters(state.settings),
-      },
+      ...viewConsensus(peer),
       ...(soleRelays.length > 0 && { soleRelays }),
       ...(replicatesByDefault(state) && { defaultReplication: 'sync' }),
       commit: view.commit,
@@ -84,8 +72,6 @@ export function clusterRoutes(app: Routes, ctx: ApiContext): void {
       pendingSubmissions: peer.pending().size,
       side: viewSide(peer, ctx.clock.mono()),
       epochId: state.cluster?.epochId ?? '',
-      conflicts: viewConflicts(peer),
-      unaccounted: viewUnaccounted(peer),
       version: {
         current: clusterVersion(state),
         supported: RECORDS_VERSION,

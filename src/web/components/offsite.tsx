@@ -47,16 +47,6 @@ export function OffsiteStat() {
   );
 }
 
-export const OffsiteNotices = () => (
-  <>
-    {useCluster().offsiteProblems?.map(({ target, kind, cause }, i) => (
-      <Notice key={`${target}/${kind}/${i}`} tone={OFFSITE_TONES[kind]}>
-        The {cause} (<a href="#/offsite">details</a>)
-      </Notice>
-    ))}
-  </>
-);
-
 export const NoTarget = () => (
   <Notice>
     There is no off-site target. Losing every machine would lose everything, except exports that you keep elsewhere. Add

@@ -5,18 +5,8 @@ import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { Action, Check, Field, textOf } from './forms.tsx';
-import { Card, Link, Notice, StateWithReason } from './layout.tsx';
+import { Card, Notice, StateWithReason } from './layout.tsx';
 import { Table } from './table.tsx';
-
-export const PausedUpdateNotices = () => (
-  <>
-    {useCluster().pausedUpdates?.map(({ stack }) => (
-      <Notice key={stack} tone="bad">
-        The update of <Link to="stacks" name={stack} /> has failed, and waits for your decision.
-      </Notice>
-    ))}
-  </>
-);
 
 export function StackUpdates({ stack }: { stack: string }) {
   const path = v1`/stacks/${stack}/updates`;

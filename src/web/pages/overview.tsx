@@ -1,4 +1,4 @@
-import type { CapacityView } from '../../features/capacity/model.ts';
+import { briefState } from '../../features/status/text.ts';
 import type { StrategyView } from '../../features/strategies/schemas.ts';
 import type { Failover } from '../../features/web/client.ts';
 import type { NodeLoad } from '../../model/facts.ts';
@@ -8,9 +8,9 @@ import type { NodeView, SlotView, TaskView } from '../../services/api/schemas.ts
 import { Exposure, exposureOf, WhatIf } from '../components/exposure.tsx';
 import { Choice } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link, Meter, Notice, PrimaryLink, Stat, toneOf } from '../components/layout.tsx';
-import { OffsiteNotices, OffsiteStat, SiteLoss } from '../components/offsite.tsx';
+import { OffsiteStat, SiteLoss } from '../components/offsite.tsx';
 import { ReplicationBadge } from '../components/replication.tsx';
-import { PausedUpdateNotices } from '../components/stack-updates.tsx';
+import { Problems } from '../components/problems.tsx';
 import { Table } from '../components/table.tsx';
 import { age, ago, bytes, count, duration } from '../format.ts';
 import { useCluster } from '../state/cluster.ts';
@@ -19,32 +19,51 @@ import { href, useParam } from '../state/router.ts';
 import { Operations } from '../components/operations.tsx';
 
 const MAX_CHIPS = 18;
-const MAX_NOTICES = 3;
+const MAX_UNGROUPED_TASKS = 12;
 const ANY = 'any machine';
 const EVERY = 'every machine';
 type Replica = SlotView & { task: TaskView };
 
+function stateOf({ state, health, fault, outage }: Replica): string {
+  if (state !== 'running') return state;
+  const isRecovering = outage !== undefined && health === 'starting';
+  return health === 'unhealthy' ? health : fault ? 'degraded' : isRecovering ? 'recovering' : state;
+}
+
+function Chip({ replicas: [replica, ...others] }: { replicas: readonly Replica[] }) {
+  if (!replica) return null;
+  const { task, slot, error, fault } = replica;
+  const state = stateOf(replica);
+  if (task.stack && others.length > 0)
+    return (
+      <a class={`chip ${toneOf(state)}`} href={href('stacks', task.stack)}>
+        {task.stack} · {others.length + 1} {state}
+      </a>
+    );
+  return (
+    <a class={`chip ${toneOf(state)}`} href={href('tasks', task.name)} title={error || fault?.cause || state}>
+      {task.slots.length > 1 ? `${task.name}.${slot}` : task.name}
+      {state !== 'running' && ` · ${state}`}
+    </a>
+  );
+}
+
+/** In a cluster with many tasks, the replicas of a stack that are in the same state share a chip. */
 function Chips({ replicas, more }: { replicas: readonly Replica[]; more: string }) {
-  const troubledFirst = replicas.toSorted((a, b) => Number(a.state === 'running') - Number(b.state === 'running'));
+  const isGrouped = useCluster().tasks.length > MAX_UNGROUPED_TASKS;
+  const troubledFirst = replicas.toSorted(
+    (a, b) => Number(stateOf(a) === 'running') - Number(stateOf(b) === 'running'),
+  );
+  const keyOf = (one: Replica) =>
+    isGrouped && one.task.stack ? `${one.task.stack}/${stateOf(one)}` : `${one.task.id}.${one.slot}`;
+  const groups = [...Map.groupBy(troubledFirst, keyOf)];
+  const hidden = groups.slice(MAX_CHIPS).flatMap(([, group]) => group);
   return (
     <div class="chips">
-      {troubledFirst.slice(0, MAX_CHIPS).map(({ task, slot, state, health, error, fault, outage }) => {
-        const isRecovering = outage !== undefined && health === 'starting';
-        const running = health === 'unhealthy' ? health : fault ? 'degraded' : isRecovering ? 'recovering' : state;
-        const shown = state === 'running' ? running : state;
-        return (
-          <a
-            key={`${task.id}.${slot}`}
-            class={`chip ${toneOf(shown)}`}
-            href={href('tasks', task.name)}
-            title={error || fault?.cause || shown}
-          >
-            {task.slots.length > 1 ? `${task.name}.${slot}` : task.name}
-            {shown !== 'running' && ` · ${shown}`}
-          </a>
-        );
-      })}
-      {replicas.length > MAX_CHIPS && <a href={more}>{replicas.length - MAX_CHIPS} more</a>}
+      {groups.slice(0, MAX_CHIPS).map(([key, group]) => (
+        <Chip key={key} replicas={group} />
+      ))}
+      {hidden.length > 0 && <a href={more}>{hidden.length} more</a>}
       {replicas.length === 0 && <small>No tasks</small>}
     </div>
   );
@@ -112,25 +131,6 @@ function StrategyNotices() {
           Strategy <Link to="strategies" name={one.name} /> {words(one)}
         </Notice>
       ))}
-    </>
-  );
-}
-
-function CapacityNotices() {
-  const { shortfalls = [], lopsided } = useQuery<CapacityView>('/v1/cluster/capacity', { everyMs: 10_000 }).data ?? {};
-  if (!useCluster().quorum.ok) return null;
-  return (
-    <>
-      {shortfalls.slice(0, MAX_NOTICES).map(({ node, problem, remedy }) => (
-        <Notice key={node}>
-          Not enough room: {problem}. Next: {remedy}
-        </Notice>
-      ))}
-      {lopsided && (
-        <Notice tone="plain">
-          The cluster is lopsided: {lopsided.problem}. To even that out, run <code>{lopsided.remedy}</code>
-        </Notice>
-      )}
     </>
   );
 }
@@ -211,7 +211,9 @@ function Losses() {
 function Summary({ active }: { active: readonly TaskView[] }) {
   const { nodes, tasks, quorum } = useCluster();
   const alive = nodes.filter(({ status }) => status === 'alive').length;
-  const running = active.filter(({ state }) => state === 'running').length;
+  const byState = Map.groupBy(tasks, briefState);
+  const running = byState.get('running')?.length ?? 0;
+  const others = [...byState].flatMap(([state, { length }]) => (state === 'running' ? [] : `${length} ${state}`));
   const exposed = tasks.filter((task) => exposureOf(task).tone === 'bad').length;
   const unreplicated = active.filter((task) => !taskLosesNothing(task));
   const whyNone = unreplicated.length < active.length ? 'every volume in use is replicated' : 'no volume is in use';
@@ -227,7 +229,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
         value={`${running} of ${active.length}`}
         tone={running < active.length ? 'warn' : 'plain'}
       >
-        {tasks.length - active.length} stopped or finished
+        {others.join(', ') || 'none stopped'}
       </Stat>
       <Stat label="Quorum" value={quorum.ok ? 'Held' : 'Lost'} tone={quorum.ok ? 'plain' : 'bad'}>
         {count(quorum.alive, 'voter')} alive, {quorum.needed} needed
@@ -247,7 +249,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
 }
 
 export function Overview() {
-  const { nodes, tasks, failover, events, tieBreaker, certificateProblems = [] } = useCluster();
+  const { nodes, tasks, failover, events } = useCluster();
   const active = tasks.filter(({ state }) => state !== 'stopped' && state !== 'finished');
   const replicas = active.flatMap((task) =>
     task.slots.filter(({ state }) => state !== 'finished').map((slot) => ({ ...slot, task })),
@@ -259,21 +261,9 @@ export function Overview() {
       <Heading title="Overview">
         <PrimaryLink to="#/deploy" label="Deploy" />
       </Heading>
-      <Summary active={active} />
-      {tieBreaker?.next && (
-        <Notice>
-          Failover: {tieBreaker.message}. Next: {tieBreaker.next}
-        </Notice>
-      )}
+      <Problems />
       <StrategyNotices />
-      <CapacityNotices />
-      <OffsiteNotices />
-      <PausedUpdateNotices />
-      {certificateProblems.slice(0, MAX_NOTICES).map(({ name, message }) => (
-        <Notice key={name}>
-          Domain {name}: {message} (<a href="#/domains">all domains</a>)
-        </Notice>
-      ))}
+      <Summary active={active} />
       {tasks.length === 0 && (
         <Notice tone="plain">Nothing runs here yet. Deploy a container or a Compose file to begin.</Notice>
       )}

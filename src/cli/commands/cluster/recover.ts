@@ -3,7 +3,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { ClusterView, RecoveryView } from '../../../services/api/schemas.ts';
 import { clientAction, collect, examples } from '../../../terminal/command.ts';
 import { note, print } from '../../../terminal/output.ts';
-import { quorumText } from './quorum-text.ts';
+import { quorumText } from '../../../services/api/quorum-text.ts';
 
 /** `cluster recover` and `cluster rejoin`: what an operator decides when no majority can. */
 export function recoveryCommands(cluster: Command): void {

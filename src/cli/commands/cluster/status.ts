@@ -8,7 +8,7 @@ import type { ClusterView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { print, printTable } from '../../../terminal/output.ts';
 import { configureCommand } from './configure.ts';
-import { groupsText, quorumText, voterNotes } from './quorum-text.ts';
+import { groupsText, quorumText, voterNotes } from '../../../services/api/quorum-text.ts';
 import { rebalanceCommand } from './rebalance.ts';
 import { recoveryCommands } from './recover.ts';
 

@@ -6,7 +6,7 @@ import type { ClusterView, NodeView } from '../../../services/api/schemas.ts';
 import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts';
 import { clientAction, examples, formatOption, wideOption } from '../../../terminal/command.ts';
 import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
-import { groupsText } from '../cluster/quorum-text.ts';
+import { groupsText } from '../../../services/api/quorum-text.ts';
 import { listStackTimes, stackTimes } from '../task/stack-times.ts';
 import { whatIfSite } from './what-if-site.ts';
 

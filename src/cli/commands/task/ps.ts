@@ -9,7 +9,8 @@ import { age, applyFilters, type Column, type ListOptions, printList, shortId } 
 import { warnOfReplication } from '../../../features/replication/client.ts';
 import { warnOfBackups, warnOfBranches, warnOfOffsite, warnOfTaskFaults } from '../warnings.ts';
 import { inSeconds } from './stack-times.ts';
-import { briefState, summarizeData } from './summaries.ts';
+import { briefState } from '../../../features/status/text.ts';
+import { summarizeData } from './summaries.ts';
 
 const addressPrefix = (ip: string | undefined): string =>
   ip === undefined ? '' : ip.includes(':') ? `[${ip}]:` : `${ip}:`;

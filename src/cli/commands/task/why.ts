@@ -6,7 +6,7 @@ import { clientAction, examples, formatOption } from '../../../terminal/command.
 import { Explanation } from '../../../terminal/explanation.ts';
 import { printLastOutput } from '../../../terminal/log-output.ts';
 import { print, time } from '../../../terminal/output.ts';
-import { briefState } from './summaries.ts';
+import { briefState } from '../../../features/status/text.ts';
 
 /** Undefined if there is nothing of that name. A name that no job can have is invalid input to the routes of jobs. */
 const ifFound = <T>(answer: Promise<T>): Promise<T | undefined> =>

@@ -1,9 +1,9 @@
-import type { ClusterView } from '../../../services/api/schemas.ts';
+import type { ClusterView } from './schemas.ts';
 
 type Status = Pick<ClusterView, 'quorum' | 'voters' | 'master' | 'voting' | 'peers' | 'tieBreaker'>;
 
 /** The verdict and the numbers behind it. Where the numbers alone would suggest another verdict, it says why. */
-export function quorumText({ quorum, voters, master, voting }: Status): string {
+export function quorumText({ quorum, voters, master, voting }: Omit<Status, 'peers'>): string {
   if (voters.length === 0) return 'unknown: this peer has not yet received the list of voters';
   const count = `${quorum.alive} of ${voters.length} voters in reach, ${quorum.needed} needed (${voters.join(', ')})`;
   if (quorum.ok) return `yes: ${count}`;

@@ -1,0 +1,140 @@
+import { describeFault, isAboutOriginals } from '../../model/machine-faults.ts';
+import { describeRecovery } from '../../services/api/outage-text.ts';
+import { quorumText } from '../../services/api/quorum-text.ts';
+import type { NodeView, SlotView, TaskList, TaskView } from '../../services/api/schemas.ts';
+import type { ConsensusView } from '../../services/api/views-consensus.ts';
+import type { ProblemFields } from '../../services/api/feature-views.ts';
+import type { CapacityView } from '../capacity/model.ts';
+import { ADDRESS_TASK } from '../domains/text.ts';
+import { briefState, dataRiskOf } from './task-risks.ts';
+
+// The problems that `status` and the overview show. The page bundles this file, so it imports only types and wording.
+
+export { briefState, dataRiskOf, hasData } from './task-risks.ts';
+
+export interface Problem {
+  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'image' | 'offsite' | 'domain' | 'update' | 'capacity';
+  readonly name: string;
+  readonly problem: string;
+  readonly next: string;
+  readonly failoverWaits?: readonly SlotView['failoverWait'][];
+}
+
+/** Two lines each, on a screen of 24. */
+export const MAX_PROBLEMS = 7;
+export const OUTDATED = 'task-org outdated --status';
+
+const isQueued = (task: TaskView): boolean => briefState(task) === 'queued';
+
+function clusterProblems(cluster: ConsensusView): Problem[] {
+  const { quorum, conflicts, unaccounted } = cluster;
+  return [
+    ...(quorum.ok ? [] : [`quorum: ${quorumText(cluster)}`]),
+    ...conflicts.map(({ peer }) => `${peer} is of another epoch`),
+    ...(unaccounted.length > 0 ? [`exclusive tasks wait for ${unaccounted.join(', ')}`] : []),
+  ].map((problem) => ({ kind: 'cluster', name: '', problem, next: 'task-org cluster status' }));
+}
+
+function machineProblems({ name, status, condition, faults = [] }: NodeView, hasQuorum: boolean): Problem[] {
+  const about = { kind: 'machine', name, next: `task-org node inspect ${name}` } as const;
+  if (status === 'left') return [];
+  const problem = hasQuorum ? status : `${status} as seen from here; it may only be cut off from this machine`;
+  // Only its supervisor's answer shows that the machine is on.
+  if (status === 'agent-down') return [{ ...about, problem, next: `on ${name}: task-org doctor` }];
+  const removal = hasQuorum && status === 'dead' ? `; if it is gone for good: task-org node rm ${name}` : '';
+  if (status !== 'alive') return [{ ...about, problem, next: `check its power, network and peer${removal}` }];
+  if (faults.length > 0)
+    return faults.map((fault) =>
+      isAboutOriginals(fault) && !fault.recovering
+        ? { ...about, problem: fault.cause, next: fault.remedy }
+        : { ...about, problem: describeFault(fault) },
+    );
+  return condition && condition !== 'ok' ? [{ ...about, problem: condition }] : [];
+}
+
+function taskProblems(task: TaskView): Problem[] {
+  const { name, error, update, managed, stack, slots } = task;
+  const state = isQueued(task) ? 'queued' : task.state;
+  const failoverWaits = slots.flatMap(({ failoverWait }) => failoverWait ?? []);
+  const about = {
+    kind: 'task',
+    name,
+    next: `task-org why ${name}`,
+    ...(failoverWaits.length > 0 && { failoverWaits }),
+  } as const;
+  const need = name === ADDRESS_TASK ? "it holds the cluster's address" : 'the domains need it';
+  if (managed && state === 'stopped')
+    return [{ ...about, problem: `stopped, although ${need}`, next: `task-org start ${name}` }];
+  if (state === 'stopped' || state === 'finished') return [];
+  if (state === 'copying')
+    return [
+      { ...about, problem: 'its adoption is not complete, so only Docker can run it', next: `task-org adopt ${stack}` },
+    ];
+  if (state !== 'running' || error)
+    return [{ ...about, problem: state === 'running' ? error : `${state}${error && `: ${error}`}` }];
+  const recovery = describeRecovery({ state, slots });
+  if (recovery) return [{ ...about, problem: `recovering: ${recovery}` }];
+  if (update?.status !== 'failed' && update?.status !== 'paused') return [];
+  return [{ ...about, problem: `update ${update.status}: ${update.message}`, next: `task-org history ${name}` }];
+}
+
+/** Most urgent first. Leave out `capacity` without a quorum, since it is then out of date. */
+export function problemsOf(
+  cluster: ConsensusView & Pick<TaskList, 'tieBreaker'>,
+  nodes: readonly NodeView[],
+  tasks: ProblemFields & { readonly items: readonly TaskView[] },
+  capacity: CapacityView | undefined,
+): Problem[] {
+  const { items, offsiteProblems, certificateProblems = [], rebootProblem, soleImages = [], imageCheckProblem } = tasks;
+  const { tieBreaker } = cluster;
+  const risks = items.flatMap((task): Problem[] => {
+    const risk = dataRiskOf(task);
+    return risk ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next }] : [];
+  });
+  return [
+    ...(tieBreaker?.next
+      ? [{ kind: 'cluster', name: '', problem: tieBreaker.message, next: tieBreaker.next } as const]
+      : []),
+    ...clusterProblems(cluster),
+    ...(rebootProblem
+      ? [{ kind: 'cluster', name: '', problem: rebootProblem, next: 'task-org cluster reboot --status' } as const]
+      : []),
+    ...nodes.flatMap((node) => machineProblems(node, cluster.quorum.ok)),
+    ...(tasks.pausedUpdates ?? []).map(
+      ({ stack, problem }): Problem => ({
+        kind: 'update',
+        name: stack,
+        problem,
+        next: `task-org compose -p ${stack} update --status`,
+      }),
+    ),
+    ...items.filter((task) => !isQueued(task)).flatMap(taskProblems),
+    ...items.filter(isQueued).flatMap(taskProblems),
+    ...risks,
+    ...(capacity?.shortfalls ?? []).map(
+      ({ problem, remedy }): Problem => ({ kind: 'capacity', name: '', problem, next: remedy }),
+    ),
+    ...soleImages.map(
+      ({ image, node, tasks }): Problem => ({
+        kind: 'image',
+        name: image,
+        problem: `it is on ${node}, but on no other reachable machine and in no registry, so ${tasks.join(', ')} cannot fail over`,
+        next: `task-org image push ${image} NODE`,
+      }),
+    ),
+    ...(imageCheckProblem ? [{ kind: 'cluster', name: '', problem: imageCheckProblem, next: OUTDATED } as const] : []),
+    ...(offsiteProblems ?? []).map(
+      ({ cause, remedy }): Problem => ({ kind: 'offsite', name: '', problem: cause, next: remedy }),
+    ),
+    ...certificateProblems.map(
+      ({ name, message }): Problem => ({ kind: 'domain', name, problem: message, next: 'task-org domain ls' }),
+    ),
+  ];
+}
+
+/** The first of each kind has precedence, so that many failing tasks do not hide a domain's problem. */
+export function problemsShown(problems: readonly Problem[]): Problem[] {
+  const firsts = [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((ofKind) => ofKind.slice(0, 1));
+  const shown = new Set([...new Set([...firsts, ...problems])].slice(0, Math.max(MAX_PROBLEMS, firsts.length)));
+  return problems.filter((problem) => shown.has(problem));
+}
