@@ -13,6 +13,7 @@ import { METHOD_ATTACH, oneOffRoutes } from './service/one-off-routes.ts';
 import type { OneOffSessions } from './service/one-off-sessions.ts';
 import { stackRoutes } from './service/routes.ts';
 import { createSignals } from './service/signals.ts';
+import { volumeLabels } from './service/volume-labels.ts';
 
 export { stopWavesKeepingEnded } from './core/start-plan.ts';
 export { takeDown } from './service/lifecycle.ts';
@@ -28,6 +29,7 @@ export function createComposeService(ctx: FeatureContext, volumes: VolumeTransfe
       stackRoutes(app, api, volumes);
       lifecycleRoutes(app, api, signals.send, volumes.partsOf);
     },
+    views: volumeLabels(ctx),
     onRequest: signals.onRequest,
     preStart: async (replica, { signal, onProgress }) => {
       const { taskId, slot, generation, spec } = replica;

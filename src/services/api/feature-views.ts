@@ -3,6 +3,7 @@ import type { TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { SlotView, TaskList, TaskView, WhyView } from './schemas.ts';
 import type { DataSetId } from '../../model/backups.ts';
+import type { VolumeView } from './schemas-data.ts';
 
 type Rejections = readonly Pick<Rejection, 'filter'>[];
 type SlotFields = Partial<SlotView>;
@@ -15,6 +16,8 @@ export interface ViewHook<Report = unknown> {
   ask?(task?: TaskRecord): Promise<Report>;
   /** Of a slot and of its volume. Without `report`, from the records alone. */
   slotFields?(task: TaskRecord, slot: number, report?: Report): SlotFields;
+  /** Of a data set. `task` is undefined if it has none. */
+  volumeFields?(set: DataSetId, task: TaskRecord | undefined): Partial<VolumeView>;
   /** Called once for each answer, so that its tasks can share work. */
   taskFields?(): TaskFields | undefined;
   /** `rejections`: of the master's last attempt to place the task. */
@@ -50,6 +53,10 @@ export class FeatureViews {
 
   slotFields(task: TaskRecord, slot: number): SlotFields {
     return merged(this.#hooks.map((hook, i) => hook.slotFields?.(task, slot, this.#reports[i])));
+  }
+
+  volumeFields(set: DataSetId, task: TaskRecord | undefined): Partial<VolumeView> {
+    return merged(this.#hooks.map((hook) => hook.volumeFields?.(set, task)));
   }
 
   taskFields(): TaskFields {

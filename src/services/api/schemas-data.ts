@@ -97,12 +97,17 @@ export const BackupView = Type.Object({
 export type BackupView = Static<typeof BackupView>;
 
 /** The data of one slot. */
+const Label = Type.String({ description: 'as its owner knows it: the Compose name, ./PATH, or the mount path' });
+
 export const VolumeView = Type.Object({
   id: Type.String({ description: 'TASK.SLOT' }),
   task: Type.String(),
   slot: Type.Number(),
   removed: Type.Boolean({ description: 'its task is gone; the next one of that name finds the data' }),
-  volumes: Type.Array(Type.Object({ name: Type.String(), path: Type.String() })),
+  volumes: Type.Array(Type.Object({ name: Type.String(), path: Type.String(), label: Type.Optional(Label) })),
+  filesOf: Type.Optional(
+    Type.Object({ task: Type.String(), label: Label }, { description: 'for uploaded project files: a mount of them' }),
+  ),
   node: Nullable(Type.String({ description: 'where the task runs' })),
   files: Type.Number(),
   sizeBytes: Type.Number(),

@@ -158,6 +158,7 @@ export function viewVolume(
     backups: set?.backups.length ?? 0,
     ...viewSlotData(peer, looks, id, set, task),
     ...(task && views.slotFields(task, slot)),
+    ...views.volumeFields(id, task),
   };
 }
 

@@ -10,16 +10,16 @@ import { download } from '../state/download.ts';
 import { useList } from '../state/query.ts';
 import { href, useParam } from '../state/router.ts';
 import { can } from '../state/session.ts';
-
-/** The files that compose up or a chain shipped are stored like the data of a removed task. */
-const isProjectFiles = (task: string): boolean => /^files-[0-9a-f]{12}-[0-9a-f]{8}-[0-9a-f]{32}$/.test(task);
+import { isProjectFiles, volumeName } from '../volume-name.ts';
 
 async function verify(path: string): Promise<void> {
   const { ok, error } = await call<TrialView>('POST', `${path}/verify`);
   if (!ok) throw new Error(`The test restore failed: ${error}`);
 }
 
-function Actions({ volume: { id, task, removed, backups, sizeBytes } }: { volume: VolumeView }) {
+function Actions({ volume }: { volume: VolumeView }) {
+  const { id, task, removed, backups, sizeBytes } = volume;
+  const name = volumeName(volume);
   const path = v1`/volumes/${id}`;
   return (
     <div class="chips">
@@ -27,10 +27,10 @@ function Actions({ volume: { id, task, removed, backups, sizeBytes } }: { volume
         <>
           <Action
             label="Download"
-            done={`Saved the current backup of ${id}`}
+            done={`Saved the current backup of ${name}`}
             run={() => download(`${path}/files`, `${id}.tar`)}
           />
-          <Action label="Verify" done={`The current backup of ${id} restores correctly`} run={() => verify(path)} />
+          <Action label="Verify" done={`The current backup of ${name} restores correctly`} run={() => verify(path)} />
         </>
       )}
       {removed && !isProjectFiles(task) && (
@@ -65,18 +65,25 @@ export function Volumes() {
       <Card title="Data by replica" actions={<Search label="Search volumes" value={search} onChange={setSearch} />}>
         <LoadedTable
           query={query}
-          rows={query.items.filter(({ id, volumes }) => matches(search, id, ...volumes.map(({ name }) => name)))}
+          rows={query.items.filter((one) => matches(search, one.id, one.filesOf?.task, volumeName(one)))}
           id={(one) => one.id}
           empty={query.items.length > 0 ? 'No volume matches.' : 'No volumes yet. A task that names one creates it.'}
           columns={{
-            Name: (one) => one.id,
-            Task: (one) =>
-              one.removed ? (
-                <Badge state={isProjectFiles(one.task) ? 'project files' : 'removed'} />
-              ) : (
-                <Link to="tasks" name={one.task} />
-              ),
-            Mounts: (one) => one.volumes.map(({ name, path }) => `${name}:${path}`).join(', ') || NONE,
+            Name: (one) => volumeName(one),
+            Task: ({ task, slot, removed, filesOf }) => (
+              <>
+                {(filesOf || !removed) && <Link to="tasks" name={filesOf?.task ?? task} />}{' '}
+                {removed ? (
+                  <Badge state={isProjectFiles(task) ? 'project files' : 'removed'} />
+                ) : (
+                  slot > 0 && <small>replica {slot}</small>
+                )}
+              </>
+            ),
+            'Mounted at': (one) =>
+              one.volumes
+                .flatMap(({ name, path, label }) => (label !== name && path.endsWith(`/${name}`) ? [] : path))
+                .join(', ') || NONE,
             Machine: (one) => <Link to="machines" name={one.node} />,
             Size: (one) => (one.backups > 0 ? `${bytes(one.sizeBytes)}, ${count(one.files, 'file')}` : NONE),
             Backups: (one) => <Backups volume={one} />,

@@ -37,7 +37,11 @@ export interface StoredRevision extends RevisionRecord {
 }
 
 /** By default the newest that has files. */
-export function findStored(api: ApiContext, name: string, revision?: number): StoredRevision | undefined {
+export function findStored(
+  api: Pick<ApiContext, 'driver' | 'dataKeys'>,
+  name: string,
+  revision?: number,
+): StoredRevision | undefined {
   const state = api.driver.peer.state();
   const record = revisionsOf(state, name).find((one) => one.files && one.revision === (revision ?? one.revision));
   const project = record && openProject(api.dataKeys, record, (key) => fileParts.get(state, key));
