@@ -112,6 +112,15 @@ export class PortInUse extends TaskOrgError {
   }
 }
 
+/** No machine's allow-list has all that a task needs. */
+export class NotAllowed extends TaskOrgError {
+  readonly missingGrants: readonly { readonly entry: string; readonly nodes: readonly string[] }[];
+  constructor(message: string, hint: string, missingGrants: NotAllowed['missingGrants']) {
+    super('refused', message, { hint });
+    this.missingGrants = missingGrants;
+  }
+}
+
 /** The error itself and all that led to it, outermost first. */
 export function causesOf(error: unknown, depth = 0): (Error & { readonly code?: string })[] {
   if (!(error instanceof Error) || depth > MAX_CAUSE_DEPTH) return [];

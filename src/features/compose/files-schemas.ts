@@ -39,6 +39,7 @@ export const StackFiles = Type.Object({
   outdated: Type.Optional(Type.String({ description: 'what deploying these files would undo' })),
   files: Files,
   variables: Variables,
+  replication: Type.Optional(Type.Enum(['sync', 'none'], { description: 'as it was deployed with' })),
 });
 export type StackFiles = Static<typeof StackFiles>;
 
@@ -59,6 +60,13 @@ export const DeployFiles = Closed({
       description: 'the revision whose secrets and project files to use, and its images where the tag differs',
     }),
   ),
+  replication: Type.Optional(
+    Type.Enum(['sync', 'none', 'default'], {
+      description: 'as up --replication; absent keeps the stored choice, and default clears it',
+    }),
+  ),
+  recreate: Type.Optional(Type.Boolean({ description: 'as up --force-recreate' })),
+  bindsOn: Type.Optional(Type.String({ maxLength: 128, description: 'as up --binds-on' })),
   dryRun: Type.Optional(Type.Boolean({ description: 'return the plan and change nothing' })),
   removeOrphans: Type.Optional(Type.Boolean({ description: 'remove services that the files no longer have' })),
 });

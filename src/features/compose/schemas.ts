@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { Closed, ReplacementId, Str } from '../../model/record-schemas.ts';
 import { SecretName } from '../../model/task-secrets.ts';
 import { PortSpec } from '../../model/task-spec.ts';
-import { TaskView } from '../../services/api/schemas.ts';
+import { MissingGrants, TaskView } from '../../services/api/schemas.ts';
 import { StartAdopted } from './core/adoption.ts';
 import { StoredProject } from './files-schemas.ts';
 import { STACK_LIMITS, StackName } from './model.ts';
@@ -102,6 +102,8 @@ export const DeployView = Type.Object({
   blocked: Type.Optional(
     Type.String({ description: 'in a dry run: what a machine must allow, or the user must choose, first' }),
   ),
+  notAllowed: Flag('it is blocked by the allow-lists'),
+  missingGrants: Type.Optional(MissingGrants),
   warnings: Type.Array(Type.String()),
   mounts: Type.Optional(
     Type.Array(

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { ReplacedData } from '../../services/api/schemas-data.ts';
 import { Closed } from '../../model/closed.ts';
+import { MissingGrants } from '../../services/api/schemas.ts';
 
 export const RevisionView = Type.Object({
   revision: Type.Number(),
@@ -54,5 +55,6 @@ export const EditView = Type.Object({
     }),
   ),
   warnings: Type.Array(Type.String()),
+  missingGrants: Type.Optional(MissingGrants),
 });
 export type EditView = Static<typeof EditView>;

@@ -1,4 +1,4 @@
-import { TaskOrgError } from '../../model/errors.ts';
+import { NotAllowed, TaskOrgError } from '../../model/errors.ts';
 import { allowCommand, missingGrants, requiredGrants } from '../../model/host-access.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { referencesOf } from '../../model/task-secrets.ts';
@@ -8,14 +8,32 @@ import { sealEnv } from './cipher.ts';
 import { asVariable, secretValue } from './values.ts';
 import { hostAccessOf } from '../../core/state/host-grants.ts';
 import { taskNamed } from '../../core/state/task-named.ts';
+import type { MissingGrants } from '../../services/api/schemas.ts';
 
 type Context = Pick<ApiContext, 'driver' | 'dataKeys'>;
 
 /** The task schema's limit for one value. */
 const MAX_VALUE_LENGTH = 32768;
 
+/** Leaves out witnesses, and machines whose list is unknown. */
+export function missingGrantsOf(
+  { driver: { peer } }: Pick<Context, 'driver'>,
+  specs: readonly TaskSpec[],
+): MissingGrants {
+  const machines = [...peer.state().peers.values()].filter(
+    ({ nodeId, witness }) => !witness && peer.facts().has(nodeId),
+  );
+  return [...new Set(specs.flatMap(requiredGrants))].flatMap((entry) => {
+    const lacking = machines.filter(
+      ({ nodeId }) => missingGrants([entry], hostAccessOf(peer.state(), peer.facts().get(nodeId))?.allow).length > 0,
+    );
+    return lacking.length > 0 ? { entry, nodes: lacking.map(({ name }) => name).sort() } : [];
+  });
+}
+
 /** Refuses tasks that no machine allows, with one command that would allow them all. While a machine's list is unknown, they wait instead. */
-export function checkAllowed({ driver: { peer } }: Pick<Context, 'driver'>, specs: readonly TaskSpec[]): void {
+export function checkAllowed(ctx: Pick<Context, 'driver'>, specs: readonly TaskSpec[]): void {
+  const { peer } = ctx.driver;
   const asking = specs.filter((spec) => {
     const current = taskNamed(peer.state(), spec.name);
     return missingGrants(requiredGrants(spec), current && requiredGrants(current.spec)).length > 0;
@@ -33,12 +51,11 @@ export function checkAllowed({ driver: { peer } }: Pick<Context, 'driver'>, spec
     missingGrants(specs.flatMap(requiredGrants), one?.allow),
   );
   const needs = refused.map((spec) => `${spec.name} (${requiredGrants(spec).join(', ')})`);
-  throw new TaskOrgError('refused', `no machine allows ${needs.join(', ')}`, {
-    hint:
-      open.length > 0
-        ? `to allow it on all machines, run as an admin: ${allowCommand(missing, '--all')}`
-        : `run on each machine that may run it: ${allowCommand(missing)}`,
-  });
+  const hint =
+    open.length > 0
+      ? `to allow it on all machines, run as an admin: ${allowCommand(missing, '--all')}`
+      : `run on each machine that may run it: ${allowCommand(missing)}`;
+  throw new NotAllowed(`no machine allows ${needs.join(', ')}`, hint, missingGrantsOf(ctx, specs));
 }
 
 /** Checks a submitted spec against the cluster, and returns it as it is to be stored. In a dry run its secrets need not exist yet. */

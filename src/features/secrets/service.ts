@@ -10,7 +10,7 @@ import { registrySecret } from './model.ts';
 import { secretRoutes } from './routes.ts';
 import { parseLogin, secretValue } from './values.ts';
 
-export { admitSpec, checkAllowed, sealSpec } from './admission.ts';
+export { admitSpec, checkAllowed, missingGrantsOf, sealSpec } from './admission.ts';
 export { decrypt, encrypt, openEnv, sealEnv } from './cipher.ts';
 export { SecretFiles } from './files.ts';
 export { storeSecret } from './routes.ts';

@@ -428,12 +428,18 @@ export const USAGE = {
 export const StatsView = Type.Object({ task: Type.String(), slot: Type.Number(), node: Type.String(), ...USAGE });
 export type StatsView = Static<typeof StatsView>;
 
+export const MissingGrants = Type.Array(Type.Object({ entry: Type.String(), nodes: Type.Array(Type.String()) }), {
+  description: 'allow-list entries that the tasks need, with the machines that lack them; absent if there are none',
+});
+export type MissingGrants = Static<typeof MissingGrants>;
+
 export const ErrorView = Type.Object({
   error: Type.Object({
     code: Type.String(),
     kind: Type.Optional(Type.String({ description: 'tells apart some failures that have the same code' })),
     message: Type.String(),
     hint: Type.Optional(Type.String()),
+    missingGrants: Type.Optional(MissingGrants),
     details: Type.Array(
       Type.Object({
         path: Type.String(),

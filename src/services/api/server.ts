@@ -2,7 +2,7 @@ import { chmod, rm } from 'node:fs/promises';
 import swagger from '@fastify/swagger';
 import Fastify from 'fastify';
 import { withNames } from '../../core/state/peer-name.ts';
-import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { type ErrorCode, NotAllowed, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ApiContext } from './context.ts';
 import { registerJsonParser } from './json-body.ts';
@@ -80,6 +80,7 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
         kind: error.kind,
         message: withNames(ctx.driver.peer.state(), error.message),
         ...(error.hint ? { hint: error.hint } : {}),
+        ...(error instanceof NotAllowed && { missingGrants: error.missingGrants }),
         details: error.details,
       },
     });

@@ -11,6 +11,7 @@ import { TextDiff } from './code-editor.tsx';
 import { Form, toast } from './forms.tsx';
 import { Empty, Notice } from './layout.tsx';
 import { Table } from './table.tsx';
+import { AllowNeeds } from './allow.tsx';
 
 const DEBOUNCE_MS = 500;
 
@@ -67,7 +68,7 @@ const effectsOf = ({ steps, blocked }: FilesDeployed): string =>
   JSON.stringify([blocked, steps.map(({ task, action, fields }) => [task, action, fields])]);
 
 /** Deploys the request that was planned, and only if its effects are still those shown. */
-export function StackPlan({ label, plan, deployed, planAgain, setDeploying, onDeployed }: Props) {
+function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }: Props) {
   const { request, name, steps, mounts = [] } = plan;
   const after = { variables: {}, ...request };
   const deploy = async (): Promise<void> => {
@@ -88,11 +89,15 @@ export function StackPlan({ label, plan, deployed, planAgain, setDeploying, onDe
     setDeploying(true);
     return deploy().finally(() => setDeploying(false));
   };
-  if (steps.every(({ action }) => action === 'unchanged') && changedFiles(deployed, after).length === 0)
+  if (
+    steps.every(({ action }) => action === 'unchanged') &&
+    changedFiles(deployed, after).length === 0 &&
+    !request.bindsOn
+  )
     return <Empty>Nothing changes.</Empty>;
   return (
     <Form label={label} onSubmit={submit}>
-      {plan.blocked && <Notice tone="bad">{plan.blocked}</Notice>}
+      {plan.blocked && <Notice tone="bad">{plan.notAllowed ? 'No machine allows this yet.' : plan.blocked}</Notice>}
       {plan.warnings.length > 0 && <Notice>{plan.warnings.join('\n')}</Notice>}
       <Table
         rows={steps}
@@ -120,3 +125,10 @@ export function StackPlan({ label, plan, deployed, planAgain, setDeploying, onDe
     </Form>
   );
 }
+
+export const StackPlan = (props: Props) => (
+  <>
+    {props.plan.missingGrants && <AllowNeeds missing={props.plan.missingGrants} onAllowed={props.planAgain} />}
+    <PlanForm {...props} />
+  </>
+);

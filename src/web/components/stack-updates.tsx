@@ -26,10 +26,15 @@ export function StackUpdates({ stack }: { stack: string }) {
   );
   const actions = (
     <>
-      <Action label="Update now" done="Update started" run={(form) => send('POST', '', { retry: form.has('retry') })}>
+      <Action
+        label="Update now"
+        done="Update started"
+        run={(form) => send('POST', '', { retry: form.has('retry'), force: form.has('force') })}
+      >
         <p>Pull the images of {stack}? If one is newer, a stack with data is stopped, backed up and started again.</p>
         {notes}
-        <Check name="retry" label="Also try versions that have failed" />
+        <Check name="retry" label="Also try versions that have failed (--retry)" />
+        <Check name="force" label="Also take an image that would no longer find its volumes (--force)" />
       </Action>
       <Action label="Schedule" done="Schedule saved" run={saveSchedule}>
         <Field

@@ -12,6 +12,7 @@ import { href, navigate } from '../state/router.ts';
 import { can } from '../state/session.ts';
 import { useDraft } from '../state/stack-files.ts';
 import { StackEditor } from './stack-editor.tsx';
+import { AllowNeeds, useAllowOffer } from '../components/allow.tsx';
 
 interface Props {
   kind: 'tasks' | 'stacks';
@@ -65,6 +66,7 @@ function Editor({ kind, name, latest }: Props & { latest: Definition }) {
   const [isDeploying, setDeploying] = useState(false);
   const [replacedText, setReplacedText] = useState<string>();
   const [text, setText] = useState(base.text);
+  const { attempt, offer } = useAllowOffer();
   const draft = useRef(text);
   draft.current = text;
   const send = (dryRun: boolean) =>
@@ -106,10 +108,12 @@ function Editor({ kind, name, latest }: Props & { latest: Definition }) {
       )}
       <div class="columns editing">
         <Card title="Definition">
-          <Form key={base.version} label="Preview" onSubmit={preview}>
+          <Form key={base.version} label="Preview" onSubmit={() => attempt(preview())}>
             <CodeEditor label="YAML" text={text} onChange={onChange} />
             <small>{HINTS[kind]}</small>
           </Form>
+          {offer}
+          {plan?.missingGrants && <AllowNeeds missing={plan.missingGrants} onAllowed={preview} />}
         </Card>
         {plan ? (
           <Plan {...plan} onDeploy={deploy} />

@@ -7,6 +7,7 @@ import { bytes, dateTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { navigate } from '../state/router.ts';
 import { tarOf } from '../tar.ts';
+import { useAllowOffer } from '../components/allow.tsx';
 
 type Document = Record<string, unknown>;
 
@@ -81,6 +82,7 @@ const Inputs = () => (
 
 export function JobForm() {
   const [source, setSource] = useState('command');
+  const { attempt, offer } = useAllowOffer();
   // Submitting again after a timeout must not run the job twice.
   const requestId = useMemo(() => crypto.randomUUID(), []);
   return (
@@ -88,7 +90,7 @@ export function JobForm() {
       title="New job"
       actions={<Choice label="From" value={source} onChange={setSource} options={['command', 'document']} />}
     >
-      <Form key={source} label="Submit" onSubmit={(form) => submit(form, requestId)}>
+      <Form key={source} label="Submit" onSubmit={(form) => attempt(submit(form, requestId))}>
         {source === 'document' ? (
           <>
             <Field
@@ -118,6 +120,7 @@ export function JobForm() {
           </>
         )}
       </Form>
+      {offer}
     </Card>
   );
 }

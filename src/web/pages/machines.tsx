@@ -11,6 +11,9 @@ import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { MachineCharts } from './machine-charts.tsx';
 import { TaskList } from './tasks.tsx';
+import { lazy } from '../components/lazy.tsx';
+
+const AllowLists = lazy(() => import('../components/allow.tsx'), 'AllowLists');
 
 function Pending() {
   const query = useQuery<PendingNodes>('/v1/pending-nodes', { everyMs: 5000 });
@@ -72,6 +75,7 @@ export function Machines() {
         />
       </Card>
       {nodes.length > 1 && <Paths />}
+      <AllowLists />
       <Pending />
     </>
   );

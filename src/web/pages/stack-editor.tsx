@@ -1,12 +1,13 @@
 import { useState } from 'preact/hooks';
-import type { StackFile } from '../../features/compose/schemas.ts';
+import type { DeployFiles, StackFile } from '../../features/compose/schemas.ts';
 import type { FieldIssue } from '../../model/errors.ts';
 import { CodeEditor } from '../components/code-editor.tsx';
-import { Action, Field, textOf } from '../components/forms.tsx';
+import { Action, Choice, Field, textOf } from '../components/forms.tsx';
 import { Card, Empty, ErrorNotice, Link, Notice } from '../components/layout.tsx';
 import { Difference, StackPlan, usePlan } from '../components/stack-plan.tsx';
 import { Table } from '../components/table.tsx';
 import { changedFiles, isStackName, type Draft, NO_STACK, useDeployed, useDraft } from '../state/stack-files.ts';
+import { useCluster } from '../state/cluster.ts';
 
 const ENV: StackFile = { path: '.env', role: 'env', text: '' };
 const BLANK: Draft = {
@@ -104,6 +105,44 @@ function ShellVariables({ draft: { variables }, edit }: Editing) {
   );
 }
 
+/** Options that hold for one deployment. */
+type Once = Pick<DeployFiles, 'bindsOn' | 'recreate'>;
+const ANY_MACHINE = 'the machine that has them';
+
+/** Each names its flag, because a plan's advice does. */
+function Options({ draft, edit, once, setOnce }: Editing & { once: Once; setOnce: (once: Once) => void }) {
+  const { bindsOn = ANY_MACHINE, recreate = false } = once;
+  const machines = useCluster().nodes.map(({ name }) => name);
+  return (
+    <>
+      <Choice
+        label="Replication (--replication)"
+        value={draft.replication ?? 'default'}
+        options={['default', 'sync', 'none']}
+        onChange={(value) => edit({ replication: value as Required<Draft>['replication'] })}
+      />
+      <small>
+        With sync, writes also go to a second machine, so a failover loses none that were flushed. With none, there are
+        only backups. The default follows the files, or else keeps what a service has.
+      </small>
+      <details>
+        <summary>More options</summary>
+        <Choice
+          label="Use the files in host paths of (--binds-on)"
+          value={bindsOn}
+          options={[ANY_MACHINE, ...machines]}
+          onChange={(node) => setOnce({ recreate, ...(node !== ANY_MACHINE && { bindsOn: node }) })}
+        />
+        <label>
+          <input type="checkbox" checked={recreate} onChange={() => setOnce({ ...once, recreate: !recreate })} />{' '}
+          Replace unchanged containers too (--force-recreate)
+        </label>
+        <small>Instead of --profile, set COMPOSE_PROFILES in .env.</small>
+      </details>
+    </>
+  );
+}
+
 /** Edits the files of `stack`, or without it those of a new stack. */
 export function StackEditor({ stack = '' }: { stack?: string }) {
   const [saved, save] = useDraft(stack);
@@ -111,12 +150,15 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
   const name = stack || saved?.name.trim() || nameInFile;
   const { data: deployed, error, isDeploying, setDeploying } = useDeployed(name);
   const draft = saved ?? (stack && deployed ? { ...deployed, name, base: deployed } : BLANK);
-  const { files, variables, base } = draft;
+  const { files, variables, base, replication = 'default' } = draft;
+  const [once, setOnce] = useState<Once>({});
   // A stack that was removed and created again may have the same revision.
   const isStale = !!deployed?.latest && (deployed.latest !== base.latest || changedFiles(base, deployed).length > 0);
   const isReady = deployed && isStackName(name) && (stack || files[0]?.text);
   const check = usePlan(
-    isReady ? { name, files, variables, ...(deployed.latest > 0 && { basis: deployed.latest }) } : undefined,
+    isReady
+      ? { name, files, variables, replication, ...once, ...(deployed.latest > 0 && { basis: deployed.latest }) }
+      : undefined,
   );
   const { plan, mistake } = check;
   const edit = (change: Partial<Draft>): void => {
@@ -152,6 +194,7 @@ export function StackEditor({ stack = '' }: { stack?: string }) {
           <Notice>Not set: {plan.unsetVariables.join(', ')}. Give them values in .env.</Notice>
         )}
         <ShellVariables draft={draft} edit={edit} />
+        <Options {...{ draft, edit, once, setOnce }} />
       </Card>
       <Card title={isStale ? 'Conflict' : 'Plan'}>
         <ErrorNotice error={error ?? check.error} />

@@ -44,6 +44,7 @@ function Rollback({ name, revision }: { name: string; revision: string }) {
         name,
         files: target.files,
         variables: target.variables,
+        replication: target.replication ?? 'default',
         from: target.revision,
         basis: deployed.latest,
       },

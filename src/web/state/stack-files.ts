@@ -1,11 +1,11 @@
 import { useState } from 'preact/hooks';
-import type { StackFile, StackFiles, StackRevision } from '../../features/compose/schemas.ts';
+import type { DeployFiles, StackFile, StackFiles, StackRevision } from '../../features/compose/schemas.ts';
 import { toast } from '../components/forms.tsx';
 import { call, v1 } from './api.ts';
 import { useQuery } from './query.ts';
 import { identity } from './session.ts';
 
-export type Project = Pick<StackFiles, 'files' | 'variables'>;
+export type Project = Pick<StackFiles, 'files' | 'variables'> & Pick<DeployFiles, 'replication'>;
 /** A stack's newest files, if any are stored. `latest` is 0 if the cluster has nothing of the stack. */
 export type Deployed = Omit<StackFiles, 'revision'>;
 export const NO_STACK: Deployed = { latest: 0, files: [], variables: {} };
@@ -31,12 +31,16 @@ export function useDeployed(name: string) {
   };
 }
 
-function textsOf({ files, variables }: Project): StackFile[] {
+function textsOf({ files, variables, replication = 'default' }: Project): StackFile[] {
   const lines = Object.entries(variables).map(([name, value]) => `${name}=${value}\n`);
-  return [...files, { path: 'Shell variables', role: 'env', text: lines.sort().join('') }];
+  return [
+    ...files,
+    { path: 'Shell variables', role: 'env', text: lines.sort().join('') },
+    { path: 'Replication', role: 'env', text: replication },
+  ];
 }
 
-/** The files that differ. The variables count as one file, and a missing file as empty. */
+/** The files that differ. The variables and the replication count as one file each, and a missing file as empty. */
 export function changedFiles(before: Project, after: Project) {
   const [old, next] = [textsOf(before), textsOf(after)];
   const textIn = (files: StackFile[], path: string) => files.find((one) => one.path === path)?.text ?? '';

@@ -70,7 +70,8 @@ async function editStack(
     ...droppedVolumeWarnings(all),
     ...result.warnings,
   ];
-  return { changed: result.changed, steps, warnings };
+  const { changed, missingGrants } = result;
+  return { changed, steps, warnings, ...(missingGrants && { missingGrants }) };
 }
 
 export function definitionRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfers): void {

@@ -48,14 +48,21 @@ export const noFiles = (name: string, revision?: number): TaskOrgError =>
 /** Changes only what the files change: images are not resolved again, and a stopped service stays so. */
 export async function deployFiles(ctx: FilesContext, name: string, body: DeployFiles): Promise<FilesDeployed> {
   const { api } = ctx;
-  const { files, variables = {}, basis = null, from, ...options } = body;
+  const { files, variables = {}, basis = null, from, replication: chosen, ...options } = body;
   expectOk(await api.driver.readCurrent(), `stack ${name}`);
   const base = findStored(api, name, from);
   if (from !== undefined && base === undefined) throw noFiles(name, from);
   const tasks = stackTasks(api.driver.peer.state(), name).filter(({ spec }) => !spec.oneOff);
   const isRollback = from !== undefined && from !== presentRevision(api.driver.peer.state(), name);
-  const { edit: _, ...kept } = base?.project ?? pastedProject(name, files);
-  const stored = { ...kept, files, variables, composeFiles: mainFiles(kept.composeFiles, files) };
+  const { edit: _, replication: before, ...kept } = base?.project ?? pastedProject(name, files);
+  const replication = chosen === 'default' ? undefined : (chosen ?? before);
+  const stored = {
+    ...kept,
+    ...(replication && { replication }),
+    files,
+    variables,
+    composeFiles: mainFiles(kept.composeFiles, files),
+  };
   const stopped = tasks.filter(({ desired }) => desired === 'stopped').map(({ spec }) => spec.name);
   const keepStopped = stopped.length > 0 && stopped.length < tasks.length && { keepStopped: stopped };
   const images = keepingImages(api, isRollback ? base?.pins : undefined);

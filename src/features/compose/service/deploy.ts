@@ -17,7 +17,7 @@ import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
 import type { Transfer } from '../../mounts/core.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { sameReplicas } from '../../rollout/model.ts';
-import { checkAllowed } from '../../secrets/service.ts';
+import { checkAllowed, missingGrantsOf } from '../../secrets/service.ts';
 import { adoptionRefusal } from '../core/adoption.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import {
@@ -170,7 +170,17 @@ export async function deploy(
     ...(request.imageIds?.[spec.service ?? ''] !== undefined && { pinnedImage: imageFor(spec, process.arch) }),
     ...(action !== 'remove' && spec.imagePins?.some(({ held }) => held) && { imageHeld: true }),
   }));
-  return { name, changed, steps, warnings, ...(blocked && { blocked }), ...(shares.length > 0 && { shares }) };
+  const missingGrants = missingGrantsOf(api, specs);
+  const needs = missingGrants.length > 0 && { missingGrants, notAllowed: notAllowed !== undefined };
+  return {
+    name,
+    changed,
+    steps,
+    warnings,
+    ...needs,
+    ...(blocked && { blocked }),
+    ...(shares.length > 0 && { shares }),
+  };
 }
 
 /** Data is kept by task name, and the service `db-main` of `shop` has the same one as `main` of `shop-db`. */

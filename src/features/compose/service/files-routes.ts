@@ -50,8 +50,15 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
       const stored = await expectStored(name, request.query.revision);
       const latest = presentRevision(api.driver.peer.state(), name);
       const outdated = await whyOutdated(contextOf(request, reply), stored, latest);
-      const { files, variables } = stored.project;
-      return { revision: stored.revision, latest, files, variables, ...(outdated && { outdated }) };
+      const { files, variables, replication } = stored.project;
+      return {
+        revision: stored.revision,
+        latest,
+        files,
+        variables,
+        ...(replication && { replication }),
+        ...(outdated && { outdated }),
+      };
     },
   );
   app.get(
