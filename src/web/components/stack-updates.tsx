@@ -5,18 +5,8 @@ import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { Action, Check, Field, textOf } from './forms.tsx';
-import { Card, Link, Notice, StateWithReason } from './layout.tsx';
+import { Card, Notice, StateWithReason } from './layout.tsx';
 import { Table } from './table.tsx';
-
-export const PausedUpdateNotices = () => (
-  <>
-    {useCluster().pausedUpdates?.map(({ stack }) => (
-      <Notice key={stack} tone="bad">
-        The update of <Link to="stacks" name={stack} /> has failed, and waits for your decision.
-      </Notice>
-    ))}
-  </>
-);
 
 export function StackUpdates({ stack }: { stack: string }) {
   const path = v1`/stacks/${stack}/updates`;
@@ -36,10 +26,15 @@ export function StackUpdates({ stack }: { stack: string }) {
   );
   const actions = (
     <>
-      <Action label="Update now" done="Update started" run={(form) => send('POST', '', { retry: form.has('retry') })}>
+      <Action
+        label="Update now"
+        done="Update started"
+        run={(form) => send('POST', '', { retry: form.has('retry'), force: form.has('force') })}
+      >
         <p>Pull the images of {stack}? If one is newer, a stack with data is stopped, backed up and started again.</p>
         {notes}
-        <Check name="retry" label="Also try versions that have failed" />
+        <Check name="retry" label="Also try versions that have failed (--retry)" />
+        <Check name="force" label="Also take an image that would no longer find its volumes (--force)" />
       </Action>
       <Action label="Schedule" done="Schedule saved" run={saveSchedule}>
         <Field
