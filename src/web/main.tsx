@@ -33,7 +33,10 @@ const PAGES = new Map<string, [index: FunctionComponent, detail?: FunctionCompon
     ['tasks', [Tasks, Task]],
     ['stacks', [Stacks, Stack]],
     ['domains', [lazy(() => import('./pages/domains.tsx'), 'Domains')]],
-    ['volumes', [lazy(() => import('./pages/volumes.tsx'), 'Volumes')]],
+    [
+      'volumes',
+      [lazy(() => import('./pages/volumes.tsx'), 'Volumes'), lazy(() => import('./pages/files.tsx'), 'VolumeFiles')],
+    ],
     ['offsite', [lazy(() => import('./pages/offsite.tsx'), 'Offsite')]],
     ['images', [lazy(() => import('./pages/images.tsx'), 'Images')]],
     ['secrets', [lazy(() => import('./pages/secrets.tsx'), 'Secrets')]],

@@ -17,7 +17,7 @@ const PAGING = {
 export const SnapshotsQuery = Closed({ offsite });
 export const HistoryQuery = Closed({ path: Path, offsite });
 export const ContentQuery = Closed({ path: Path, backup: OrNewest });
-export const DifferencesQuery = Closed({ path: Path, from: SnapshotId, to: OrNewest, ...PAGING });
+export const DifferencesQuery = Closed({ path: Path, from: OrNewest, to: OrNewest, ...PAGING });
 export const EntriesQuery = Closed({
   path: Type.Optional(Path),
   backup: OrNewest,
@@ -72,7 +72,11 @@ const pageOf = <T extends TSchema>(item: T) => ({
   next: Type.Optional(Text('present if there is another page')),
 });
 
-const Mount = Type.Object({ path: Type.String(), mountedAt: Type.Array(Text('TASK:/path')) });
+const Mount = Type.Object({
+  path: Type.String(),
+  name: Text('as its owner knows it'),
+  mountedAt: Type.Array(Text('TASK:/path')),
+});
 
 export const Snapshots = Type.Object({ set: Text('TASK.SLOT'), items: Type.Array(SnapshotView), warnings });
 export type Snapshots = Static<typeof Snapshots>;

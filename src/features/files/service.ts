@@ -28,7 +28,7 @@ const AS_DOWNLOAD = {
 const reading = <Query extends TSchema>(summary: string, answer: object, querystring: Query) =>
   route('operator', summary, answer, { params, querystring });
 
-function listingRoutes(app: Routes, { driver: { peer }, snapshots }: FilesContext): void {
+function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: FilesContext): void {
   /** Throws invalid_input for a path outside the volumes, or for a cursor of another listing. */
   function findPath(volume: string, query: { readonly path?: string; readonly after?: string }) {
     const place = findPlace(peer, volume, query.path);
@@ -65,7 +65,7 @@ function listingRoutes(app: Routes, { driver: { peer }, snapshots }: FilesContex
       const { slot, path } = (query.path || '/') === '/' ? findPlace(peer, volume) : findPath(volume, query);
       const snapshot = await snapshots.find(slot, query.backup, signal);
       const lookUp = (at: string) => snapshots.call('lookUp', [snapshot], { path: at }, signal);
-      const mounts = mountsOf(peer, slot, await snapshots.call('parts', [snapshot], { path }, signal));
+      const mounts = mountsOf(peer, views, slot, await snapshots.call('parts', [snapshot], { path }, signal));
       if (path === '') {
         const items = [];
         for (const mount of mounts) items.push(await lookUp(mount.path));

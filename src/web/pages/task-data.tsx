@@ -2,6 +2,7 @@ import type { RevisionView } from '../../features/rollout/schemas.ts';
 import { describeCopies } from '../../services/api/copies-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import type { BackupView } from '../../services/api/schemas-data.ts';
+import { BackupActions } from '../components/backup-actions.tsx';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Check } from '../components/forms.tsx';
 import { Badge, Card, Facts, StateWithReason } from '../components/layout.tsx';
@@ -11,19 +12,8 @@ import { LoadedTable } from '../components/table.tsx';
 import { ago, bytes, count, dateTime, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useList } from '../state/query.ts';
-
-const Restore = ({ backup }: { backup: BackupView }) => (
-  <Action
-    label="Restore"
-    done="Backup restored"
-    run={() => call('POST', v1`/volumes/${backup.set}/restore`, { backup: backup.id, stop: true })}
-  >
-    <p>
-      Return {backup.set} to its data of {dateTime(backup.at)}? A running task restarts. Its current data is kept as a
-      branch.
-    </p>
-  </Action>
-);
+import { href } from '../state/router.ts';
+import { can } from '../state/session.ts';
 
 export const Backups = ({ task }: { task: TaskView }) => (
   <>
@@ -71,7 +61,18 @@ function BackupList({ task }: { task: TaskView }) {
           ),
           Size: (one) => `${bytes(one.sizeBytes)}, ${count(one.files, 'file')}`,
           'Stored on': (one) => one.holders.join(', '),
-          Actions: (one) => <Restore backup={one} />,
+          Actions: (one) =>
+            can('operator') && (
+              <div class="chips">
+                <a
+                  class="button"
+                  href={`${href('volumes', one.set)}?backup=${one.id}${one.kind === 'branch' ? '&view=changes' : ''}`}
+                >
+                  {one.kind === 'branch' ? 'Compare' : 'Browse'}
+                </a>
+                <BackupActions backup={one} />
+              </div>
+            ),
         }}
       />
     </Card>

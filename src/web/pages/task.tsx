@@ -157,13 +157,16 @@ const SECTIONS = {
   Logs: TaskLogs,
   Terminal: TaskTerminal,
   Why,
+  Files: lazy(() => import('./files.tsx'), 'TaskFiles'),
   Backups,
   Revisions,
   Definition,
 };
 
 export function TaskSections({ task, base, tab }: Props & { base: string[]; tab: string }) {
-  const sections = Object.entries(SECTIONS).filter(([name]) => name !== 'Terminal' || can('operator'));
+  const sections = Object.entries(SECTIONS).filter(([name]) =>
+    name === 'Files' ? can('operator') && (task.data || task.group) : name !== 'Terminal' || can('operator'),
+  );
   const [current, Section] = sections.find(([name]) => name.toLowerCase() === tab) ?? ['Summary', Summary];
   return (
     <>

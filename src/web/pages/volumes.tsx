@@ -25,6 +25,9 @@ function Actions({ volume }: { volume: VolumeView }) {
     <div class="chips">
       {backups > 0 && (
         <>
+          <a class="button" href={href('volumes', id)}>
+            Browse
+          </a>
           <Action
             label="Download"
             done={`Saved the current backup of ${name}`}

@@ -7,6 +7,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { MEMBER_VOLUMES, volumesOf } from '../../../model/image-volumes.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';
+import type { FeatureViews } from '../../../services/api/feature-views.ts';
 import { findSlot, type SlotData } from '../../../services/api/views-data.ts';
 import type { Entries } from '../schemas.ts';
 
@@ -31,7 +32,7 @@ export const usersOf = (peer: Peer, { task }: SlotData): TaskRecord[] =>
   task ? [task, ...membersOf(peer.state(), task.spec.name)].filter(({ spec }) => !spec.volumesOnly) : [];
 
 /** Where the user's files begin in a snapshot with these parts. A relative bind keeps its own records above that. */
-export function mountsOf(peer: Peer, slot: SlotData, parts: readonly string[]): Entries['mounts'] {
+export function mountsOf(peer: Peer, views: FeatureViews, slot: SlotData, parts: readonly string[]): Entries['mounts'] {
   const uses = usersOf(peer, slot).flatMap((task) =>
     volumesOf(task).map((volume) => ({ task, volume, path: locate(task, 0, volume.path).path })),
   );
@@ -42,10 +43,11 @@ export function mountsOf(peer: Peer, slot: SlotData, parts: readonly string[]): 
     const isBind = slot.task?.spec.volumes.some(({ name, seed }) => `volume/${name}` === part && seed !== undefined);
     return part === 'memory' || part === 'image' ? [] : posix.join(part, isBind ? SEED_CONTENT : '');
   });
-  return tops.map((top) => ({
-    path: top,
-    mountedAt: uses
-      .filter(({ path }) => isBelow(path, top))
-      .map(({ task, volume }) => `${task.spec.name}:${volume.path}`),
-  }));
+  const { volumes = [] } = views.volumeFields(slot.id, slot.task);
+  return tops.map((top) => {
+    const own = uses.filter(({ path }) => isBelow(path, top));
+    const label = volumes.find(({ name }) => name !== MEMBER_VOLUMES && isBelow(top, `volume/${name}`))?.label;
+    const mountedAt = own.map(({ task, volume }) => `${task.spec.name}:${volume.path}`);
+    return { path: top, name: label ?? mountedAt[0] ?? posix.basename(top), mountedAt };
+  });
 }

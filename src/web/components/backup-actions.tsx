@@ -1,0 +1,37 @@
+import { dateTime } from '../format.ts';
+import { call, v1 } from '../state/api.ts';
+import { Action } from './forms.tsx';
+
+interface Props {
+  backup: { set: string; id: string; at: number; kind: string };
+  onDone?: <T>(result: T) => T;
+}
+
+/** Returns all data to a backup, or keeps or discards a branch. */
+export function BackupActions({ backup: { set, id, at, kind }, onDone }: Props) {
+  const isBranch = kind === 'branch';
+  return (
+    <>
+      <Action
+        label={isBranch ? 'Use this data' : 'Restore'}
+        done={isBranch ? 'Branch restored' : 'Backup restored'}
+        run={() => call('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true }).then(onDone)}
+      >
+        <p>
+          Return all data of {set} to {dateTime(at)}? A running task restarts. Its current data is kept as a branch.
+        </p>
+      </Action>
+      {isBranch && (
+        <Action
+          label="Discard"
+          done="Branch discarded"
+          run={() => call('DELETE', v1`/volumes/${set}/backups/${id}`).then(onDone)}
+        >
+          <p>
+            Delete the branch of {dateTime(at)}? The present data stays. What only the branch has cannot be recovered.
+          </p>
+        </Action>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,128 @@
+import { useEffect, useRef, useState } from 'preact/hooks';
+import type { FileView, RestorePlan } from '../../features/files/schemas.ts';
+import { describePlan, RESTORE_VERBS } from '../../features/files/text.ts';
+import { bytes, dateTime } from '../format.ts';
+import { call, request, v1 } from '../state/api.ts';
+import { download } from '../state/download.ts';
+import type { Query } from '../state/query.ts';
+import { Store } from '../state/store.ts';
+import { Action } from './forms.tsx';
+import { Loaded, Notice } from './layout.tsx';
+
+const PREVIEW_BYTES = 32 * 1024 ** 2;
+const PREVIEW_PIXELS = 960;
+
+/** Counts this page's changes to the data, after which listings are read again. */
+export const dataChanges = new Store(0);
+export function noteChange<T>(result: T): T {
+  dataChanges.set(dataChanges.value + 1);
+  return result;
+}
+
+/** One version of a file or folder. `backup` is empty for the present one. */
+export interface Chosen {
+  set: string;
+  backup: string;
+  file: FileView;
+  name: string;
+}
+
+export const describeFile = ({ kind, sizeBytes, target, modifiedAt }: FileView): string =>
+  `${{ file: bytes(sizeBytes), directory: 'Folder', link: `Link to ${target}`, other: 'Pipe' }[kind]} · ${dateTime(modifiedAt)}`;
+
+const contentPath = ({ set, backup, file }: Chosen): string =>
+  v1`/volumes/${set}/content?path=${file.path}` + (backup && `&backup=${encodeURIComponent(backup)}`);
+
+export const DownloadFile = (chosen: Chosen) => (
+  <Action
+    label="Download"
+    done={`Saved ${chosen.name}`}
+    run={() => download(contentPath(chosen), chosen.file.kind === 'file' ? chosen.name : `${chosen.name}.tar`)}
+  />
+);
+
+/** Draws a picture's pixels, so that nothing in the file can run. Other files show nothing. */
+export function Preview(chosen: Chosen) {
+  const canvas = useRef<HTMLCanvasElement>(null);
+  const [shown, setShown] = useState('');
+  const { kind, sizeBytes } = chosen.file;
+  const isPicture =
+    kind === 'file' && sizeBytes <= PREVIEW_BYTES && /\.(jpe?g|png|gif|webp|avif|heic)$/i.test(chosen.name);
+  const path = isPicture ? `${contentPath(chosen)}#${chosen.file.modifiedAt}` : '';
+  useEffect(() => {
+    const stop = new AbortController();
+    const draw = async (): Promise<void> => {
+      const picture = await createImageBitmap(await (await request('GET', path, undefined, stop.signal)).blob());
+      if (!canvas.current || stop.signal.aborted) return;
+      const scale = Math.min(1, PREVIEW_PIXELS / Math.max(picture.width, picture.height));
+      const size = { width: picture.width * scale, height: picture.height * scale };
+      Object.assign(canvas.current, size).getContext('2d')?.drawImage(picture, 0, 0, size.width, size.height);
+      setShown(path);
+    };
+    if (path) draw().catch(() => {});
+    return () => stop.abort();
+  }, [path]);
+  return <canvas ref={canvas} class="preview" role="img" aria-label={chosen.name} hidden={!path || shown !== path} />;
+}
+
+const restore = (set: string, body: object) => call<RestorePlan>('POST', v1`/volumes/${set}/restore-files`, body);
+
+function Plan(chosen: Chosen) {
+  const { set, backup, file, name } = chosen;
+  const { path } = file;
+  const [deletes, setDeletes] = useState(false);
+  const [answer, setAnswer] = useState<Query<RestorePlan> & { body?: string }>({});
+  const body = JSON.stringify({ path, backup, delete: deletes });
+  useEffect(() => {
+    let isWanted = true;
+    restore(set, { ...JSON.parse(body), dryRun: true }).then(
+      (data) => isWanted && setAnswer({ body, data }),
+      (error) => isWanted && setAnswer({ body, error }),
+    );
+    return () => (isWanted = false);
+  }, [set, body]);
+  return (
+    <>
+      <Preview {...chosen} />
+      {file.kind === 'directory' && (
+        <label>
+          <input type="checkbox" checked={deletes} onChange={() => setDeletes(!deletes)} /> Also delete what this
+          version of the folder lacks
+        </label>
+      )}
+      <Loaded query={answer.body === body ? answer : {}}>
+        {(plan) => (
+          <>
+            <input type="hidden" name="shown" value={body} />
+            <p>{describePlan(plan)}</p>
+            {plan.warnings.length > 0 && <Notice>{plan.warnings.join('\n')}</Notice>}
+            <ul class="files">
+              {plan.items.map((one) => (
+                <li key={one.path}>
+                  <div>
+                    <strong>{RESTORE_VERBS[one.change]}</strong> <bdi>{name + one.path.slice(path.length)}</bdi>
+                    <small>
+                      {one.was ? `Now ${describeFile(one.was)}; afterwards ${describeFile(one)}` : describeFile(one)}
+                    </small>
+                  </div>
+                </li>
+              ))}
+            </ul>
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+export function RestoreFile(chosen: Chosen) {
+  const run = async (form: FormData): Promise<RestorePlan> => {
+    if (!form.has('shown')) throw new Error('Nothing is restored until this dialog shows what would change.');
+    return noteChange(await restore(chosen.set, JSON.parse(String(form.get('shown')))));
+  };
+  return (
+    <Action label="Put back" done={`${chosen.name} is back`} run={run}>
+      <Plan {...chosen} />
+    </Action>
+  );
+}

@@ -1,0 +1,186 @@
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import fc from 'fast-check';
+import { afterAll, expect, it, onTestFinished } from 'vitest';
+import { extract, graft } from '../../../src/features/files/tree/graft.ts';
+import { deleted, versions } from '../../../src/features/files/tree/history.ts';
+import { contents, differences, entries, lookUp, planRestore } from '../../../src/features/files/tree/queries.ts';
+import { SnapshotReader } from '../../../src/features/files/tree/snapshot-reader.ts';
+import type { ChunkId } from '../../../src/model/backups.ts';
+import { printable } from '../../../src/model/file-names.ts';
+import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
+import { openDirectoryTrees } from '../../../src/storage/snapshots/directory-trees.ts';
+import { anyTree, bytesOf, makeTree } from '../../fixtures/random-trees.ts';
+import { all, chunksIn, describeTree, never, treesForTest } from '../../fixtures/trees.ts';
+
+const { trees, dir, end } = treesForTest();
+const store = openChunkFiles(chunksIn(dir));
+afterAll(() => Promise.all([store.close(), end()]));
+
+let fetched = 0;
+const fresh = () => fs.mkdtempSync(join(dir, 'tree-'));
+const partsAt = (path: string) => [{ name: 'work', path }];
+const reader = (root: ChunkId, from = store, keys = chunksIn(dir).dataKeys) =>
+  new SnapshotReader(root, keys, async (ids) => {
+    fetched += ids.length;
+    return ids.map((id) => from.raw(id) as Uint8Array);
+  });
+const capture = (path: string, by = trees) => by.capture({ set: path, parts: partsAt(path), previous: null }, never);
+const snapshot = async (path: string) => reader((await capture(path)).root);
+
+function treeOf(files: Record<string, string | Buffer>): string {
+  const top = fresh();
+  for (const [name, content] of Object.entries(files)) {
+    fs.mkdirSync(join(top, name, '..'), { recursive: true });
+    fs.writeFileSync(join(top, name), content);
+    fs.utimesSync(join(top, name), 1, 1);
+  }
+  return top;
+}
+
+async function putBack(
+  present: SnapshotReader,
+  source: SnapshotReader,
+  path: string,
+  deletes = false,
+  isForeign = false,
+) {
+  const plan = await planRestore(present, source, path, deletes);
+  const result = await graft(store, present, reader(await extract(store, source, path, isForeign)), path, deletes);
+  const into = fresh();
+  await trees.restore(result.root, partsAt(into), never);
+  return { ...result, ...plan, into };
+}
+
+it('restores any path of any tree into any other, as planned, and changes nothing else', async () => {
+  // Few names make the trees overlap. `a!` sorts between `a` and `a/b` as text, but not in a tree.
+  const NAMES = ['a', 'a!', 'b', '\xff', '\\x41'];
+  const small = anyTree.map((tree) =>
+    tree
+      .filter(({ kind }) => kind !== 'whiteout')
+      .map((one) => ({ ...one, size: one.size % 90_000, name: Buffer.from(NAMES[one.seed % 5] ?? '', 'latin1') })),
+  );
+  const three = fc.tuple(small, small, small, small).map((some) => some.flat());
+  const read = (top: string) =>
+    new Map(describeTree(top).map((line) => [line.split(' ')[0] ?? '', line.replace(/ \/\S+ (\S*)$/, '  $1')]));
+  const isFolder = (line = ' 4') => line.split(' ')[1]?.startsWith('4');
+  const below = (path: string, top: string) => `${path}/`.startsWith(`${top}/`);
+  let restored = 0;
+  await fc.assert(
+    fc.asyncProperty(three, three, fc.nat(), fc.boolean(), async (older, newer, pick, deletes) => {
+      const [a, b] = [fresh(), fresh()];
+      makeTree(a, older);
+      makeTree(b, newer);
+      const [was, is] = [read(a), read(b)];
+      const path = [...was.keys()][pick % was.size] ?? '';
+      const done = putBack(await snapshot(b), await snapshot(a), `work${printable(path)}`, deletes);
+      const parents = [...was].filter(([one]) => one !== path && below(path, one));
+      if (parents.some(([one]) => !isFolder(is.get(one))))
+        return void (await expect(done).rejects.toThrow('is no folder now'));
+      const { into, counts, files, sizeBytes } = await done;
+      const back = [...was].filter(([one]) => below(one, path));
+      const kept = [...is].filter(
+        ([one]) => !back.some(([top, line]) => below(one, top) && (deletes || !isFolder(line))),
+      );
+      const result = read(into);
+      expect(result).toEqual(new Map([...parents, ...kept, ...back]));
+      expect(counts.removed).toBe([...is.keys()].filter((one) => !result.has(one)).length);
+      expect(counts.added).toBe(back.filter(([one]) => !is.has(one)).length);
+      expect(await capture(into)).toMatchObject({ files, sizeBytes });
+      restored++;
+    }),
+    { seed: 95, numRuns: Number(process.env.TASKORG_TEST_SEEDS ?? 25) },
+  );
+  expect(restored).toBeGreaterThan(10);
+});
+
+it('keeps hard links on each side of the path, and separates those that cross it', async () => {
+  const [older, newer] = [treeOf({ a: 'old', 'm/x': '' }), treeOf({ 'm/1': 'new' })];
+  for (const name of ['m/1', 'm/2']) fs.linkSync(join(older, 'a'), join(older, name));
+  for (const name of ['y', 'z']) fs.linkSync(join(newer, 'm/1'), join(newer, name));
+  const { into } = await putBack(await snapshot(newer), await snapshot(older), 'work/m');
+  const state = (name: string) => `${fs.readFileSync(join(into, name))} ${fs.statSync(join(into, name)).nlink}`;
+  expect(['m/1', 'm/2', 'y', 'z'].map(state)).toEqual(['old 2', 'old 2', 'new 2', 'new 2']);
+});
+
+it("downloads and restores a large file of another cluster's snapshot", async () => {
+  const chunks = { ...chunksIn(fresh()), dataKeys: [new Uint8Array(32).fill(9)] };
+  const [other, otherStore] = [
+    openDirectoryTrees({ dir: fresh(), chunks, captures: 1, restorers: 1 }),
+    openChunkFiles(chunks),
+  ];
+  onTestFinished(() => other.close().then(() => otherStore.close()));
+  const film = bytesOf(12 << 20, 1);
+  const source = reader((await capture(treeOf({ 'a/film': film }), other)).root, otherStore, chunks.dataKeys);
+  const [, ...pieces] = await all(contents(source, 'work/a/film'));
+  const { into } = await putBack(await snapshot(fresh()), source, 'work/a/film', false, true);
+  expect(
+    [Buffer.concat(pieces as Uint8Array[]), fs.readFileSync(join(into, 'a/film'))].map((one) => one.equals(film)),
+  ).toEqual([true, true]);
+});
+
+it('reads a few leaves of a large folder for a page, a listing above it or a comparison', async () => {
+  const names = Array.from({ length: 8000 }, (_, i) => `big/${String(i).padStart(200, '0')}`);
+  const top = treeOf({ ...Object.fromEntries(names.map((name) => [name, ''])), 'big!': '', 'z/Ünï': '' });
+  const before = await snapshot(top);
+  fs.rmSync(join(top, names[7000] ?? ''));
+  const after = await snapshot(top);
+  const paths = async (found: AsyncIterable<{ path: string }>) => (await all(found)).map(({ path }) => path.slice(5));
+  fetched = 0;
+  expect(await paths(entries(before, 'work'))).toEqual(['big', 'big!', 'z']);
+  expect(await paths(entries(before, 'work', 'work/big'))).toEqual(['big!', 'z']);
+  expect(await paths(entries(before, 'work/big', `work/${names[7989]}`))).toEqual(names.slice(7990));
+  expect(await paths(differences(before, after, 'work'))).toEqual([names[7000]]);
+  const { leaves } = await before.part('work');
+  expect(fetched).toBeLessThan(leaves.length / 3);
+  expect(await paths(entries(before, 'work/big'))).toEqual(names);
+  expect(await paths(entries(before, 'work', undefined, 'u\u0308N'))).toEqual(['z/Ünï']);
+  const { chunks } = await putBack(after, before, `work/${names[7000]}`);
+  expect(chunks.filter((id) => !leaves.includes(id)).length).toBeLessThanOrEqual(3);
+});
+
+it('follows no symbolic link, when it reads or when it restores', async () => {
+  const outside = treeOf({ secret: 'outside' });
+  const top = fresh();
+  fs.symlinkSync(outside, join(top, 'link'));
+  const present = await snapshot(top);
+  expect(await lookUp(present, 'work/link/secret')).toBeUndefined();
+  expect(await all(contents(present, 'work/link'))).toMatchObject([{ kind: 'link', target: outside }]);
+  const source = await snapshot(treeOf({ 'link/secret': 'inside' }));
+  await expect(putBack(present, source, 'work/link/secret')).rejects.toThrow('work/link is no folder now');
+  const { into } = await putBack(present, source, 'work/link');
+  expect([`${into}/link`, outside].map((one) => fs.readFileSync(`${one}/secret`, 'utf8'))).toEqual([
+    'inside',
+    'outside',
+  ]);
+});
+
+it('finds versions and deleted entries, and says when a backup cannot be read', async () => {
+  const history = [
+    { back: '3' },
+    { cat: '2', 'trip/a': '' },
+    { cat: '2', back: '1', 'trip/a': '', 'trip/b': '' },
+    { cat: '1' },
+  ];
+  const readers = await Promise.all(history.map((files) => snapshot(treeOf(files as Record<string, string>))));
+  readers.push(
+    new SnapshotReader('lost' as ChunkId, chunksIn(dir).dataKeys, () => Promise.reject(new Error('no holder'))),
+  );
+  const snapshots = readers.map((one, i) => ({
+    reader: one,
+    view: { id: `${i}`, kind: 'backup', at: 0, newest: i === 0 } as const,
+  }));
+  const found = [
+    await deleted(snapshots, 'work'),
+    await versions(snapshots, 'work/cat'),
+    await versions(snapshots, 'work/trip'),
+  ];
+  expect(
+    found.map(({ items }) => items.map(({ path, lastSeen, backup }) => `${path} ${lastSeen.id} ${backup}`)),
+  ).toEqual([
+    ['work/cat 1 2', 'work/trip 1 1', 'work/trip/b 2 2'],
+    ['work/cat 1 2', 'work/cat 3 3'],
+    ['work/trip 1 1', 'work/trip 2 2'],
+  ]);
+  for (const { warnings } of found) expect(warnings).toEqual(['1 of the backups could not be searched: no holder']);
+});
