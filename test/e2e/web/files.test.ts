@@ -119,7 +119,7 @@ test.skipIf(lacks('soak', 'program:chromium'))(
     const browser = await launchBrowser();
     onTestFinished(() => browser.close());
     const page = await browser.newPage({ viewport: { width: 390, height: 844 } });
-    const link = (name: string | RegExp) => page.getByRole('link', { name }).click();
+    const link = (name: string | RegExp) => page.getByRole('link', { name }).first().click();
     const dialog = page.getByRole('dialog');
     async function look(name: string, text: string) {
       await page.getByText(text).first().waitFor();
