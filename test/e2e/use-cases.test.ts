@@ -4,9 +4,9 @@ import { join, resolve } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { makePictures } from '../../examples/learning/digits.mjs';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { TaskOrgClient } from '../../src/entry/index.ts';
+import type { SessionView } from '../../src/features/chains/schemas.ts';
 import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
 import { freePort } from '../fixtures/free-port.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
@@ -24,7 +24,7 @@ const lines = (name: string) =>
 
 /** Runs the first shell block after a heading of the manual. */
 async function runBlock(page: string, heading: string): Promise<string> {
-  const [, block] = /```sh\n(.*?)```/s.exec(readFileSync(page, 'utf8').split(heading)[1]);
+  const [, block] = /```sh\n(.*?)```/s.exec(readFileSync(page, 'utf8').split(heading)[1] ?? '') ?? ['', 'false'];
   const program = `task-org() { node ${resolve('dist/task-org.js')} --data-dir ${cluster.dataDir(1)} "$@"; }`;
   return (await promisify(execFile)('bash', ['-ec', `${program}\n${block}`], { cwd: cluster.dir })).stdout;
 }
@@ -63,7 +63,8 @@ describe('a chain with a source and two last handlers', () => {
       record: last('record'),
     },
   };
-  const session = async (name = 'main') => (await chains.get('door')).sessions.find((one) => one.name === name);
+  const session = async (name = 'main') =>
+    (await chains.get('door')).sessions.find((one) => one.name === name) as SessionView;
   beforeAll(() => chains.apply(document));
   afterAll(() => chains.remove('door', { force: true }));
 
@@ -96,7 +97,7 @@ describe('a chain with a source and two last handlers', () => {
       const untilJoined = (count: number) =>
         until(`${count} rows`, WAIT_MS, () => joined().then((rows) => rows.length >= count && rows), 2000);
       const { stages } = await chains.start('door', 'main', { label: 'live' });
-      const victim = Number(stages[0].node.slice(4));
+      const victim = Number(stages[0]?.node.slice(4));
       await untilJoined(4);
       await cluster.kill(victim);
       onTestFinished(() => cluster.restart(victim));
@@ -104,7 +105,7 @@ describe('a chain with a source and two last handlers', () => {
       expect(rows.map(([handler, node]) => `${handler}@${node}`).join()).toBe(
         'camera@node2,camera@node3,detect@node1,record@node1,show@node1',
       );
-      const [packets, latencyMs, handlerCpu, machineCpu] = rows[2].slice(2).map(Number);
+      const [packets, latencyMs, handlerCpu = 0, machineCpu = 0] = rows[2]?.slice(2).map(Number) ?? [];
       expect(packets).toBeLessThanOrEqual(lines('live.record').length);
       expect(latencyMs).toBeGreaterThanOrEqual(19);
       expect(Math.min(handlerCpu, machineCpu)).toBeGreaterThan(0);
@@ -117,7 +118,10 @@ describe('a chain with a source and two last handlers', () => {
       }
       const { body, type } = await chains.send('door', { body: Buffer.from('test') });
       const form = await new Response(body, { headers: { 'content-type': type } }).formData();
-      expect([await form.get('show').text(), await form.get('record').text()]).toEqual(['test>d', 'test>d']);
+      expect(await Promise.all(['show', 'record'].map((name) => (form.get(name) as File).text()))).toEqual([
+        'test>d',
+        'test>d',
+      ]);
       await expect(chains.apply({ ...document, parameters: { ...document.parameters, count: 1 } })).rejects.toThrow(
         'cannot change while session main runs',
       );
@@ -175,7 +179,7 @@ test.skipIf(lacks('soak'))(
     expect(await answers()).toEqual(['part0', 'part1', 'part2']);
     expect(lines('starts')).toEqual([list, list, list, list]);
     await cluster.restart(2);
-    expect(await cluster.cli(1, ['scale', '--detach', 'ring-edge=4'])).toMatchObject({ code: 0 });
+    expect(await cluster.cli(1, ['scale', 'ring-edge=4'])).toMatchObject({ code: 0 });
     await until(
       'a longer list',
       WAIT_MS,
@@ -195,13 +199,15 @@ test("the learning example predicts held-out pictures throughout the loss of its
   writeFileSync(path('strategy.yaml'), readFileSync(path('strategy.yaml'), 'utf8').replace('8600', `${port}`));
   await runBlock('examples/learning/README.md', '## On your machines');
   await untilOnlyMain(client, 'digits');
-  const heldOut = makePictures(30);
-  const answers = [];
+  const heldOut: { digit: number; pixels: number[] }[] = (await import(path('digits.mjs'))).makePictures(30);
+  const answers: { method: string; accuracy?: number }[] = [];
   const stop = new AbortController();
   onTestFinished(() => stop.abort());
   async function predict() {
     const body = JSON.stringify(heldOut.map(({ pixels }) => pixels));
-    const { method, digits } = await (await fetch(`http://127.0.0.1:${port}/predict`, { method: 'POST', body })).json();
+    const { method, digits } = JSON.parse(
+      await (await fetch(`http://127.0.0.1:${port}/predict`, { method: 'POST', body })).text(),
+    );
     return { method, accuracy: heldOut.filter(({ digit }, i) => digit === digits[i]).length / heldOut.length };
   }
   void (async () => {
@@ -211,7 +217,7 @@ test("the learning example predicts held-out pictures throughout the loss of its
     until(
       `${method} reaches 85%`,
       2 * WAIT_MS,
-      () => answers.at(-1)?.method === method && answers.at(-1).accuracy > 0.85,
+      () => answers.at(-1)?.method === method && Number(answers.at(-1)?.accuracy) > 0.85,
     );
   await untilLearned('federated');
   await cluster.kill(3);
@@ -220,9 +226,9 @@ test("the learning example predicts held-out pictures throughout the loss of its
   await untilLearned('federated');
   stop.abort();
   // Chance is 10%, and an edge that learned alone would reach at most 40%.
-  expect(answers.filter(({ accuracy }) => accuracy < 0.45)).toEqual([]);
+  expect(answers.filter(({ accuracy }) => accuracy !== undefined && accuracy < 0.45)).toEqual([]);
   const phases = answers.map(({ method }) => method).filter((method, i, all) => method !== all[i - 1]);
   expect(phases.join()).toMatch(/^federated,(none,)?gossip,federated$/);
-  expect((await strategies.get('digits')).history.at(-1).event).toBe('main-ready');
+  expect((await strategies.get('digits')).history.at(-1)?.event).toBe('main-ready');
   await stopStrategy(client, 'digits');
 }, 300_000);

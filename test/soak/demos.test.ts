@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
 import { lacks } from '../fixtures/prerequisites.ts';
@@ -16,3 +16,17 @@ it.skipIf(lacks('soak')).each([
   const { stdout } = await promisify(execFile)(process.execPath, ['dist/demo.js', '--show', show, '--exit'], options);
   expect([stdout, readdirSync(dir)]).toEqual([expect.stringContaining(line), []]);
 });
+
+it.skipIf(lacks('soak'))(
+  'the learning demo falls back twice, and leaves only its plot',
+  { timeout: 400_000 },
+  async () => {
+    const cwd = mkdtempSync(join(tmpdir(), 'to-demo-'));
+    onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
+    const args = [resolve('dist/demo.js'), '--show', 'learning', '--exit'];
+    const { stdout } = await promisify(execFile)(process.execPath, args, { cwd, env: { ...process.env, TMPDIR: cwd } });
+    expect(stdout).toMatch(/which is dead.*main-ready: switched.*below 0.6.*main-ready: switched/s);
+    expect(readdirSync(cwd)).toEqual(['accuracy.svg']);
+    expect(new Set(readFileSync(join(cwd, 'accuracy.svg'), 'utf8').match(/r="3.5" fill="#\w+/g)).size).toBe(2);
+  },
+);
