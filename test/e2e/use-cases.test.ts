@@ -54,6 +54,7 @@ describe('a chain with a source and two last handlers', () => {
     handlers: {
       camera: {
         source: true,
+        files: ['LICENSE'],
         command: fixture('chain-source', ref('label'), ref('count')),
         env: { BROKEN: path('broken') },
         constraints: ['node.name!=node1'],
@@ -140,11 +141,30 @@ describe('a chain with a source and two last handlers', () => {
       await untilSays('dark', /source camera fails: status 500: no signal/);
       rmSync(path('broken'));
       await until('it is healthy', WAIT_MS, async () => (await session('dark')).healthy);
-      await chains.start('door', 'bad', { label: 'reject:d' });
-      await untilSays('bad', /handler detect on node1: status 400/);
+      await chains.start('door', 'bad', { label: 'flaky' });
+      await untilSays('bad', /on node1: status 500: disk full/);
+      for (const name of ['dark', 'bad']) await chains.stop('door', name);
     },
     180_000,
   );
+
+  test.skipIf(lacks('soak'))('loses no packet in a drain or a stop, and reports an interruption', async () => {
+    const recorded = (label: string) => new Set(lines(`${label}.record`)).size;
+    const machine = (await chains.start('door', 'slow', { label: 'slow' })).stages[0]?.node ?? '';
+    await until('packets arrive', WAIT_MS, () => recorded('slow') > 3);
+    expect(await cluster.cli(1, ['node', 'drain', machine])).toMatchObject({ code: 0 });
+    await until('the source has moved', WAIT_MS, async () =>
+      (await session('slow')).stages.every(({ node }) => node !== machine),
+    );
+    await chains.stop('door', 'slow');
+    expect(recorded('slow')).toBe(lines('broken.slow').length);
+    await cluster.cli(1, ['node', 'undrain', machine]);
+    const { stages } = await chains.start('door', 'cut', { label: 'slow cut', count: 25 });
+    await until('packets arrive', WAIT_MS, () => recorded('slow cut') > 3);
+    cluster.killAgent(Number(stages[0]?.node.slice(4)));
+    await until('the session has ended', WAIT_MS, async () => (await session('cut')).ended);
+    expect((await session('cut')).message).toContain('may have lost packets');
+  });
 });
 
 test.skipIf(lacks('soak'))(

@@ -183,6 +183,8 @@ export const Stage = Closed({
   started: Type.Boolean(),
   /** Of a source: why it gives no packets, or why they do not complete. From records version 12. */
   problem: Type.Optional(Str(1024)),
+  /** Of a source: when the present agent began to read it. From records version 12. */
+  reader: Type.Optional(Whole()),
 });
 export type Stage = Static<typeof Stage>;
 const Stages = Type.Array(Stage, { maxItems: CHAIN_LIMITS.handlers });
@@ -220,6 +222,8 @@ export const SessionRecord = Closed({
   expiresAt: Type.Optional(WallSchema),
   /** The values that it was given. From records version 12. */
   parameters: Type.Optional(SessionValues),
+  /** How often an agent has begun to read its source. From records version 12. */
+  readers: Type.Optional(Whole()),
   /** It was stopped by the end of its source's stream. From records version 12. */
   hasEnded: Type.Optional(Type.Literal(true)),
 });

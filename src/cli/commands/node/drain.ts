@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { drainWarning } from '../../../features/capacity/client.ts';
+import { CHAIN_LABEL } from '../../../features/chains/model.ts';
 import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { NodeView, TaskDetail, TaskView } from '../../../services/api/schemas.ts';
@@ -39,10 +40,11 @@ export function drainCommand(node: Command): void {
   });
 }
 
-/** Backed up or not. */
+/** Backed up or not. A chain's handler keeps no data, and its chain places it again after the drain. */
 async function hasData(client: ApiClient, { id, data, imageVolumes = [] }: TaskView): Promise<boolean> {
-  if (imageVolumes.length > 0) return true;
-  return data !== null || ((await client.get<TaskDetail>(`/v1/tasks/${id}`)).spec as TaskSpec).volumes.length > 0;
+  if (data !== null) return true;
+  const { volumes, labels } = (await client.get<TaskDetail>(`/v1/tasks/${id}`)).spec as TaskSpec;
+  return labels[CHAIN_LABEL] === undefined && volumes.length + imageVolumes.length > 0;
 }
 
 /** Before the machine counts as drained: a task whose data cannot go along can then go on there. */

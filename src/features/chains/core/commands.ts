@@ -5,7 +5,7 @@ import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import { sameValue } from '../../../core/state/stable.ts';
 import type { Change, ClusterState } from '../../../core/state/types.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
-import { Closed, NodeIdSchema, Str, WallSchema } from '../../../model/record-schemas.ts';
+import { Closed, NodeIdSchema, Str, WallSchema, Whole } from '../../../model/record-schemas.ts';
 import { shippedRefusal } from '../../mounts/core.ts';
 import {
   CHAIN_LIMITS,
@@ -211,21 +211,30 @@ export const deleteSessionCommand = defineCommand({
   },
 });
 
-/** From the machine of a source: its stream has ended, or it has a problem. An empty message ends the problem. */
+/** From the agent that reads a source. `message` has the counts at the end of the stream, and before that its problem, if any. */
 export const reportSource = defineCommand({
   name: 'chain.source',
   since: 12,
-  schema: Closed({ ...SESSION, task: Str(63), hasEnded: Type.Boolean(), message: Str(1024) }),
-  apply: (change, { chain, session: name, task, hasEnded, message }) => {
+  schema: Closed({ ...SESSION, task: Str(63), reader: Whole(), hasEnded: Type.Boolean(), message: Str(512) }),
+  apply: (change, { chain, session: name, task, reader, hasEnded, message }) => {
     const session = sessionOf(change.state, chain, name);
-    if (!session || ![...session.stages, ...session.previous].some((stage) => stage.task === task))
-      return refused('stale', 'the session has another source');
-    const update = (stage: Stage): Stage => (stage.task === task ? { ...stage, problem: message } : stage);
-    if (hasEnded) endSession(change, { ...withMessage(session, message), hasEnded }, 'stopped');
-    else {
-      putSession(change, { ...session, stages: session.stages.map(update), previous: session.previous.map(update) });
-      addEvent(change, 'chain.source', chain, `chain ${sessionLabel(session)}: ${message || 'its source works again'}`);
+    const source = session && [...session.stages, ...session.previous].find((stage) => stage.task === task);
+    if (!session || !source) return refused('stale', 'the session has another source');
+    const readers = (session.readers ?? 0) + (source.reader === reader ? 0 : 1);
+    if (hasEnded) {
+      const gap = readers > 1 ? ' after an interruption that may have lost packets; since then' : '';
+      endSession(change, { ...withMessage(session, `its source has ended${gap}: ${message}`), hasEnded }, 'stopped');
+      return OK;
     }
+    const update = (stage: Stage): Stage => (stage === source ? { ...stage, reader, problem: message } : stage);
+    putSession(change, {
+      ...session,
+      readers,
+      stages: session.stages.map(update),
+      previous: session.previous.map(update),
+    });
+    if (message !== (source.problem ?? ''))
+      addEvent(change, 'chain.source', chain, `chain ${sessionLabel(session)}: ${message || 'its source works again'}`);
     return OK;
   },
 });

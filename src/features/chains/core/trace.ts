@@ -74,7 +74,7 @@ export function summarize(
   return { packets, handlers, bottleneck: { handler, reason } };
 }
 
-export const packetRows = ({ session, sequence, spans }: PacketRecord, entry: string): PacketInfo[] =>
+export const packetRows = ({ session, sequence, status, spans }: PacketRecord, entry: string): PacketInfo[] =>
   spans.flatMap((span) =>
     (['recv', 'start', 'end', 'sent'] as const).map((event) => ({
       timestamp: Math.round(span[event] * 1000) / 1e6,
@@ -88,5 +88,6 @@ export const packetRows = ({ session, sequence, spans }: PacketRecord, entry: st
       entry,
       task: span.task ?? null,
       replica: span.replica ?? null,
+      status,
     })),
   );

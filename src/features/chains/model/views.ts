@@ -118,6 +118,7 @@ export const PacketInfo = Type.Object({
   entry: Text('the machine that gave the sequence number'),
   task: Null(Text("the handler's task, as in proc_info; null if a release before 0.6.0 handled the packet")),
   replica: Null(Amount('the slot of its replica')),
+  status: Text('of the whole packet: ok, failed or dropped'),
 });
 export type PacketInfo = Static<typeof PacketInfo>;
 

@@ -13,6 +13,7 @@ export const METHOD_PREFIX = 'chain.';
 export const METHODS = {
   packets: 'chain.packets',
   counts: 'chain.counts',
+  drain: 'chain.drain',
   echo: 'chain.echo',
   measureLinks: 'chain.measure-links',
 } as const;

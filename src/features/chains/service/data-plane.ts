@@ -54,6 +54,10 @@ export class DataPlane {
     return entry;
   }
 
+  async drainSource(task: string): Promise<void> {
+    await this.#readers.get(task)?.drain();
+  }
+
   counts(key: string): Counts | undefined {
     return this.#entries.get(key)?.core.counts;
   }

@@ -65,7 +65,10 @@ function unknownMachines({ driver }: ApiContext, { source, handlers, parameters 
     ([path = '', machine]) =>
       machine === undefined || known.has(machine) || (parameters && path !== 'source' && machine.includes('${'))
         ? []
-        : { path, message: `no machine ${machine}; see task-org node ls` },
+        : {
+            path,
+            message: `no machine ${machine}; ${path === 'source' && handlers.some(({ name }) => name === machine) ? 'for a handler that produces packets, write source: true under it' : 'see task-org node ls'}`,
+          },
   );
 }
 
@@ -155,7 +158,9 @@ export function chainRoutes(app: Routes, api: ApiContext, load: LoadRuntime): vo
     '/chains/:chain/sessions/:session/stop',
     route('operator', "Remove a session's tasks", SessionView, { params: SessionParam }),
     async ({ params: { chain, session } }) => {
-      await (await runtimeFor(chain)).commit(stopSessionCommand, { chain, session }, chain);
+      const runtime = await runtimeFor(chain);
+      await runtime.drain(sessionOf(peer.state(), chain, session));
+      await runtime.commit(stopSessionCommand, { chain, session }, chain);
       return showSession({ chain, session });
     },
   );

@@ -15,11 +15,12 @@ import { chainStatus } from '../core/status.ts';
 import { Counts } from '../model/views.ts';
 import type { ChainRecord, SessionRecord, SessionValues } from '../model.ts';
 import type { PlannerMethods } from '../planner-worker.ts';
-import { askPeers, METHODS } from './cluster.ts';
+import { askPeers, connect, METHODS } from './cluster.ts';
 import { DataPlane } from './data-plane.ts';
 import { sendError, servePacket } from './http-entry.ts';
 import { measureLinks } from './links.ts';
 import { Listeners } from './listeners.ts';
+import { DRAIN_MS } from './source-reader.ts';
 
 const MAINTENANCE_MS = 1000;
 const LINK_RETRY_MS = 10_000;
@@ -100,8 +101,22 @@ export class ChainRuntime {
     if (method === METHODS.counts)
       return Buffer.from(JSON.stringify(this.dataPlane.counts(Buffer.from(payload).toString()) ?? null));
     if (method === METHODS.measureLinks) await measureLinks(this.ctx);
+    else if (method === METHODS.drain) await this.dataPlane.drainSource(Buffer.from(payload).toString());
     else if (method !== METHODS.echo) throw new TaskOrgError('not_found', `no method ${method.slice(0, 64)}`);
     return new Uint8Array(0);
+  }
+
+  /** Before a stop: lets the packets that the session's source has given up complete. */
+  async drain(session: SessionRecord | undefined): Promise<void> {
+    const { transport } = this.ctx;
+    const sources = [...(session?.stages ?? []), ...(session?.previous ?? [])].filter(({ reader }) => reader);
+    await Promise.allSettled(
+      sources.map(async ({ node, task }) => {
+        if (node === transport.self) return await this.dataPlane.drainSource(task);
+        await connect(transport, node);
+        await transport.request(node, METHODS.drain, Buffer.from(task), { timeoutMs: DRAIN_MS });
+      }),
+    );
   }
 
   /** A session's counts, summed over the live peers. */

@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import type { FeatureContext } from '../../context.ts';
 import { reportSource } from '../core/commands.ts';
 import type { Outcome } from '../core/entry.ts';
@@ -10,7 +11,10 @@ import { connectTo, localReplicas } from './stage-queue.ts';
 const POLL_MS = 50;
 const RETRY_MS = 500;
 const ANSWER_MS = 30_000;
-/** Failures make the session degraded once nothing has succeeded for this long. */
+export const DRAIN_MS = 10_000;
+/** Packets count as failing while more than one of this many has failed. */
+const RECENT_PACKETS = 20;
+/** Failures make the session degraded once they have lasted this long. */
 const DEGRADED_AFTER_MS = 3000;
 const NO_PACKET_YET = 204;
 const END_OF_STREAM = 410;
@@ -28,9 +32,13 @@ export class SourceReader {
   readonly #entry: SessionEntry;
   readonly #stage: Stage;
   readonly #session: Pick<SessionRecord, 'chain' | 'name'>;
-  /** The latest failure of each kind, and when the failures began. A success of that kind removes it. */
+  /** The latest failure of each kind, and when the failures began. */
   readonly #failures = new Map<'source' | 'packet', { readonly since: number; readonly text: string }>();
   readonly #counts = { submitted: 0, ok: 0, failed: 0, dropped: 0 };
+  readonly #id: number;
+  #recent: readonly Outcome['status'][] = [];
+  #pausedUntil = 0;
+  #isFetching = false;
   #client: HandlerClient | undefined;
   /** The start of the replica that the client leads to. Each start has another port. */
   #connectedTo = '';
@@ -43,6 +51,7 @@ export class SourceReader {
     this.#entry = entry;
     this.#session = session;
     this.#stage = stage;
+    this.#id = Math.floor(ctx.clock.wall());
     // A restarted agent keeps the recorded problem until it has seen a success.
     if (stage.problem) this.#failures.set('source', { since: Number.NEGATIVE_INFINITY, text: stage.problem });
     void this.#read();
@@ -53,16 +62,31 @@ export class SourceReader {
     this.#state = 'closed';
   }
 
-  /** Commits the end of the stream, or a change between working and failing. After a failed commit, the next call tries again. */
+  /** Fetches nothing for a while, and waits for the packets that it has, so that the session can stop without losing them. */
+  async drain(): Promise<void> {
+    const { clock } = this.#ctx;
+    const deadline = clock.mono() + DRAIN_MS;
+    this.#pausedUntil = deadline + DRAIN_MS;
+    while ((this.#isFetching || this.#openPackets > 0) && clock.mono() < deadline) await delay(POLL_MS);
+  }
+
+  get #openPackets(): number {
+    const { submitted, ok, failed, dropped } = this.#counts;
+    return submitted - ok - failed - dropped;
+  }
+
+  /** Commits its start, the end of the stream, or a change between working and failing. If that fails, the next call tries again. */
   async report(recorded: Stage): Promise<void> {
     const { driver, clock } = this.#ctx;
-    const { submitted, ok, failed, dropped } = this.#counts;
-    const hasEnded = this.#state === 'ended' && submitted === ok + failed + dropped;
+    const { ok, failed, dropped } = this.#counts;
+    const hasEnded = this.#state === 'ended' && this.#openPackets === 0;
     const problem = [...this.#failures.values()].find(({ since }) => clock.mono() - since >= DEGRADED_AFTER_MS)?.text;
-    if (this.#isReporting || (!hasEnded && Boolean(problem) === Boolean(recorded.problem))) return;
-    const summary = `its source has ended: ${ok} packets ok, ${failed} failed, ${dropped} dropped`;
+    const isNews = hasEnded || recorded.reader !== this.#id || Boolean(problem) !== Boolean(recorded.problem);
+    if (this.#isReporting || !isNews) return;
+    const summary = `${ok} packets ok, ${failed} failed, ${dropped} dropped`;
     const message = (hasEnded ? summary : (problem ?? '')).slice(0, MAX_ERROR_LENGTH).toWellFormed();
-    const body = { chain: this.#session.chain, session: this.#session.name, task: recorded.task, hasEnded, message };
+    const { chain, name: session } = this.#session;
+    const body = { chain, session, task: recorded.task, reader: this.#id, hasEnded, message };
     this.#isReporting = true;
     await driver.propose(reportSource.create({ by: driver.peer.self, at: clock.wall() }, body)).catch(() => {});
     this.#isReporting = false;
@@ -71,12 +95,16 @@ export class SourceReader {
   async #read(): Promise<void> {
     const { clock } = this.#ctx;
     for (let dueAt: number = clock.mono(); this.#state === 'reading'; ) {
-      const waitMs = this.#entry.wantsPacketOf(this.#stage) ? dueAt - clock.mono() : POLL_MS;
+      const waitMs = this.#entry.wantsPacketOf(this.#stage)
+        ? Math.max(dueAt, this.#pausedUntil) - clock.mono()
+        : POLL_MS;
       if (waitMs > 0) await this.#pause(Math.min(waitMs, RETRY_MS));
       else {
         // A late timer is made up for, but a long wait causes no burst.
         dueAt = Math.max(dueAt, clock.mono() - POLL_MS);
+        this.#isFetching = true;
         dueAt += this.#onAnswer(await this.#fetch());
+        this.#isFetching = false;
       }
     }
   }
@@ -119,8 +147,9 @@ export class SourceReader {
 
   #onOutcome({ status, error }: Outcome): void {
     this.#counts[status]++;
-    if (status === 'ok') this.#failures.delete('packet');
-    else this.#fail('packet', `the source's packets do not complete: ${error}`);
+    this.#recent = [...this.#recent, status].slice(-RECENT_PACKETS);
+    if (status !== 'ok') this.#fail('packet', `packets of the source do not complete: ${error}`);
+    else if (this.#recent.filter((one) => one === 'failed').length <= 1) this.#failures.delete('packet');
     this.#wake();
   }
 

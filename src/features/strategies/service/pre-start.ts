@@ -64,7 +64,7 @@ function mountPart(replica: DesiredReplica, template: string, { runtime, signal,
     const volume = (await runtime.dataParts(replica, signal)).find(({ name }) => name === `volume/${DATA_VOLUME}`);
     if (volume === undefined || !existsSync(join(volume.path, subPath)))
       throw new TaskOrgError('not_found', `dataPart: the data set has no ${part} for replica ${replica.slot}`, {
-        hint: 'add it with task-org architecture data add, and deploy again',
+        hint: 'add it with task-org architecture data add; it applies after undeploy and deploy, or a restart of the strategy',
       });
   });
   const volumes = replica.spec.volumes.map((one) => (one.name === DATA_VOLUME ? { ...one, subPath } : one));
