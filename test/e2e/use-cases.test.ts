@@ -143,6 +143,7 @@ describe('a chain with a source and two last handlers', () => {
       await until('it is healthy', WAIT_MS, async () => (await session('dark')).healthy);
       await chains.start('door', 'bad', { label: 'flaky' });
       await untilSays('bad', /on node1: status 500: disk full/);
+      expect((await cluster.cli(1, ['status', '--format', 'json'])).stdout).toContain('disk full');
       for (const name of ['dark', 'bad']) await chains.stop('door', name);
     },
     180_000,

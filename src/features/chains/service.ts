@@ -2,7 +2,8 @@ import type { Endpoint } from '../../model/endpoint.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { TelemetryService } from '../telemetry/service.ts';
-import { chains } from './core/records.ts';
+import { chains, sessionOf } from './core/records.ts';
+import { CHAIN_LABEL } from './model.ts';
 import { METHOD_PREFIX, METHODS } from './service/cluster.ts';
 import { chainRoutes } from './service/routes-chains.ts';
 import { packetRoutes } from './service/routes-packets.ts';
@@ -47,6 +48,18 @@ export function createChainService(ctx: FeatureContext, telemetry: TelemetryServ
       method === METHODS.packets
         ? load().then(({ dataPlane }) => dataPlane.streams.serve(from, payload, stream, signal))
         : undefined,
+    views: {
+      // No client sees the errors of a source's packets, so its task reports them.
+      slotFields: ({ spec: { name, labels } }) => {
+        const chain = labels[CHAIN_LABEL];
+        const session = chain === undefined ? undefined : sessionOf(ctx.driver.peer.state(), chain, name.split('.')[1]);
+        const cause = session?.stages.find(({ task }) => task === name)?.problem;
+        if (!cause) return {};
+        return {
+          fault: { kind: 'chain', affects: [], cause, remedy: `see task-org chain trace ${chain} -s ${session?.name}` },
+        };
+      },
+    },
     problems: () => runtime?.listeners.problems ?? [],
     start: () => {
       ctx.notices.subscribe((notice) => {
