@@ -53,7 +53,7 @@ export const FileRow = ({
       <small>{describeFile(file)}</small>
       {note && <small>{note}</small>}
     </a>
-    {children}
+    {children && <div class="chips">{children}</div>}
   </li>
 );
 
