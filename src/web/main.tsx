@@ -44,6 +44,7 @@ const PAGES = new Map<string, [index: FunctionComponent, detail?: FunctionCompon
     ['executors', [lazy(() => import('./pages/executors.tsx'), 'Executors')]],
     ['chains', [Chains, Chain]],
     ['strategies', [Strategies, Strategy]],
+    ['alerts', [lazy(() => import('./pages/alerts.tsx'), 'Alerts')]],
     ['events', [Events]],
   ],
 );

@@ -1,31 +1,9 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from '../../model/record-schemas.ts';
 import { Name } from '../access/model.ts';
+import { ALERT_TYPES, FIRST_ALERT_TYPES } from './text.ts';
 
-/** All that a cluster below records version 9 has. */
-export const FIRST_ALERT_TYPES = ['machine.lost', 'task.failing', 'backup.stale', 'branch.created'] as const;
-export const ALERT_TYPES = [
-  ...FIRST_ALERT_TYPES,
-  'backup.shrunk',
-  'backup.mismatch',
-  'replication.degraded',
-  'replication.stalled',
-  'replication.error',
-  'replication.mismatch',
-  'machine.fault',
-  'task.waiting',
-  'offsite.stale',
-  'offsite.damaged',
-  'certificate.expiring',
-  'certificate.failed',
-  'reboot.stopped',
-  'update.available',
-  'update.completed',
-  'update.failed',
-  'update.paused',
-  'capacity.short',
-  'tie-breaker.failing',
-] as const;
+export { ALERT_TYPES, FIRST_ALERT_TYPES };
 /** These report an event, so no message follows when they are resolved. */
 export const EVENT_ALERT_TYPES: readonly string[] = [
   'branch.created',

@@ -11,6 +11,7 @@ const MENU = {
   Cluster: [
     ['', 'Overview', 'M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z'],
     ['machines', 'Machines', 'M2 2h12v5H2zM2 9h12v5H2zM4.5 4.5h1M4.5 11.5h1'],
+    ['alerts', 'Alerts', 'M2 12h12l-2-3V6a4 4 0 0 0-8 0v3zM7 14h2'],
     ['events', 'Events', 'M1 8h3l2-5 4 10 2-5h3'],
     ['tokens', 'API tokens', 'M7 8a3 3 0 1 1-6 0 3 3 0 0 1 6 0h8v3M12 8v2'],
   ],
@@ -56,7 +57,11 @@ export function Sidebar({ section }: { section: string }) {
   });
   const user = useStore(identity);
   const { self, tasks = [] } = useStore(cluster) ?? {};
-  const hidden = [!can('admin') && 'tokens', !tasks.some(({ domains }) => domains) && 'domains'];
+  const hidden = [
+    !can('admin') && 'tokens',
+    !can('admin') && 'alerts',
+    !tasks.some(({ domains }) => domains) && 'domains',
+  ];
   return (
     <header class={isOpen ? 'sidebar open' : 'sidebar'}>
       <div class="brand">
