@@ -1,6 +1,4 @@
 import type { NodeId } from './ids.ts';
-import { isOnEveryMachine, networkMode } from './task-network.ts';
-import type { TaskSpec } from './task-spec.ts';
 
 // Faults of a machine that is alive. Its own peer finds them and publishes them in its facts. See docs/machine-faults.md.
 
@@ -47,25 +45,6 @@ export type CheckResult = 'healthy' | 'unknown' | Omit<MachineFault, 'kind' | 'r
 
 export const describeFault = ({ cause, remedy, recovering }: Omit<MachineFault, 'kind' | 'affects'>): string =>
   recovering ? `recovering (was: ${cause})` : `${cause}; ${remedy}`;
-
-function dependsOn(spec: TaskSpec, impact: FaultImpact): boolean {
-  switch (impact) {
-    case 'storage':
-      return true;
-    case 'service-network':
-      return networkMode(spec) === 'bridge';
-    case 'published-ports':
-      return (
-        networkMode(spec) === 'bridge' &&
-        spec.ports.some((port) => !isOnEveryMachine(port) && (spec.address === undefined || port.hostIp !== undefined))
-      );
-  }
-}
-
-/** The fault that breaks something the task uses. Of several, one of storage comes first. */
-export const faultFor = (faults: readonly MachineFault[] | undefined, spec: TaskSpec): MachineFault | undefined =>
-  faults?.find(({ affects }) => affects.includes('storage')) ??
-  faults?.find(({ affects }) => affects.some((impact) => dependsOn(spec, impact)));
 
 export const isAffected = (
   facts: { readonly faults?: readonly MachineFault[] } | undefined,

@@ -1,7 +1,8 @@
 import type { NodeFacts } from '../../model/facts.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
-import { faultFor, type MachineFault } from '../../model/machine-faults.ts';
+import type { MachineFault } from '../../model/machine-faults.ts';
+import { faultFor } from '../../model/fault-impact.ts';
 import { withRunningMembers } from './groups.ts';
 import { type MasterState, nameOf, type Pass } from './master-state.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';

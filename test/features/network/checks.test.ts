@@ -10,7 +10,7 @@ import {
 import { type CheckedNetwork, networkChecks } from '../../../src/features/network/service/checks.ts';
 import { engineUsesIptables } from '../../../src/features/network/service/engine-settings.ts';
 import type { IptablesState } from '../../../src/features/network/service/iptables.ts';
-import { faultFor } from '../../../src/model/machine-faults.ts';
+import { faultFor } from '../../../src/model/fault-impact.ts';
 import { taskSpec } from '../../model/fixtures.ts';
 import { sampleTopology } from '../../fixtures/network-rules.ts';
 
