@@ -38,7 +38,7 @@ test.skipIf(lacks('soak', 'root', 'program:chromium'))(
     await page.getByText('tied · degraded').waitFor();
     for (const [path, text] of [
       ['', /its disk is full .*; free some space there/],
-      ['', /Not enough room: if node2 is lost, .* spare would be evicted/],
+      ['', /Not enough room\s*if node2 is lost, .* spare would be evicted/],
       ['machines', /its disk is full/],
       ['machines/node3', 'Remedy: free some space there'],
       ['machines/node2', 'Would yield'],

@@ -17,7 +17,7 @@ const SUBJECTS: Record<Problem['kind'], [title: string, route: (name: string) =>
   offsite: ['Off-site copy', () => ['offsite']],
   domain: ['Domain', () => ['domains']],
   update: ['Update of', (name) => ['stacks', name]],
-  capacity: ['Capacity', () => ['machines']],
+  capacity: ['Not enough room', () => ['machines']],
 };
 
 function Item({ kind, name, problem, next }: Problem) {
@@ -27,9 +27,8 @@ function Item({ kind, name, problem, next }: Problem) {
   return (
     <li>
       <a href={href(...route(name))}>{`${title} ${name}`.trim()}</a>
-      <div>
-        {problem} {!isNextLinked && <small>Next: {next}</small>}
-      </div>
+      <p>{problem}</p>
+      {!isNextLinked && <small>Next: {next}</small>}
     </li>
   );
 }

@@ -29,7 +29,7 @@ export function StackUpdates({ stack }: { stack: string }) {
       <Action
         label="Update now"
         done="Update started"
-        run={(form) => send('POST', '', { retry: form.has('retry'), force: form.has('force') })}
+        run={(form) => send('POST', '', { retry: form.has('retry'), force: form.has('force') || undefined })}
       >
         <p>Pull the images of {stack}? If one is newer, a stack with data is stopped, backed up and started again.</p>
         {notes}

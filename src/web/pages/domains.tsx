@@ -50,7 +50,8 @@ export const Domains = () => (
       <DomainList />
     ) : (
       <Empty>
-        No task has a domain. Give it one with <code>task-org run --domain</code>.
+        No task has a domain. Edit a task and add <code>domains: [NAME]</code>, in a Compose file under the service's{' '}
+        <code>x-task-org</code>.
       </Empty>
     )}
   </>

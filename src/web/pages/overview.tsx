@@ -30,16 +30,9 @@ function stateOf({ state, health, fault, outage }: Replica): string {
   return health === 'unhealthy' ? health : fault ? 'degraded' : isRecovering ? 'recovering' : state;
 }
 
-function Chip({ replicas: [replica, ...others] }: { replicas: readonly Replica[] }) {
-  if (!replica) return null;
+function Chip({ replica }: { replica: Replica }) {
   const { task, slot, error, fault } = replica;
   const state = stateOf(replica);
-  if (task.stack && others.length > 0)
-    return (
-      <a class={`chip ${toneOf(state)}`} href={href('stacks', task.stack)}>
-        {task.stack} · {others.length + 1} {state}
-      </a>
-    );
   return (
     <a class={`chip ${toneOf(state)}`} href={href('tasks', task.name)} title={error || fault?.cause || state}>
       {task.slots.length > 1 ? `${task.name}.${slot}` : task.name}
@@ -48,24 +41,49 @@ function Chip({ replicas: [replica, ...others] }: { replicas: readonly Replica[]
   );
 }
 
-/** In a cluster with many tasks, the replicas of a stack that are in the same state share a chip. */
+/** In a cluster with many tasks, the running replicas of a stack share a chip. */
 function Chips({ replicas, more }: { replicas: readonly Replica[]; more: string }) {
   const isGrouped = useCluster().tasks.length > MAX_UNGROUPED_TASKS;
-  const troubledFirst = replicas.toSorted(
-    (a, b) => Number(stateOf(a) === 'running') - Number(stateOf(b) === 'running'),
-  );
-  const keyOf = (one: Replica) =>
-    isGrouped && one.task.stack ? `${one.task.stack}/${stateOf(one)}` : `${one.task.id}.${one.slot}`;
-  const groups = [...Map.groupBy(troubledFirst, keyOf)];
-  const hidden = groups.slice(MAX_CHIPS).flatMap(([, group]) => group);
+  const runs = (one: Replica) => stateOf(one) === 'running';
+  const troubledFirst = replicas.toSorted((a, b) => Number(runs(a)) - Number(runs(b)));
+  const groups = [...Map.groupBy(troubledFirst, (one) => (isGrouped && runs(one) && one.task.stack) || one)];
   return (
     <div class="chips">
-      {groups.slice(0, MAX_CHIPS).map(([key, group]) => (
-        <Chip key={key} replicas={group} />
-      ))}
-      {hidden.length > 0 && <a href={more}>{hidden.length} more</a>}
+      {groups.slice(0, MAX_CHIPS).map(([one, { length }]) =>
+        typeof one === 'string' ? (
+          <a key={one} class="chip good" href={href('stacks', one)}>
+            {length > 1 ? `${one} × ${length}` : one}
+          </a>
+        ) : (
+          <Chip key={`${one.task.id}.${one.slot}`} replica={one} />
+        ),
+      )}
+      {groups.length > MAX_CHIPS && <a href={more}>{groups.length - MAX_CHIPS} more</a>}
       {replicas.length === 0 && <small>No tasks</small>}
     </div>
+  );
+}
+
+/** Such as `2 running, 1 failed`. */
+const countStates = (tasks: readonly TaskView[]): string =>
+  [...Map.groupBy(tasks, briefState)].map(([state, { length }]) => `${length} ${state}`).join(', ');
+
+function StackChips() {
+  const { tasks } = useCluster();
+  const stacks = [...Map.groupBy(tasks, ({ stack = '' }) => stack)].filter(([stack]) => stack);
+  if (tasks.length <= MAX_UNGROUPED_TASKS || stacks.length === 0) return null;
+  const worst = (own: TaskView[]) =>
+    ['bad', 'warn', 'good'].find((tone) => own.some((task) => toneOf(briefState(task)) === tone)) ?? 'plain';
+  return (
+    <Card title="Stacks">
+      <div class="chips">
+        {stacks.map(([stack, own]) => (
+          <a key={stack} class={`chip ${worst(own)}`} href={href('stacks', stack)}>
+            {stack} · {countStates(own)}
+          </a>
+        ))}
+      </div>
+    </Card>
   );
 }
 
@@ -211,9 +229,8 @@ function Losses() {
 function Summary({ active }: { active: readonly TaskView[] }) {
   const { nodes, tasks, quorum } = useCluster();
   const alive = nodes.filter(({ status }) => status === 'alive').length;
-  const byState = Map.groupBy(tasks, briefState);
-  const running = byState.get('running')?.length ?? 0;
-  const others = [...byState].flatMap(([state, { length }]) => (state === 'running' ? [] : `${length} ${state}`));
+  const others = tasks.filter((task) => briefState(task) !== 'running');
+  const running = tasks.length - others.length;
   const exposed = tasks.filter((task) => exposureOf(task).tone === 'bad').length;
   const unreplicated = active.filter((task) => !taskLosesNothing(task));
   const whyNone = unreplicated.length < active.length ? 'every volume in use is replicated' : 'no volume is in use';
@@ -229,7 +246,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
         value={`${running} of ${active.length}`}
         tone={running < active.length ? 'warn' : 'plain'}
       >
-        {others.join(', ') || 'none stopped'}
+        {countStates(others) || 'none stopped'}
       </Stat>
       <Stat label="Quorum" value={quorum.ok ? 'Held' : 'Lost'} tone={quorum.ok ? 'plain' : 'bad'}>
         {count(quorum.alive, 'voter')} alive, {quorum.needed} needed
@@ -268,6 +285,7 @@ export function Overview() {
         <Notice tone="plain">Nothing runs here yet. Deploy a container or a Compose file to begin.</Notice>
       )}
       <Operations />
+      <StackChips />
       <div class="machines">
         {nodes.map((node) => (
           <MachineCard key={node.id} node={node} replicas={byNode.get(node.id) ?? []} />

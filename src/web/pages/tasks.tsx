@@ -60,7 +60,7 @@ export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
             },
           }),
           'Would lose': (task) => <Exposure task={task} />,
-          Started: (task) => ago(task.startedAt),
+          Started: (task) => <data>{ago(task.startedAt)}</data>,
         }}
       />
     </Card>
