@@ -221,6 +221,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => (await import('../features/access/cli.ts')).loadContextCommands(),
     ],
     [
+      'user',
+      'manage the users of the web page, and their devices',
+      async () => (await import('../features/access/cli.ts')).loadUserCommands(),
+    ],
+    [
       'api-token',
       'manage tokens for the network API',
       async () => (await import('../features/access/cli.ts')).loadApiTokenCommands(),

@@ -12,7 +12,7 @@ import { createStackUpdateService } from './stack-updates/service.ts';
 import { createStrategyService, exportNeeds, ownersOf } from './strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createDiskService } from './disk/service.ts';
-import { createDomainService } from './domains/service.ts';
+import { createDomainService, publishedPageOf } from './domains/service.ts';
 import { createExportService } from './export/service.ts';
 import { createImageService, type ImageService } from './images/service.ts';
 import { SidecarService } from './sidecar/service.ts';
@@ -104,11 +104,15 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const domains = createDomainService(ctx, { images, directory: network.directory, dns: () => sidecar.localServer() });
   const all: FeatureService[] = [
     ctx.fast,
-    createAccessService(ctx, {
-      stacks: (state) => stacks.all(state),
-      secret: (state, kind, name) => SECRET_TABLES[kind].get(state, name),
-      seedPrefix,
-    }),
+    createAccessService(
+      ctx,
+      {
+        stacks: (state) => stacks.all(state),
+        secret: (state, kind, name) => SECRET_TABLES[kind].get(state, name),
+        seedPrefix,
+      },
+      publishedPageOf(ctx),
+    ),
     createDiskService(ctx),
     telemetry,
     logs,

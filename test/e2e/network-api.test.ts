@@ -104,9 +104,15 @@ it('enforces the role of every route in the OpenAPI document', async () => {
       .filter((route) => roles[route] === role)
       .sort();
   const changes = (role: string) => only(role).filter((route) => !route.startsWith('GET'));
-  expect(only('public')).toEqual(['POST /v1/session']);
+  expect(only('public')).toEqual(['GET /v1/session/methods', 'POST /v1/session']);
   expect(only('viewer')).toEqual(expect.arrayContaining(['GET /v1/nodes', 'GET /v1/tasks', 'GET /v1/cluster']));
-  expect(changes('viewer')).toEqual(['DELETE /v1/session', 'POST /v1/sign-in-links']);
+  expect(changes('viewer')).toEqual([
+    'DELETE /v1/devices/{id}',
+    'DELETE /v1/session',
+    'POST /v1/session/password',
+    'POST /v1/sign-in-codes',
+    'POST /v1/sign-in-links',
+  ]);
   expect(changes('submitter')).toEqual([
     'POST /v1/chains/{chain}/packets',
     'POST /v1/chains/{chain}/stream',

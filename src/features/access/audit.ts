@@ -4,6 +4,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { nodeName } from '../../services/api/views.ts';
 import type { FeatureContext } from '../context.ts';
+import { clientAddress } from './client-address.ts';
 import { appendAudit } from './core.ts';
 import type { Principal } from './credentials.ts';
 import { ACCESS_LIMITS, type AuditEntry, LOCAL_AUDIT_SINCE, SOCKET_ADDRESS } from './model.ts';
@@ -26,8 +27,8 @@ export class AuditLog {
 
   track(request: FastifyRequest, reply: FastifyReply, { name: user, role }: Principal, isLocal = false): void {
     const { driver, clock, log } = this.#ctx;
-    const { method, url, ip } = request;
-    const address = isLocal ? SOCKET_ADDRESS : String(ip).slice(0, 64);
+    const { method, url } = request;
+    const address = isLocal ? SOCKET_ADDRESS : clientAddress(request);
     const start = { at: clock.wall(), user, role, address, method, path: url.slice(0, 256) };
     log.info(start, 'API change requested');
     // Earlier releases would let these entries push out those of the network.

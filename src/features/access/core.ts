@@ -3,15 +3,31 @@ import type { FeatureCore } from '../../core/peer/feature.ts';
 import { addEvent } from '../../core/state/change.ts';
 import { defineCommand, defineRecord } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
+import type { Change, ClusterState } from '../../core/state/types.ts';
 import { Closed } from '../../model/record-schemas.ts';
-import { ACCESS_LIMITS, AuditEntry, SOCKET_ADDRESS, TokenRecord } from './model.ts';
+import {
+  ACCESS_LIMITS,
+  AuditEntry,
+  SOCKET_ADDRESS,
+  TokenRecord,
+  USER_LIMITS,
+  UserRecord,
+  USERS_SINCE,
+} from './model.ts';
 
-// Not exported with backups: a restore would bring revoked tokens back.
+// Not exported with backups: a restore would bring revoked tokens, removed users and old passwords back.
+export const users = defineRecord({ prefix: 'user', schema: UserRecord, since: USERS_SINCE });
 export const apiTokens = defineRecord({ prefix: 'api-token', schema: TokenRecord, since: 8 });
 export const auditEntries = defineRecord({ prefix: 'audit', schema: AuditEntry, since: 8 });
 
 export const isExpired = ({ expiresAt }: Pick<TokenRecord, 'expiresAt'>, now: number): boolean =>
   expiresAt !== null && expiresAt <= now;
+
+/** Whether the session's user was changed or removed after it was opened. */
+export const isOutdated = (
+  state: ClusterState,
+  { name, userStamp }: Pick<TokenRecord, 'name' | 'userStamp'>,
+): boolean => userStamp !== undefined && users.get(state, name)?.stamp !== userStamp;
 
 export const createToken = defineCommand({
   name: 'api-token.create',
@@ -21,17 +37,23 @@ export const createToken = defineCommand({
     if (apiTokens.get(change.state, token.id) !== undefined) return OK;
     const all = [...apiTokens.all(change.state).values()];
     const siblings = all.filter(
-      (other) => other.kind === token.kind && other.parent === token.parent && !isExpired(other, change.at),
+      (other) =>
+        other.kind === token.kind &&
+        other.parent === token.parent &&
+        other.userStamp === token.userStamp &&
+        !isExpired(other, change.at),
     );
     if (token.kind === 'token') {
       if (siblings.some(({ name }) => name === token.name))
         return refused('already_exists', 'it exists; revoke it first, or choose another name');
+      if (users.get(change.state, token.name)) return refused('already_exists', 'a user has that name; choose another');
       if (siblings.length >= ACCESS_LIMITS.tokens)
         return refused('limit', `the limit of ${ACCESS_LIMITS.tokens} tokens is reached; revoke unused ones`);
       addEvent(change, 'api-token.created', token.name, `${token.role} token created by ${token.createdBy}`);
     } else {
       if (token.parent !== undefined && apiTokens.get(change.state, token.parent) === undefined)
         return refused('refused', 'its token was revoked');
+      if (isOutdated(change.state, token)) return refused('refused', 'its user was changed');
       siblings.sort((a, b) => b.createdAt - a.createdAt || (a.id < b.id ? -1 : 1));
       for (const { id } of siblings.slice(ACCESS_LIMITS.sessionsPerToken - 1)) apiTokens.delete(change, id);
     }
@@ -50,6 +72,52 @@ export const revokeToken = defineCommand({
     if (token?.kind === 'token') addEvent(change, 'api-token.revoked', token.name, `${token.role} token revoked`);
     for (const one of [...apiTokens.all(change.state).values()])
       if (one.id === id || one.parent === id) apiTokens.delete(change, one.id);
+    return OK;
+  },
+});
+
+function endOutdatedSessions(change: Change): void {
+  for (const one of [...apiTokens.all(change.state).values()])
+    if (isOutdated(change.state, one)) apiTokens.delete(change, one.id);
+}
+
+const OptionalId = Type.Optional(TokenRecord.properties.id);
+
+/** Adds a user, or changes the one with the stamp `replaces` and ends all their sessions but `keepSession`. */
+export const putUser = defineCommand({
+  name: 'user.put',
+  since: USERS_SINCE,
+  schema: Closed({ user: UserRecord, replaces: OptionalId, keepSession: OptionalId }),
+  apply: (change, { user, replaces, keepSession = '' }) => {
+    const { state } = change;
+    const before = users.get(state, user.name);
+    if (before?.stamp === user.stamp) return OK;
+    if (replaces === undefined) {
+      // The audit log could not tell a user from a token of the same name.
+      const tokens = [...apiTokens.all(state).values()].filter((one) => !isExpired(one, change.at));
+      if (before || tokens.some(({ name }) => name === user.name))
+        return refused('already_exists', 'a user or an API token has that name; choose another');
+      if (users.all(state).size >= USER_LIMITS.users)
+        return refused('limit', `the limit of ${USER_LIMITS.users} users is reached; remove unused ones`);
+    } else if (before?.stamp !== replaces) return refused('stale', 'another change came first; try again');
+    users.put(change, user.name, user);
+    const kept = apiTokens.get(state, keepSession);
+    if (kept) apiTokens.put(change, kept.id, { ...kept, userStamp: user.stamp });
+    endOutdatedSessions(change);
+    const what = before?.role === user.role ? 'a new password' : `the role ${user.role}`;
+    addEvent(change, before ? 'user.changed' : 'user.added', user.name, `user has ${what}`);
+    return OK;
+  },
+});
+
+export const removeUser = defineCommand({
+  name: 'user.remove',
+  since: USERS_SINCE,
+  schema: Closed({ name: UserRecord.properties.name }),
+  apply: (change, { name }) => {
+    if (users.get(change.state, name)) addEvent(change, 'user.removed', name, 'user removed');
+    users.delete(change, name);
+    endOutdatedSessions(change);
     return OK;
   },
 });
@@ -73,6 +141,6 @@ export const appendAudit = defineCommand({
 });
 
 export const accessCore: FeatureCore = {
-  records: [apiTokens, auditEntries],
-  commands: [createToken, revokeToken, appendAudit],
+  records: [apiTokens, auditEntries, users],
+  commands: [createToken, revokeToken, appendAudit, putUser, removeUser],
 };

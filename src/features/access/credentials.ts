@@ -1,15 +1,35 @@
 import { hash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
+import { type Static, Type } from 'typebox';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { setNewest } from '../../model/set-newest.ts';
 import { expectOk } from '../../services/api/context.ts';
 import { quorumOf } from '../../services/api/quorum.ts';
 import type { FeatureContext } from '../context.ts';
-import { apiTokens, createToken, isExpired, revokeToken } from './core.ts';
-import { ACCESS_LIMITS, type Identity, type IssuedToken, type Role, type TokenRecord } from './model.ts';
+import { apiTokens, createToken, isExpired, isOutdated, revokeToken, users } from './core.ts';
+import {
+  ACCESS_LIMITS,
+  type Device,
+  Identity,
+  type IssuedToken,
+  type Role,
+  TokenRecord,
+  USER_LIMITS,
+  type UserRecord,
+  USERS_SINCE,
+  userName,
+} from './model.ts';
+import { Passwords } from './passwords.ts';
 
 /** Who makes a request. The user of the Unix socket has no id. */
-export type Principal = Identity & Partial<Pick<TokenRecord, 'id' | 'kind' | 'parent'>>;
+export const Principal = Type.Object({
+  ...Identity.properties,
+  ...Type.Partial(Type.Pick(TokenRecord, ['id', 'kind', 'parent', 'userStamp'])).properties,
+  /** A session that is opened for this principal lasts 30 days. */
+  stay: Type.Optional(Type.Boolean()),
+});
+export type Principal = Static<typeof Principal>;
 
 const TOKEN_FORMAT = /^torg_([0-9a-f]{16})_[\w-]{43}$/;
 const CATCH_UP_MS = 2000;
@@ -21,6 +41,7 @@ export const unauthorized = (message: string): TaskOrgError =>
 
 /** Tokens, sessions and sign-in links. All are 256 random bits, so a fast hash is enough. */
 export class Credentials {
+  readonly passwords = new Passwords();
   readonly #ctx: Pick<FeatureContext, 'driver' | 'clock'>;
   /** By the hash of their code. */
   readonly #links = new Map<string, { readonly principal: Principal; readonly expiresAt: number }>();
@@ -35,6 +56,7 @@ export class Credentials {
   active(id: string): TokenRecord | undefined {
     const record = apiTokens.get(this.#ctx.driver.peer.state(), id) ?? this.#localSessions.get(id);
     if (record === undefined || isExpired(record, this.#ctx.clock.wall())) return undefined;
+    if (isOutdated(this.#ctx.driver.peer.state(), record)) return undefined;
     return record.parent === undefined || this.active(record.parent) ? record : undefined;
   }
 
@@ -57,6 +79,27 @@ export class Credentials {
     return record;
   }
 
+  /** Throws not_found. */
+  async user(name: string): Promise<UserRecord> {
+    await this.catchUp();
+    const user = users.get(this.#ctx.driver.peer.state(), userName(name));
+    if (!user) throw new TaskOrgError('not_found', `there is no user ${name}`, { hint: 'task-org user ls' });
+    return user;
+  }
+
+  /** Throws unauthorized, rate_limited or busy, whether or not the user exists. */
+  async verifyPassword(typedName: string, password: unknown, address: string): Promise<Principal> {
+    await this.catchUp();
+    const name = userName(typedName);
+    const user = users.get(this.#ctx.driver.peer.state(), name);
+    // Strangers cannot use up the guesses of an address at which the user is signed in. A new password lifts a block.
+    const isKnown = this.list().some((one) => one.userStamp && one.name === name && one.device?.address === address);
+    const allowance = JSON.stringify([name, user?.stamp, isKnown]);
+    if (!(await this.passwords.matches(password, allowance, user?.password)) || !user)
+      throw new TaskOrgError('unauthorized', 'the user name or the password is wrong');
+    return { name, role: user.role, userStamp: user.stamp, expiresAt: null };
+  }
+
   async catchUp(): Promise<void> {
     const { driver } = this.#ctx;
     if (quorumOf(driver.peer).ok) await Promise.race([driver.readCurrent(), delay(CATCH_UP_MS, 0, { ref: false })]);
@@ -74,9 +117,9 @@ export class Credentials {
     await this.catchUp();
   }
 
-  createLink(issuer: Principal, role: Role): { code: string; expiresAt: number } {
+  createLink(issuer: Principal, role: Role, lifetimeMs = ACCESS_LIMITS.linkMs): { code: string; expiresAt: number } {
     const code = randomBytes(32).toString('base64url');
-    const expiresAt = this.#ctx.clock.wall() + ACCESS_LIMITS.linkMs;
+    const expiresAt = this.#ctx.clock.wall() + lifetimeMs;
     setNewest(this.#links, hash('sha256', code), { principal: { ...issuer, role }, expiresAt }, ACCESS_LIMITS.links);
     return { code, expiresAt };
   }
@@ -90,8 +133,12 @@ export class Credentials {
     return link.principal;
   }
 
-  async openSession({ id, name, role, expiresAt, stacks }: Principal): Promise<IssuedToken> {
+  /** A session never outlasts the principal. One that another session opens is its sibling, so both count towards one limit. */
+  async openSession(principal: Principal, device?: Device): Promise<IssuedToken> {
     const { driver, clock } = this.#ctx;
+    const { name, role, expiresAt, stacks, userStamp } = principal;
+    const parent = principal.kind === 'session' ? principal.parent : principal.id;
+    const lifetimeMs = principal.stay ? USER_LIMITS.stayMs : ACCESS_LIMITS.sessionMs;
     const generate = () =>
       this.#generate({
         kind: 'session',
@@ -99,14 +146,17 @@ export class Credentials {
         role,
         ...(stacks && { stacks }),
         createdBy: name,
-        expiresAt: Math.min(clock.wall() + ACCESS_LIMITS.sessionMs, expiresAt ?? Number.POSITIVE_INFINITY),
-        ...(id !== undefined && { parent: id }),
+        expiresAt: Math.min(clock.wall() + lifetimeMs, expiresAt ?? Number.POSITIVE_INFINITY),
+        ...(parent !== undefined && { parent }),
+        ...(userStamp && { userStamp }),
+        ...(device && clusterSupports(driver.peer.state(), USERS_SINCE) && { device }),
       });
     if (quorumOf(driver.peer).ok) {
       const { record, token } = generate();
       const answer = await driver.propose(createToken.create(this.#meta(), record));
       if (answer.ok && answer.result.ok) return { ...record, token };
     }
+    if (isOutdated(driver.peer.state(), principal)) throw unauthorized('the user was changed meanwhile');
     // A new secret: the proposal may still commit later.
     const { record, token } = generate();
     setNewest(this.#localSessions, record.id, record, ACCESS_LIMITS.sessionsPerToken);

@@ -3,6 +3,7 @@ import type { FastifyContextConfig, FastifyInstance, FastifyRequest } from 'fast
 import { TaskOrgError } from '../../model/errors.ts';
 import { SCHEDULED_HEADER } from '../../model/wire.ts';
 import type { AuditLog } from './audit.ts';
+import { clientAddress } from './client-address.ts';
 import { type Credentials, type Principal, unauthorized } from './credentials.ts';
 import { includesRole, LOCAL_USER, type Role } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
@@ -38,7 +39,7 @@ const ANONYMOUS_BODY_MS = 10_000;
 const RECHECK_MS = 1000;
 const SOCKET_OWNER: Principal = { name: LOCAL_USER, role: 'admin', expiresAt: null };
 
-/** Every request that came over TCP; null until it is authenticated. */
+/** Every request that came over TCP or through the proxy; null until it is authenticated. */
 const networkRequests = new WeakMap<IncomingMessage, Principal | null>();
 
 /** Whether it came through the Unix socket. */
@@ -76,6 +77,7 @@ export function installGuard(
   app: FastifyInstance,
   { credentials, audit, isOwnHost, scopeOf }: GuardDependencies,
 ): RequestListener {
+  const countViewerChange = createAttemptLimit(() => performance.now());
   const countFailure = createAttemptLimit(() => performance.now());
 
   app.addHook('onRoute', (route) => {
@@ -97,14 +99,16 @@ export function installGuard(
     if (needed === 'public') return;
     const token = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
     if (token === undefined) throw unauthorized('a token is required');
-    if (!credentials.find(token)) countFailure(request.ip);
+    if (!credentials.find(token)) countFailure(clientAddress(request));
     const principal = await credentials.verify(token);
     if (!includesRole(principal.role, needed))
       throw new TaskOrgError('forbidden', `this needs the role ${needed}, and ${principal.name} is ${principal.role}`, {
-        hint: 'ask an admin for another token',
+        hint: `ask an admin for another ${principal.userStamp ? 'role' : 'token'}`,
       });
     if (reply.raw.closed) throw new TaskOrgError('aborted', 'the client left');
     networkRequests.set(request.raw, principal);
+    // A viewer could otherwise flush the audit log in seconds.
+    if (isAudited && principal.role === 'viewer') countViewerChange(principal.name);
     if (isAudited) audit.track(request, reply, principal);
     if (principal.stacks && !request.is404) ruleOf(request);
     // Streams end with their token. A DELETE is no stream, and may be revoking that very token.

@@ -10,7 +10,8 @@ import { isServiceInterface } from '../../adapters/libp2p/listen-addresses.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { listen } from '../../services/listeners.ts';
 import type { FeatureContext } from '../context.ts';
-import { ACCESS_LIMITS } from './model.ts';
+import { ACCESS_LIMITS, PAGE_PORT, type PageHosts, pageUrls } from './model.ts';
+import { createPageListeners } from './page-listeners.ts';
 
 const HTTP_PORT = 7480;
 const TLS_PORT = 7443;
@@ -25,6 +26,9 @@ const SERVER_OPTIONS = {
 };
 
 type Context = Pick<FeatureContext, 'settings' | 'dataDir' | 'clusterId' | 'dataKeys' | 'log' | 'onHostChanged'>;
+
+/** `proxyDirectory` is shared with this machine's proxy. */
+export type PublishedPage = () => PageHosts & { readonly proxyDirectory?: string };
 
 function parseAddress(text: string): { host: string; port: number } {
   const [, host = text, port = TLS_PORT] = /^\[(.+)\](?::(\d+))?$/.exec(text) ?? /^([^:]+):(\d+)$/.exec(text) ?? [];
@@ -45,6 +49,8 @@ export class Listeners {
   readonly #names: readonly string[];
   readonly #plain = createServer(SERVER_OPTIONS);
   readonly #secure: readonly { host: string; port: number; server: TlsServer }[];
+  readonly #published: PublishedPage;
+  #page: ReturnType<typeof createPageListeners> | undefined;
   #certificate: X509Certificate | undefined;
   #issuedFor = '';
   #timer: NodeJS.Timeout | undefined;
@@ -52,11 +58,12 @@ export class Listeners {
   problems: readonly string[] = [];
 
   /** Throws invalid_input for wrong settings. */
-  constructor(ctx: Context) {
+  constructor(ctx: Context, published: PublishedPage = () => ({})) {
     const { api } = ctx.settings;
     if ((api.certFile === '') !== (api.keyFile === ''))
       throw new TaskOrgError('invalid_input', 'api.certFile and api.keyFile: give both, or neither');
     this.#ctx = ctx;
+    this.#published = published;
     this.#names = ['localhost', hostname(), `${hostname()}.local`, ...api.hosts].map((name) => name.toLowerCase());
     this.#secure = api.listen.map((text) => ({
       ...parseAddress(text),
@@ -84,10 +91,16 @@ export class Listeners {
     this.#timer = undefined;
     await this.#refreshing;
     for (const server of this.#servers()) server.close().closeAllConnections();
+    await Promise.all([this.#page?.serveAddress(), this.#page?.serveProxy()]);
+  }
+
+  publishedUrls(): string[] {
+    return pageUrls(this.#published());
   }
 
   /** DNS rebinding needs a name, so every IP address passes. */
   isOwnHost(name: string): boolean {
+    if (name === this.#published().domain) return true;
     return (
       isIP(name.replace(/^\[|\]$/g, '')) !== 0 || this.#names.includes(name) || !!this.#certificate?.checkHost(name)
     );
@@ -120,6 +133,11 @@ export class Listeners {
     for (const { server, host, port } of this.#secure)
       if (this.#certificate && !server.listening)
         await listen(server, { host, port }, ACCESS_LIMITS.connections).catch(report('api.listen'));
+    const { address, domain, proxyDirectory } = this.#published();
+    if (address || domain)
+      this.#page ??= createPageListeners(this.#ctx, SERVER_OPTIONS, (...args) => this.#plain.emit('request', ...args));
+    await this.#page?.serveAddress(address).catch(report(`port ${PAGE_PORT}, which the published page needs`));
+    await this.#page?.serveProxy(domain && proxyDirectory).catch(report('the data directory'));
     if (problems.join() === this.problems.join()) return;
     this.problems = problems;
     if (problems.length > 0) this.#ctx.log.error({ problems }, 'network API is impaired');

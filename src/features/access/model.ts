@@ -20,12 +20,34 @@ export const ACCESS_LIMITS = {
   auditBatch: 32,
 } as const;
 
+/** The records version of users, devices, QR codes and the published page. */
+export const USERS_SINCE = 12;
+export const USER_LIMITS = {
+  users: 64,
+  minPassword: 10,
+  maxPassword: 128,
+  guesses: 10,
+  guessWindowMs: 15 * 60_000,
+  waitingChecks: 16,
+  stayMs: 30 * 86_400_000,
+  qrCodeMs: 2 * 60_000,
+} as const;
+
+/** Not the default port of `api.listen`, which may have other addresses and the owner's certificate. */
+export const PAGE_PORT = 7444;
+export const PAGE_SOCKET = 'page.sock';
+/** Where every machine serves the page. */
+export type PageHosts = { readonly domain?: string | undefined; readonly address?: string | undefined };
+export const pageUrls = ({ domain, address }: PageHosts): string[] =>
+  [domain, address && `${address}:${PAGE_PORT}`].flatMap((host) => (host ? `https://${host}` : []));
+
 /** The user behind the Unix socket. Not a valid token name. */
 export const LOCAL_USER = '(local)';
 /** The address of its requests in the audit log. */
 export const SOCKET_ADDRESS = 'unix';
 export const LOCAL_AUDIT_SINCE = 11;
-export const Name = Type.String({ pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,62}$' });
+export const NAME_FORMAT = /^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,62}$/;
+export const Name = Type.String({ pattern: NAME_FORMAT.source });
 const text = (maxLength: number) => Type.String({ maxLength });
 
 export const LIMITED_TOKENS_SINCE = 10;
@@ -53,11 +75,40 @@ export const ApiTokenView = Type.Object({
 });
 export type ApiTokenView = Static<typeof ApiTokenView>;
 
+export const Changed = Type.Object({ changed: Type.Boolean() });
+/** Phone keyboards capitalise a name and append a space. */
+export const userName = (typed: string): string => typed.trim().toLowerCase();
+export const TypedName = text(128);
+/** No string schema, whose errors would quote the value. */
+export const Password = Type.Unknown({ description: 'a password, as a string' });
+
+const cost = (maximum: number) => Type.Integer({ minimum: 1, maximum });
+/** The parameters and the result of scrypt. */
+const PasswordHash = Closed({ N: cost(2 ** 17), r: cost(8), p: cost(16), salt: text(64), key: text(64) });
+export type PasswordHash = Static<typeof PasswordHash>;
+
+export const UserView = Type.Object({ name: Name, role: Role, createdAt: Type.Number() });
+export type UserView = Static<typeof UserView>;
+/** `stamp` is random, and new after each change. A session is valid only while its `userStamp` equals it. */
+export const UserRecord = Closed({ ...UserView.properties, password: PasswordHash, stamp: text(16) });
+export type UserRecord = Static<typeof UserRecord>;
+
+const Device = Closed({ label: text(64), address: text(64) });
+export type Device = Static<typeof Device>;
+export const DeviceView = Type.Object({
+  ...ApiTokenView.properties,
+  device: Type.Optional(Device),
+  isCurrent: Type.Boolean(),
+});
+export type DeviceView = Static<typeof DeviceView>;
+
 /** `hash`: SHA-256 of the token. `parent`: the token that a session was opened with, and ends with. */
 export const TokenRecord = Closed({
   ...ApiTokenView.properties,
   hash: Type.String({ pattern: '^[0-9a-f]{64}$' }),
   parent: Type.Optional(text(16)),
+  userStamp: Type.Optional(text(16)),
+  device: Type.Optional(Device),
 });
 export type TokenRecord = Static<typeof TokenRecord>;
 

@@ -4,7 +4,9 @@ import { type ApiContext, expectVersion } from '../../services/api/context.ts';
 import { fields, route, type Routes } from '../../services/api/openapi.ts';
 import { itemsOf } from '../../services/api/schemas.ts';
 import type { FeatureContext } from '../context.ts';
-import { auditEntries, oldestFirst } from './core.ts';
+import type { AuditLog } from './audit.ts';
+import { clientAddress, deviceOf, originOf } from './client-address.ts';
+import { auditEntries, oldestFirst, users } from './core.ts';
 import type { Credentials, Principal } from './credentials.ts';
 import { listEndpoints } from './endpoints.ts';
 import { principalOf } from './guard.ts';
@@ -12,16 +14,19 @@ import type { Listeners } from './listeners.ts';
 import {
   ApiTokenView,
   AuditEntry,
+  Changed,
   EndpointView,
   Identity,
   IssuedToken,
   includesRole,
   LIMITED_TOKENS_SINCE,
   Name,
+  Password,
   Role,
   SignInLink,
   Stacks,
 } from './model.ts';
+import { redeem } from './qr-codes.ts';
 import { createAttemptLimit } from './rate-limit.ts';
 
 const NewToken = fields({
@@ -30,8 +35,16 @@ const NewToken = fields({
   stacks: Type.Optional(Stacks),
   expiresMs: Type.Optional(Type.Integer({ minimum: 1000, maximum: 3650 * 86_400_000 })),
 });
-const Changed = Type.Object({ changed: Type.Boolean() });
-const SignIn = fields({ code: Type.Optional(Type.String()), token: Type.Optional(Type.String()) });
+const SignIn = fields({
+  code: Type.Optional(Type.String()),
+  token: Type.Optional(Type.String()),
+  user: Type.Optional(Type.String()),
+  password: Type.Optional(Password),
+  stay: Type.Optional(Type.Boolean({ description: 'with a password: for 30 days instead of 12 hours' })),
+});
+const OwnIdentity = Type.Object({ ...Identity.properties, isUser: Type.Optional(Type.Boolean()) });
+const NewSession = Type.Object({ ...IssuedToken.properties, ...OwnIdentity.properties });
+const withIsUser = <T extends Principal>(one: T) => ({ ...one, ...(one.userStamp && { isUser: true }) });
 
 /** Otherwise sessions could multiply without limit. */
 function expectNoSession(principal: Principal): Principal {
@@ -68,7 +81,13 @@ export function tokenRoutes(app: Routes, api: ApiContext, credentials: Credentia
   );
 }
 
-export function sessionRoutes(app: Routes, credentials: Credentials, listeners: Listeners): void {
+export function sessionRoutes(
+  app: Routes,
+  ctx: FeatureContext,
+  credentials: Credentials,
+  listeners: Listeners,
+  audit: AuditLog,
+): void {
   const countAttempt = createAttemptLimit(() => performance.now());
   app.post(
     '/sign-in-links',
@@ -81,7 +100,7 @@ export function sessionRoutes(app: Routes, credentials: Credentials, listeners: 
       const { role = issuer.role } = request.body;
       if (!includesRole(issuer.role, role)) throw new TaskOrgError('forbidden', `role: ${role} is above your own`);
       const origins = listeners.urls();
-      if (issuer.id !== undefined) origins.unshift(`${request.protocol}://${request.host}`);
+      if (issuer.id !== undefined) origins.unshift(originOf(request));
       if (origins.length === 0)
         throw new TaskOrgError('refused', listeners.problems[0] ?? 'the network API is off here; set api.enabled');
       const link = credentials.createLink(issuer, role);
@@ -92,19 +111,32 @@ export function sessionRoutes(app: Routes, credentials: Credentials, listeners: 
   app.post(
     '/session',
     {
-      ...route('public', "Sign in with a link's code or an API token", IssuedToken, { body: SignIn }),
+      ...route('public', "Sign in with a password, a link's code or an API token", NewSession, { body: SignIn }),
       bodyLimit: 1024,
-      onRequest: async (request) => countAttempt(request.ip),
+      onRequest: async (request) => void countAttempt(clientAddress(request)),
     },
-    async ({ body: { code, token } }) => {
-      if ((code === undefined) === (token === undefined))
-        throw new TaskOrgError('invalid_input', 'expected either code or token');
-      const principal =
-        code === undefined ? await credentials.verify(token?.trim() ?? '') : credentials.redeemLink(code);
-      return credentials.openSession(expectNoSession(principal));
+    async (request, reply) => {
+      const { code, token, user, password, stay = false } = request.body;
+      if ([code, token, user].filter((one) => one !== undefined).length !== 1)
+        throw new TaskOrgError('invalid_input', 'expected either code or token, or user and password');
+      const device = deviceOf(request);
+      let principal: Principal;
+      if (user !== undefined)
+        principal = { ...(await credentials.verifyPassword(user, password, device.address)), stay };
+      else if (code !== undefined) principal = await redeem(ctx, credentials, code);
+      else principal = expectNoSession(await credentials.verify(token?.trim() ?? ''));
+      if (principal.userStamp) audit.track(request, reply, principal);
+      return withIsUser(await credentials.openSession(principal, device));
     },
   );
-  app.get('/session', route('viewer', 'Your name and role', Identity), principalOf);
+  app.get('/session', route('viewer', 'Your name and role', OwnIdentity), (request) =>
+    withIsUser(principalOf(request)),
+  );
+  app.get(
+    '/session/methods',
+    route('public', 'Whether anybody can sign in with a password', Type.Object({ password: Type.Boolean() })),
+    () => ({ password: users.all(ctx.driver.peer.state()).size > 0 }),
+  );
   app.delete('/session', route('viewer', 'Sign out', Changed, { audit: false }), async (request) => {
     const session = credentials.active(principalOf(request).id ?? '');
     if (session?.kind !== 'session') return { changed: false };

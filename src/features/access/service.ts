@@ -7,19 +7,21 @@ import { AuditLog } from './audit.ts';
 import { Credentials } from './credentials.ts';
 import { METHOD_ENDPOINTS } from './endpoints.ts';
 import { installGuard } from './guard.ts';
-import { Listeners } from './listeners.ts';
+import { Listeners, type PublishedPage } from './listeners.ts';
+import { METHOD_REDEEM, qrCodeRoute } from './qr-codes.ts';
 import { infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
 import type { Scope, StackLookups } from './scope.ts';
 import { swaggerUiRoutes } from './swagger-ui.ts';
+import { deviceRoutes, userRoutes } from './user-routes.ts';
 
 export { isLocalRequest, principalOf } from './guard.ts';
 
 export const loadClusterCa = () => import('./certificates.ts');
 
-export function createAccessService(ctx: FeatureContext, lookups: StackLookups): FeatureService {
+export function createAccessService(ctx: FeatureContext, lookups: StackLookups, page: PublishedPage): FeatureService {
   const credentials = new Credentials(ctx);
   const audit = new AuditLog(ctx);
-  const listeners = new Listeners(ctx);
+  const listeners = new Listeners(ctx, page);
   const scopeOf = (stacks: readonly string[]): Scope => ({ stacks, state: ctx.driver.peer.state(), lookups });
   let handler: RequestListener;
   return {
@@ -30,18 +32,32 @@ export function createAccessService(ctx: FeatureContext, lookups: StackLookups):
     },
     routes: (app, api) => {
       tokenRoutes(app, api, credentials);
-      sessionRoutes(app, credentials, listeners);
+      sessionRoutes(app, ctx, credentials, listeners, audit);
+      qrCodeRoute(app, api, credentials, listeners);
+      userRoutes(app, api, credentials);
+      deviceRoutes(app, credentials);
       infoRoutes(app, ctx, listeners);
     },
     onApiReady: async () => {
+      let published = listeners.publishedUrls().join();
       await listeners.start(handler);
       ctx.notices.subscribe((notice) => {
         if (notice.type !== 'records-changed') return;
-        if (notice.keys === 'all' || notice.keys.some((key) => key.startsWith(`${keyRotations.prefix}/`)))
+        const before = published;
+        published = listeners.publishedUrls().join();
+        if (
+          published !== before ||
+          notice.keys === 'all' ||
+          notice.keys.some((key) => key.startsWith(`${keyRotations.prefix}/`))
+        )
           listeners.refresh();
       });
     },
-    onRequest: (method) => (method === METHOD_ENDPOINTS ? Promise.resolve(encodeCbor(listeners.urls())) : undefined),
+    onRequest: (method, payload) => {
+      if (method === METHOD_REDEEM)
+        return Promise.resolve().then(() => encodeCbor(credentials.redeemLink(Buffer.from(payload).toString())));
+      return method === METHOD_ENDPOINTS ? Promise.resolve(encodeCbor(listeners.urls())) : undefined;
+    },
     problems: () => listeners.problems,
     stop: () => audit.stop(),
   };

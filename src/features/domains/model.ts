@@ -6,8 +6,9 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 import { taskId } from '../../model/ids.ts';
 import { Closed, Str } from '../../model/record-schemas.ts';
 import type { TaskRecord } from '../../model/records.ts';
-import { domainKey, type TaskDomain } from '../../model/task-domains.ts';
+import { DOMAIN_NAME, domainKey, type TaskDomain } from '../../model/task-domains.ts';
 import { SecretName } from '../../model/task-secrets.ts';
+import { type PageHosts, USERS_SINCE } from '../access/model.ts';
 import { ADDRESS_TASK } from './core/names.ts';
 
 export { ADDRESS_TASK };
@@ -32,6 +33,8 @@ export const PROXY_PORTS: readonly number[] = [80, 443];
 export const CONTROL_DIRECTORY = '/run/task-org';
 /** In the peer's data directory. */
 export const DATA_DIRECTORY = 'caddy';
+/** What is mounted at `CONTROL_DIRECTORY`. */
+export const CONTROL_SOURCE = `${DATA_DIRECTORY}/control`;
 export const METHOD_CHECK = 'domains.check';
 export const METHOD_PUBLISH = 'domains.publish';
 /** Every proxy answers it on port 80, for any name, with the cluster's id. */
@@ -96,12 +99,33 @@ export interface Route extends TaskDomain {
   /** `NAME` or `NAME/PATH`. */
   readonly key: string;
   readonly task: TaskRecord;
+  /** The web page, which each proxy gets from its own machine's agent. `task` is the proxy. */
+  readonly isPage?: true;
+}
+
+export const PublishedPage = Closed({
+  domain: Type.Optional(Type.String({ pattern: `^(?=[^*]+\\.)${DOMAIN_NAME.source.slice(1)}`, maxLength: 253 })),
+  atAddress: Type.Boolean({ description: "serve it at the cluster's address" }),
+});
+/** Not exported, like the users who sign in there. */
+export const publishedPage = defineRecord({ prefix: 'published-page', schema: PublishedPage, since: USERS_SINCE });
+export const pageDomain = (state: ClusterState): string | undefined => publishedPage.get(state, SETTINGS_ID)?.domain;
+export const pageHosts = (state: ClusterState): PageHosts => ({
+  domain: pageDomain(state),
+  address: publishedPage.get(state, SETTINGS_ID)?.atAddress ? wantedAddress(state) : undefined,
+});
+
+function pageRoutes(state: ClusterState): Route[] {
+  const name = pageDomain(state);
+  const task = name && taskNamed(state, PROXY_TASK);
+  return task ? [{ name, key: name, port: 443, task, isPage: true }] : [];
 }
 
 /** The ids of the tasks that have domains. */
 export const domainTasks = defineRecord({ prefix: 'domain-owner', schema: Type.Literal(true), since: DOMAINS_VERSION });
 
-export const hasDomains = (state: ClusterState): boolean => domainTasks.all(state).size > 0;
+export const hasDomains = (state: ClusterState): boolean =>
+  domainTasks.all(state).size > 0 || pageDomain(state) !== undefined;
 
 /** The floating address that a machine should hold now. */
 export const wantedAddress = (state: ClusterState): string | undefined =>
@@ -113,7 +137,11 @@ export const routesOf = (state: ClusterState): Route[] =>
     .sort()
     .flatMap((id) => state.tasks.get(taskId(id)) ?? [])
     .sort((a, b) => a.acceptedIndex - b.acceptedIndex)
-    .flatMap((task) => (task.spec.domains ?? []).map((domain) => ({ ...domain, key: domainKey(domain), task })))
+    .flatMap((task): Route[] =>
+      (task.spec.domains ?? []).map((domain) => ({ ...domain, key: domainKey(domain), task })),
+    )
+    .filter(({ name }) => name !== pageDomain(state))
+    .concat(pageRoutes(state))
     .sort((a, b) => (a.key === b.key ? 0 : a.key < b.key ? -1 : 1))
     .filter((route, i, all) => all[i - 1]?.key !== route.key);
 

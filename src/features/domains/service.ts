@@ -1,3 +1,4 @@
+import { join } from 'node:path';
 import { sameValue } from '../../core/state/stable.ts';
 import { encodeCbor } from '../../model/cbor.ts';
 import type { TaskDomain } from '../../model/task-domains.ts';
@@ -9,7 +10,16 @@ import type { DnsProvider } from './certificates/provider.ts';
 import { certificateRoutes } from './certificates/routes.ts';
 import { startIssuer } from './certificates/service.ts';
 import { hookEnvironment } from './core/hook.ts';
-import { hasDomains, imageOf, METHOD_CHECK, METHOD_PUBLISH, PROXY_TASK, routesOf } from './model.ts';
+import {
+  CONTROL_SOURCE,
+  hasDomains,
+  imageOf,
+  METHOD_CHECK,
+  METHOD_PUBLISH,
+  PROXY_TASK,
+  pageHosts,
+  routesOf,
+} from './model.ts';
 import type { DomainView } from './schemas.ts';
 import { addressRoutes } from './service/address.ts';
 import { certificateViews } from './service/certificate-views.ts';
@@ -25,6 +35,12 @@ interface Dependencies {
   readonly images: Pick<ImageService, 'fetch'>;
   readonly directory: () => Service[];
   readonly dns: DnsServer;
+}
+
+/** For the API's listeners. */
+export function publishedPageOf({ driver, dataDir }: FeatureContext) {
+  const proxyDirectory = join(dataDir, CONTROL_SOURCE);
+  return () => ({ ...pageHosts(driver.peer.state()), proxyDirectory });
 }
 
 /** Serves tasks over HTTPS, through a Caddy on every machine. See README.md. */
@@ -68,7 +84,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
   const verifyImage = (image: string): Promise<void> =>
     verify(
       image,
-      routesOf(peer.state()).flatMap(({ key: _key, task: _task, ...domain }, i) =>
+      routesOf(peer.state()).flatMap(({ key: _key, task: _task, isPage: _isPage, ...domain }, i) =>
         domain.directives || i === 0 ? domain : [],
       ),
     );

@@ -26,6 +26,7 @@ const ADVICE: Record<CredentialKind, string> = {
   certificate: 'Replace your own certificates',
   'acme-certificate':
     'Check that task-org domain ls shows new certificates; the old ones stay valid unless the CA revokes them',
+  user: 'Change the passwords of users, which also signs out their devices (task-org user passwd)',
   'api-token': 'Replace API tokens, if they were saved or used on that machine',
 };
 

@@ -11,6 +11,7 @@ export const CredentialKind = Type.Enum([
   'certificate',
   'acme-certificate',
   'api-token',
+  'user',
   'tie-breaker',
 ]);
 export type CredentialKind = Static<typeof CredentialKind>;

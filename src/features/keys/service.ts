@@ -14,7 +14,7 @@ import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../service
 import { fields, route } from '../../services/api/openapi.ts';
 import { viewNode } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
-import { apiTokens } from '../access/core.ts';
+import { apiTokens, users } from '../access/core.ts';
 import { loadClusterCa } from '../access/service.ts';
 import { certificates, ownCertificates } from '../domains/core.ts';
 import { accessDigest } from '../offsite/core.ts';
@@ -44,6 +44,7 @@ function outsideCredentials(state: ClusterState): RotationView['credentials'] {
     webhook: webhooks.all(state).keys(),
     certificate: [...ownCertificates.all(state).values()].flatMap(({ names }) => names.slice(0, 1)),
     'acme-certificate': [...certificates.all(state)].flatMap(([name, { source }]) => (source === 'acme' ? name : [])),
+    user: users.all(state).keys(),
     'api-token': [...apiTokens.all(state).values()].flatMap(({ kind, name }) => (kind === 'token' ? name : [])),
   };
   return Object.entries(found)

@@ -42,7 +42,18 @@ export const TAGS = {
     'pairing',
     'leave',
   ],
-  Access: ['api-tokens', 'session', 'sign-in-links', 'endpoints', 'ca', 'audit', 'allow'],
+  Access: [
+    'api-tokens',
+    'session',
+    'sign-in-links',
+    'sign-in-codes',
+    'users',
+    'devices',
+    'endpoints',
+    'ca',
+    'audit',
+    'allow',
+  ],
   Monitoring: ['events', 'watch', 'telemetry', 'webhooks'],
 };
 export const tagsOf = (url: string): string[] =>

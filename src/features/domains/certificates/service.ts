@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { certificates, orders, ownCertificates } from '../core/certificates.ts';
-import { domainTasks } from '../model.ts';
+import { hasDomains } from '../model.ts';
 import type { AskProxies } from '../service/reports.ts';
 import type { Publish } from './provider.ts';
 
@@ -16,7 +16,8 @@ export function startIssuer(api: ApiContext, askProxies: AskProxies, publish: Pu
   }
   function startIfUsed(): void {
     const state = api.driver.peer.state();
-    if ([domainTasks, certificates, ownCertificates, orders].every((table) => table.all(state).size === 0)) return;
+    if (!hasDomains(state) && [certificates, ownCertificates, orders].every((table) => table.all(state).size === 0))
+      return;
     unsubscribe();
     void run();
   }

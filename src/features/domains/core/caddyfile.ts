@@ -1,5 +1,6 @@
 import { type Endpoint, formatEndpoint } from '../../../model/endpoint.ts';
 import type { TaskDomain } from '../../../model/task-domains.ts';
+import { PAGE_SOCKET } from '../../access/model.ts';
 import { CONTROL_DIRECTORY, HEALTH_PATH } from '../model.ts';
 
 // The proxy's configuration. It names no replica, so neither an update nor a failover reloads it. See ../README.md.
@@ -12,6 +13,7 @@ export const FALLBACK_NAME = 'task-org.invalid';
 export interface Site extends Pick<TaskDomain, 'name' | 'port' | 'path' | 'directives'> {
   /** The DNS name of its replicas. Absent: it answers 503. */
   readonly upstream?: string;
+  readonly isPage?: true;
 }
 
 export interface ProxyInput {
@@ -39,11 +41,21 @@ const reverseProxy = (matcher: string, { upstream, port }: Site, input: ProxyInp
     }
   }`;
 
+/** A request waits for an agent that is restarting. The agent closes idle connections, so none is kept. */
+const PAGE_PROXY = `reverse_proxy unix/${CONTROL_DIRECTORY}/${PAGE_SOCKET} {
+    header_up X-Forwarded-For {client_ip}
+    lb_try_duration 5s
+    transport http {
+      keepalive off
+    }
+  }`;
+
 /**
  * Only GET is sent again after a connection broke. Other requests reuse only a connection that has just answered, so that a dead machine
  * gets none later. Without any reuse their throughput is halved.
  */
 function handlers(site: Site, input: ProxyInput): string {
+  if (site.isPage) return PAGE_PROXY;
   const proxies = [reverseProxy('@task-org-get', site, input, '2m'), reverseProxy('*', site, input, '100ms')];
   return [site.directives ?? '', ...(site.upstream === undefined ? ['error 503'] : proxies)].join('\n');
 }

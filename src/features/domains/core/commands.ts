@@ -8,6 +8,7 @@ import { Closed } from '../../../model/record-schemas.ts';
 import { domainKey } from '../../../model/task-domains.ts';
 import { networkMode } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { USERS_SINCE } from '../../access/model.ts';
 import {
   DOMAINS_VERSION,
   DomainSettings,
@@ -17,6 +18,9 @@ import {
   MAX_DOMAINS,
   PROXY_PORTS,
   PROXY_TASK,
+  PublishedPage,
+  pageDomain,
+  publishedPage,
   SETTINGS_ID,
   settingsOf,
 } from '../model.ts';
@@ -52,6 +56,25 @@ export const configureDomains = defineCommand({
   },
 });
 
+export const publishPage = defineCommand({
+  name: 'domain.publish-page',
+  since: USERS_SINCE,
+  schema: PublishedPage,
+  apply: (change, page) => {
+    const { state } = change;
+    const { address, holdAddress } = settingsOf(state);
+    if (page.atAddress && !(address && (holdAddress || page.domain || domainTasks.all(state).size > 0)))
+      return refused('refused', 'the cluster has no address; give it one with task-org address set');
+    const specs = Array.from(state.tasks.values(), ({ spec }) => spec).sort((a, b) => (a.name < b.name ? -1 : 1));
+    const owner = specs.find(({ domains }) => domains?.some(({ name }) => name === page.domain));
+    if (owner) return refused('refused', `domain ${page.domain} is taken by task ${owner.name}; choose another name`);
+    const refusal = page.domain && checkProxyCanStart(state, specs);
+    if (refusal) return refusal;
+    publishedPage.put(change, SETTINGS_ID, page);
+    return OK;
+  },
+});
+
 export function indexDomains(change: Change): void {
   for (const id of change.tasks) {
     if (change.state.tasks.get(id)?.spec.domains === undefined) domainTasks.delete(change, id);
@@ -73,6 +96,11 @@ export function checkTask(state: ClusterState, id: TaskId, spec: TaskSpec): Refu
   const unfit = spec.name === hook && unfitAsHook(state, { ...spec, replicas: spec.replicas || 1 });
   if (unfit) return refused('refused', `task ${hook} is the hook of the domains, and ${unfit}`);
   const port = proxyPortOf(spec);
+  const page = pageDomain(state);
+  // A task at any path of the page's origin could read the sessions in the browser.
+  if (spec.domains?.some(({ name }) => name === page))
+    return refused('refused', `domain ${page} is that of the web page; choose another name`);
+  if (page && port) return refused('refused', `port ${port} serves the web page; use a domain, or another port`);
   if (spec.domains === undefined && port === undefined) return undefined;
   // Sorted, so that every peer words a refusal alike.
   const others = [...state.tasks.values()]

@@ -17,7 +17,7 @@ import { ADMIN_ADDRESS, caddyfile, firstRoutes, type Site } from '../core/caddyf
 import { accountThumbprint, certificateFor } from '../core/certificates.ts';
 import { ReloadGate } from '../core/reload-gate.ts';
 import { upstreamName } from '../core/upstreams.ts';
-import { CONTROL_DIRECTORY, DATA_DIRECTORY, isActive, PROXY_TASK, type Route, routesOf, settingsOf } from '../model.ts';
+import { CONTROL_DIRECTORY, CONTROL_SOURCE, isActive, PROXY_TASK, type Route, routesOf, settingsOf } from '../model.ts';
 import { loadConfiguration } from './caddy-admin.ts';
 import type { CheckDirectives } from './directive-check.ts';
 import { FALLBACK_FILE, fallbackPair } from './fallback-certificate.ts';
@@ -60,7 +60,7 @@ export class LocalProxy {
     this.#ctx = ctx;
     this.#dns = dns;
     this.#check = check;
-    this.#directory = join(ctx.dataDir, DATA_DIRECTORY, 'control');
+    this.#directory = join(ctx.dataDir, CONTROL_SOURCE);
   }
 
   /** Caddy starts without a listener, so it never serves an outdated configuration. */

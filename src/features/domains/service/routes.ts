@@ -1,13 +1,15 @@
 import { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
+import { Type } from 'typebox';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import { type ApiContext, commitAndApply, expectVersion, metaOf } from '../../../services/api/context.ts';
 import { type Routes, route } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { listing } from '../../../services/api/views.ts';
+import { pageUrls, USERS_SINCE } from '../../access/model.ts';
 import { checkIssuerSettings } from '../certificates/settings.ts';
-import { configureDomains, SettingsChange } from '../core/commands.ts';
+import { configureDomains, publishPage, SettingsChange } from '../core/commands.ts';
 import { proxyDocument } from '../core/managed-tasks.ts';
 import {
   DEFAULT_ACME_URL,
@@ -17,6 +19,8 @@ import {
   defaultImageOf,
   imageOf,
   PROXY_SETTINGS_VERSION,
+  PublishedPage,
+  pageHosts,
   settingsOf,
 } from '../model.ts';
 import { DomainView } from '../schemas.ts';
@@ -62,6 +66,16 @@ export function domainRoutes(
     '/domains',
     route('viewer', 'List domains with their certificates and problems', listOf(DomainView)),
     async () => listing(api, await list()),
+  );
+  const PageUrls = Type.Object({ urls: Type.Array(Type.String()) });
+  app.put(
+    '/domains/page',
+    route('admin', 'Choose where every machine serves the web page', PageUrls, { body: PublishedPage }),
+    async ({ body }) => {
+      expectVersion(api, USERS_SINCE, 'publishing the page');
+      await commitAndApply(api, 'publishing the page', publishPage.create(metaOf(api), body));
+      return { urls: pageUrls(pageHosts(api.driver.peer.state())) };
+    },
   );
   app.get('/domains/settings', route('viewer', 'The settings of the domains', DomainSettings), settings);
   app.post(

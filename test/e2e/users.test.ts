@@ -1,0 +1,117 @@
+import { readFileSync } from 'node:fs';
+import { request } from 'node:http';
+import { join } from 'node:path';
+import { json, text } from 'node:stream/consumers';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { until } from '../../src/chaos/scenario/until.ts';
+import { TaskOrgClient } from '../../src/entry/index.ts';
+import type { DeviceView, IssuedToken, SignInLink } from '../../src/features/access/model.ts';
+import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
+import { PATIENT_LEASES } from '../fixtures/environment.ts';
+
+// One peer for all tests, in order.
+
+const PASSWORD = 'swordfish and chips';
+const cluster = new TestCluster(PATIENT_LEASES);
+const run = (line: string, input = `${PASSWORD}\n`) => cluster.cli(1, line.split(' '), input);
+const local = () => new TaskOrgClient({ dataDir: cluster.dataDir(1) });
+const url = () => `http://127.0.0.1:${readFileSync(join(cluster.dataDir(1), 'api.port'), 'utf8').trim()}`;
+const as = ({ token }: IssuedToken) => new TaskOrgClient({ hosts: [url()], token });
+const add = (name: string, role = 'viewer') => local().json('POST', '/v1/users', { name, role, password: PASSWORD });
+const hoursOf = ({ createdAt, expiresAt }: IssuedToken) => Math.round(((expiresAt ?? 0) - createdAt) / 3_600_000);
+let lastHost = 10;
+
+/** From a new address, unless one is given. */
+const open = (body: object, localAddress = `127.0.0.${lastHost++}`) =>
+  new Promise<unknown>((resolve, reject) => {
+    const options = { method: 'POST', localAddress, agent: false, headers: { 'content-type': 'application/json' } };
+    request(`${url()}/v1/session`, options, (response) => resolve(json(response)))
+      .on('error', reject)
+      .end(JSON.stringify(body));
+  }) as Promise<IssuedToken & { error?: { code: string } }>;
+const signIn = (user: string, more = {}, from?: string) => open({ user, password: PASSWORD, ...more }, from);
+
+beforeAll(async () => {
+  await cluster.fleet.form({ peers: 1, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
+  await until('version 12', WAIT_MS, async () => (await local().cluster()).version.current >= 12);
+}, 120_000);
+afterAll(() => cluster.dispose());
+
+it('adds a user, who signs in for 12 hours or 30 days', async () => {
+  expect((await run('user add anna')).stderr).toContain('--password-stdin');
+  expect((await run('user add Anna --role admin --password-stdin')).stdout).toBe('anna\n');
+  expect((await run('user ls')).stdout).toMatch(/anna +admin/);
+  await expect(add('Zoë B')).rejects.toThrow('a-z, 0-9');
+  await expect(add('ANNA')).rejects.toThrow('has that name');
+  await expect(local().tokens.create({ name: 'anna', role: 'viewer' })).rejects.toThrow('has that name');
+  expect(hoursOf(await signIn(' Anna '))).toBe(12);
+  expect(hoursOf(await signIn('anna', { stay: true }))).toBe(720);
+  expect(await signIn('nobody')).toEqual(await signIn('anna', { password: 'wrong' }));
+});
+
+it("shows and signs out only a user's own devices, and keeps the one that changes the password", async () => {
+  await add('ben');
+  const [anna, ben, other] = [await signIn('anna'), await signIn('ben'), await signIn('ben')];
+  const devices = async () => (await as(ben).get<{ items: DeviceView[] }>('/v1/devices')).items.map(({ id }) => id);
+  expect(await devices()).toEqual([ben.id, other.id]);
+  await expect(as(ben).json('DELETE', `/v1/devices/${anna.id}`)).rejects.toThrow('no such device');
+  const change = (current: string) => as(ben).json('POST', '/v1/session/password', { current, password: PASSWORD });
+  await expect(change('wrong')).rejects.toThrow('is wrong');
+  await change(PASSWORD);
+  expect(await devices()).toEqual([ben.id]);
+});
+
+it.each(['sign-out ID', 'passwd ben --password-stdin', 'role ben operator', 'rm ben'])(
+  'ends sessions and streams with user %s',
+  async (line) => {
+    const session = await signIn('ben');
+    const stream = await as(session).stream('GET', '/v1/events?follow=true');
+    await Promise.all([expect(text(stream)).rejects.toThrow('aborted'), run(`user ${line.replace('ID', session.id)}`)]);
+    await expect(as(session).whoami()).rejects.toMatchObject({ code: 'unauthorized' });
+  },
+);
+
+it('blocks guesses from many addresses, but neither a signed-in device nor its address', async () => {
+  await add('cleo');
+  const session = await signIn('cleo', {}, '127.0.0.2');
+  for (let i = 0; i < 10; i++) expect((await signIn('cleo', { password: 'x' })).error?.code).toBe('unauthorized');
+  expect((await signIn('cleo')).error?.code).toBe('rate_limited');
+  expect((await as(session).whoami()).name).toBe('cleo');
+  expect((await signIn('cleo', {}, '127.0.0.2')).name).toBe('cleo');
+  await run('user passwd cleo --password-stdin');
+  expect((await signIn('cleo')).name).toBe('cleo');
+});
+
+it('says what a phone needs, and gives a code no more than its issuer has', async () => {
+  expect((await run('ui --qr')).stderr).toContain('ui --publish');
+  expect((await run('ui --publish address')).stderr).toContain('address set');
+  for (const bad of ['*.home.arpa', 'adress', '192.0.2.1'])
+    expect((await run(`ui --publish ${bad}`)).stderr).toContain('a name such as');
+  await run('ui --publish page.home.arpa');
+  const cleo = await signIn('cleo');
+  const create = (body: object, client = as(cleo)) => client.json<SignInLink>('POST', '/v1/sign-in-codes', body);
+  for (const body of [{ name: 'anna' }, { role: 'admin' }])
+    await expect(create(body)).rejects.toMatchObject({ code: 'forbidden' });
+  const { code } = await create({ stay: true });
+  expect(await open({ code })).toMatchObject({ name: 'cleo', role: 'viewer', expiresAt: cleo.expiresAt });
+  expect((await open({ code })).error?.code).toBe('unauthorized');
+  expect(hoursOf(await open({ code: (await create({ name: 'cleo', stay: true }, local())).code }))).toBe(720);
+  const pending = [await create({}), await create({ name: 'cleo' }, local())];
+  await run('user rm cleo');
+  for (const one of pending) expect((await open({ code: one.code })).error?.code).toBe('unauthorized');
+});
+
+it('keeps users through a rotation of the keys, and discloses no password or hash', async () => {
+  const anna = as(await signIn('anna'));
+  expect((await run('cluster rotate-keys --yes')).stdout).toContain('user passwd): anna');
+  expect((await run('audit')).stdout).toMatch(/ben .*POST \/v1\/session\/password/);
+  for (const path of ['users', 'devices', 'session', 'api-tokens', 'audit', 'events', 'export'])
+    expect(await text(await anna.stream('GET', `/v1/${path}`)), path).not.toMatch(/swordfish|"salt"|"hash"|user\/anna/);
+});
+
+it('limits the entries that a viewer can add to the audit log', async () => {
+  await add('dora');
+  const dora = as(await signIn('dora'));
+  const attempts = Array.from({ length: 41 }, () => dora.json('DELETE', '/v1/devices/none').catch(({ code }) => code));
+  expect(await Promise.all(attempts)).toContain('rate_limited');
+});
