@@ -37,6 +37,7 @@ const PAGES = new Map<string, [index: FunctionComponent, detail?: FunctionCompon
     ['offsite', [lazy(() => import('./pages/offsite.tsx'), 'Offsite')]],
     ['images', [lazy(() => import('./pages/images.tsx'), 'Images')]],
     ['secrets', [lazy(() => import('./pages/secrets.tsx'), 'Secrets')]],
+    ['users', [lazy(() => import('./pages/account.tsx'), 'Account')]],
     ['tokens', [lazy(() => import('./pages/tokens.tsx'), 'Tokens')]],
     ['deploy', [() => <Deploy name="task" />, Deploy]],
     ['jobs', [lazy(() => import('./pages/jobs.tsx'), 'Jobs'), lazy(() => import('./pages/job.tsx'), 'Job')]],

@@ -46,8 +46,8 @@ export function ConnectionBanner() {
       </div>
       {others.length === 0 && (
         <p>
-          No other peer has an address in reach (setting <code>api.listen</code>). Run <code>task-org ui</code> on
-          another machine.
+          At the cluster's address or domain, the page goes on by itself. No other peer has an address in reach (setting{' '}
+          <code>api.listen</code>), so otherwise run <code>task-org ui</code> on another machine.
         </p>
       )}
     </Notice>

@@ -8,6 +8,12 @@ import { type Children, ErrorNotice } from './layout.tsx';
 export const toast = new Store<{ text: string; isError?: boolean } | undefined>(undefined);
 export const textOf = (data: FormData, name: string): string => String(data.get(name) ?? '').trim();
 
+/** Throws on a page that came without TLS, as through somebody's own reverse proxy. Loopback counts as secure. */
+export function passwordOf(data: FormData): { password: string } {
+  if (!isSecureContext) throw new Error('A password is sent only over HTTPS. Open this page with https://.');
+  return { password: String(data.get('password')) };
+}
+
 export const linesOf = (data: FormData, name: string): string[] =>
   textOf(data, name)
     .split(/\s*\n\s*/)
@@ -38,6 +44,7 @@ interface FieldProps {
   rows?: number;
   options?: readonly string[];
   multiple?: boolean;
+  autocomplete?: 'username' | 'current-password' | 'new-password';
 }
 
 export function Field(props: FieldProps) {
@@ -61,7 +68,7 @@ export function Field(props: FieldProps) {
           type={type as 'text'}
           multiple={multiple}
           defaultValue={initial}
-          autocomplete="off"
+          autocomplete={props.autocomplete ?? 'off'}
           autocapitalize="off"
         />
       )}

@@ -12,6 +12,7 @@ const MENU = {
     ['', 'Overview', 'M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z'],
     ['machines', 'Machines', 'M2 2h12v5H2zM2 9h12v5H2zM4.5 4.5h1M4.5 11.5h1'],
     ['events', 'Events', 'M1 8h3l2-5 4 10 2-5h3'],
+    ['users', 'Users and devices', 'M8 2a3 3 0 0 0 0 6 3 3 0 0 0 0-6M2 15c0-6 12-6 12 0'],
     ['tokens', 'API tokens', 'M7 8a3 3 0 1 1-6 0 3 3 0 0 1 6 0h8v3M12 8v2'],
   ],
   Applications: [

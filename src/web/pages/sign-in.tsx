@@ -1,4 +1,5 @@
-import { Field, Form, textOf } from '../components/forms.tsx';
+import { useEffect, useState } from 'preact/hooks';
+import { Check, Field, Form, passwordOf, textOf } from '../components/forms.tsx';
 import { Card, ErrorNotice } from '../components/layout.tsx';
 import { call, sleep } from '../state/api.ts';
 import { forgetSession, identity, type Role, saveSession, sessionToken } from '../state/session.ts';
@@ -6,15 +7,13 @@ import { Store, useStore } from '../state/store.ts';
 
 const problem = new Store<Error | undefined>(undefined);
 
-async function signIn(credential: { code: string } | { token: string }): Promise<void> {
+async function signIn(
+  credential: { code: string } | { token: string } | { user: string; stay: boolean },
+): Promise<void> {
   problem.set(undefined);
-  const { token, name, role } = await call<{ token: string; name: string; role: Role }>(
-    'POST',
-    '/v1/session',
-    credential,
-  );
+  const { token, ...user } = await call<{ token: string; name: string; role: Role }>('POST', '/v1/session', credential);
   saveSession(token);
-  identity.set({ name, role });
+  identity.set(user);
 }
 
 export async function signOut(): Promise<void> {
@@ -40,18 +39,42 @@ export async function resumeSession(): Promise<void> {
   identity.set((sessionToken() && (await call<typeof identity.value>('GET', '/v1/session').catch(report))) || null);
 }
 
+const withPassword = async (form: FormData) =>
+  signIn({ user: textOf(form, 'username'), stay: form.has('stay'), ...passwordOf(form) });
+
 export function SignIn() {
+  const [usesPassword, setUsesPassword] = useState<boolean>();
+  useEffect(() => {
+    call<{ password: boolean }>('GET', '/v1/session/methods', undefined, AbortSignal.timeout(5000)).then(
+      ({ password }) => setUsesPassword(password),
+      () => setUsesPassword(false),
+    );
+  }, []);
+  const toggle = (
+    <button type="button" onClick={() => setUsesPassword(!usesPassword)}>
+      Use a {usesPassword ? 'token' : 'password'}
+    </button>
+  );
   return (
     <main class="sign-in">
       <h1>task-org</h1>
       <Card title="Sign in">
         <ErrorNotice error={useStore(problem)} />
-        <p>
-          Run <code>task-org ui</code> for a sign-in link, or enter a token.
-        </p>
-        <Form label="Sign in" onSubmit={(form) => signIn({ token: textOf(form, 'token') })}>
-          <Field label="API token" name="token" type="password" required />
-        </Form>
+        {usesPassword && (
+          <Form label="Sign in" onSubmit={withPassword} buttons={toggle}>
+            <Field label="User name" name="username" autocomplete="username" required />
+            <Field label="Password" name="password" type="password" autocomplete="current-password" required />
+            <Check name="stay" label="Stay signed in for 30 days" />
+          </Form>
+        )}
+        {usesPassword === false && (
+          <Form label="Sign in" onSubmit={(form) => signIn({ token: textOf(form, 'token') })} buttons={toggle}>
+            <p>
+              Run <code>task-org ui</code> for a sign-in link, or enter a token.
+            </p>
+            <Field label="API token" name="token" type="password" required />
+          </Form>
+        )}
       </Card>
     </main>
   );

@@ -15,9 +15,16 @@ export const connectionError = new Store<Error | undefined>(undefined);
 /** For pages, which are rendered only after the first update. */
 export const useCluster = (): WatchUpdate => useStore(cluster) as WatchUpdate;
 
+/** Aborted and replaced when the peer falls silent, since a request that it had received would wait for minutes. */
+export let contact = new AbortController();
+
 async function readUpdates(signal: AbortSignal): Promise<void> {
   const silence = new AbortController();
-  const watchdog = () => setTimeout(() => silence.abort(new Error('The peer does not answer.')), SILENCE_MS);
+  const watchdog = () =>
+    setTimeout(() => {
+      for (const one of [silence, contact]) one.abort(new Error('The peer does not answer.'));
+      contact = new AbortController();
+    }, SILENCE_MS);
   let timer = watchdog();
   const tasks = new Map<string, TaskView>();
   try {

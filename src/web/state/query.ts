@@ -1,6 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 import { call, sleep } from './api.ts';
-import { cluster } from './cluster.ts';
+import { cluster, contact } from './cluster.ts';
 
 const CHECK_MS = 250;
 
@@ -29,7 +29,7 @@ export function useQuery<T>(path: string, { everyMs, load = get }: Options<T> = 
         const applied = cluster.value?.applied;
         let dueAt = performance.now() + (everyMs ?? 2000);
         try {
-          data = await load(path, signal);
+          data = await load(path, AbortSignal.any([signal, contact.signal]));
           if (!signal.aborted) setState({ path, data });
         } catch (error) {
           if (!signal.aborted) setState({ path, data, error: error as Error });

@@ -7,7 +7,7 @@ const KEY = 'task-org.session';
 export const ROLES: readonly Role[] = ['viewer', 'submitter', 'operator', 'admin'];
 
 /** Undefined until the peer has answered, null when signed out. */
-export const identity = new Store<{ name: string; role: Role } | null | undefined>(undefined);
+export const identity = new Store<{ name: string; role: Role; isUser?: boolean } | null | undefined>(undefined);
 
 /** Only decides what to show. The peer checks every request. */
 export const can = (role: Role): boolean => ROLES.indexOf(identity.value?.role ?? 'viewer') >= ROLES.indexOf(role);
