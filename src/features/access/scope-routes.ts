@@ -133,6 +133,7 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'GET /v1/endpoints': OPEN,
   'GET /v1/ca': OPEN,
   'GET /v1/session': OPEN,
+  'GET /v1/session/methods': OPEN,
   'DELETE /v1/session': OPEN,
 
   'GET /v1/stacks': ownItems('name'),
