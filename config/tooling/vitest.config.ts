@@ -21,6 +21,7 @@ const SLOW_UNITS = [
   'features/{chains,strategies}/simulated',
   'features/backup/{large-standby,rolled-back,rot,system-calls}',
   'features/domains/issuer',
+  'features/files/tree',
   'features/images/update-checks',
   'features/rollout/large-edit',
   'features/export/repository/safety',

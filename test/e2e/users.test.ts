@@ -38,33 +38,33 @@ beforeAll(async () => {
 afterAll(() => cluster.dispose());
 
 it('adds a user, who signs in for 12 hours or 30 days', async () => {
-  expect((await run('user add anna')).stderr).toContain('--password-stdin');
-  expect((await run('user add Anna --role admin --password-stdin')).stdout).toBe('anna\n');
-  expect((await run('user ls')).stdout).toMatch(/anna +admin/);
+  expect((await run('user add owner')).stderr).toContain('--password-stdin');
+  expect((await run('user add Owner --role admin --password-stdin')).stdout).toBe('owner\n');
+  expect((await run('user ls')).stdout).toMatch(/owner +admin/);
   await expect(add('Zoë B')).rejects.toThrow('a-z, 0-9');
-  await expect(add('ANNA')).rejects.toThrow('has that name');
-  await expect(local().tokens.create({ name: 'anna', role: 'viewer' })).rejects.toThrow('has that name');
-  expect(hoursOf(await signIn(' Anna '))).toBe(12);
-  expect(hoursOf(await signIn('anna', { stay: true }))).toBe(720);
-  expect(await signIn('nobody')).toEqual(await signIn('anna', { password: 'wrong' }));
+  await expect(add('OWNER')).rejects.toThrow('has that name');
+  await expect(local().tokens.create({ name: 'owner', role: 'viewer' })).rejects.toThrow('has that name');
+  expect(hoursOf(await signIn(' Owner '))).toBe(12);
+  expect(hoursOf(await signIn('owner', { stay: true }))).toBe(720);
+  expect(await signIn('nobody')).toEqual(await signIn('owner', { password: 'wrong' }));
 });
 
 it("shows and signs out only a user's own devices, and keeps the one that changes the password", async () => {
-  await add('ben');
-  const [anna, ben, other] = [await signIn('anna'), await signIn('ben'), await signIn('ben')];
-  const devices = async () => (await as(ben).get<{ items: DeviceView[] }>('/v1/devices')).items.map(({ id }) => id);
-  expect(await devices()).toEqual([ben.id, other.id]);
-  await expect(as(ben).json('DELETE', `/v1/devices/${anna.id}`)).rejects.toThrow('no such device');
-  const change = (current: string) => as(ben).json('POST', '/v1/session/password', { current, password: PASSWORD });
+  await add('family');
+  const [owner, family, other] = [await signIn('owner'), await signIn('family'), await signIn('family')];
+  const devices = async () => (await as(family).get<{ items: DeviceView[] }>('/v1/devices')).items.map(({ id }) => id);
+  expect(await devices()).toEqual([family.id, other.id]);
+  await expect(as(family).json('DELETE', `/v1/devices/${owner.id}`)).rejects.toThrow('no such device');
+  const change = (current: string) => as(family).json('POST', '/v1/session/password', { current, password: PASSWORD });
   await expect(change('wrong')).rejects.toThrow('is wrong');
   await change(PASSWORD);
-  expect(await devices()).toEqual([ben.id]);
+  expect(await devices()).toEqual([family.id]);
 });
 
-it.each(['sign-out ID', 'passwd ben --password-stdin', 'role ben operator', 'rm ben'])(
+it.each(['sign-out ID', 'passwd family --password-stdin', 'role family operator', 'rm family'])(
   'ends sessions and streams with user %s',
   async (line) => {
-    const session = await signIn('ben');
+    const session = await signIn('family');
     const stream = await as(session).stream('GET', '/v1/events?follow=true');
     await Promise.all([expect(text(stream)).rejects.toThrow('aborted'), run(`user ${line.replace('ID', session.id)}`)]);
     await expect(as(session).whoami()).rejects.toMatchObject({ code: 'unauthorized' });
@@ -72,14 +72,14 @@ it.each(['sign-out ID', 'passwd ben --password-stdin', 'role ben operator', 'rm 
 );
 
 it('blocks guesses from many addresses, but neither a signed-in device nor its address', async () => {
-  await add('cleo');
-  const session = await signIn('cleo', {}, '127.0.0.2');
-  for (let i = 0; i < 10; i++) expect((await signIn('cleo', { password: 'x' })).error?.code).toBe('unauthorized');
-  expect((await signIn('cleo')).error?.code).toBe('rate_limited');
-  expect((await as(session).whoami()).name).toBe('cleo');
-  expect((await signIn('cleo', {}, '127.0.0.2')).name).toBe('cleo');
-  await run('user passwd cleo --password-stdin');
-  expect((await signIn('cleo')).name).toBe('cleo');
+  await add('guest');
+  const session = await signIn('guest', {}, '127.0.0.2');
+  for (let i = 0; i < 10; i++) expect((await signIn('guest', { password: 'x' })).error?.code).toBe('unauthorized');
+  expect((await signIn('guest')).error?.code).toBe('rate_limited');
+  expect((await as(session).whoami()).name).toBe('guest');
+  expect((await signIn('guest', {}, '127.0.0.2')).name).toBe('guest');
+  await run('user passwd guest --password-stdin');
+  expect((await signIn('guest')).name).toBe('guest');
 });
 
 it('says what a phone needs, and gives a code no more than its issuer has', async () => {
@@ -88,25 +88,27 @@ it('says what a phone needs, and gives a code no more than its issuer has', asyn
   for (const bad of ['*.home.arpa', 'adress', '192.0.2.1'])
     expect((await run(`ui --publish ${bad}`)).stderr).toContain('a name such as');
   await run('ui --publish page.home.arpa');
-  const cleo = await signIn('cleo');
-  const create = (body: object, client = as(cleo)) => client.json<SignInLink>('POST', '/v1/sign-in-codes', body);
-  for (const body of [{ name: 'anna' }, { role: 'admin' }])
+  const guest = await signIn('guest');
+  const create = (body: object, client = as(guest)) => client.json<SignInLink>('POST', '/v1/sign-in-codes', body);
+  for (const body of [{ name: 'owner' }, { role: 'admin' }])
     await expect(create(body)).rejects.toMatchObject({ code: 'forbidden' });
   const { code } = await create({ stay: true });
-  expect(await open({ code })).toMatchObject({ name: 'cleo', role: 'viewer', expiresAt: cleo.expiresAt });
+  expect(await open({ code })).toMatchObject({ name: 'guest', role: 'viewer', expiresAt: guest.expiresAt });
   expect((await open({ code })).error?.code).toBe('unauthorized');
-  expect(hoursOf(await open({ code: (await create({ name: 'cleo', stay: true }, local())).code }))).toBe(720);
-  const pending = [await create({}), await create({ name: 'cleo' }, local())];
-  await run('user rm cleo');
+  expect(hoursOf(await open({ code: (await create({ name: 'guest', stay: true }, local())).code }))).toBe(720);
+  const pending = [await create({}), await create({ name: 'guest' }, local())];
+  await run('user rm guest');
   for (const one of pending) expect((await open({ code: one.code })).error?.code).toBe('unauthorized');
 });
 
 it('keeps users through a rotation of the keys, and discloses no password or hash', async () => {
-  const anna = as(await signIn('anna'));
-  expect((await run('cluster rotate-keys --yes')).stdout).toContain('user passwd): anna');
-  expect((await run('audit')).stdout).toMatch(/ben .*POST \/v1\/session\/password/);
+  const owner = as(await signIn('owner'));
+  expect((await run('cluster rotate-keys --yes')).stdout).toContain('user passwd): owner');
+  expect((await run('audit')).stdout).toMatch(/family .*POST \/v1\/session\/password/);
   for (const path of ['users', 'devices', 'session', 'api-tokens', 'audit', 'events', 'export'])
-    expect(await text(await anna.stream('GET', `/v1/${path}`)), path).not.toMatch(/swordfish|"salt"|"hash"|user\/anna/);
+    expect(await text(await owner.stream('GET', `/v1/${path}`)), path).not.toMatch(
+      /swordfish|"salt"|"hash"|user\/owner/,
+    );
 });
 
 it('limits the entries that a viewer can add to the audit log', async () => {

@@ -12,6 +12,7 @@ import { type ImageRecipes, install, loadImages } from '../fixtures/example-imag
 import { createHostLab } from '../fixtures/host-lab.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { scanElement, scanTerminal } from '../fixtures/qr-code.ts';
+import { readFileSync } from 'node:fs';
 
 // Chromium at a phone's size, on a host outside the cluster. The tests build on each other.
 
@@ -23,6 +24,12 @@ const [AT_ADDRESS, AT_DOMAIN] = [`https://${FLOATING}:7444`, `https://${DOMAIN}`
 const PASSWORD = 'crème brûlée for two';
 const PHONE = { width: 390, height: 844 };
 const BUSYBOX = 'busybox:1.36-musl';
+const ALBUM = `
+services:
+  web: {image: '${BUSYBOX}', init: true, command: busybox httpd -f -h /www, ports: ['8080:80'], volumes: ['photos:/www:ro']}
+  upload: {image: '${BUSYBOX}', init: true, command: sleep 9999, volumes: ['photos:/uploads']}
+volumes: {photos: {}}
+`;
 const IMAGES: ImageRecipes = {
   ...CADDY_IMAGE,
   [BUSYBOX]: (root) => {
@@ -73,7 +80,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await page.locator('#proceed-link').click();
     return page;
   }
-  async function signIn(page: Page, name = 'Anna ', password = PASSWORD): Promise<void> {
+  async function signIn(page: Page, name = 'Owner ', password = PASSWORD): Promise<void> {
     await page.getByLabel('User name').fill(name);
     await page.getByLabel('Password').fill(password);
     await page.getByLabel('Stay signed in for 30 days').check();
@@ -113,7 +120,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await loadImages(lab, HOSTS, IMAGES);
     await cluster.form();
     browser = await launchBrowser({ lab, host: OUTSIDE, address: FLOATING });
-    await vi.waitFor(() => taskOrg('user add anna --role admin --password-stdin', PASSWORD), WAIT);
+    await vi.waitFor(() => taskOrg('user add owner --role admin --password-stdin', PASSWORD), WAIT);
     await vi.waitFor(() => taskOrg(`address set ${FLOATING}`), WAIT);
     await lab.run(OUTSIDE, ['tee', `${lab.homeInside}/ca.pem`], { input: await taskOrg('ca') });
   }, 300_000);
@@ -128,8 +135,8 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
   });
 
   it.each([
-    ['address', AT_ADDRESS, 'ben'],
-    [DOMAIN, AT_DOMAIN, 'cleo'],
+    ['address', AT_ADDRESS, 'family'],
+    [DOMAIN, AT_DOMAIN, 'guest'],
   ])('stays signed in at %s through a power cut', async (where, url, newUser) => {
     expect(await taskOrg(`ui --publish ${where}`)).toBe(`${url}\n`);
     await expect.poll(() => curl(url), WAIT).toContain('<html');
@@ -147,24 +154,24 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await page.getByText('User added').waitFor();
     await page.reload();
     await page.getByText(newUser, { exact: true }).waitFor();
-    expect(await taskOrg('audit')).toMatch(new RegExp(`anna +${lab.address(OUTSIDE)} +POST /v1/users ${newUser}`));
+    expect(await taskOrg('audit')).toMatch(new RegExp(`owner +${lab.address(OUTSIDE)} +POST /v1/users ${newUser}`));
   });
 
   it("signs in once with a QR code from another machine's terminal", async () => {
     const serving = await holder();
     const url = scanTerminal(
       await taskOrg(
-        'ui --qr --user cleo',
+        'ui --qr --user guest',
         '',
         HOSTS.find((host) => host !== serving),
       ),
     );
     const page = await openPhone(url);
-    await page.getByText('cleo · viewer').waitFor({ state: 'attached' });
+    await page.getByText('guest · viewer').waitFor({ state: 'attached' });
     await (await openPhone(url)).getByText('used already').waitFor();
     const admin = await openPhone(`${AT_DOMAIN}/#/users`);
     await signIn(admin);
-    await admin.getByRole('row', { name: 'cleo' }).getByRole('button', { name: 'Change role' }).click();
+    await admin.getByRole('row', { name: 'guest' }).getByRole('button', { name: 'Change role' }).click();
     await admin.getByLabel('Role', { exact: true }).selectOption('operator');
     await button(admin, 'Change role').click();
     await page.getByLabel('User name').waitFor();
@@ -173,10 +180,10 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
 
   it('lets a viewer sign in a second phone, sign it out, and change the password', async () => {
     const page = await openPhone(`${AT_DOMAIN}/#/users`);
-    await signIn(page, 'ben');
+    await signIn(page, 'family');
     await button(page, 'Sign in a phone').click();
     const second = await openPhone(await scanElement(page.getByLabel('QR code')));
-    await second.getByText('ben · viewer').waitFor({ state: 'attached' });
+    await second.getByText('family · viewer').waitFor({ state: 'attached' });
     await checkView(page, 'qr-code');
     await button(page, 'Sign out').click();
     await second.getByLabel('User name').waitFor();
@@ -185,12 +192,50 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await page.getByLabel('New password').fill(' with spaces around ');
     await button(page, 'Change my password').click();
     await page.getByText('Password changed').waitFor();
-    await signIn(second, 'ben', ' with spaces around ');
+    await signIn(second, 'family', ' with spaces around ');
+  });
+
+  it("puts back a deleted photo's earlier version, which the application serves through a power cut", async () => {
+    const project = `${lab.homeInside}/album`;
+    await lab.run(1, ['sh', '-c', `mkdir ${project} && cat >${project}/compose.yaml`], { input: ALBUM });
+    await taskOrg(`up -d -f ${project}/compose.yaml --replication sync`);
+    const inAlbum = (script: string) => taskOrg('exec -i album-upload sh -e', script);
+    const [original = '', edited = ''] = ['original', 'edited'].map((name) =>
+      Buffer.concat([readFileSync('docs/overview.png'), Buffer.from(name)]).toString('base64'),
+    );
+    const served = async (name: string): Promise<string> =>
+      (await lab.exec(OUTSIDE, ['sh', '-c', `curl --noproxy '*' -fsm 5 ${FLOATING}:8080/${name} | base64 -w0`])).stdout;
+    for (const version of [original, edited]) {
+      await inAlbum(`echo ${version} | busybox base64 -d >/uploads/cat.png`);
+      await expect.poll(async () => (await served('cat.png')) === version, WAIT).toBe(true);
+      await taskOrg('backup now album-web');
+    }
+    await inAlbum('busybox rm /uploads/cat.png; echo later >/uploads/note');
+    expect(await served('cat.png')).toBe('');
+
+    const page = await openPhone(AT_DOMAIN);
+    const link = (name: string | RegExp) => page.getByRole('link', { name }).first().click();
+    await signIn(page);
+    await go(page, 'Tasks');
+    for (const name of ['album-web', /^Files$/, 'Deleted', 'cat.png']) await link(name);
+    await expect.poll(() => page.getByRole('button', { name: 'Put back' }).count(), WAIT).toBe(2);
+    await checkView(page, 'versions');
+    await button(page, 'Put back').click();
+    await page.getByRole('dialog').getByRole('img', { name: 'cat.png' }).waitFor();
+    await page.getByRole('dialog').getByRole('button', { name: 'Put back' }).click();
+    await page.getByText('cat.png is back').waitFor();
+    const isRestored = async () => (await served('cat.png')) === original && atob(await served('note')) === 'later\n';
+    await expect.poll(isRestored, WAIT).toBe(true);
+
+    await cutPower(page);
+    await expect.poll(isRestored, WAIT).toBe(true);
+    for (const name of [/^Files$/, /^photos/, 'cat.png']) await link(name);
+    await page.getByText('The present version').waitFor();
   });
 
   it('believes no claimed address, shares its name with no task, and closes again', async () => {
     await taskOrg(`ui --publish address,${DOMAIN}`);
-    const body = JSON.stringify({ user: 'anna', password: PASSWORD });
+    const body = JSON.stringify({ user: 'owner', password: PASSWORD });
     for (const url of [AT_ADDRESS, AT_DOMAIN]) {
       await expect
         .poll(() => curl('--json', body, '-H', `X-Forwarded-For: ${LAN}.99`, `${url}/v1/session`), WAIT)

@@ -53,7 +53,7 @@ export function userCommands(program: Command): void {
       .addHelpText('after', examples(`task-org user ${example}`));
   const path = (name: string): string => `/v1/users/${encodeURIComponent(name)}`;
 
-  const add = verb('add <name>', 'add a user, and ask for their password', 'add anna --role admin').addOption(
+  const add = verb('add <name>', 'add a user, and ask for their password', 'add owner --role admin').addOption(
     new Option('--role <role>', 'what the user may do').choices(ROLES).default('viewer'),
   );
   clientAction(add.option(...STDIN_FLAG), async (client, name: string, options: Options) => {
@@ -63,12 +63,12 @@ export function userCommands(program: Command): void {
   clientAction(listOptions(verb('ls', 'list users', 'ls')), async (client, options: ListOptions) =>
     printList<UserView>(await client.get('/v1/users'), USER_COLUMNS, ({ name }) => name, options),
   );
-  const passwd = verb('passwd <name>', "set a user's password, and sign out their devices", 'passwd anna');
+  const passwd = verb('passwd <name>', "set a user's password, and sign out their devices", 'passwd owner');
   clientAction(passwd.option(...STDIN_FLAG), async (client, name: string, options: Options) => {
     await client.json('POST', path(name), { password: await readPassword(client, options) });
     print(userName(name));
   });
-  const setRole = verb('role <name>', "change a user's role, and sign out their devices", 'role anna operator');
+  const setRole = verb('role <name>', "change a user's role, and sign out their devices", 'role owner operator');
   clientAction(
     setRole.addArgument(new Argument('<role>').choices(ROLES)),
     async (client, name: string, role: string) => {
@@ -77,13 +77,13 @@ export function userCommands(program: Command): void {
     },
   );
   clientAction(
-    verb('rm <name>', 'remove a user, and sign out their devices', 'rm anna'),
+    verb('rm <name>', 'remove a user, and sign out their devices', 'rm owner'),
     async (client, name: string) => {
       await client.json('DELETE', path(name));
       print(userName(name));
     },
   );
-  const devices = listOptions(verb('devices', 'list signed-in devices', 'devices --filter name=anna'));
+  const devices = listOptions(verb('devices', 'list signed-in devices', 'devices --filter name=owner'));
   clientAction(devices, async (client, options: ListOptions) =>
     printList<DeviceView>(await client.get('/v1/devices'), DEVICE_COLUMNS, ({ id }) => id, options),
   );
