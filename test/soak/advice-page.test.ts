@@ -139,7 +139,7 @@ describe.skipIf(lacks('soak', 'program:chromium', 'root'))('advice in the page',
     await row('project files').getByText('./my photos').waitFor();
     for (const name of [/(^|, )db(,|$)/, /\.\/my photos,|, \.\/my photos/, /\/cache/])
       await page.locator('[data-label=Name]').getByText(name).waitFor();
-    expect(await page.locator('main').innerText()).not.toMatch(/[0-9a-f]{8}/);
+    expect(await page.locator('main').textContent()).not.toMatch(/[0-9a-f]{8}/);
   });
 
   it('passes --force-recreate and --binds-on', async () => {

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { Closed } from '../../model/record-schemas.ts';
 import { Name } from '../access/model.ts';
-import { ALERT_TYPES, FIRST_ALERT_TYPES } from './text.ts';
+import { ALERT_TYPES, FIRST_ALERT_TYPES } from './core-alert-types.ts';
 
 export { ALERT_TYPES, FIRST_ALERT_TYPES };
 /** These report an event, so no message follows when they are resolved. */
