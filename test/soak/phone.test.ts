@@ -27,7 +27,7 @@ const BUSYBOX = 'busybox:1.36-musl';
 const ALBUM = `
 services:
   web: {image: '${BUSYBOX}', init: true, command: busybox httpd -f -h /www, ports: ['8080:80'], volumes: ['photos:/www:ro']}
-  upload: {image: '${BUSYBOX}', init: true, command: sleep 9999, volumes: ['photos:/uploads']}
+  upload: {image: '${BUSYBOX}', init: true, command: sleep 9999, volumes: ['photos:/uploads', './thumbs:/uploads/thumbs']}
 volumes: {photos: {}}
 `;
 const IMAGES: ImageRecipes = {
@@ -45,13 +45,15 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
   let browser: Browser;
 
   const alive = (): number[] => HOSTS.filter((host) => lab.isUp(host));
-  async function taskOrg(line: string, input = '', host = alive()[0] ?? 1): Promise<string> {
+  async function run(line: string, input = '', host = alive()[0] ?? 1) {
     const program = [process.execPath, join(dirname(peerProgram()), 'task-org.js')];
     const command = [...program, '--data-dir', `${lab.homeInside}/task-org`, ...line.split(' ')];
     const { code, stdout, stderr } = await lab.exec(host, command, { input, timeoutMs: 200_000 });
     if (code !== 0) throw new Error(`${line}: ${stdout}${stderr}`);
-    return stdout;
+    return { stdout, stderr };
   }
+  const taskOrg = async (...args: Parameters<typeof run>) => (await run(...args)).stdout;
+  const notes = async (line: string) => (await run(line)).stderr;
   async function holder(): Promise<number> {
     const addresses = await Promise.all(alive().map((host) => lab.run(host, ['ip', 'address'])));
     return alive().find((_, i) => addresses[i]?.includes(`${FLOATING}/`)) ?? 0;
@@ -173,7 +175,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await signIn(admin);
     await admin.getByRole('row', { name: 'guest' }).getByRole('button', { name: 'Change role' }).click();
     await admin.getByLabel('Role', { exact: true }).selectOption('operator');
-    await button(admin, 'Change role').click();
+    await admin.getByRole('dialog').getByRole('button', { name: 'Change role' }).click();
     await page.getByLabel('User name').waitFor();
     await checkView(admin, 'users');
   });
@@ -197,7 +199,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
 
   it("puts back a deleted photo's earlier version, which the application serves through a power cut", async () => {
     const project = `${lab.homeInside}/album`;
-    await lab.run(1, ['sh', '-c', `mkdir ${project} && cat >${project}/compose.yaml`], { input: ALBUM });
+    await lab.run(1, ['sh', '-c', `mkdir -p ${project}/thumbs && cat >${project}/compose.yaml`], { input: ALBUM });
     await taskOrg(`up -d -f ${project}/compose.yaml --replication sync`);
     const inAlbum = (script: string) => taskOrg('exec -i album-upload sh -e', script);
     const [original = '', edited = ''] = ['original', 'edited'].map((name) =>
@@ -208,7 +210,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     for (const version of [original, edited]) {
       await inAlbum(`echo ${version} | busybox base64 -d >/uploads/cat.png`);
       await expect.poll(async () => (await served('cat.png')) === version, WAIT).toBe(true);
-      await taskOrg('backup now album-web');
+      await taskOrg('backup now album-upload.volumes');
     }
     await inAlbum('busybox rm /uploads/cat.png; echo later >/uploads/note');
     expect(await served('cat.png')).toBe('');
@@ -218,7 +220,7 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await signIn(page);
     await go(page, 'Tasks');
     for (const name of ['album-web', /^Files$/, 'Deleted', 'cat.png']) await link(name);
-    await expect.poll(() => page.getByRole('button', { name: 'Put back' }).count(), WAIT).toBe(2);
+    await expect.poll(() => page.getByRole('listitem').getByRole('button', { name: 'Put back' }).count(), WAIT).toBe(2);
     await checkView(page, 'versions');
     await button(page, 'Put back').click();
     await page.getByRole('dialog').getByRole('img', { name: 'cat.png' }).waitFor();
@@ -231,6 +233,26 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     await expect.poll(isRestored, WAIT).toBe(true);
     for (const name of [/^Files$/, /^photos/, 'cat.png']) await link(name);
     await page.getByText('The present version').waitFor();
+  });
+
+  it('finds the files of a nested mount, and restores them without moving the group', async () => {
+    const machine = async () => /node\d/.exec(await taskOrg('ps --filter name=album-web'))?.[0];
+    const inAlbum = (script: string) => taskOrg('exec -i album-upload sh -e', script);
+    await inAlbum('echo small >/uploads/thumbs/cat');
+    await taskOrg('backup now album-upload.volumes');
+    await inAlbum('busybox rm /uploads/thumbs/cat');
+    expect((await taskOrg('volume files album-upload')).match(/\S+ +\S+$/gm)?.sort()).toEqual([
+      '/uploads/  (photos)',
+      '/uploads/thumbs/  (./thumbs)',
+    ]);
+    expect(await taskOrg('volume files album-upload:/uploads --deleted')).toMatch(/ \/uploads\/thumbs\/cat\n$/);
+    expect(await notes('volume restore album-upload:/uploads --at 0s --dry-run')).toContain(
+      '/uploads/thumbs is another',
+    );
+    expect(await notes('backup ls album-web')).toContain('name album-upload.volumes');
+    const before = await machine();
+    await taskOrg('volume restore album-upload:/uploads/thumbs/cat --yes');
+    expect([await inAlbum('cat /uploads/thumbs/cat'), (await machine()) ?? 'none']).toEqual(['small\n', before]);
   });
 
   it('believes no claimed address, shares its name with no task, and closes again', async () => {

@@ -216,6 +216,7 @@ interface Score {
   readonly data: DataScore;
   /** It has an in-sync copy of a replicated volume, so no backup is restored. Only for the explanation. */
   readonly isInSync: boolean;
+  readonly leavesFiles: number;
   readonly standbyPercent: number;
   readonly ofStack: number;
   readonly imageMissing: number;
@@ -249,6 +250,7 @@ function scoreOf({ request, spec, image, need }: Prepared, { candidate, images, 
     ofTask: candidate.replicasOf.get(request.taskId) ?? 0,
     data,
     isInSync: request.inSync !== undefined,
+    leavesFiles: request.data?.replacedOn === candidate.id ? 0 : 1,
     standbyPercent: candidate.standbys ? standbyPercent(candidate, dataSetOf(spec.name, request.slot)) : 0,
     ofStack: candidate.replicasOf.get(stackKey(spec) ?? '') ?? 0,
     imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, candidate)) ? 1 : 0,
@@ -272,6 +274,7 @@ function compareScore(a: Score, b: Score): number {
     a.slowDisk - b.slowDisk ||
     a.lacksCpu - b.lacksCpu ||
     DATA_ORDER[a.data] - DATA_ORDER[b.data] ||
+    a.leavesFiles - b.leavesFiles ||
     b.standbyPercent - a.standbyPercent ||
     a.ofStack - b.ofStack ||
     a.imageMissing - b.imageMissing ||

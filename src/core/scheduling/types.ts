@@ -100,6 +100,8 @@ export interface DataPlaces {
   readonly holders: readonly NodeId[];
   /** A machine where that backup is being prefetched, or was left by a move, so the slot can start there at once. */
   readonly ahead?: NodeId;
+  /** The machine that ran the slot until an operator replaced its data. Most of its files are usually still right. */
+  readonly replacedOn?: NodeId | undefined;
   /** Of the newest backup. */
   readonly sizeBytes?: number;
 }

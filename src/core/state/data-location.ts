@@ -91,6 +91,7 @@ function placesOf(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | und
     holders: newest?.holders ?? [],
     sizeBytes: newest?.sizeBytes ?? 0,
   };
+  if (newest?.chosen && places.ranLast === undefined) return { ...places, replacedOn: lastHolder(task, slot) };
   // The slot moved and has not been backed up since, so its previous machine still has the data restored.
   const hasMoved = newest !== undefined && !newest.chosen && newest.source !== places.ranLast;
   return hasMoved ? { ...places, ahead: newest.source } : places;

@@ -1,20 +1,23 @@
+import { posix } from 'node:path';
 import { type Command, Option } from 'commander';
 import type { ApiClient } from '../../client/api-client.ts';
 import { queryString } from '../../client/query-string.ts';
+import { untilTask } from '../../client/wait.ts';
 import { type DataSetId, partsOfDataSet } from '../../model/backups.ts';
+import { isBelow } from '../../model/data-paths.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { quoteWord } from '../../model/shell-words.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
 import type { VolumeDetail } from '../../services/api/schemas-data.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
 import { bytes, note, print, printWarnings, shortId, utcTime } from '../../terminal/output.ts';
 import { notePointInTime, parsePointInTime } from '../../terminal/point-in-time.ts';
-import { showProgress } from '../../terminal/progress.ts';
-import { printReplaced } from '../../terminal/replaced-data.ts';
 import {
   type Differences,
   type Entries,
   type FileView,
+  type MountPoint,
   PAGE_ROWS,
   type RestorePlan,
   type Snapshots,
@@ -22,8 +25,10 @@ import {
 } from './schemas.ts';
 import { changesAnything, describePlan, RESTORE_VERBS } from './text.ts';
 
+const START_MS = 10 * 60_000;
+
 interface Flags {
-  readonly backup?: string;
+  readonly backup?: string | undefined;
   readonly at?: string;
   readonly offsite?: true;
   readonly search?: string;
@@ -43,7 +48,7 @@ function placeOf(client: ApiClient, text: string) {
   const base = `/v1/volumes/${encodeURIComponent(task)}`;
   const get = <T>(route: string, query: Parameters<typeof queryString>[0]) =>
     client.get<T>(`${base}/${route}${queryString(query)}`);
-  return { client, base, get, path: path === '/' ? '' : path };
+  return { client, task, base, get, path: path === '/' ? '' : path };
 }
 
 /** The snapshot that `--backup` or `--at` names. Without them, the newest backup is first brought up to date. */
@@ -71,23 +76,40 @@ async function chooseSnapshot({ client, get }: Place, { backup, at, offsite }: F
   });
 }
 
-/** Lines have fixed columns, as in `ls -ln`, so that a long listing needs no memory. */
-function describeFile({ path, kind, mode, uid, gid, sizeBytes, modifiedAt, target }: FileView): string {
-  const size = kind === 'file' ? bytes(sizeBytes) : '-';
-  const name = path + (kind === 'directory' ? '/' : target && ` -> ${target}`);
+const toBytes = (character: string): string => Buffer.from(character).toString('hex').replace(/../g, '\\x$&');
+
+/** The columns are fixed, as in `ls -ln`, so that a long listing needs no memory. The path can be used as it is printed. */
+function describeFile(
+  { path, kind, mode, uid, gid, sizeBytes, modifiedAt, target }: FileView,
+  points: readonly MountPoint[],
+): string {
+  const point = points.find(
+    (one) => isBelow(path, one.path) && !points.some(({ hides }) => hides && path.startsWith(`${hides}/`)),
+  );
+  const seen = point ? point.at + path.slice(point.path.length) : path;
   return [
     mode.toString(8).padStart(4, '0'),
     `${uid}:${gid}`.padEnd(9),
-    size.padStart(10),
-    utcTime(modifiedAt),
-    name,
+    (kind === 'file' ? bytes(sizeBytes) : '-').padStart(10),
+    utcTime(modifiedAt).slice(0, -4),
+    seen.replace(/[^ -~]/gu, (one) => (escapeLine(one) === one ? one : toBytes(one))) +
+      { file: '', directory: '/', link: ` -> ${target}`, other: '|' }[kind],
   ].join('  ');
 }
 
-async function listPath({ get }: Place, path: string, backup: string | undefined, flags: Flags): Promise<void> {
-  const { versions, deleted, since, search, offsite, format } = flags;
+/** A snapshot's volumes, with the mount points of the task that the user has named. */
+async function volumesIn({ get, task }: Place, backup: string | undefined): Promise<Entries> {
+  const top = await get<Entries>('entries', { backup });
+  return {
+    ...top,
+    mountPoints: top.mountPoints.filter((one) => [task, task.replace(/\.\d+$/, '')].includes(one.task)),
+  };
+}
+
+async function listPath({ get }: Place, path: string, points: readonly MountPoint[], flags: Flags): Promise<void> {
+  const { backup, versions, deleted, since, search, offsite, format } = flags;
   const show = (row: FileView, ...before: string[]): void =>
-    print(format === 'json' ? JSON.stringify(row) : escapeLine([...before, describeFile(row)].join('  ')));
+    print(format === 'json' ? JSON.stringify(row) : escapeLine([...before, describeFile(row, points)].join('  ')));
   if (versions || deleted) {
     const { items, warnings } = await get<Versions>(versions ? 'versions' : 'deleted', { path, offsite });
     if (versions && items.length === 0)
@@ -97,7 +119,7 @@ async function listPath({ get }: Place, path: string, backup: string | undefined
     for (const one of items) {
       const { lastSeen } = one;
       const seen = lastSeen.newest ? 'present' : `${lastSeen.kind} ${utcTime(lastSeen.at)}`;
-      show(one, lastSeen.kind === 'offsite' ? one.backup : shortId(one.backup), seen.padEnd(27));
+      show(one, lastSeen.kind === 'offsite' ? one.backup : shortId(one.backup), seen.padEnd(31));
     }
     return printWarnings(warnings);
   }
@@ -120,16 +142,22 @@ async function listFiles(client: ApiClient, text: string, flags: Flags): Promise
   const place = placeOf(client, text);
   const { offsite, at, versions, deleted, search, since, format } = flags;
   const backup = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? '0s' } : flags);
-  if (place.path !== '') return await listPath(place, place.path, backup, flags);
-  const { items, mounts } = await place.get<Entries>('entries', { backup });
+  const { items, mounts, mountPoints } = await volumesIn(place, backup);
+  const list = (path: string): Promise<void> => listPath(place, path, mountPoints, { ...flags, backup });
+  if (place.path !== '') {
+    await list(place.path);
+    const nested = mountPoints.filter((one) => one.at.startsWith(posix.join(place.path, '/')));
+    if (deleted || search || since) for (const { path } of nested) await list(path);
+    return;
+  }
   for (const item of items) {
-    const { mountedAt = [] } = mounts.find(({ path }) => path === item.path) ?? {};
-    if (versions || deleted || search || since) await listPath(place, item.path, backup, flags);
+    const { name = '', mountedAt = [] } = mounts.find(({ path }) => path === item.path) ?? {};
+    if (versions || deleted || search || since) await list(item.path);
     else
       print(
         format === 'json'
-          ? JSON.stringify({ ...item, mountedAt })
-          : escapeLine([describeFile(item), ...mountedAt].join('  ')),
+          ? JSON.stringify({ ...item, name, mountedAt })
+          : escapeLine(`${describeFile(item, mountPoints)}  (${name})`),
       );
   }
 }
@@ -164,15 +192,20 @@ async function restoreFiles(client: ApiClient, text: string, flags: Flags): Prom
       dryRun,
     });
   const plan = await post(true);
-  for (const one of plan.items) print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one)}`));
+  const { mountPoints } = await volumesIn(place, undefined);
+  for (const one of plan.items)
+    print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one, mountPoints)}`));
   note(describePlan(plan));
   printWarnings(plan.warnings);
   if (flags.dryRun || (!changesAnything(plan) && plan.warnings.length === 0)) return;
   await confirm('Go on?', flags.yes);
-  const progress = showProgress(false);
-  progress.step('restoring');
-  const done = await post(false).finally(progress.end);
-  printReplaced({ items: done.backup ? [{ ...done, backup: done.backup }] : [], warnings: done.warnings });
+  note('Restoring...');
+  const { former, restarts, warnings } = await post(false);
+  printWarnings(warnings);
+  note(`${place.path} is back.`);
+  if (former) note(`To undo it: task-org volume restore ${quoteWord(text)} --backup ${shortId(former)} --delete`);
+  for (const name of restarts)
+    await untilTask(client, name, { until: 'running', timeoutMs: START_MS, onProgress: note });
 }
 
 export function fileCommands(volume: Command): void {

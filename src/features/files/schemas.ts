@@ -37,6 +37,7 @@ export const SnapshotView = Type.Object({
   kind: Type.Enum(['backup', 'branch', 'offsite']),
   at: Type.Number({ description: 'epoch ms' }),
   newest: Type.Boolean({ description: 'it stands for the present data' }),
+  pinned: Flag('it is kept until it is removed'),
 });
 export type SnapshotView = Static<typeof SnapshotView>;
 
@@ -78,11 +79,20 @@ const Mount = Type.Object({
   mountedAt: Type.Array(Text('TASK:/path')),
 });
 
+const MountPoint = Type.Object({
+  task: Type.String(),
+  at: Text('as the task sees it'),
+  path: Type.String(),
+  hides: Type.Optional(Text('the path in another volume on which it is mounted')),
+});
+export type MountPoint = Static<typeof MountPoint>;
+
 export const Snapshots = Type.Object({ set: Text('TASK.SLOT'), items: Type.Array(SnapshotView), warnings });
 export type Snapshots = Static<typeof Snapshots>;
 export const Entries = Type.Object({
   snapshot: SnapshotView,
   mounts: Type.Array(Mount, { description: 'the top entries, which are listed without a path' }),
+  mountPoints: Type.Array(MountPoint, { description: 'inner ones first' }),
   entry: Type.Optional(FileView),
   ...pageOf(FileView),
 });
@@ -97,8 +107,11 @@ export const RestorePlan = Type.Object({
   counts: Type.Object({ added: Type.Number(), changed: Type.Number(), removed: Type.Number() }),
   items: Type.Array(Difference, { description: 'the first 20 of each kind of change' }),
   restarts: Type.Array(Type.String(), { description: 'the tasks that are stopped meanwhile' }),
+  nested: Type.Array(Type.String(), {
+    description: 'mount points of other volumes inside the path, which stay as they are',
+  }),
   backup: Type.Optional(Text('the new data, unless nothing was changed')),
-  former: Type.Optional(Text('the data from before, kept as a manual backup if anything was replaced')),
+  former: Type.Optional(Text('the data from before, kept as a pinned backup if anything was replaced')),
   warnings: Type.Array(Type.String()),
 });
 export type RestorePlan = Static<typeof RestorePlan>;

@@ -11,7 +11,7 @@ import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import { VolumeParam as params } from '../backup/service.ts';
 import type { OffsiteReader } from '../offsite/service.ts';
 import * as Schemas from './schemas.ts';
-import { findPlace, mountsOf } from './service/places.ts';
+import { findPlace, mountPointsOf, mountsOf } from './service/places.ts';
 import { type FilesContext, restorePath } from './service/restore.ts';
 import { Snapshots } from './service/snapshots.ts';
 import { noSuchPath } from './text.ts';
@@ -66,19 +66,15 @@ function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: File
       const snapshot = await snapshots.find(slot, query.backup, signal);
       const lookUp = (at: string) => snapshots.call('lookUp', [snapshot], { path: at }, signal);
       const mounts = mountsOf(peer, views, slot, await snapshots.call('parts', [snapshot], { path }, signal));
+      const about = { snapshot: snapshot.view, mounts, mountPoints: mountPointsOf(peer, slot) };
       if (path === '') {
         const items = [];
         for (const mount of mounts) items.push(await lookUp(mount.path));
-        return { snapshot: snapshot.view, mounts, items: items.filter(Boolean) };
+        return { ...about, items: items.filter(Boolean) };
       }
       const entry = await lookUp(path);
       if (entry === undefined) throw noSuchPath(query.path ?? path);
-      return {
-        snapshot: snapshot.view,
-        mounts,
-        entry,
-        ...(await snapshots.call('entries', [snapshot], { ...query, path }, signal)),
-      };
+      return { ...about, entry, ...(await snapshots.call('entries', [snapshot], { ...query, path }, signal)) };
     },
   );
 
@@ -126,9 +122,9 @@ function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: File
       void reply.headers(AS_DOWNLOAD);
       if (entry.kind === 'file')
         return await reply.header('content-length', entry.sizeBytes).send(Readable.from(items, { objectMode: false }));
-      return await reply.send(
-        packFiles(continued(first, items), (name) => posix.basename(entry.path) + name.slice(entry.path.length)),
-      );
+      const mount = mountsOf(peer, views, slot, [path.split('/', 2).join('/')]).find((one) => one.path === path);
+      const top = posix.basename(posix.resolve('/', mount?.name ?? path)) || 'files';
+      return await reply.send(packFiles(continued(first, items), (name) => top + name.slice(entry.path.length)));
     },
   );
 }

@@ -3,12 +3,12 @@ import { call, v1 } from '../state/api.ts';
 import { Action } from './forms.tsx';
 
 interface Props {
-  backup: { set: string; id: string; at: number; kind: string };
+  backup: { set: string; id: string; at: number; kind: string; pinned?: boolean; newest: boolean };
   onDone?: <T>(result: T) => T;
 }
 
-/** Returns all data to a backup, or keeps or discards a branch. */
-export function BackupActions({ backup: { set, id, at, kind }, onDone }: Props) {
+/** Returns all data to a backup, or discards a branch or a pinned backup. */
+export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, onDone }: Props) {
   const isBranch = kind === 'branch';
   return (
     <>
@@ -21,14 +21,14 @@ export function BackupActions({ backup: { set, id, at, kind }, onDone }: Props) 
           Return all data of {set} to {dateTime(at)}? A running task restarts. Its current data is kept as a branch.
         </p>
       </Action>
-      {isBranch && (
+      {(isBranch || (pinned && !newest)) && (
         <Action
           label="Discard"
-          done="Branch discarded"
+          done={isBranch ? 'Branch discarded' : 'Backup discarded'}
           run={() => call('DELETE', v1`/volumes/${set}/backups/${id}`).then(onDone)}
         >
           <p>
-            Delete the branch of {dateTime(at)}? The present data stays. What only the branch has cannot be recovered.
+            Delete the {kind} of {dateTime(at)}? The present data stays. What only this {kind} has cannot be recovered.
           </p>
         </Action>
       )}

@@ -34,8 +34,11 @@ export function useFiles<T>(set: string, what: string, query: Record<string, str
   return useQuery(v1`/volumes/${set}/${what}` + given(query), { everyMs: Number.POSITIVE_INFINITY, load });
 }
 
-export const describeSnapshot = ({ id, kind, at, newest }: SnapshotView): string =>
-  newest ? 'Now' : dateTime(at) + { backup: '', branch: ' (branch)', offsite: ` (${id.split('@')[0]})` }[kind];
+export const describeSnapshot = ({ id, kind, at, newest, pinned }: SnapshotView): string =>
+  newest
+    ? 'Now'
+    : dateTime(at) +
+      { backup: pinned ? ' (pinned)' : '', branch: ' (branch)', offsite: ` (${id.split('@')[0]})` }[kind];
 
 const nameIn = ({ path, name }: Place, file: FileView): string => file.path.slice(path.length + 1) || name;
 
@@ -139,7 +142,12 @@ export function Changes({ shown, other, ...place }: Place & { shown: SnapshotVie
           {page.items.map((file) => {
             const source = file.change === 'removed' ? other : shown;
             const note = file.was ? `Differs. ${describeSnapshot(other)}: ${describeFile(file.was)}` : only(source);
-            return <FileRow key={file.path} file={file} name={nameIn(place, file)} backup={idOf(source)} note={note} />;
+            const chosen = { set, file, name: nameIn(place, file), backup: idOf(source) };
+            return (
+              <FileRow key={file.path} {...chosen} note={note}>
+                {!source.newest && <RestoreFile {...chosen} />}
+              </FileRow>
+            );
           })}
         </Rows>
       )}

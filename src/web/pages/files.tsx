@@ -1,6 +1,7 @@
 import { Fragment } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import type { Entries, Snapshots, SnapshotView } from '../../features/files/schemas.ts';
+import { nestedIn } from '../../features/files/text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import { BackupActions } from '../components/backup-actions.tsx';
 import { DownloadFile, describeFile, noteChange, Preview, RestoreFile } from '../components/file-actions.tsx';
@@ -106,6 +107,11 @@ function Folder({ top, all, ...place }: Place & { top: Entries; all: SnapshotVie
         <Search label="Search names" value={search} onChange={(text) => [setAfter(''), setSearch(text)]} />
       )}
       {view === 'changes' && <SnapshotChoice label="Compared with" param="from" all={others} chosen={other} />}
+      {nestedIn(place.path, top.mountPoints).map(({ at, path }) => (
+        <p key={path}>
+          <a href={linkTo({ path })}>{at}</a> is another volume, and is not included here.
+        </p>
+      ))}
       {place.path !== '' ? (
         list(place)
       ) : view || search ? (

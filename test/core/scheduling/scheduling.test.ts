@@ -77,6 +77,15 @@ it('of the holders, the one with the most complete standby of this slot takes ov
   expect(place([{ ...request, data }], machines).map(nodeOf)).toEqual(['c']);
 });
 
+it('a restored task stays on its machine, although another has a complete standby', () => {
+  const machines = [
+    machine('a', { standbys: [{ set: dataSetOf('db', 0), percent: 100 }] }),
+    machine('b', { load: 0.9 }),
+  ];
+  const data = { ranLast: undefined, holders: machines.map(({ id }) => id), replacedOn: nodeId('id-b') };
+  expect(place([{ ...want('db'), data }], machines).map(nodeOf)).toEqual(['b']);
+});
+
 it('a slow disk is avoided, unless the data is there or another replica is on the only other machine', () => {
   const list = [{ kind: 'disk-slow', affects: [], cause: 'its disk is slow', remedy: 'use a faster one' }];
   const machines = () => [machine('first', { faults: { list, candidates: [] } }), machine('second')];

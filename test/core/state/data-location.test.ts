@@ -66,7 +66,11 @@ describe("where a slot's data is", () => {
     ],
     ['one damaged copy', { cluster: { damage: { nodes: [N2], reason: '' } } }, { ...REPLICATED, intact: [N1] }],
     ['damage on every copy', { cluster: { damage: { reason: '' } } }, { ...REPLICATED, intact: [] }],
-    ['a backup chosen over the volume', { commands: CHOICE }, { ...BACKUP, places: { ...PLACES, ranLast: undefined } }],
+    [
+      'a backup chosen over the volume',
+      { commands: CHOICE },
+      { ...BACKUP, places: { ...PLACES, ranLast: undefined, replacedOn: N1 } },
+    ],
     [
       'a member of a replicated group',
       { spec: MEMBER, record: FROM_IMAGE },

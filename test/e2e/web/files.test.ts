@@ -65,6 +65,7 @@ test('puts a deleted file back with its owner, mode and time, and keeps later wr
   expect(await names('album', '--deleted')).toEqual(['trip/cat.png']);
   await inTask('echo late >trip/late');
   await ok('volume', 'restore', 'album:/data/trip/cat.png', '--yes');
+  expect((await client.tasks.get('album')).state).toBe('running');
   expect(await inTask(`${describe}; cat trip/note trip/late`)).toBe(`${before}\ntwo\nlate`);
   expect(await rows('volume', 'branches', 'album')).toEqual([]);
   await ok('backup', 'verify', 'album');
@@ -109,8 +110,9 @@ test.skipIf(lacks('soak'))('shows what a folder replaces, deletes only on reques
   expect(await inTask('cat trip/note trip/late')).toBe('one\nlate');
   await restore('--backup', first, '--yes', '--delete');
   expect(await inTask('ls trip')).toBe('cat.png\nnote');
-  await ok(...(/task-org (backup restore .*)/.exec(stderr)?.[1] ?? '').split(' '), '--yes');
-  expect(await inTask('cat trip/note trip/late')).toBe('two\nlate');
+  await inTask('echo kept >elsewhere');
+  await ok(...(/task-org (volume restore .*)/.exec(stderr)?.[1] ?? '').split(' '), '--yes');
+  expect(await inTask('cat trip/note trip/late elsewhere')).toBe('two\nlate\nkept');
 });
 
 test.skipIf(lacks('soak', 'program:chromium'))(
@@ -129,6 +131,8 @@ test.skipIf(lacks('soak', 'program:chromium'))(
       ]);
       if (process.env.SCREENSHOTS) await page.screenshot({ path: join(process.env.SCREENSHOTS, `files-${name}.png`) });
     }
+    await inTask('echo aside >trip/note; rm film');
+    await ok('backup', 'restore', 'album', first, '--yes');
     await inTask('rm trip/cat.png');
     await page.goto(await ok('ui', '--print'));
     await link(/^album$/);
@@ -152,12 +156,22 @@ test.skipIf(lacks('soak', 'program:chromium'))(
       page.waitForEvent('download'),
       page.getByRole('button', { name: 'Download' }).first().click(),
     ]);
-    expect([saved.suggestedFilename(), readFileSync(await saved.path(), 'utf8')]).toEqual(['note', 'one\n']);
+    expect([saved.suggestedFilename(), readFileSync(await saved.path(), 'utf8')]).toEqual(['note', 'aside\n']);
     for (const within of [page, dialog]) await within.getByRole('button', { name: 'Discard' }).click();
     await page.getByText('Branch discarded').waitFor();
     expect(await rows('volume', 'branches', 'album')).toEqual([]);
   },
 );
+
+test.skipIf(lacks('soak'))('takes a path as it prints it', async () => {
+  await inTask(`mkdir odd; echo odd >'odd/two\nlines'`);
+  await ok('backup', 'now', 'album');
+  await inTask('rm odd/*');
+  const path = (await ok('volume', 'files', 'album:/data/odd', '--deleted')).split(' ').at(-1);
+  expect(path).toBe('/data/odd/two\\x0alines');
+  await ok('volume', 'restore', `album:${path}`, '--yes');
+  expect(await inTask(`cat 'odd/two\nlines'`)).toBe('odd');
+});
 
 test.skipIf(lacks('soak'))('restores from an off-site disk that only another machine has', async () => {
   await ok('offsite', 'add', 'usb', disk, '--key-file', join(cluster.dir, 'key'));

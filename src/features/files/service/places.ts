@@ -4,12 +4,13 @@ import { membersOf } from '../../../core/state/groups.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import { inBackup, isBelow, locate } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
+import { bytesOfName, printableOf } from '../../../model/file-names.ts';
 import { MEMBER_VOLUMES, volumesOf } from '../../../model/image-volumes.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';
 import type { FeatureViews } from '../../../services/api/feature-views.ts';
 import { findSlot, type SlotData } from '../../../services/api/views-data.ts';
-import type { Entries } from '../schemas.ts';
+import type { Entries, MountPoint } from '../schemas.ts';
 
 /** The data that holds a task's path, which for a member of a group is its owner's, and the path in its backups. */
 export function findPlace(peer: Peer, volume: string, text = ''): { slot: SlotData; path: string } {
@@ -20,34 +21,47 @@ export function findPlace(peer: Peer, volume: string, text = ''): { slot: SlotDa
     throw new TaskOrgError('not_found', `${volume} has no backups, so its files cannot be listed`, {
       hint: 'give the task a volume, and do not set backup: off',
     });
-  const isMounted = task !== undefined && text.startsWith('/') && text !== '/';
+  const wanted = printableOf(bytesOfName(text === '/' ? '' : text));
   return {
     slot,
-    path: isMounted ? locate(task, named.slot, text).path : inBackup(undefined, text === '/' ? '' : text),
+    path: task && wanted.startsWith('/') ? locate(task, named.slot, wanted).path : inBackup(undefined, wanted),
   };
 }
 
-/** The tasks that mount a slot's data. */
-export const usersOf = (peer: Peer, { task }: SlotData): TaskRecord[] =>
-  task ? [task, ...membersOf(peer.state(), task.spec.name)].filter(({ spec }) => !spec.volumesOnly) : [];
+/** The tasks that use a slot's data. The owner of a stack's group only holds it. */
+export function usersOf(peer: Peer, { task }: SlotData): TaskRecord[] {
+  if (task === undefined) return [];
+  const { name, runtime, stack, volumesOnly } = task.spec;
+  const members = membersOf(peer.state(), name);
+  return volumesOnly || (runtime === 'process' && stack && members.length > 0) ? [...members] : [task, ...members];
+}
+
+export const mountPointsOf = (peer: Peer, slot: SlotData): MountPoint[] =>
+  usersOf(peer, slot).flatMap((task) =>
+    volumesOf(task)
+      .map(({ path }) => ({ task: task.spec.name, at: posix.resolve('/', path), path: locate(task, 0, path).path }))
+      .sort((a, b) => b.at.length - a.at.length)
+      .map((one, i, all) => {
+        const outer = all.slice(i + 1).find(({ at }) => isBelow(one.at, at));
+        return outer ? { ...one, hides: outer.path + one.at.slice(outer.at.length) } : one;
+      }),
+  );
 
 /** Where the user's files begin in a snapshot with these parts. A relative bind keeps its own records above that. */
 export function mountsOf(peer: Peer, views: FeatureViews, slot: SlotData, parts: readonly string[]): Entries['mounts'] {
-  const uses = usersOf(peer, slot).flatMap((task) =>
-    volumesOf(task).map((volume) => ({ task, volume, path: locate(task, 0, volume.path).path })),
-  );
+  const [users, points] = [usersOf(peer, slot), mountPointsOf(peer, slot)];
+  const pointsIn = (top: string): MountPoint[] => points.filter(({ path }) => isBelow(path, top));
   const tops = parts.flatMap((part) => {
-    const own = uses.filter(({ path }) => isBelow(path, part));
-    if (part === `volume/${MEMBER_VOLUMES}` && slot.task && own.every(({ task }) => task.spec.replicas === 1))
-      return own.map(({ path }) => path);
+    if (part === `volume/${MEMBER_VOLUMES}` && slot.task && users.every(({ spec }) => spec.replicas === 1))
+      return pointsIn(part).map(({ path }) => path);
+    if (part === 'memory' || part === 'image' || (part === 'work' && users[0] !== slot.task)) return [];
     const isBind = slot.task?.spec.volumes.some(({ name, seed }) => `volume/${name}` === part && seed !== undefined);
-    return part === 'memory' || part === 'image' ? [] : posix.join(part, isBind ? SEED_CONTENT : '');
+    return posix.join(part, isBind ? SEED_CONTENT : '');
   });
   const { volumes = [] } = views.volumeFields(slot.id, slot.task);
   return tops.map((top) => {
-    const own = uses.filter(({ path }) => isBelow(path, top));
     const label = volumes.find(({ name }) => name !== MEMBER_VOLUMES && isBelow(top, `volume/${name}`))?.label;
-    const mountedAt = own.map(({ task, volume }) => `${task.spec.name}:${volume.path}`);
+    const mountedAt = pointsIn(top).map(({ task, at }) => `${task}:${at}`);
     return { path: top, name: label ?? mountedAt[0] ?? posix.basename(top), mountedAt };
   });
 }

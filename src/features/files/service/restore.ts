@@ -10,8 +10,8 @@ import type { Content } from '../../../storage/transfer/chunk-exchange.ts';
 import { backUpSlot, importIntoSlot } from '../../backup/service.ts';
 import { stopWavesKeepingEnded } from '../../compose/service.ts';
 import type { RestorePlan, RestoreRequest } from '../schemas.ts';
-import { changesAnything } from '../text.ts';
-import { findPlace, usersOf } from './places.ts';
+import { changesAnything, nestedIn } from '../text.ts';
+import { findPlace, mountPointsOf, usersOf } from './places.ts';
 import type { Snapshots } from './snapshots.ts';
 
 /** The longest time for the new index, during which the tasks are stopped. */
@@ -74,9 +74,10 @@ export async function restorePath(
   const restarts = usersOf(peer, slot)
     .filter(isActive)
     .map(({ spec }) => spec.name);
+  const nested = nestedIn(path, mountPointsOf(peer, slot)).map(({ at }) => at);
   // The last writes of a task that does not run are known only once `replaceData` has saved them.
   const isPresent = !changesAnything(plan) && isActive(task) && warnings.length === 0;
-  if (request.dryRun || isPresent) return { set, ...plan, restarts, warnings };
+  if (request.dryRun || isPresent) return { set, ...plan, restarts, nested, warnings };
   const root = await snapshots.call('extract', [source], query, signal);
   await sendToHolders(ctx, newest(), [root], signal);
   signal.throwIfAborted();
@@ -99,5 +100,5 @@ export async function restorePath(
       };
     },
   });
-  return { set, ...plan, restarts, warnings: [], ...done };
+  return { set, ...plan, restarts, nested, warnings: [], ...done };
 }

@@ -28,13 +28,14 @@ export class Snapshots {
     this.#offsite = offsite;
   }
 
-  of({ set }: SlotData, backup: Pick<BackupRecord, 'root' | 'at' | 'holders'>): Snapshot {
-    const { root, at, holders } = backup;
+  of({ set }: SlotData, backup: Pick<BackupRecord, 'root' | 'at' | 'holders' | 'pinned'>): Snapshot {
+    const { root, at, holders, pinned } = backup;
     const view = {
       id: root,
       kind: 'reason' in backup ? 'branch' : 'backup',
       at,
       newest: backup === newestBackup(set),
+      ...(pinned && { pinned }),
     } as const;
     return { view, root, fetch: (ids, signal) => this.#blobs.read(ids, holders, signal) };
   }

@@ -9,9 +9,12 @@ import {
   type Column,
   type Listing,
   type ListOptions,
+  note,
   printList,
   shortId,
 } from '../../../../terminal/output.ts';
+import { queryString } from '../../../../client/query-string.ts';
+import type { TaskView } from '../../../../services/api/schemas.ts';
 
 export const copiesOf = (v: { readonly copies: number; readonly copiesWanted: number }): string =>
   `${describeCopies(v.copies, v.copiesWanted, '/')}${v.copies < v.copiesWanted ? ' under-replicated' : ''}`;
@@ -39,8 +42,13 @@ export function backupColumns(options: ListOptions): Column<BackupView>[] {
   ];
 }
 
-export const listBackups = (client: ApiClient, task: string | undefined): Promise<Listing<BackupView>> =>
-  client.get(`/v1/backups${task === undefined ? '' : `?task=${encodeURIComponent(task)}`}`);
+export async function listBackups(client: ApiClient, task: string | undefined): Promise<Listing<BackupView>> {
+  const listing = await client.get<Listing<BackupView>>(`/v1/backups${queryString({ task })}`);
+  if (task === undefined || listing.items.length > 0) return listing;
+  const view = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(task)}`).catch(() => undefined);
+  if (view?.group) note(`The volumes of ${view.name} belong to its group's owner; name ${view.group} instead.`);
+  return listing;
+}
 
 export function lsCommand(backup: Command): void {
   const command = listOptions(backup.command('ls [task]').description('list backups and branches, newest first'));

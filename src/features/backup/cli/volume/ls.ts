@@ -40,7 +40,10 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
         {
           title: 'VOLUMES',
           priority: 'low',
-          value: (v) => v.volumes.map((m) => `${m.name}:${m.path}`).join(','),
+          value: (v) =>
+            v.filesOf
+              ? `${v.filesOf.label} of ${v.filesOf.task}`
+              : v.volumes.map((m) => `${m.name}:${m.path}`).join(','),
           width: 36,
         },
         {
