@@ -49,3 +49,5 @@ export const BULK_CHUNK_BYTES = 65_535 - 16 - 12 - 5;
 
 /** On the Unix socket, marks the requests of the peer's own background work, which the audit log leaves out. */
 export const SCHEDULED_HEADER = 'task-org-scheduled';
+/** The URL-encoded name of the peer to which the page believes that it sends a change. */
+export const PEER_HEADER = 'task-org-peer';

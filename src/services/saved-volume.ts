@@ -13,6 +13,6 @@ export async function requireSaved(peer: Pick<Peer, 'state'>, set: DataSetId, si
   const isSaved = (): boolean => !hasUnsavedWrites(peer.state(), set);
   if (!(await pollUntil(isSaved, { everyMs: POLL_MS, timeoutMs: UNMOUNT_MS, signal })))
     throw new TaskOrgError('refused', `the replicated volume of ${set} may have writes that its last backup lacks`, {
-      hint: `start ${partsOfDataSet(set).taskName} as it was, stop it again, and retry`,
+      hint: `its machine may have failed; let ${partsOfDataSet(set).taskName} run as it was, stop it again, and retry`,
     });
 }

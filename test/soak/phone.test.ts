@@ -255,6 +255,21 @@ describe.skipIf(lacks('soak', 'lab', 'caddy', 'program:chromium'))('a phone', { 
     expect([await inAlbum('cat /uploads/thumbs/cat'), (await machine()) ?? 'none']).toEqual(['small\n', before]);
   });
 
+  it('does not repeat a restore on the next machine when the first loses power during it', async () => {
+    await taskOrg('ui --publish address');
+    await expect.poll(() => curl(AT_ADDRESS), WAIT).toContain('<html');
+    const page = await openPhone(AT_ADDRESS);
+    await taskOrg('exec album-upload busybox rm /uploads/note');
+    await signIn(page);
+    await page.goto(`${AT_ADDRESS}/#/tasks/album-web/files?view=deleted`);
+    await button(page, 'Put back').click();
+    const dialog = page.getByRole('dialog');
+    await dialog.getByText('adds 1 entry').waitFor();
+    await dialog.getByRole('button', { name: 'Put back' }).click();
+    await cutPower(page);
+    await dialog.getByText('no longer serves the page').waitFor();
+  });
+
   it('believes no claimed address, shares its name with no task, and closes again', async () => {
     await taskOrg(`ui --publish address,${DOMAIN}`);
     const body = JSON.stringify({ user: 'owner', password: PASSWORD });

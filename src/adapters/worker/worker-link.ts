@@ -151,7 +151,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
       this.#worker = undefined;
       if (limits && hasErrno(cause, 'ERR_WORKER_OUT_OF_MEMORY'))
         return this.#failAll(
-          new TaskOrgError('too_large', `the document takes more than ${heapMib} MiB of memory to read`, {
+          new TaskOrgError('too_large', `the input takes more than ${heapMib} MiB of memory to read`, {
             hint: 'nothing was changed; make it smaller',
           }),
         );

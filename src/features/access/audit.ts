@@ -11,9 +11,17 @@ import { ACCESS_LIMITS, type AuditEntry, LOCAL_AUDIT_SINCE, SOCKET_ADDRESS } fro
 
 const RETRY_MS = 2000;
 
-/** The page's editor sends one after each pause in typing, and they would push the real changes out of the log. */
-const isCheckOfDraft = ({ routeOptions, body }: FastifyRequest): boolean =>
-  routeOptions.url === '/v1/stacks/:name/files' && (body as { dryRun?: unknown } | null | undefined)?.dryRun === true;
+const RESTORE_FILES = '/v1/volumes/:volume/restore-files';
+/** The page sends many dry runs to these, which would push the real changes out of the log. */
+const PREVIEWED = ['/v1/stacks/:name/files', RESTORE_FILES];
+
+/** What the request's body adds to its URL. Undefined for a preview. The body may be invalid. */
+function subjectOf({ routeOptions: { url = '' }, body }: FastifyRequest): string | undefined {
+  const { name, path, backup, dryRun, delete: deletes } = (body ?? {}) as Record<string, unknown>;
+  if (dryRun === true && PREVIEWED.includes(url)) return undefined;
+  const words = url === RESTORE_FILES ? [path, deletes === true && '--delete', 'from', backup] : [name];
+  return words.filter((word) => typeof word === 'string').join(' ');
+}
 
 /** Logs each change made through the API, and replicates the entries in batches whenever there is a quorum. */
 export class AuditLog {
@@ -34,14 +42,14 @@ export class AuditLog {
     // Earlier releases would let these entries push out those of the network.
     if (isLocal && !clusterSupports(driver.peer.state(), LOCAL_AUDIT_SINCE)) return;
     reply.raw.once('close', () => {
-      if (isCheckOfDraft(request)) return;
+      const subject = subjectOf(request);
+      if (subject === undefined) return;
       if (this.#queue.length >= ACCESS_LIMITS.auditEntries) return log.warn(start, 'audit queue is full');
-      const name = (request.body as { name?: unknown } | null | undefined)?.name;
       this.#queue.push({
         ...start,
         id: randomBytes(8).toString('hex'),
         node: nodeName(driver.peer, driver.peer.self),
-        subject: typeof name === 'string' ? name.slice(0, 128).toWellFormed() : '',
+        subject: subject.slice(0, 128).toWellFormed(),
         status: reply.raw.headersSent ? reply.raw.statusCode : 0,
       });
       if (this.#queue.length === 1) void this.#flush();

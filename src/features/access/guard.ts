@@ -1,11 +1,11 @@
 import type { IncomingMessage, RequestListener } from 'node:http';
 import type { FastifyContextConfig, FastifyInstance, FastifyRequest } from 'fastify';
 import { TaskOrgError } from '../../model/errors.ts';
-import { SCHEDULED_HEADER } from '../../model/wire.ts';
+import { PEER_HEADER, SCHEDULED_HEADER } from '../../model/wire.ts';
 import type { AuditLog } from './audit.ts';
-import { clientAddress } from './client-address.ts';
+import { clientAddress, proxyConnections } from './client-address.ts';
 import { type Credentials, type Principal, unauthorized } from './credentials.ts';
-import { includesRole, LOCAL_USER, type Role } from './model.ts';
+import { includesRole, LOCAL_USER, type Role, PAGE_PORT } from './model.ts';
 import { createAttemptLimit } from './rate-limit.ts';
 import { withoutEnvValues } from './redact.ts';
 import type { Scope } from './scope.ts';
@@ -65,7 +65,20 @@ function checkHostAndOrigin(
     throw new TaskOrgError('forbidden', 'requests from pages of another origin are refused');
 }
 
+/**
+ * A browser repeats a request, even a POST, when its connection is reset. That happens when a published page's address moves to
+ * another machine, so a change that the lost machine has made could be made again.
+ */
+function refuseRepeated({ headers, socket }: FastifyRequest, ownName: string): void {
+  const isPublished = proxyConnections.has(socket) || socket.localPort === PAGE_PORT;
+  if (isPublished && headers[PEER_HEADER] && headers[PEER_HEADER] !== encodeURIComponent(ownName))
+    throw new TaskOrgError('refused', 'this change was sent to a machine that no longer serves the page', {
+      hint: 'check whether it took effect, and repeat it if not',
+    });
+}
+
 interface GuardDependencies {
+  readonly ownName: () => string;
   readonly credentials: Credentials;
   readonly audit: AuditLog;
   readonly isOwnHost: (name: string) => boolean;
@@ -75,7 +88,7 @@ interface GuardDependencies {
 /** Adds access control to every route of `app`. Returns the only handler that a TCP server may use. */
 export function installGuard(
   app: FastifyInstance,
-  { credentials, audit, isOwnHost, scopeOf }: GuardDependencies,
+  { credentials, audit, isOwnHost, scopeOf, ownName }: GuardDependencies,
 ): RequestListener {
   const countViewerChange = createAttemptLimit(() => performance.now());
   const countFailure = createAttemptLimit(() => performance.now());
@@ -105,6 +118,7 @@ export function installGuard(
       throw new TaskOrgError('forbidden', `this needs the role ${needed}, and ${principal.name} is ${principal.role}`, {
         hint: `ask an admin for another ${principal.userStamp ? 'role' : 'token'}`,
       });
+    refuseRepeated(request, ownName());
     if (reply.raw.closed) throw new TaskOrgError('aborted', 'the client left');
     networkRequests.set(request.raw, principal);
     // A viewer could otherwise flush the audit log in seconds.

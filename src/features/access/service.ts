@@ -13,6 +13,7 @@ import { infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
 import type { Scope, StackLookups } from './scope.ts';
 import { swaggerUiRoutes } from './swagger-ui.ts';
 import { deviceRoutes, userRoutes } from './user-routes.ts';
+import { nodeName } from '../../services/api/views.ts';
 
 export { isLocalRequest, principalOf } from './guard.ts';
 
@@ -23,10 +24,17 @@ export function createAccessService(ctx: FeatureContext, lookups: StackLookups, 
   const audit = new AuditLog(ctx);
   const listeners = new Listeners(ctx, page);
   const scopeOf = (stacks: readonly string[]): Scope => ({ stacks, state: ctx.driver.peer.state(), lookups });
+  const ownName = (): string => nodeName(ctx.driver.peer, ctx.driver.peer.self);
   let handler: RequestListener;
   return {
     rootRoutes: (app) => {
-      handler = installGuard(app, { credentials, audit, isOwnHost: (name) => listeners.isOwnHost(name), scopeOf });
+      handler = installGuard(app, {
+        credentials,
+        audit,
+        isOwnHost: (name) => listeners.isOwnHost(name),
+        scopeOf,
+        ownName,
+      });
       app.addHook('preClose', () => listeners.stop());
       swaggerUiRoutes(app);
     },

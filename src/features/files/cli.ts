@@ -25,6 +25,7 @@ import {
 } from './schemas.ts';
 import { changesAnything, describePlan, RESTORE_VERBS } from './text.ts';
 
+const LATEST = '0s';
 const START_MS = 10 * 60_000;
 
 interface Flags {
@@ -67,7 +68,7 @@ async function chooseSnapshot({ client, get }: Place, { backup, at, offsite }: F
     return undefined;
   }
   const atMs = parsePointInTime(at, Date.now());
-  notePointInTime(at, atMs);
+  if (at !== LATEST) notePointInTime(at, atMs);
   const kind = offsite ? 'offsite' : 'backup';
   const found = items.sort((a, b) => b.at - a.at).find((one) => one.kind === kind && one.at <= atMs);
   if (found !== undefined) return found.id;
@@ -141,7 +142,7 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
 async function listFiles(client: ApiClient, text: string, flags: Flags): Promise<void> {
   const place = placeOf(client, text);
   const { offsite, at, versions, deleted, search, since, format } = flags;
-  const backup = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? '0s' } : flags);
+  const backup = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? LATEST } : flags);
   const { items, mounts, mountPoints } = await volumesIn(place, backup);
   const list = (path: string): Promise<void> => listPath(place, path, mountPoints, { ...flags, backup });
   if (place.path !== '') {
@@ -215,7 +216,7 @@ export function fileCommands(volume: Command): void {
       .description(description)
       .option('--backup <id>', 'a backup, a branch, or TARGET@TIME for an off-site snapshot')
       .addOption(new Option('--at <when>', 'the last backup at or before an age (1d) or a time').conflicts('backup'))
-      .option('--offsite', 'use the off-site snapshots');
+      .option('--offsite', 'use an off-site snapshot; a search for versions then includes all of them');
   const inAll = ['backup', 'at', 'search', 'since'];
   const files = verb('files <task:path>', "list a folder of a task's data or of a backup; without :PATH, its volumes")
     .option('--search <text>', 'names that contain this, at any depth')

@@ -3,6 +3,7 @@ import { Readable } from 'node:stream';
 import type { TSchema } from 'typebox';
 import { isBelow } from '../../model/data-paths.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { LIMITS } from '../../model/limits.ts';
 import { bytesOf, route, type Routes } from '../../services/api/openapi.ts';
 import { continued, whileWaited } from '../../services/api/streaming.ts';
 import { packFiles } from '../../services/archive/pack.ts';
@@ -25,8 +26,8 @@ const AS_DOWNLOAD = {
 };
 
 /** The names of files are as private as their contents. */
-const reading = <Query extends TSchema>(summary: string, answer: object, querystring: Query) =>
-  route('operator', summary, answer, { params, querystring });
+const reading = <Query extends TSchema>(summary: string, answer: object, querystring: Query, audit = false) =>
+  route('operator', summary, answer, { params, querystring, audit });
 
 function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: FilesContext): void {
   /** Throws invalid_input for a path outside the volumes, or for a cursor of another listing. */
@@ -111,6 +112,7 @@ function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: File
       'Download a file or a folder of a snapshot',
       bytesOf(BYTES, "a file's bytes; a tar archive of anything else"),
       Schemas.ContentQuery,
+      true,
     ),
     async ({ params: { volume }, query }, reply) => {
       const signal = whileWaited(reply);
@@ -146,7 +148,9 @@ export function createFileService(blobs: AgentBlobs, offsite: OffsiteReader): Fe
         }),
         ({ params: { volume }, body }, reply) => {
           restores = (restores ?? 0) + 1;
-          return restorePath(ctx, volume, body, whileWaited(reply)).finally(() => (restores = (restores ?? 1) - 1));
+          // A confirmed restore goes on when a phone locks its screen or a command is interrupted.
+          const signal = body.dryRun ? whileWaited(reply) : AbortSignal.timeout(LIMITS.dataWorkMs);
+          return restorePath(ctx, volume, body, signal).finally(() => (restores = (restores ?? 1) - 1));
         },
       );
     },

@@ -86,7 +86,7 @@ export function findSlot(peer: Peer, text: string): SlotData {
 }
 
 /** A backup or branch by its id, or a unique start or end of it; undefined text: the newest. */
-export function findBackup({ id, set }: SlotData, text: string | undefined): BackupRecord {
+export function findBackup({ id, set, task }: SlotData, text: string | undefined): BackupRecord {
   const all = [...(set?.backups ?? []), ...(set?.branches ?? [])];
   const newest = newestBackup(set);
   if (text === undefined) {
@@ -97,7 +97,8 @@ export function findBackup({ id, set }: SlotData, text: string | undefined): Bac
   const hits = all.filter((b) => isPartOf(text, b.root));
   const found = exact ?? (hits.length === 1 ? hits[0] : undefined);
   if (found !== undefined) return found;
-  const hint = `task-org backup ls ${id}`;
+  const group = task?.spec.group;
+  const hint = group ? `name its group's owner ${group} instead` : `task-org backup ls ${id}`;
   throw hits.length > 1
     ? new TaskOrgError('invalid_input', `${text} is the start or end of ${hits.length} ids`, { hint })
     : new TaskOrgError('not_found', `${id} has no backup or branch ${text}`, { hint });

@@ -1,3 +1,4 @@
+import { PEER_HEADER } from '../../model/wire.ts';
 import type { ErrorView } from '../../services/api/schemas.ts';
 import { decodeFrames, errorOfFrame, FRAME, type StreamFrame } from '../../services/remote/stream-frames.ts';
 import { forgetSession, sessionToken } from './session.ts';
@@ -19,6 +20,8 @@ export class ApiError extends Error {
   }
 }
 
+export const servingPeer = { name: '' };
+
 /** `body` is sent as JSON, unless it is a Blob. Rejects with a message for the user. */
 export async function request(method: string, path: string, body?: object, signal?: AbortSignal): Promise<Response> {
   const token = sessionToken();
@@ -26,6 +29,7 @@ export async function request(method: string, path: string, body?: object, signa
     method,
     headers: {
       ...(token && { authorization: `Bearer ${token}` }),
+      ...(method !== 'GET' && servingPeer.name && { [PEER_HEADER]: encodeURIComponent(servingPeer.name) }),
       ...(body && { 'content-type': body instanceof Blob ? body.type : 'application/json' }),
     },
     body: body instanceof Blob ? body : body ? JSON.stringify(body) : null,

@@ -1,6 +1,6 @@
 import type { WatchUpdate } from '../../features/web/client.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
-import { jsonLinesOf, request, sleep } from './api.ts';
+import { jsonLinesOf, request, servingPeer, sleep } from './api.ts';
 import { Store, useStore } from './store.ts';
 
 /** A machine that loses power closes no connection. The peer sends an update every 2 s. */
@@ -34,6 +34,7 @@ async function readUpdates(signal: AbortSignal): Promise<void> {
       clearTimeout(timer);
       timer = watchdog();
       for (const update of updates) {
+        servingPeer.name = update.self;
         for (const id of update.removed) tasks.delete(id);
         for (const task of update.tasks) tasks.set(task.id, task);
         cluster.set({ ...update, nodes: update.nodes.toSorted(byName), tasks: [...tasks.values()].sort(byName) });

@@ -1,5 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync } from 'node:fs';
+import { request as httpRequest } from 'node:http';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
@@ -69,6 +70,8 @@ test('puts a deleted file back with its owner, mode and time, and keeps later wr
   expect(await inTask(`${describe}; cat trip/note trip/late`)).toBe(`${before}\ntwo\nlate`);
   expect(await rows('volume', 'branches', 'album')).toEqual([]);
   await ok('backup', 'verify', 'album');
+  const logged = (await client.audit()).filter(({ path }) => path.endsWith('restore-files'));
+  expect(logged.map(({ subject }) => subject)).toEqual([expect.stringContaining('/data/trip/cat.png from ')]);
 });
 
 test('serves contents only to operators, as downloads, and through no link', async () => {
@@ -97,6 +100,7 @@ test('serves contents only to operators, as downloads, and through no link', asy
   for (let i = 0; i < 20; i++) await (await get('content', '/data/film')).body?.cancel();
   const input = Buffer.from(await (await get('content', '/data/trip')).arrayBuffer());
   expect(execFileSync('tar', ['xO', 'trip/cat.png'], { input }).equals(readFileSync(PHOTO))).toBe(true);
+  expect(await ok('audit', '--no-trunc')).toMatch(/operator .*content\?path=%2Fdata%2Ffilm/);
 });
 
 test.skipIf(lacks('soak'))('shows what a folder replaces, deletes only on request, and can be undone', async () => {
@@ -141,7 +145,7 @@ test.skipIf(lacks('soak', 'program:chromium'))(
     await look('folder', HOSTILE);
     await link('Deleted');
     await look('deleted', 'trip/cat.png');
-    await page.getByRole('button', { name: 'Put back' }).click();
+    await page.locator('li', { hasText: 'cat.png' }).getByRole('button', { name: 'Put back' }).click();
     await dialog.getByRole('img', { name: 'cat.png' }).waitFor();
     await look('plan', 'adds 1 entry');
     await dialog.getByRole('button', { name: 'Put back' }).click();
@@ -171,6 +175,19 @@ test.skipIf(lacks('soak'))('takes a path as it prints it', async () => {
   expect(path).toBe('/data/odd/two\\x0alines');
   await ok('volume', 'restore', `album:${path}`, '--yes');
   expect(await inTask(`cat 'odd/two\nlines'`)).toBe('odd');
+});
+
+test.skipIf(lacks('soak'))('finishes a restore whose client has gone', async () => {
+  await inTask('rm trip/note');
+  const request = httpRequest({
+    socketPath: join(cluster.dataDir(outsider), 'api.sock'),
+    method: 'POST',
+    path: '/v1/volumes/album/restore-files',
+    headers: { 'content-type': 'application/json' },
+  });
+  request.on('error', () => {}).setTimeout(100, () => request.destroy());
+  request.end(JSON.stringify({ path: '/data/trip/note', backup: first }));
+  await expect.poll(() => inTask('cat trip/note').catch(String), { timeout: WAIT_MS, interval: 500 }).toBe('one');
 });
 
 test.skipIf(lacks('soak'))('restores from an off-site disk that only another machine has', async () => {

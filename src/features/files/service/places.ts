@@ -21,6 +21,10 @@ export function findPlace(peer: Peer, volume: string, text = ''): { slot: SlotDa
     throw new TaskOrgError('not_found', `${volume} has no backups, so its files cannot be listed`, {
       hint: 'give the task a volume, and do not set backup: off',
     });
+  if (task === undefined && /^\/./.test(text))
+    throw new TaskOrgError('invalid_input', `the task of ${slot.id} was removed, so its mount paths are unknown`, {
+      hint: `use a path that task-org volume files ${slot.id} lists`,
+    });
   const wanted = printableOf(bytesOfName(text === '/' ? '' : text));
   return {
     slot,

@@ -11,6 +11,7 @@ import type { Call, FileMethods, Query, SnapshotRef } from '../tree/worker.ts';
 
 const WORKER = new URL(import.meta.url.endsWith('.ts') ? '../tree/worker.ts' : './files-worker.js', import.meta.url);
 const MAX_CALLS = 16;
+const HEAP_MIB = 256;
 
 export interface Snapshot extends SnapshotRef {
   fetch(ids: readonly ChunkId[], signal: AbortSignal): Promise<readonly Uint8Array[]>;
@@ -108,7 +109,11 @@ export class Snapshots {
     if (this.#calls >= MAX_CALLS)
       throw new TaskOrgError('busy', `this peer reads ${MAX_CALLS} backups already; try again`, { retryable: true });
     this.#calls++;
-    this.#worker ??= new WorkerLink({ role: 'files', options: this.#blobs.chunkOptions }, WORKER, IDLE_MS);
+    this.#worker ??= new WorkerLink(
+      { role: 'files', options: this.#blobs.chunkOptions, heapMib: HEAP_MIB },
+      WORKER,
+      IDLE_MS,
+    );
     const { port1, port2 } = new MessageChannel();
     port1.on('message', ({ index, ids }: { index: number; ids: ChunkId[] }) =>
       snapshots[index]?.fetch(ids, signal).then(
