@@ -138,7 +138,7 @@ export function Changes({ shown, other, ...place }: Place & { shown: SnapshotVie
       query={useFiles<Differences>(set, 'differences', { path, from: idOf(other), to: backup, after: useAfter(place) })}
     >
       {(page) => (
-        <Rows page={page} empty="The two are the same here.">
+        <Rows page={page} empty={shown === other ? 'There is no other backup yet.' : 'The two are the same here.'}>
           {page.items.map((file) => {
             const source = file.change === 'removed' ? other : shown;
             const note = file.was ? `Differs. ${describeSnapshot(other)}: ${describeFile(file.was)}` : only(source);

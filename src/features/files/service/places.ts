@@ -63,7 +63,7 @@ export function mountsOf(peer: Peer, views: FeatureViews, slot: SlotData, parts:
     return posix.join(part, isBind ? SEED_CONTENT : '');
   });
   const { volumes = [] } = views.volumeFields(slot.id, slot.task);
-  return tops.map((top) => {
+  return tops.sort().map((top) => {
     const label = volumes.find(({ name }) => name !== MEMBER_VOLUMES && isBelow(top, `volume/${name}`))?.label;
     const mountedAt = pointsIn(top).map(({ task, at }) => `${task}:${at}`);
     return { path: top, name: label ?? mountedAt[0] ?? posix.basename(top), mountedAt };
