@@ -215,7 +215,12 @@ export function fileCommands(volume: Command): void {
       .command(usage)
       .description(description)
       .option('--backup <id>', 'a backup, a branch, or TARGET@TIME for an off-site snapshot')
-      .addOption(new Option('--at <when>', 'the last backup at or before an age (1d) or a time').conflicts('backup'))
+      .addOption(
+        new Option(
+          '--at <when>',
+          'the last backup at or before an age (1d) or a time, which is local unless it has a zone',
+        ).conflicts('backup'),
+      )
       .option('--offsite', 'use an off-site snapshot; a search for versions then includes all of them');
   const inAll = ['backup', 'at', 'search', 'since'];
   const files = verb('files <task:path>', "list a folder of a task's data or of a backup; without :PATH, its volumes")
