@@ -33,7 +33,7 @@ interface Flags {
   readonly at?: string;
   readonly offsite?: true;
   readonly search?: string;
-  readonly since?: string;
+  readonly compare?: string;
   readonly versions?: true;
   readonly deleted?: true;
   readonly format?: string;
@@ -108,7 +108,7 @@ async function volumesIn({ get, task }: Place, backup: string | undefined): Prom
 }
 
 async function listPath({ get }: Place, path: string, points: readonly MountPoint[], flags: Flags): Promise<void> {
-  const { backup, versions, deleted, since, search, offsite, format } = flags;
+  const { backup, versions, deleted, compare, search, offsite, format } = flags;
   const show = (row: FileView, ...before: string[]): void =>
     print(format === 'json' ? JSON.stringify(row) : escapeLine([...before, describeFile(row, points)].join('  ')));
   if (versions || deleted) {
@@ -127,12 +127,12 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
   let after: string | undefined;
   do {
     const paging = { path, after, limit: PAGE_ROWS.most };
-    if (since === undefined) {
+    if (compare === undefined) {
       const { entry, items, next } = await get<Entries>('entries', { ...paging, backup, search });
       for (const one of entry && entry.kind !== 'directory' && !search ? [entry] : items) show(one);
       after = next;
     } else {
-      const { items, next } = await get<Differences>('differences', { ...paging, from: since, to: backup });
+      const { items, next } = await get<Differences>('differences', { ...paging, from: compare, to: backup });
       for (const one of items) show(one, one.change.padEnd(7));
       after = next;
     }
@@ -141,19 +141,19 @@ async function listPath({ get }: Place, path: string, points: readonly MountPoin
 
 async function listFiles(client: ApiClient, text: string, flags: Flags): Promise<void> {
   const place = placeOf(client, text);
-  const { offsite, at, versions, deleted, search, since, format } = flags;
+  const { offsite, at, versions, deleted, search, compare, format } = flags;
   const backup = await chooseSnapshot(place, offsite && !versions && !deleted ? { ...flags, at: at ?? LATEST } : flags);
   const { items, mounts, mountPoints } = await volumesIn(place, backup);
   const list = (path: string): Promise<void> => listPath(place, path, mountPoints, { ...flags, backup });
   if (place.path !== '') {
     await list(place.path);
     const nested = mountPoints.filter((one) => one.at.startsWith(posix.join(place.path, '/')));
-    if (deleted || search || since) for (const { path } of nested) await list(path);
+    if (deleted || search || compare) for (const { path } of nested) await list(path);
     return;
   }
   for (const item of items) {
     const { name = '', mountedAt = [] } = mounts.find(({ path }) => path === item.path) ?? {};
-    if (versions || deleted || search || since) await list(item.path);
+    if (versions || deleted || search || compare) await list(item.path);
     else
       print(
         format === 'json'
@@ -222,10 +222,10 @@ export function fileCommands(volume: Command): void {
         ).conflicts('backup'),
       )
       .option('--offsite', 'use an off-site snapshot; a search for versions then includes all of them');
-  const inAll = ['backup', 'at', 'search', 'since'];
+  const inAll = ['backup', 'at', 'search', 'compare'];
   const files = verb('files <task:path>', "list a folder of a task's data or of a backup; without :PATH, its volumes")
     .option('--search <text>', 'names that contain this, at any depth')
-    .addOption(new Option('--since <id>', 'what has changed since that backup, at any depth').conflicts('search'))
+    .addOption(new Option('--compare <id>', 'what has changed since that backup, at any depth').conflicts('search'))
     .addOption(new Option('--deleted', 'what only earlier backups have, at any depth').conflicts(inAll))
     .addOption(new Option('--versions', "the path's versions in all backups").conflicts([...inAll, 'deleted']))
     .addOption(formatOption('table, or json (one object a line)'))

@@ -5,10 +5,13 @@ import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { TaskOrgClient } from '../../../src/entry/index.ts';
+import type { Snapshots } from '../../../src/features/files/schemas.ts';
+import { offsiteOf } from '../../features/offsite/site.ts';
 import { accessibilityProblems, launchBrowser } from '../../fixtures/browser.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { PATIENT } from '../../fixtures/environment.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
+import { startS3, startSshd } from '../../fixtures/storage-servers.ts';
 
 // The task's own view of its files is the oracle. Commands go to the one peer that holds no backup. The tests build on each other.
 
@@ -106,7 +109,7 @@ test('serves contents only to operators, as downloads, and through no link', asy
 test.skipIf(lacks('soak'))('shows what a folder replaces, deletes only on request, and can be undone', async () => {
   const restore = (...flags: string[]) => cluster.cli(outsider, ['volume', 'restore', 'album:/data/trip', ...flags]);
   expect((await restore('--yes')).stderr).toContain('choose a version');
-  expect(await names('album:/data', '--since', first)).toEqual(['trip/late', 'trip/note']);
+  expect(await names('album:/data', '--compare', first)).toEqual(['trip/late', 'trip/note']);
   expect((await restore('--backup', first, '--delete', '--dry-run')).stdout).toMatch(
     /^delete .*late\nreplace .*note\n$/,
   );
@@ -206,4 +209,23 @@ test.skipIf(lacks('soak'))('restores from an off-site disk that only another mac
   expect(await names('album:/data', '--offsite')).toContain('film');
   await ok('volume', 'restore', 'album:/data/film', '--offsite', '--yes');
   expect(await inTask('cksum film')).toBe(sum);
+});
+
+test.skipIf(lacks('soak', 'program:rclone', 'program:weed', 'file:/usr/sbin/sshd')).each([
+  ['sftp', startSshd],
+  ['s3', startS3],
+])('lists and restores from an %s target', async (name, start) => {
+  const server = await start();
+  onTestFinished(server.stop);
+  const sum = await inTask('head -c 5000000 /dev/urandom >film; cksum film');
+  await ok('backup', 'now', 'album');
+  await offsiteOf(cluster, 1).add(name, server.connection('disk'));
+  await ok('offsite', 'now', name);
+  await inTask('echo cut >film');
+  const { items } = await cluster.call<Snapshots>(outsider, 'GET', '/v1/volumes/album/snapshots?offsite=true');
+  const snapshot = items.find(({ id }) => id.startsWith(`${name}@`))?.id ?? 'none';
+  expect(await names('album:/data', '--compare', snapshot)).toEqual(['film']);
+  await ok('volume', 'restore', 'album:/data/film', '--backup', snapshot, '--yes');
+  expect(await inTask('cksum film')).toBe(sum);
+  await cluster.call(1, 'DELETE', `/v1/offsite/${name}`);
 });
