@@ -36,6 +36,7 @@ import { moveForShutdown } from './service/shutdown.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
 export { backUpSlot, pinBackup } from './routes/backup-now.ts';
+export { checkNewest } from './routes/files.ts';
 export { importIntoSlot } from './routes/import-slot.ts';
 export { VolumeParam } from './routes/volumes.ts';
 export type { MountedVolumes } from './service/context.ts';

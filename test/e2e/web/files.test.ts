@@ -180,6 +180,15 @@ test.skipIf(lacks('soak'))('takes a path as it prints it', async () => {
   expect(await inTask(`cat 'odd/two\nlines'`)).toBe('odd');
 });
 
+test.skipIf(lacks('soak'))("compares with a stopped task's last writes, and leaves it stopped", async () => {
+  await inTask('echo last >trip/note');
+  await ok('stop', 'album');
+  expect(await ok('volume', 'restore', 'album:/data/trip/note', '--backup', first, '--yes')).toMatch(/^replace /);
+  expect((await client.tasks.get('album')).state).toBe('stopped');
+  await ok('start', 'album');
+  expect(await inTask('cat trip/note')).toBe('one');
+});
+
 test.skipIf(lacks('soak'))('finishes a restore whose client has gone', async () => {
   await inTask('rm trip/note');
   const request = httpRequest({

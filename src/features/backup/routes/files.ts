@@ -8,6 +8,7 @@ import { isActive } from '../../../model/records.ts';
 import type { Xattr } from '../../../ports/data-trees.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
 import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
 import { bytesOf, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { saveLastWrites } from '../../../services/api/last-writes.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
@@ -120,7 +121,7 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
 }
 
 /** The newest backup of a task that does not run is taken for its data. Throws or returns a warning if it may lack the last writes. */
-export async function checkNewest(ctx: BackupApiContext, { id, task }: SlotData): Promise<string | undefined> {
+export async function checkNewest(ctx: ApiContext, { id, task }: SlotData): Promise<string | undefined> {
   expectOwnData(task);
   if (isActive(task)) return undefined;
   const unchecked = `no master answers, so this copy may lack the last writes of ${id}; see task-org cluster status`;

@@ -7,7 +7,7 @@ import { isThere } from '../../../services/api/task-data.ts';
 import { findBackup, findSlot } from '../../../services/api/views-data.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
 import type { Content } from '../../../storage/transfer/chunk-exchange.ts';
-import { backUpSlot, importIntoSlot } from '../../backup/service.ts';
+import { backUpSlot, checkNewest, importIntoSlot } from '../../backup/service.ts';
 import { stopWavesKeepingEnded } from '../../compose/service.ts';
 import type { RestorePlan, RestoreRequest } from '../schemas.ts';
 import { changesAnything, nestedIn } from '../text.ts';
@@ -65,18 +65,15 @@ export async function restorePath(
   const query = { path, deletes: request.delete };
   const source = await snapshots.find(slot, request.backup, signal);
   const newest = (): BackupRecord => findBackup(findSlot(peer, set), undefined);
-  const warnings: string[] = [];
-  if (isActive(task))
-    await backUpSlot(ctx, slot, {}).catch((error: unknown) =>
-      warnings.push(`files that changed since the newest backup may be replaced too: ${toTaskOrgError(error).message}`),
-    );
+  const saved = isActive(task) ? backUpSlot(ctx, slot, {}).then(() => undefined) : checkNewest(ctx, slot);
+  const unsaved = await saved.catch((error: unknown) => toTaskOrgError(error).message);
+  const warnings = unsaved ? [`files that changed since the newest backup may be replaced too: ${unsaved}`] : [];
   let plan = await snapshots.call('plan', [snapshots.of(slot, newest()), source], query, signal);
   const restarts = usersOf(peer, slot)
     .filter(isActive)
     .map(({ spec }) => spec.name);
   const nested = nestedIn(path, mountPointsOf(peer, slot)).map(({ at }) => at);
-  // The last writes of a task that does not run are known only once `replaceData` has saved them.
-  const isPresent = !changesAnything(plan) && isActive(task) && warnings.length === 0;
+  const isPresent = !changesAnything(plan) && !unsaved;
   if (request.dryRun || isPresent) return { set, ...plan, restarts, nested, warnings };
   const root = await snapshots.call('extract', [source], query, signal);
   await sendToHolders(ctx, newest(), [root], signal);
