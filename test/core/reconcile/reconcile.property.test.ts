@@ -23,6 +23,9 @@ function world(seed: number) {
   const rng = createRng(seed);
   let t = 0;
   const queue: { at: number; life: number; run: () => void }[] = [];
+  /** The next event is last. Events of the same time run in the order in which they were added. */
+  const enqueue = (event: (typeof queue)[number]): void =>
+    void queue.splice(queue.findLastIndex(({ at }) => at > event.at) + 1, 0, event);
   let life = 1;
   let core = createReconcile({}, `${seed}/1`);
   /** The runtime's truth. */
@@ -43,7 +46,7 @@ function world(seed: number) {
   const leaseOf = (d: DesiredReplica) => ({ taskId: d.taskId, slot: d.slot, generation: d.generation });
   const text = (d: DesiredReplica) => `${d.slot}.${d.generation.g}`;
   const after = (delay: number, run: () => void, ofLife = life): void => {
-    queue.push({ at: t + delay, life: ofLife, run });
+    enqueue({ at: t + delay, life: ofLife, run });
   };
   const feed = (event: ReconcileEvent): void => {
     for (const e of core.step(event, monoMs(t), wallMs(t))) perform(e);
@@ -195,11 +198,9 @@ function world(seed: number) {
   };
   const runUntil = (end: number): void => {
     while (queue.length > 0) {
-      let best = 0;
-      for (let i = 1; i < queue.length; i++) if ((queue[i]?.at ?? 0) < (queue[best]?.at ?? 0)) best = i;
-      const next = queue[best];
+      const next = queue.at(-1);
       if (next === undefined || next.at > end) break;
-      queue.splice(best, 1);
+      queue.pop();
       t = Math.max(t, next.at);
       if (next.life === 0 || next.life === life) next.run();
       check();
@@ -208,19 +209,19 @@ function world(seed: number) {
   };
   desire(true);
   list();
-  for (let at = 50; at < 30_000; at += 400) queue.push({ at, life: 0, run: () => act('renew') });
+  for (let at = 50; at < 30_000; at += 400) enqueue({ at, life: 0, run: () => act('renew') });
   for (let i = 0; i < 40; i++) {
     const names = ['move', 'move', 'update', 'refuse', 'crash', 'engine'];
     const name = rng.pick(bootWatches ? [...names, 'agent'] : names) as string;
-    queue.push({ at: rng.int(100, 30_000), life: 0, run: () => act(name) });
+    enqueue({ at: rng.int(100, 30_000), life: 0, run: () => act(name) });
   }
   if (bootWatches) bootTick();
   runUntil(30_000);
   // Calm: every slot gets a fresh generation, as a master would give it, and leases are kept up.
   calm = true;
   slots = [0, 1, 2].map((slot) => wanted(generation + 1, { onPartition: slot === 0 ? 'keep' : 'stop' }, { slot }));
-  queue.push({ at: 30_001, life: 0, run: () => desire(true) });
-  for (let at = 30_010; at < 90_000; at += 400) queue.push({ at, life: 0, run: () => act('renew') });
+  enqueue({ at: 30_001, life: 0, run: () => desire(true) });
+  for (let at = 30_010; at < 90_000; at += 400) enqueue({ at, life: 0, run: () => act('renew') });
   runUntil(90_000);
   const missing = slots.filter((d) => !alive.has(formatReplicaId(d))).map(formatReplicaId);
   return { problems, missing, started };
