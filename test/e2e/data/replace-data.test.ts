@@ -64,12 +64,24 @@ describe('replacing the data of a task', () => {
     return { ...(await ended), step: await nextStep(count) };
   }
 
-  /** The task's machine can win an election. It then hands over to one of higher priority, at the latest after a pause of 60 s. */
-  const master = (): Promise<number> =>
-    until('node1 or node2 is the master', 90_000, async () => {
-      const { masterName } = await cluster.cluster(3);
+  /**
+   * A master other than the task's machine. Priority is not enough: a master does not hand over to a voter whose answers were late
+   * in the last minutes. It does hand over when its peer restarts, and the task keeps running meanwhile.
+   */
+  async function master(): Promise<number> {
+    await until('all vote', WAIT_MS, async () => (await cli('cluster', 'status')).stdout.includes('3 of 3'));
+    const other = async () => {
+      const { masterName } = await cluster.cluster(1);
       return [1, 2].find((node) => masterName === `node${node}`) ?? false;
-    });
+    };
+    if (!(await other())) {
+      await cluster.stop(3);
+      await until('node3 has handed over', WAIT_MS, other);
+      await cluster.restart(3);
+      await cluster.untilRunning(3, 'db');
+    }
+    return await until('node1 or node2 is the master', WAIT_MS, other);
+  }
 
   test('is undone when its peer dies, even if that is the master', async () => {
     const node = await master();
@@ -80,7 +92,6 @@ describe('replacing the data of a task', () => {
 
   test('is completed when only the master dies', async () => {
     const node = await master();
-    await until('all vote again', WAIT_MS, async () => (await cli('cluster', 'status')).stdout.includes('3 of 3'));
     const { code, step } = await restoreWith(node === 1 ? 2 : 1, () => cluster.kill(node));
     expect({ code, wentBack: step < 0 }).toEqual({ code: 0, wentBack: true });
     await cluster.restart(node);
