@@ -71,7 +71,7 @@ const ALONE = [
 ];
 
 /** End-to-end files that only the soak runs, to keep CI short. Each group names what CI has instead. */
-const E2E_IN_SOAK = [
+export const E2E_IN_SOAK = [
   // hosts/compose-failover fails over a replicated volume.
   'hosts/replication',
   'data/replication{,-damage,-memory}',
@@ -79,15 +79,23 @@ const E2E_IN_SOAK = [
   // The other upgrade tests, and the unit tests of features/upgrade, features/install and features/chains.
   'hosts/{compose,release}-upgrade',
   'upgrade/chain-failures',
-  // Real upgrades from the other three releases. For 0.2.0, upgrade/state-machine and model/released check records and messages.
-  'upgrade/features',
+  // upgrade/rolling upgrades real peers. upgrade/state-machine and model/released check the records and messages of each release.
+  'upgrade/{features,replication}',
+  'hosts/site-upgrade',
+  // hosts/tutorial adopts, updates, restores a file and ejects. The unit tests of features/{adopt,stack-updates,operations,files}.
+  'hosts/{compose-update,old-habits}',
+  // The unit tests of features/{live-folders,keys,diagnostics}.
+  'data/{live-folders,rotate-keys}',
+  'cli/doctor-bundle',
+  // chains.test.ts, and the simulator's tests of chains and strategies.
+  'use-cases',
   // cli/compose, cli/compose-commands, data/commands, and the unit tests of features/compose.
   'hosts/compose-differential',
-  'cli/compose-three-peers',
+  'cli/compose-{files,three-peers}',
   // faults/agent, faults/names, and the unit tests of the store and of joining.
   'faults/{cloned-disk,records,start}',
   // web/page
-  'web/views',
+  'web/{daily-use,editor,files,views}',
   // data/secrets and upgrade/rolling restore an export into a new cluster. The unit tests of features/export.
   'data/{export,export-images,export-project-files,export-strategies,rehearse}',
   // data/commands restores, imports, regroups and rolls back data under faults. data/moves, data/mounts, hosts/compose-failover,

@@ -54,6 +54,18 @@ describe('a side without a majority', () => {
     for (const m of survivors) expect(slotOf(m, AVAILABLE)?.generation).toEqual({ epoch: 1, g: 1 });
   });
 
+  test('keeps its available replica running, while the majority starts another', () => {
+    const world = started('both sides', 3);
+    const on = holder(world, AVAILABLE);
+    const replica = [...on.replicas.values()].find(({ desired }) => desired.taskId === AVAILABLE);
+    world.network.partition([[on], world.machines.filter((m) => m !== on)]);
+    world.run(world.now + 20_000);
+    expect([...on.replicas.values()]).toContain(replica);
+    expect(replica?.interval?.fenced).not.toBe(true);
+    expect(runs(on, AVAILABLE)).toEqual(['1.1']);
+    expect(everywhere(world, AVAILABLE)).toHaveLength(2);
+  });
+
   test('a majority that comes back adopts the replica as it runs: no restart, g+1', () => {
     const world = started('adopt', 5);
     const on = holder(world, AVAILABLE);

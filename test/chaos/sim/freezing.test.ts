@@ -48,6 +48,27 @@ describe('fencing by freezing', () => {
     }
   });
 
+  test('the same process goes on if its machine reconnects before the lease expires', () => {
+    const { world, before, last } = cluster('short cut');
+    isolate(world, [last]);
+    world.run(world.now + 1500);
+    isolate(world, []);
+    expectSameProcesses(world, before);
+  });
+
+  test('a replica is frozen while the other voters are off, and thawed when they are back', () => {
+    const { world, last } = cluster('no majority');
+    const [replica] = last.replicas.values();
+    const others = world.machines.filter((m) => m !== last);
+    for (const m of others) m.powerOff();
+    world.run(world.now + 30_000);
+    expect(replica?.interval?.fenced).toBe(true);
+    for (const m of others) m.powerOn();
+    world.run(world.now + 15_000);
+    expect([...last.replicas.values()]).toContain(replica);
+    expect(world.tally.thaws).toBe(1);
+  });
+
   test('a frozen replica survives a restart of its agent', () => {
     const { world, before, last } = cluster('restart');
     isolate(world, world.machines);

@@ -146,7 +146,7 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'prog
       await taskOrg('backup', 'verify', 'uploads-db');
     });
 
-    it("has its originals deleted, and another clone's adoption refused", async () => {
+    it.skipIf(lacks('soak'))("has its originals deleted, and another clone's adoption refused", async () => {
       const volumes = () => lab.run(1, ['docker', 'volume', 'ls', '-q', '--filter', 'name=^uploads_']);
       expect(await volumes()).not.toBe('');
       await app.script(1, 'sudo task-org adopt --remove-originals --yes');
@@ -157,7 +157,7 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'prog
       await client.more(5);
     });
 
-    it('is ejected on another machine, where Docker has every acknowledged upload', async () => {
+    it.skipIf(lacks('soak'))('is ejected on another machine, where Docker has every acknowledged upload', async () => {
       client.host = 3;
       report(await app.script(3, 'sudo task-org eject --yes'));
       await client.more(5);
