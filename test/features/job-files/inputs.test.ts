@@ -102,6 +102,7 @@ describe('an upload', () => {
     ['leads out', [file('../escaped')], /leads out/],
     ['writes through a link', [{ kind: 'symlink', path: 'up', target: '..' }, file('up/escaped')], /no directory/],
     ['has too many files', [file('a'), file('b'), file('c')], /^c takes the upload over/],
+    ['fits as an archive but not unpacked', [file('a', 1000), file('b')], /^b takes the upload over/],
     ['is too large', [file('big', 100_000)], /over the limit/],
   ] as const)('that %s is refused', async ([, entries, message]) => {
     const parent = mkdtempSync(join(dir, 'upload-'));

@@ -31,10 +31,16 @@ export async function unpackUpload(
     }
   }
   async function* diverted(): AsyncGenerator<TarEntry> {
-    for await (const entry of readTar(limited())) yield large.divert(entry);
+    // A sparse file is larger than its part of the archive.
+    let unpackedBytes = 0;
+    for await (const entry of readTar(limited())) {
+      current = entry.name;
+      unpackedBytes += entry.sizeBytes;
+      if (unpackedBytes > limits.sizeBytes) throw tooMuch(formatBytes(limits.sizeBytes));
+      yield large.divert(entry);
+    }
   }
-  const accepts = (name: string): boolean => {
-    current = name;
+  const accepts = (): boolean => {
     if (++entries > limits.entries) throw tooMuch(`${limits.entries} files`);
     return true;
   };
