@@ -18,7 +18,7 @@ import { pathsToImport } from '../translate/mount-kinds.ts';
 import { sortMounts } from '../translate/mounts.ts';
 import { type StackDraft, translateProject } from '../translate/stack.ts';
 import { stackRoute } from './project.ts';
-import type { UpFlags } from './up-flags.ts';
+import { isStrict, type UpFlags } from './up-flags.ts';
 
 // Turns host paths into volumes: those of the kind `replicated`, or with `up --import-binds` all that are written.
 // Later deployments learn from the cluster which paths those are.
@@ -104,7 +104,7 @@ export async function planImports(
   const located = await client
     .json<{ items: ImportSource[] }>('POST', `${stackRoute(project.name)}/import-sources`, question)
     .catch((error: unknown) => {
-      if (flags.dryRun && hasCode(error, 'unreachable'))
+      if (!isStrict(flags) && hasCode(error, 'unreachable'))
         return { items: paths.map((path): ImportSource => ({ path, users: [] })) };
       if (!hasCode(error, 'not_found') || flags.bindsOn !== undefined) throw error;
       throw new TaskOrgError('refused', '--import-binds needs all machines upgraded', { cause: error });
@@ -127,7 +127,7 @@ export async function planImports(
       expectSource(one, local.identity, isSelected);
       await checkImportable(one.path, one.sources);
     } catch (error) {
-      if (!flags.dryRun || !(error instanceof TaskOrgError)) throw error;
+      if (isStrict(flags) || !(error instanceof TaskOrgError)) throw error;
       printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
     }
     imports.push(one);

@@ -4,7 +4,6 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { isDataPath, overlaps } from '../../../model/host-paths.ts';
-import { confirm } from '../../../terminal/confirm.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import { projectVolumes } from '../../mounts/client.ts';
 import { bindVolume } from '../../mounts/document.ts';
@@ -15,7 +14,7 @@ import { choiceFor } from '../translate/adoption.ts';
 import { HOW_TO_MOVE_OUT } from '../translate/mount-kinds.ts';
 import { sortMounts } from '../translate/mounts.ts';
 import { stackRoute } from './project.ts';
-import type { UpFlags } from './up-flags.ts';
+import { confirmUp, type UpFlags } from './up-flags.ts';
 
 // A bind's data is either at its path or in a volume. A change of its kind must not make a service use the other, outdated place.
 
@@ -49,7 +48,7 @@ export async function expectDataKept(client: ApiClient, project: Project, flags:
       });
     if (before.lastOn === undefined) continue;
     printWarnings([`${source} is copied from this machine, but the stack last wrote to it on ${before.lastOn}`]);
-    if (kind !== undefined && !flags.dryRun) await confirm("Deploy with this machine's files?", flags.yes);
+    if (kind !== undefined) await confirmUp("Deploy with this machine's files?", flags);
   }
   const added = onHost.filter(
     (source) =>

@@ -17,6 +17,7 @@ export function upCommand(compose: Command): void {
     .option('--wait', 'return once they are healthy')
     .option('--wait-timeout <duration>', 'give up waiting after this time', wholeSeconds(1))
     .option('--dry-run', 'print the plan, and whether each mount survives the loss of a machine')
+    .addOption(new Option('--check', 'as --dry-run, but fail if up would refuse the plan').implies({ dryRun: true }))
     .option('--build', 'build images even if they exist')
     .option('--no-build', 'build no images')
     .addOption(pullOption())

@@ -19,7 +19,7 @@ import type { StackDraft } from '../translate/stack.ts';
 import type { BindImport } from './import-binds.ts';
 import { otherNames } from './other-names.ts';
 import { whileNoMaster } from './retry.ts';
-import type { UpFlags } from './up-flags.ts';
+import { isStrict, type UpFlags } from './up-flags.ts';
 import { printAllWarnings } from './up-plan.ts';
 
 // What `up` says about a project's data elsewhere: in the local engine, or in the cluster under another name.
@@ -33,7 +33,7 @@ interface Deployment {
   readonly withheld: readonly string[];
 }
 
-/** Warns, and unless this is a dry run throws for what cannot be copied. Changes nothing until `importVolumes` is called. */
+/** Warns, and unless this is a plain dry run throws for what cannot be copied. Changes nothing until `importVolumes` is called. */
 export async function findExistingData(
   client: ApiClient,
   { project, draft, imports, steps, withheld }: Deployment,
@@ -45,7 +45,7 @@ export async function findExistingData(
   const engine = await whileNoMaster(() => inspectEngine(client, project.name, draft, { isRequired, paths }));
   const names = isCreating ? await warnOfOtherNames(client, project) : [];
   // For the sake of dry runs, the lookups so far take a peer that does not answer for one without data.
-  if (!flags.dryRun && client.failure !== undefined) throw client.failure;
+  if (isStrict(flags) && client.failure !== undefined) throw client.failure;
   const volumes = (engine?.volumes ?? []).filter(
     (one) => isRequired && one.use?.isBackedUp && hasImportRoute(one) && (flags.replaceVolumes || !one.use.hasData),
   );
@@ -67,7 +67,7 @@ export async function findExistingData(
     note(
       `${flags.dryRun ? 'would import' : 'importing'} ${label(one)}${one.use?.hasData ? ", over the cluster's" : ''}`,
     );
-  if (!flags.dryRun) {
+  if (isStrict(flags)) {
     const unimported = skipped.filter((one) => isNewer.get(one));
     if (isRequired) expectWhole(unimported, volumes.length > 0 || engine?.containers.length ? withheld : []);
     expectImportable(volumes);

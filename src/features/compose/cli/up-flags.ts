@@ -1,8 +1,13 @@
+import { TaskOrgError } from '../../../model/errors.ts';
+import { confirm } from '../../../terminal/confirm.ts';
+
 export interface UpFlags {
   readonly detach?: boolean;
   readonly wait?: boolean;
   readonly waitTimeout?: number;
   readonly dryRun?: boolean;
+  /** Implies `dryRun`. */
+  readonly check?: boolean;
   /** Undefined: only missing images. */
   readonly build?: boolean;
   readonly pull?: string;
@@ -40,4 +45,13 @@ export interface UpFlags {
   readonly useCluster?: readonly string[];
   readonly yes?: boolean;
   readonly format?: string;
+}
+
+/** False for a plain dry run, which prints its plan in spite of what `up` would refuse. */
+export const isStrict = ({ dryRun, check }: UpFlags): boolean => !dryRun || check === true;
+
+/** A dry run asks nothing. `--check` fails instead, as `up` does without a terminal. */
+export async function confirmUp(question: string, { dryRun, check, yes }: UpFlags): Promise<void> {
+  if (check && !yes) throw new TaskOrgError('refused', `up would ask: ${question}`, { hint: 'to agree, add --yes' });
+  if (!dryRun) await confirm(question, yes);
 }

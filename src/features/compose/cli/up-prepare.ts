@@ -24,7 +24,7 @@ import { expectBackedUp, expectOriginalsUnchanged, planImports, withImportedBind
 import { captureProject, fetchRevisions } from './kept-files.ts';
 import { expectDataKept } from './kind-changes.ts';
 import { stackRoute } from './project.ts';
-import type { UpFlags } from './up-flags.ts';
+import { isStrict, type UpFlags } from './up-flags.ts';
 import { applyUpFlags, stopsOnExit } from './up-overrides.ts';
 
 export type Prepared = Awaited<ReturnType<typeof prepare>>;
@@ -108,7 +108,7 @@ export async function prepare(
   const replication = flags.replication ?? kept?.replication;
   setProjectReplication(loaded, replication);
   const current = await withImportedBinds(client, chosen);
-  if (flags.importBinds && !flags.dryRun) await expectOriginalsUnchanged(client, current);
+  if (flags.importBinds && isStrict(flags)) await expectOriginalsUnchanged(client, current);
   if (!adopting && !stored) await expectDataKept(client, current, flags);
   const imports = await planImports(client, current, [...selected.services.keys()], flags);
   const project = { ...current, importedBinds: [...(current.importedBinds ?? []), ...imports.map(({ path }) => path)] };
@@ -136,7 +136,7 @@ export async function prepare(
   const request: DeployRequest = {
     tasks: tasks.map(({ document }) => document),
     services: [...project.allServices.keys()],
-    values: projectValues({ ...project, services: selected.services }, read, flags.dryRun ? 'warn' : 'error'),
+    values: projectValues({ ...project, services: selected.services }, read, isStrict(flags) ? 'error' : 'warn'),
     source: project.files.join(),
     ...(keep && { keep }),
     ...(project.choices && { hasAdoptionChoices: true }),

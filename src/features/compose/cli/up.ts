@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
-import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
 import { allowNeeds } from '../../host-access/client.ts';
 import { abandonedBinds, deliverMounts, projectVolumes } from '../../mounts/client.ts';
@@ -17,7 +16,7 @@ import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
 import { attach } from './up-attach.ts';
 import { findExistingData, warnOfOtherNames } from './up-engine.ts';
-import type { UpFlags } from './up-flags.ts';
+import { confirmUp, isStrict, type UpFlags } from './up-flags.ts';
 import { printNotices } from './up-notices.ts';
 import { stopsOnExit } from './up-overrides.ts';
 import { describeAction, offlinePlan, type Preview, printAllWarnings, printPlan } from './up-plan.ts';
@@ -45,7 +44,7 @@ export async function up(
     { project, draft: local },
     { since, useProject: flags.useProject },
   ).catch((error: unknown) => {
-    if (!flags.dryRun || !(error instanceof TaskOrgError)) throw error;
+    if (isStrict(flags) || !(error instanceof TaskOrgError)) throw error;
     printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
   });
   const binds = await planBinds(client, mountPlan, flags, untouched);
@@ -70,8 +69,23 @@ export async function up(
     printWarnings(await whileNoMaster(() => renameWarnings(client, wholePlan, plan.steps)));
     return { ...plan, ...(abandoned && { abandoned }) };
   };
+  const ownSteps = ({ steps }: Preview): Preview['steps'] =>
+    steps.filter(({ task }) => draft.tasks.some(({ spec }) => spec.name === task));
+  const expectDeployable = async (plan: Preview): Promise<void> => {
+    if (plan.abandoned) await confirmUp('Deploy without that data?', flags);
+    const own = ownSteps(plan);
+    const [unbuilt] = options.stored ? planImages(project, own, flags).builds : [];
+    if (unbuilt !== undefined)
+      throw new TaskOrgError('refused', `${unbuilt} cannot be built, since the cluster does not keep build contexts`, {
+        hint: own.some(({ service, hasImage }) => service === unbuilt && hasImage)
+          ? "run this in the project's folder, or add --no-build"
+          : 'no machine has its image either; build it from its sources, or docker load it on any machine',
+      });
+  };
   if (flags.dryRun) {
-    const plan = await preview().catch((error: unknown) => offlinePlan(error, project, draft));
+    const plan = await preview().catch((error: unknown) =>
+      flags.check ? Promise.reject(error) : offlinePlan(error, project, draft),
+    );
     printNotices(project, draft, plan.steps);
     const { view } = await findExistingData(client, { project, draft, imports, steps: plan.steps, withheld }, flags);
     // A dry run works without a peer, with an earlier release, and with a limited token.
@@ -84,7 +98,9 @@ export async function up(
     );
     for (const line of describeImports(draft, imports, flags, plan.shares))
       (flags.format === 'json' ? note : print)(line);
-    return;
+    if (!flags.check) return;
+    if (plan.blocked) throw new TaskOrgError('refused', 'up would refuse this plan');
+    return expectDeployable(plan);
   }
   // A refusal should come before minutes of building and uploading.
   const plan = await preview().catch(async (error: unknown) => {
@@ -98,18 +114,9 @@ export async function up(
   });
   if (plan.blocked) throw new TaskOrgError('refused', plan.blocked);
   const existing = await findExistingData(client, { project, draft, imports, steps: plan.steps, withheld }, flags);
-  if (plan.abandoned) {
-    printWarnings([plan.abandoned]);
-    await confirm('Deploy without that data?', flags.yes);
-  }
-  const own = plan.steps.filter(({ task }) => draft.tasks.some(({ spec }) => spec.name === task));
-  const [unbuilt] = options.stored ? planImages(project, own, flags).builds : [];
-  if (unbuilt !== undefined)
-    throw new TaskOrgError('refused', `${unbuilt} cannot be built, since the cluster does not keep build contexts`, {
-      hint: own.some(({ service, hasImage }) => service === unbuilt && hasImage)
-        ? "run this in the project's folder, or add --no-build"
-        : 'no machine has its image either; build it from its sources, or docker load it on any machine',
-    });
+  if (plan.abandoned) printWarnings([plan.abandoned]);
+  await expectDeployable(plan);
+  const own = ownSteps(plan);
   const { built, mayHaveChanged } = await provideImages(client, project, own, flags);
   // A build from the cache leaves the tag as it was. Earlier releases hold no images, and would refuse the field.
   if (own.some(({ imageHeld }) => imageHeld)) followTags = [...built];
