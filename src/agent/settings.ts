@@ -6,7 +6,7 @@ import { serviceConfigFile } from '../client/local-peer.ts';
 import { type ConfigOrigin, resolveConfig } from '../model/config.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import { TaskOrgError } from '../model/errors.ts';
-import { readTextFile } from '../adapters/host/text-file.ts';
+import { expandHome, readTextFile } from '../adapters/host/text-file.ts';
 
 /**
  * `1`: this machine takes every lease of an exclusive replica for valid for an hour, so that neither agent nor boot nor guard ends
@@ -35,6 +35,8 @@ const OTHER_ENV = [
 export interface LoadedSettings {
   readonly settings: PeerSettings;
   readonly origins: Readonly<Record<string, ConfigOrigin>>;
+  /** Valid settings that probably do not mean what their author meant. */
+  readonly warnings: readonly string[];
   readonly dataDir: string;
   readonly configFile?: string;
   /** False only in proofs: see NO_ENFORCEMENT. */
@@ -120,7 +122,8 @@ export function loadSettings(
     if (eq < 1) throw new TaskOrgError('invalid_input', `--set ${pair}: expected key=value`);
     flags[pair.slice(0, eq)] = pair.slice(eq + 1);
   }
-  const path = values.config ?? (env.TASK_ORG_SERVICE === '1' ? serviceConfigFile() : undefined);
+  const path =
+    (values.config && expandHome(values.config)) ?? (env.TASK_ORG_SERVICE === '1' ? serviceConfigFile() : undefined);
   // The service's own file may be missing.
   const isRead = path !== undefined && (values.config !== undefined || existsSync(path));
   const file = isRead ? { path, text: readConfig(path) } : undefined;
@@ -135,8 +138,14 @@ export function loadSettings(
       hint: 'remove --no-mdns, or join with a token',
     });
   const dataDir = resolve(resolved.config.dataDir === '' ? join(homedir(), '.task-org') : resolved.config.dataDir);
+  const { api, clusterKeyFile } = resolved.config;
   return {
-    settings: resolved.config,
+    settings: {
+      ...resolved.config,
+      clusterKeyFile: expandHome(clusterKeyFile),
+      api: { ...api, certFile: expandHome(api.certFile), keyFile: expandHome(api.keyFile) },
+    },
+    warnings: resolved.warnings,
     origins: resolved.origins,
     dataDir,
     ...(path !== undefined && { configFile: path }),

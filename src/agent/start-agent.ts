@@ -42,6 +42,7 @@ export async function startAgent(
   const { settings, dataDir } = loaded;
   const name = settings.name === '' ? hostname().split('.')[0] || 'node' : settings.name;
   const log = createAgentLog(settings.logLevel, { node: name });
+  for (const warning of loaded.warnings) log.warn({ warning }, 'a setting is probably mistyped');
   if (!loaded.enforcesLeases)
     log.error({ variable: NO_ENFORCEMENT }, 'UNSAFE: leases are not enforced here; exclusive tasks may run twice');
 

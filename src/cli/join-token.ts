@@ -1,4 +1,5 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
+import { decodeText, expandHome } from '../adapters/host/text-file.ts';
 
 // A join token lets a machine in. What stands on a command line every user of the machine can read (ps), for as long as the
 // process lives; so the peer's program takes the token off its own and hands it to the agent in the environment, which only
@@ -37,6 +38,8 @@ export function takeJoinToken(argv: readonly string[], read: (from: string | 0) 
 }
 
 function readToken(from: string | 0, read: (from: string | 0) => string): string {
+  if (String(from).startsWith('torg1_') && !existsSync(String(from)))
+    throw new Error('--join-file takes a file; give the token itself with --join');
   const where = from === 0 ? 'standard input (--join -)' : `the file ${from} (--join-file)`;
   let text: string;
   try {
@@ -50,7 +53,7 @@ function readToken(from: string | 0, read: (from: string | 0) => string): string
 }
 
 function readSmall(from: string | 0): string {
-  const bytes = readFileSync(from);
+  const bytes = readFileSync(from === 0 ? from : expandHome(from));
   if (bytes.length > MOST_BYTES) throw new Error(`${bytes.length} bytes are too long for a join token`);
-  return bytes.toString('utf8');
+  return decodeText(bytes);
 }

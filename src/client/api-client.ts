@@ -52,8 +52,7 @@ export function resolveTarget(flags: {
 }): Target {
   const { env } = process;
   const host = flags.host ?? (flags.context === undefined ? env.TASKORG_HOST : undefined);
-  if (host)
-    return { host, token: env.TASKORG_TOKEN?.trim(), ca: env.TASKORG_CA_FILE && readTextFile(env.TASKORG_CA_FILE) };
+  if (host) return { host, token: env.TASKORG_TOKEN, ca: env.TASKORG_CA_FILE && readTextFile(env.TASKORG_CA_FILE) };
   const dataDir = flags.dataDir ?? env.TASKORG_DATA_DIR;
   const name = flags.context ?? (flags.dataDir === undefined ? env.TASKORG_CONTEXT || undefined : undefined);
   const context = name !== undefined || dataDir === undefined ? findContext(name) : undefined;
@@ -86,7 +85,7 @@ export class ApiClient {
   failure: TaskOrgError | undefined;
 
   constructor(target: Target) {
-    this.#target = target;
+    this.#target = { ...target, token: target.token?.trim() };
     this.#hosts = [target.host, ...(target.fallbacks ?? [])];
   }
 

@@ -1,6 +1,7 @@
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { decodeText } from '../adapters/host/text-file.ts';
 import { TaskOrgError } from '../model/errors.ts';
 
 /** A saved connection to a cluster. `ca` is in PEM. */
@@ -26,7 +27,7 @@ const isContext = ({ name, hosts, token = '', ca = '' }: Context): boolean =>
 
 export function readContexts(): Contexts {
   try {
-    const saved = JSON.parse(readFileSync(contextsFile(), 'utf8').trim()) as Contexts;
+    const saved = JSON.parse(decodeText(readFileSync(contextsFile())).trim()) as Contexts;
     if (typeof saved.current === 'string' && saved.contexts.every(isContext)) return saved;
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;

@@ -5,6 +5,7 @@ import { formatBytes, formatDuration, parseBytes, parseDurationMs } from './huma
 import { ADDRESS_FORMS, PEER_PORT, toMultiaddr } from './peer-address.ts';
 import { checkValue, describeValue, isRecord, joinPath } from './schema-check.ts';
 import { didYouMean } from './suggest.ts';
+import { sizeWarning, tildeWarning } from './typed-values.ts';
 import { formatOf, readSource } from './yaml-source.ts';
 
 // The peer's config: flags before environment (TASKORG_*) before file before defaults. Every wrong or unknown key is an
@@ -28,7 +29,12 @@ export interface ConfigIssue extends FieldIssue {
 }
 
 export type ConfigResult =
-  | { readonly ok: true; readonly config: PeerSettings; readonly origins: Readonly<Record<string, ConfigOrigin>> }
+  | {
+      readonly ok: true;
+      readonly config: PeerSettings;
+      readonly origins: Readonly<Record<string, ConfigOrigin>>;
+      readonly warnings: readonly string[];
+    }
   | { readonly ok: false; readonly issues: readonly ConfigIssue[] };
 
 const ENV_PREFIX = 'TASKORG_';
@@ -80,7 +86,12 @@ export function resolveConfig(sources: ConfigSources): ConfigResult {
   const config = build(values);
   if (issues.length === 0) relations(config, values, issues);
   if (issues.length > 0) return { ok: false, issues };
-  return { ok: true, config, origins: Object.fromEntries([...values].map(([key, v]) => [key, v.origin])) };
+  const warnings = [...values].flatMap(([key, { value, origin }]) => {
+    const isSize = BY_KEY.get(key)?.schema.unit === 'bytes';
+    const warning = isSize ? sizeWarning(value) : key === 'dataDir' && tildeWarning(config.dataDir);
+    return warning ? `${key}: ${warning} (${origin})` : [];
+  });
+  return { ok: true, config, warnings, origins: Object.fromEntries([...values].map(([key, v]) => [key, v.origin])) };
 }
 
 type Values = Map<string, { readonly value: unknown; readonly origin: ConfigOrigin }>;
@@ -164,10 +175,12 @@ function fromText(k: Key, given: unknown): unknown {
       .map((s) => s.trim())
       .filter((s) => s !== '');
   if (typeof given !== 'string') return given;
+  const text = given.trim();
   if (type === 'boolean')
-    return /^(1|true|yes|on)$/i.test(given) ? true : /^(0|false|no|off)$/i.test(given) ? false : given;
-  if ((type === 'integer' || type === 'number') && /^-?\d+(\.\d+)?$/.test(given)) return Number(given);
-  return given;
+    return /^(1|true|yes|on)$/i.test(text) ? true : /^(0|false|no|off)$/i.test(text) ? false : text;
+  if ((type === 'integer' || type === 'number') && /^-?\d+(\.\d+)?$/.test(text)) return Number(text);
+  // Space may be part of a path.
+  return type === 'string' && !('pattern' in k.schema) ? given : text;
 }
 
 function labelsOf(given: string | readonly unknown[]): unknown {

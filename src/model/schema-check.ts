@@ -53,19 +53,34 @@ export const isRecord = (value: unknown): value is Record<string, unknown> =>
 export const joinPath = (path: string, key: string | number): string =>
   typeof key === 'number' ? `${path}[${key}]` : path === '' ? key : `${path}.${key}`;
 
+/** What precedes a secret: `NAME=`, a name such as `password:`, the prefix of a token, or the user in a URL. */
+const BEFORE_SECRET =
+  /^(export )?\w+=(?!=)|(pass|secret|token|key)\w*["']? *[=:]|--(pass|secret|token)\S* |torg\w?_|:\/\/[^:/]*:(?=.*@)/i;
+/** The text in these fields may be a secret, whatever it looks like. */
+const SECRET_FIELD = /(^|\.)(env|environment|join)($|[.[])/;
+
+/** The start of a text from a user's file, up to where a secret may begin. */
+export function withoutSecret(text: string): string {
+  const start = text.slice(0, MAX_KEY_SHOWN);
+  const found = BEFORE_SECRET.exec(start);
+  return found ? `${start.slice(0, found.index)}${found[0]}…` : start;
+}
+
 /** What was found, short enough for one line. */
 export function describeValue(value: unknown): string {
   if (value === undefined) return 'nothing';
   if (value === null) return 'null';
   if (Array.isArray(value)) return `a list of ${value.length}`;
   if (typeof value === 'object') return 'an object';
-  if (typeof value === 'string') return `'${value.length > 60 ? `${value.slice(0, 57)}...` : value}'`;
+  if (typeof value === 'string') return `'${withoutSecret(value).replace(/^(.{57}).{4,}/s, '$1...')}'`;
   return typeof value === 'number' || typeof value === 'boolean' ? String(value) : typeof value;
 }
 
 function check(schema: Node, value: unknown, path: string, issues: FieldIssue[]): undefined {
   const wrong = (expected = expectation(schema)): undefined => {
-    issues.push({ path, message: `expected ${expected}, found ${describeValue(value)}` });
+    // A whole file in another syntax, such as a key file, is read as one text.
+    const isHidden = typeof value === 'string' && (path === '' || SECRET_FIELD.test(path));
+    issues.push({ path, message: `expected ${expected}, found ${isHidden ? 'text' : describeValue(value)}` });
   };
   if (schema.unit !== undefined) return checkUnit(schema, value, wrong);
   if (schema.anyOf !== undefined) {
@@ -117,7 +132,7 @@ function checkObject(schema: Node, value: Record<string, unknown>, path: string,
   const patterns = Object.entries(schema.patternProperties ?? {});
   for (const [key, item] of Object.entries(value)) {
     if (issues.length >= MAX_ISSUES) return;
-    const at = joinPath(path, key.slice(0, MAX_KEY_SHOWN));
+    const at = joinPath(path, withoutSecret(key));
     if (!travelsWhole(key)) {
       issues.push({ path: at, message: 'expected a name without broken characters' });
       continue;
@@ -149,9 +164,13 @@ function checkObject(schema: Node, value: Record<string, unknown>, path: string,
 }
 
 function unknownKey(schema: Node, key: string, known: readonly string[]): string {
+  const [section = ''] = key.split('.');
+  if (known.includes(section) && branchOf([schema.properties?.[section] ?? {}], {}))
+    return `conflicts with the value of ${section}; write it once, below ${section}`;
   const alias = schema.aliases !== undefined && Object.hasOwn(schema.aliases, key) ? schema.aliases[key] : undefined;
   const hint = alias === undefined ? didYouMean(key, known) : ` (write ${alias})`;
   const path = hint === '' ? schema.pathOf?.(key) : undefined;
+  if (path === key) return 'belongs at the top level; remove its indentation';
   return `unknown field ${describeValue(key)}${path === undefined ? hint : ` (did you mean ${path}?)`}`;
 }
 

@@ -1,5 +1,5 @@
 import type { FieldIssue } from './errors.ts';
-import { describeValue, joinPath } from './schema-check.ts';
+import { joinPath, withoutSecret } from './schema-check.ts';
 import type { TaskDocument } from './task-document-schema.ts';
 import { ENV_NAME_PATTERN, type TaskSpec } from './task-spec.ts';
 
@@ -27,7 +27,7 @@ export function readEnv(
       else
         issues.push({
           path: joinPath('env', i),
-          message: `expected NAME=VALUE, found ${describeValue(line)}; values of your own environment are not passed on`,
+          message: 'expected NAME=VALUE; values of your own environment are not passed on',
         });
     }
   } else {
@@ -39,10 +39,9 @@ export function readEnv(
 }
 
 function problem(name: string, value: string, runtime: TaskSpec['runtime']): string | undefined {
-  if (!ENV_NAME.test(name))
-    return `expected a name of 1 to 128 characters without spaces or =, found ${describeValue(name)}`;
+  if (!ENV_NAME.test(name)) return 'expected a name of 1 to 128 characters without spaces or =';
   if (name === '__proto__') return 'the name __proto__ is reserved';
   if (runtime === 'process' && !SHELL_NAME.test(name))
-    return `expected a name of letters, digits and _ for a process, found '${name}'; start the command with: env ${name}=VALUE`;
+    return `expected a name of letters, digits and _ for a process, found '${withoutSecret(name)}'; start the command with: env ${withoutSecret(name)}=VALUE`;
   return value.includes('\0') ? 'expected a value without NUL characters' : undefined;
 }

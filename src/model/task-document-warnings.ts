@@ -1,10 +1,13 @@
 import type { FieldIssue } from './errors.ts';
 import { formatBytes } from './human-units.ts';
 import { isRecord } from './schema-check.ts';
+import { sizeWarnings } from './schema-coerce.ts';
+import { TaskDocument } from './task-document-schema.ts';
 import type { TaskSpec } from './task-spec.ts';
+import { tildeWarning } from './typed-values.ts';
 
 const QUOTED = /\\[\s\S]|'[^']*'|"(?:[^"\\]|\\[\s\S])*"/g;
-const SHELL_SYNTAX = /&&|\|\||[|;<>`]|&(?=\s|$)|\$[({A-Za-z_]/;
+const SHELL_SYNTAX = /&&|\|\||[|;<>`]|&(?=\s|$)|\$[({A-Za-z_]|(^|\s)~\//;
 const PLACEHOLDER = /\$\{[A-Za-z_]\w{0,127}(?=[}:?+-])/;
 
 /** Nothing runs in less than a MiB, so the unit was probably left out. */
@@ -21,7 +24,9 @@ export const memoryWarnings = ({ memoryBytes }: TaskSpec): FieldIssue[] =>
 /** Parts of a valid document that probably do not do what the author meant. `spec` is the parsed `document`. */
 export function taskWarnings(document: unknown, spec: TaskSpec): FieldIssue[] {
   if (!isRecord(document)) return [];
-  const warnings = memoryWarnings(spec);
+  const warnings = [...memoryWarnings(spec), ...sizeWarnings(TaskDocument, { ...document, memory: 0 })];
+  const ofWorkdir = tildeWarning(spec.workdir);
+  if (ofWorkdir) warnings.push({ path: 'workdir', message: ofWorkdir });
   const backup = isRecord(document.backup) ? document.backup : {};
   const commands = {
     command: document.command,
@@ -33,7 +38,8 @@ export function taskWarnings(document: unknown, spec: TaskSpec): FieldIssue[] {
     if (typeof line === 'string' && SHELL_SYNTAX.test(line.replace(QUOTED, ' ')))
       warnings.push({
         path,
-        message: "no shell runs this line, so operators and variables are passed as plain text; wrap it in sh -c '...'",
+        message:
+          "no shell runs this line, so ~, operators and variables are passed as plain text; wrap it in sh -c '...'",
       });
   }
   const texts: [string, string][] = [

@@ -41,6 +41,13 @@ export function parseBounded(text: string, lines: LineCounter): Iterable<Documen
   return composer.compose(tokens(text, lines), true, text.length);
 }
 
+/** The library's message without the source text that it quotes, which may be a password. */
+export function syntaxMessage({ code, message }: YAMLError): string {
+  if (code === 'TAG_RESOLVE_FAILED') return 'text that starts with ! must be quoted';
+  if (code === 'BAD_DQ_ESCAPE') return 'Invalid escape sequence; put text with a backslash in single quotes';
+  return message.replace(/(?<=\w): .*/s, '');
+}
+
 /** Private members of Composer, which has no option to stop collecting errors. A test covers their use. */
 interface ErrorCollector {
   readonly errors: readonly YAMLError[];
@@ -52,7 +59,7 @@ function limitErrors(collector: ErrorCollector): void {
   collector.onError = (source, code, message, isWarning) => {
     const [first] = collector.errors;
     if (first !== undefined && collector.errors.length >= MAX_ISSUES)
-      throw new YamlInputError(first.pos[0], `${first.message}, and at least ${MAX_ISSUES} more syntax errors`);
+      throw new YamlInputError(first.pos[0], `${syntaxMessage(first)}, and at least ${MAX_ISSUES} more syntax errors`);
     if (!isWarning) onError(source, code, message);
   };
 }
@@ -124,10 +131,7 @@ export class YamlValueReader {
     if (isAlias(node)) {
       const target = this.#anchors.get(node.source);
       if (target === undefined)
-        throw errorAt(
-          node,
-          `the alias ${describeValue(`*${node.source}`)} has no anchor before it; quote it if it is text`,
-        );
+        throw errorAt(node, 'this alias has no anchor before it; quote text that starts with *');
       this.#size += target.size;
       return target.value;
     }

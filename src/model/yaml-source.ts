@@ -2,7 +2,7 @@ import type { TSchema } from 'typebox';
 import { type Document, isCollection, isMap, isScalar, isSeq, LineCounter } from 'yaml';
 import type { FieldIssue } from './errors.ts';
 import { coerceValue, MAX_DEPTH } from './schema-coerce.ts';
-import { parseBounded, YamlInputError, YamlValueReader } from './yaml-bounded.ts';
+import { parseBounded, syntaxMessage, YamlInputError, YamlValueReader } from './yaml-bounded.ts';
 
 // YAML (and JSON, which is YAML) read with the line of everything kept, so that a message can say where.
 
@@ -101,7 +101,9 @@ export function readSource(source: string, { file, format, schema, tags, keepsLi
       const tab = errors.length === 0 ? indentingTab(text, document) : undefined;
       // The errors that follow from it would only mislead.
       if (tab !== undefined) return failure(file, [locate(tab, 'Tabs are not allowed as indentation; use spaces')]);
-      errors.push(...document.errors.slice(0, MAX_ERRORS - errors.length).map((e) => locate(e.pos[0], e.message)));
+      errors.push(
+        ...document.errors.slice(0, MAX_ERRORS - errors.length).map((e) => locate(e.pos[0], syntaxMessage(e))),
+      );
       if (errors.length === MAX_ERRORS) break;
       if (errors.length > 0 || isEmpty(document)) continue;
       const value = reader.read(document);
@@ -147,7 +149,10 @@ function jsonError(text: string, message: string): SourceError {
   return {
     line: before.split('\n').length,
     column: before.length - before.lastIndexOf('\n'),
-    message: message.replace(/ \(line \d+ column \d+\)$/, ''),
+    // V8 quotes the text around an unexpected token, which may be a password.
+    message: message.endsWith('is not valid JSON')
+      ? 'Unexpected token: this is not valid JSON'
+      : message.replace(/ \(line \d+ column \d+\)$/, ''),
   };
 }
 
@@ -178,10 +183,12 @@ function lineOf(doc: Document, lines: LineCounter, path: string): number {
   while (segments.length > 0) {
     let step: { readonly at: unknown; readonly next: unknown; readonly used: number } | undefined;
     if (isMap(node)) {
-      // A key may itself hold dots (labels): the longest one that exists is meant.
+      // A key may itself hold dots (labels): the longest one that exists is meant. `withoutSecret` may have cut it short.
       for (let n = segments.length; n > 0 && step === undefined; n--) {
         const key = segments.slice(0, n).join('.');
-        const pair = node.items.find((p) => isScalar(p.key) && p.key.source === key);
+        const isKey = (source = ''): boolean =>
+          key.endsWith('…') ? source.startsWith(key.slice(0, -1)) : source === key;
+        const pair = node.items.find((p) => isScalar(p.key) && isKey(p.key.source));
         if (pair) step = { at: pair.key, next: pair.value, used: n };
       }
     } else if (isSeq(node)) {

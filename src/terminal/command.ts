@@ -2,6 +2,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import { ApiClient, resolveTarget } from '../client/api-client.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { printError, setWide } from './output.ts';
+import { checkTypedFlags } from './typed-input.ts';
 
 export type GlobalOptions = Parameters<typeof resolveTarget>[0];
 
@@ -55,9 +56,10 @@ export function pairs(option: string, texts: readonly string[]): Record<string, 
 export function finish(command: Command, path: string): void {
   command.showHelpAfterError(`Hint: ${path} --help`);
   for (const sub of command.commands) finish(sub, `${path} ${sub.name()}`);
-  if (command.commands.length > 0 || command.parent === null) return;
-  for (const flags of ['--host <host>', '--data-dir <dir>', '--context <name>'])
-    command.addOption(new Option(flags).hideHelp());
+  if (command.commands.length === 0 && command.parent !== null)
+    for (const flags of ['--host <host>', '--data-dir <dir>', '--context <name>'])
+      command.addOption(new Option(flags).hideHelp());
+  checkTypedFlags(command);
 }
 
 export const collect = (value: string, before: readonly string[]): string[] => [...before, value];

@@ -2,10 +2,11 @@ import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
-import { text as readAll } from 'node:stream/consumers';
+import { buffer } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import type { Command } from 'commander';
-import { TaskOrgError, toTaskOrgError } from '../model/errors.ts';
+import { decodeText } from '../adapters/host/text-file.ts';
+import { TaskOrgError } from '../model/errors.ts';
 import {
   checkConnection,
   isStoreUrl,
@@ -14,6 +15,7 @@ import {
   type StoreLocation,
 } from '../model/store-location.ts';
 import { note } from './output.ts';
+import { readSecret, unreadable } from './typed-input.ts';
 
 export interface ConnectionOptions {
   readonly endpoint?: string;
@@ -101,7 +103,7 @@ function kindOf(url: string): Kind {
 }
 
 async function readLocation(kind: Kind, url: string, options: ConnectionOptions): Promise<StoreLocation> {
-  const ca = options.caCert === undefined ? {} : { caCert: await readInput('--ca-cert', options.caCert) };
+  const ca = options.caCert === undefined ? {} : { caCert: await readPem('--ca-cert', options.caCert) };
   switch (kind) {
     case 'directory':
       return { kind, path: resolve(url) };
@@ -148,26 +150,26 @@ export async function readCredentials(
       return {};
     case 's3': {
       const file = options.secretKeyFile;
-      const accessKeyId = options.accessKeyId ?? env.AWS_ACCESS_KEY_ID;
+      const accessKeyId = (options.accessKeyId ?? env.AWS_ACCESS_KEY_ID)?.trim();
       const secretAccessKey =
-        file === undefined ? env.AWS_SECRET_ACCESS_KEY : (await readInput('--secret-key-file', file)).trim();
+        file === undefined ? env.AWS_SECRET_ACCESS_KEY?.trim() : (await readSecret('--secret-key-file', file)).trim();
       if (!accessKeyId || !secretAccessKey)
         throw invalid(
           'an S3 target needs an access key',
           'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use --access-key-id and --secret-key-file',
         );
-      const sessionToken = file === undefined ? env.AWS_SESSION_TOKEN : undefined;
+      const sessionToken = file === undefined ? env.AWS_SESSION_TOKEN?.trim() : undefined;
       return { accessKeyId, secretAccessKey, ...(sessionToken && { sessionToken }) };
     }
     case 'sftp': {
       const { sshKey, passwordFile } = options;
       if (sshKey !== undefined && passwordFile === undefined) {
-        const privateKey = await readInput('--ssh-key', sshKey);
+        const privateKey = await readPem('--ssh-key', sshKey);
         if (privateKey.includes('PRIVATE KEY-----')) return { privateKey };
         throw invalid(`--ssh-key: ${sshKey} is not a private key`, 'name the file without .pub');
       }
       if (sshKey === undefined && passwordFile !== undefined)
-        return { password: (await readInput('--password-file', passwordFile)).replace(/\r?\n$/, '') };
+        return { password: await readSecret('--password-file', passwordFile) };
       throw invalid('an SFTP target needs either a key or a password', 'use --ssh-key or --password-file');
     }
     case 'rclone': {
@@ -184,15 +186,10 @@ export async function readCredentials(
   }
 }
 
-async function readInput(flag: string, file: string): Promise<string> {
-  try {
-    return await (file === '-' ? readAll(process.stdin) : readFile(file, 'utf8'));
-  } catch (error) {
-    // A user may have put the secret itself where its file belongs.
-    const reason = toTaskOrgError(error).message.split(',')[0];
-    throw invalid(`${flag}: cannot read the file (${reason})`, 'give the path of a readable file');
-  }
-}
+const readPem = (flag: string, file: string): Promise<string> =>
+  (file === '-' ? buffer(process.stdin) : readFile(file)).then(decodeText, (cause) =>
+    Promise.reject(unreadable(flag, cause)),
+  );
 
 /** What the program printed, even if it then failed. */
 async function outputOf(program: string, args: string[], debianPackage: string, env?: Environment): Promise<string> {

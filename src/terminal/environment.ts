@@ -27,7 +27,10 @@ export function resolveEnvironment(
         `${origin}: expected NAME=VALUE or NAME, with 1 to 128 characters and no spaces in the name`,
       );
     const value = at >= 0 ? entry.slice(at + 1) : Object.hasOwn(own, name) ? own[name] : undefined;
-    if (value === undefined) warnings.push(`${origin}: ${name} is not set in your environment, so it is not passed on`);
+    // A line in another syntax may be a secret.
+    const shown = origin === '--env' || /^[A-Z_]+\d*$/.test(name) ? name : 'the variable that this line names';
+    if (value === undefined)
+      warnings.push(`${origin}: ${shown} is not set in your environment, so it is not passed on`);
     else variables.set(name, value);
   };
   for (const path of options.envFile ?? []) {

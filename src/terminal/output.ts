@@ -1,4 +1,4 @@
-import { TaskOrgError } from '../model/errors.ts';
+import { type FieldIssue, TaskOrgError } from '../model/errors.ts';
 import { escapeLine, escapeText } from '../model/terminal-text.ts';
 import { cutToWidth, fitTable, formatTable, type Priority } from './table.ts';
 
@@ -47,7 +47,11 @@ function noteList(prefix: string, lines: readonly string[]): void {
   if (lines.length > MAX_LISTED) note(`${prefix}and at least ${lines.length - MAX_LISTED} more`);
 }
 
-export const printWarnings = (warnings: readonly string[]): void => noteList('warning: ', warnings);
+export const printWarnings = (warnings: readonly (string | FieldIssue)[]): void =>
+  noteList(
+    'warning: ',
+    warnings.map((one) => (typeof one === 'string' ? one : `${one.path}: ${one.message}`)),
+  );
 
 const cut = (text: string, width: number | undefined): string =>
   width !== undefined && text.length > width ? `${text.slice(0, width - 1)}…` : text;

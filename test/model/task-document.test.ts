@@ -240,7 +240,7 @@ describe('what is refused', () => {
       { command: 'a "b' },
       'command: expected a command line or a list of texts: a double quote is not closed',
     ],
-    ['a wrong kind', { env: 'A=1' }, "env: expected a map of names to values, or a list of NAME=VALUE, found 'A=1'"],
+    ['a wrong kind', { env: 'A=1' }, 'env: expected a map of names to values, or a list of NAME=VALUE, found text'],
     ['a wrong word', { onPartition: 'halt' }, "onPartition: expected one of stop, keep, found 'halt'"],
     ['an image for a process', { image: 'x', runtime: 'process' }, 'image: expected no image: the runtime is process'],
     [
@@ -251,7 +251,7 @@ describe('what is refused', () => {
   ])('%s', (_name, doc, expected) => expect(issues({ ...base, ...doc })).toEqual([expected]));
 
   it('a document of another kind, or with nothing to run', () => {
-    expect(issues('x')).toEqual(["expected an object, found 'x'"].map((m) => `: ${m}`));
+    expect(issues('x')).toEqual(['expected an object, found text'].map((m) => `: ${m}`));
     expect(issues({ name: 'a' })).toEqual([
       'command: is required: expected an image (to run a container) or a command (to run a process)',
     ]);

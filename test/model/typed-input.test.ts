@@ -4,6 +4,10 @@ import { documentOf } from '../../src/model/task-document-of.ts';
 import { parseTaskDocuments } from '../../src/model/task-document-text.ts';
 import { parseTaskDocument } from '../../src/model/task-document.ts';
 import { parseScenario } from '../../src/chaos/scenario/schema.ts';
+import { translateProject } from '../../src/features/compose/translate/stack.ts';
+import { parseJobDocument } from '../../src/features/jobs/document.ts';
+import { parseHosts } from '../../src/features/provision/model.ts';
+import { errorsOf, load, web } from '../features/compose/project.ts';
 
 const BASE = 'name: a\nimage: shop:1\n';
 const tcp = (host: number, container: number, more = {}) => ({ host, container, protocol: 'tcp', ...more });
@@ -101,4 +105,72 @@ describe('limits', () => {
       ),
     ).toHaveProperty('issues.length', 100);
   });
+});
+
+const configOf = (text: string, path = 'peer.yaml') => resolveConfig({ file: { path, text } });
+
+describe('dotted keys, and keys without entries', () => {
+  it('are read in the configuration', () =>
+    expect(
+      configOf('allow:\n# - /a\ndns:\nimages.keepUnused: 1h\nimages: {registry: never}\nlabels.a.b: 1.10'),
+    ).toMatchObject({
+      config: { allow: [], images: { keepUnusedMs: 3_600_000, registry: 'never' }, labels: { 'a.b': '1.10' } },
+      origins: { 'images.keepUnused': 'peer.yaml:4' },
+    }));
+
+  it.each([
+    ['api.port: 1\napi: {port: 2}', 'write it once, below api (peer.yaml:1)'],
+    ['dns: {api.certFile: a}', 'belongs at the top level'],
+    ['api.prot: 1', 'did you mean port?'],
+    ['allowFromCluster:', 'expected true or false'],
+  ])('are refused in %j', (text, message) => expect(JSON.stringify(configOf(text))).toContain(message));
+
+  it('are read in documents', () => {
+    expect(read(`${BASE}ports:\nenv:\nrestart.policy: "no"`).specs).toEqual(read(`${BASE}restart: "no"`).specs);
+    expect(parseHosts('args:\nhosts: [{host: a}]', 'hosts.yaml')).toEqual([{ host: 'a', args: [] }]);
+  });
+
+  it("are read in x-task-org, where the project's value then applies", () => {
+    const service = web('volumes: [/data]', 'x-task-org: {backup: , domains: , mounts: }');
+    const { tasks } = translateProject(load(`${service}\nx-task-org: {backup.every: 7m}`));
+    expect(tasks).toMatchObject([{ spec: { backup: { everyMs: 420_000 } } }]);
+  });
+});
+
+it('keeps doubtful values, and warns of them', () => {
+  expect(configOf('reserved.memory: 512\ndataDir: ~/a\ndata.quota: 1073741824')).toMatchObject({
+    config: { reserved: { memoryBytes: 512 }, dataDir: '~/a' },
+    warnings: [expect.stringContaining('dataDir: the ~'), expect.stringMatching(/512 bytes.*peer.yaml:1/)],
+  });
+  const { warnings } = read(`${BASE}reservations: {memory: 64}\nshmSize: 64\nworkdir: ~/a\ncommand: ls ~/a`);
+  expect(warnings.map(({ path }) => path)).toEqual(['reservations.memory', 'shmSize', 'workdir', 'command']);
+  expect([...load(web('shm_size: 64')).diagnostics.warnings].join()).toContain('64 means 64 bytes');
+  expect(parseJobDocument({ command: 'true', schedule: '0 4 * * *', timezone: 'BST' }, 'a')).toMatchObject({
+    timetable: { timezone: 'BST' },
+    warnings: [{ path: 'timezone', message: expect.stringContaining('Asia/Dhaka') }],
+  });
+});
+
+it.each([
+  'hunter2',
+  'user = me\npass = hunter2',
+  '[remote]\npass = hunter2',
+  '{"password": hunter2}',
+  '{PW=hunter2}',
+  'join: *hunter2',
+  'join: |hunter2',
+  'join: !a!hunter2 b',
+  'join: "\\Uhunter2"',
+  'env: hunter2',
+  'env: [PW hunter2]',
+  'env: ["PW: hunter2="]',
+  'env: {PW=hunter2}',
+  'listen: smtp://me:hunter2@host',
+  'listen: torg1_hunter2',
+  web('environment: PW hunter2'),
+  web(`environment: {PW: "\${hunter2!}"}`),
+])('no error about %j quotes the secret', (text) => {
+  const results = [configOf(text), configOf(text, 'peer.json'), parseTaskDocuments(text, 'yaml')];
+  expect(results.map(({ ok }) => ok)).toEqual([false, false, false]);
+  expect(JSON.stringify([results, errorsOf(() => load(text))])).not.toContain('hunter2');
 });

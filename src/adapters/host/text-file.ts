@@ -1,4 +1,6 @@
-import { closeSync, openSync, readSync } from 'node:fs';
+import { closeSync, existsSync, openSync, readSync } from 'node:fs';
+import { homedir } from 'node:os';
+import { join } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
 
 // Files that people write: bounded in size, and in UTF-8 or (with a byte order mark, as Windows saves them) UTF-16.
@@ -6,12 +8,16 @@ import { TaskOrgError } from '../../model/errors.ts';
 const MAX_FILE_BYTES = 8 * 1024 * 1024;
 const READ_BYTES = 64 * 1024;
 
+/** No shell expands `~/` in a file or after `--flag=`. If `base` has a directory named `~`, the path keeps meaning that one. */
+export const expandHome = (path: string, base = '.'): string =>
+  path.startsWith('~/') && !existsSync(join(base, '~')) ? homedir() + path.slice(1) : path;
+
 /** Also reads pipes and devices. Throws invalid_input if the file is unreadable, too large or wrongly encoded. */
 export function readTextFile(path: string): string {
   const chunks: Uint8Array[] = [];
   let fd: number | undefined;
   try {
-    fd = openSync(path, 'r');
+    fd = openSync(expandHome(path), 'r');
     const buffer = new Uint8Array(READ_BYTES);
     for (let size = 0; size <= MAX_FILE_BYTES; ) {
       const count = readSync(fd, buffer);
@@ -51,13 +57,17 @@ export const inputName = (path: string): string => (path === '-' ? 'standard inp
 export const readInput = async (path: string): Promise<string> =>
   path === '-' ? readTextStream(process.stdin, inputName(path)) : readTextFile(path);
 
+/** Follows and drops a byte order mark. Checks nothing. */
+export function decodeText(bytes: Buffer): string {
+  const mark = bytes.toString('hex', 0, 2);
+  return new TextDecoder(mark === 'fffe' ? 'utf-16le' : mark === 'feff' ? 'utf-16be' : 'utf-8').decode(bytes);
+}
+
 function decode(bytes: Buffer, name: string): string {
   if (bytes.length > MAX_FILE_BYTES)
     throw new TaskOrgError('invalid_input', `${name} is larger than ${MAX_FILE_BYTES / 1024 ** 2} MiB`);
-  const mark = bytes.toString('hex', 0, 2);
-  const encoding = mark === 'fffe' ? 'utf-16le' : mark === 'feff' ? 'utf-16be' : 'utf-8';
-  const text = new TextDecoder(encoding).decode(bytes);
-  const hasOwnReplacement = encoding === 'utf-8' && bytes.equals(Buffer.from(bytes.toString()));
+  const text = decodeText(bytes);
+  const hasOwnReplacement = bytes.equals(Buffer.from(bytes.toString()));
   // A legacy character in a comment does no harm; in a value it would be replaced silently.
   const isDamaged = (line: string): boolean =>
     line.includes('\0') || (!hasOwnReplacement && line.includes('\ufffd') && !line.trimStart().startsWith('#'));

@@ -38,7 +38,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeResources } from '../../model/facts.ts';
 import type { ClusterView, FaultView, NodeView } from '../../services/api/schemas.ts';
 import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
-import { print } from '../../terminal/output.ts';
+import { print, printWarnings } from '../../terminal/output.ts';
 import { describeFault } from '../../model/machine-faults.ts';
 import { judgeReachability } from './doctor-reachability.ts';
 
@@ -134,7 +134,8 @@ export function doctorCommand(program: Command): void {
       throw new TaskOrgError('already_exists', `--bundle: ${file} exists`, { hint: 'name a new file' });
     const globals = command.optsWithGlobals<GlobalOptions>();
     const service = args.length > 0 ? undefined : installedService();
-    const { settings } = loadSettings(service?.command.slice(2) ?? args, { ...service?.env, ...process.env });
+    const { settings, warnings } = loadSettings(service?.command.slice(2) ?? args, { ...service?.env, ...process.env });
+    printWarnings(warnings);
     const dataDir = resolve(globals.dataDir || settings.dataDir || defaultDataDir());
     const pid = supervisorPid(dataDir);
     const needsEngine = !settings.witness && !['process', 'none'].includes(settings.runtime);

@@ -1,6 +1,7 @@
 import { join, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { PROGRAM_DIR } from '../../adapters/host/own-release.ts';
+import { expandHome } from '../../adapters/host/text-file.ts';
 import { loadSettings } from '../../agent/settings.ts';
 import { type InstalledService, installedService, isRoot, supervisorPid } from '../../client/local-peer.ts';
 import {
@@ -17,7 +18,7 @@ import {
 import { readClusterKey } from '../../features/pairing/client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
-import { note, print } from '../../terminal/output.ts';
+import { note, print, printWarnings } from '../../terminal/output.ts';
 import { takeJoinToken } from '../join-token.ts';
 
 const PATH_FLAGS = ['--config', '--cluster-key-file', '--data-dir'];
@@ -41,8 +42,14 @@ function splitToken(args: readonly string[]): ReturnType<typeof takeJoinToken> {
 async function describeService(given: readonly string[], named: string | undefined): Promise<InstalledService> {
   const args = given
     .flatMap((arg) => (PATH_FLAGS.some((flag) => arg.startsWith(`${flag}=`)) ? arg.split(/=(.*)/s, 2) : arg))
-    .map((arg, i, all) => (PATH_FLAGS.includes(all[i - 1] ?? '') ? resolve(arg) : arg));
-  const { settings } = loadSettings(args, { TASK_ORG_SERVICE: '1', ...(named && { TASKORG_DATA_DIR: named }) });
+    .map((arg, i, all) =>
+      PATH_FLAGS.includes(all[i - 1] ?? '') ? resolve(all[i - 1] === '--data-dir' ? arg : expandHome(arg)) : arg,
+    );
+  const { settings, warnings } = loadSettings(args, {
+    TASK_ORG_SERVICE: '1',
+    ...(named && { TASKORG_DATA_DIR: named }),
+  });
+  printWarnings(warnings);
   if (settings.clusterKeyFile !== '') await readClusterKey(settings.clusterKeyFile);
   const dataDir = resolve(settings.dataDir || serviceDataDir());
   return {

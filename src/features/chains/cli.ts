@@ -3,6 +3,7 @@ import type { Command } from 'commander';
 import { inputName, readInput } from '../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { sizeWarnings } from '../../model/schema-coerce.ts';
 import {
   clientAction,
   collect,
@@ -12,7 +13,7 @@ import {
   pairs,
   wideOption,
 } from '../../terminal/command.ts';
-import { type ListOptions, print, printList, printTable } from '../../terminal/output.ts';
+import { type ListOptions, print, printList, printTable, printWarnings } from '../../terminal/output.ts';
 import { Poll } from '../../terminal/poll.ts';
 import { showProgress } from '../../terminal/progress.ts';
 import { milliseconds, type SessionOptions, sessionOption } from './cli/options.ts';
@@ -22,17 +23,19 @@ import { chainClient } from './client.ts';
 import { parseChainFile } from './document.ts';
 import type { ChainView, PlanView, SessionView } from './model/views.ts';
 import { DEFAULT_SESSION, sessionLabel } from './model.ts';
-import type { ChainDocument } from './schemas.ts';
+import { ChainDocument } from './schemas.ts';
 
 const POLL_MS = 100;
 
 async function readChainFile(path: string): Promise<ChainDocument> {
   const shown = inputName(path);
   const parsed = parseChainFile(await readInput(path), shown);
-  if (parsed.ok) return parsed.document;
-  throw new TaskOrgError('invalid_input', `${shown} is not as expected; nothing was changed`, {
-    details: parsed.issues,
-  });
+  if (!parsed.ok)
+    throw new TaskOrgError('invalid_input', `${shown} is not as expected; nothing was changed`, {
+      details: parsed.issues,
+    });
+  printWarnings(sizeWarnings(ChainDocument, parsed.document));
+  return parsed.document;
 }
 
 function printPlan({ choices, accuracy, latencyMs, explanation }: PlanView): void {

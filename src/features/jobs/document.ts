@@ -5,6 +5,7 @@ import { checkValue, isRecord, MAX_ISSUES } from '../../model/schema-check.ts';
 import { coerceValue } from '../../model/schema-coerce.ts';
 import { taskWarnings } from '../../model/task-document-warnings.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
+import { zoneWarning } from '../../model/typed-values.ts';
 import { parseArray } from './model/array.ts';
 import { nextFiring } from './model/cron.ts';
 import { JobDocument, type JobFields, TASK_FIELDS } from './model/document-schema.ts';
@@ -70,6 +71,8 @@ function parseOwnForm(document: unknown, defaultName: string): ParsedJob {
     ...(files && { files }),
   };
   const timetable = readTimetable(doc, issues);
+  const ofZone = timetable && zoneWarning(timetable.timezone);
+  if (ofZone) warnings.push({ path: 'timezone', message: ofZone });
   const overlong = overlongName(timetable ? { ...spec, name: firingName(spec.name, 0) } : spec);
   if (overlong !== undefined)
     issues.push({ path: 'name', message: `makes the task name ${overlong} longer than 63 characters; shorten it` });

@@ -1,8 +1,9 @@
 import { type Command, Option } from 'commander';
-import { readInput, readTextFile } from '../../adapters/host/text-file.ts';
+import { readTextFile } from '../../adapters/host/text-file.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { clientAction, collect, examples, listOptions } from '../../terminal/command.ts';
 import { type Column, type ListOptions, print, printList, printWarnings } from '../../terminal/output.ts';
+import { readSecret } from '../../terminal/typed-input.ts';
 import { guessFormat } from './formats.ts';
 import { ALERT_TYPES, FORMATS, type WebhookView } from './model.ts';
 
@@ -56,13 +57,13 @@ export function webhookCommands(program: Command): void {
     const wrong = event.find((one) => !ALERT_TYPES.some((type) => type === one));
     if (wrong !== undefined)
       throw new TaskOrgError('invalid_input', `--event ${wrong}: expected one of ${ALERT_TYPES.join(', ')}`);
-    const secret = secretFile && readTextFile(secretFile).trim();
+    const secret = secretFile && (await readSecret('--secret-file', secretFile)).trim();
     await client.json('POST', '/v1/webhooks', {
       name,
       url,
       secret,
       from,
-      password: passwordFile && (await readInput(passwordFile)).replace(/\n+$/, ''),
+      password: passwordFile && (await readSecret('--password-file', passwordFile)),
       ca: caFile && readTextFile(caFile),
       ...(to.length > 0 && { to }),
       ...(format !== 'json' && { format }),

@@ -2,6 +2,7 @@ import { X509Certificate } from 'node:crypto';
 import type { ClusterState } from '../../core/state/types.ts';
 import { clusterSupports, clusterVersion } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { bareAddress } from '../../model/typed-values.ts';
 import { FIRST_ALERT_TYPES, type NewWebhook, type WebhookView } from './model.ts';
 
 // Checks a new webhook. No error repeats the URL or the password.
@@ -48,6 +49,14 @@ function isCertificate(pem: string): boolean {
     return false;
   }
 }
+
+/** Drops the names around addresses, and the space around a bot's token. Space may be part of an SMTP password. */
+export const normalizeReceiver = (hook: NewWebhook): NewWebhook => ({
+  ...hook,
+  ...(hook.to && { to: hook.to.map(bareAddress) }),
+  ...(hook.from && { from: bareAddress(hook.from) }),
+  ...(hook.password && hook.format === 'telegram' && { password: hook.password.trim() }),
+});
 
 /** Returns the fields that are stored in the clear. Throws invalid_input, or refused if a peer could not send to it. */
 export function checkReceiver(hook: NewWebhook, state: ClusterState): Omit<WebhookView, 'name'> {

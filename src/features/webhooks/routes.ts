@@ -6,7 +6,7 @@ import { itemsOf } from '../../services/api/schemas.ts';
 import { Name } from '../access/model.ts';
 import { addWebhook, removeWebhook, webhooks } from './core.ts';
 import { eventsOf, NewWebhook, type Webhook, WebhookView } from './model.ts';
-import { checkReceiver } from './receiver.ts';
+import { checkReceiver, normalizeReceiver } from './receiver.ts';
 import { deliver, sealTarget } from './send.ts';
 
 const params = Type.Object({ name: Name });
@@ -25,7 +25,8 @@ export function webhookRoutes(app: Routes, api: ApiContext): void {
       .map((hook) => ({ ...hook, events: eventsOf(hook) }))
       .sort((a, b) => a.name.localeCompare(b.name)),
   }));
-  app.post('/webhooks', route('admin', 'Send alerts to a URL', WebhookView, { body: NewWebhook }), async ({ body }) => {
+  app.post('/webhooks', route('admin', 'Send alerts to a URL', WebhookView, { body: NewWebhook }), async (request) => {
+    const body = normalizeReceiver(request.body);
     const { name } = body;
     const hook = {
       name,

@@ -48,6 +48,18 @@ it.each<[DomainSettings, string]>([
   expect(settingsOf(cluster.state)).toEqual({});
 });
 
+it('names the lines of the credentials that have another syntax, without quoting them', async () => {
+  const cluster = await withSecrets();
+  const sound = ['', '# a comment', 'export A = b # why', 'KEY="two', 'lines"', "B='a#b'"];
+  await cluster.secret('mixed', [...sound, 'C: hidden', '[default]', 'D=hid#den', 'E=hidden;'].join('\r\n'));
+  expect(await configure(cluster, { dnsProvider: 'example', dnsSecret: 'mixed' })).toMatchObject({
+    warnings: [7, 8, 9, 10].map(
+      (line) => `line ${line} of secret mixed may be skipped or misread; write it as NAME='VALUE'`,
+    ),
+  });
+  expect(await configure(cluster, { dnsSecret: 'dns' })).not.toHaveProperty('warnings');
+});
+
 it('refuses the settings while a member has an earlier release', async () => {
   const cluster = await certificateCluster(1, 10);
   await expect(configure(cluster, { challenge: 'dns' })).rejects.toThrow('upgrade');

@@ -135,10 +135,19 @@ it.each<[string, Partial<NewWebhook>, string]>([
   ['smtp://host', { to: [] }, 'to: expected an address'],
   ['smtp://host', { to: ['a@example.org, b@example.org'] }, 'to: expected an address'],
   ['smtp://host', { from: 'a@example.org\r\nBcc: b@example.org' }, 'from: expected an address'],
+  ['smtp://host', { to: ['A <a@example.org>, B <b@example.org>'] }, 'to: expected an address'],
   ['smtp://host', { ca: 'text' }, 'ca: expected a certificate'],
   ['smtp://host', { format: 'slack' }, 'format: email needs'],
   ['https://host', {}, 'to: does not apply to the format json'],
 ])('refuses %s with %j', (url, fields, problem) => expect(() => mailTo(url, fields)).toThrow(problem));
+
+it.each([' a@example.org ', 'Home NAS <a@example.org>', '"NAS, attic" <a@example.org>', 'mailto:a@example.org'])(
+  'takes the address from %j',
+  (text) => expect(mailTo('smtp://host', { to: [text], from: text }).to).toEqual(['a@example.org']),
+);
+
+it("takes a bot's token and chat with space around them", () =>
+  expect(added({ url: 'https://host', format: 'telegram', password: ' 1:a ', to: ['7 '] }).to).toEqual(['7']));
 
 it('is refused by a cluster with an older peer, which still takes a plain webhook', () => {
   const url = 'https://example.org';

@@ -1,6 +1,6 @@
 import type { ClusterState } from '../../../src/core/state/types.ts';
 import type { Alert, NewWebhook, Webhook } from '../../../src/features/webhooks/model.ts';
-import { checkReceiver } from '../../../src/features/webhooks/receiver.ts';
+import { checkReceiver, normalizeReceiver } from '../../../src/features/webhooks/receiver.ts';
 import { sealTarget } from '../../../src/features/webhooks/send.ts';
 import type { ApiContext } from '../../../src/services/api/context.ts';
 
@@ -23,7 +23,7 @@ export const api = {
 
 /** The record that the API would store. */
 export function added(fields: Omit<NewWebhook, 'name'>, version = 11): Webhook {
-  const hook = { name: 'ops', ...fields };
+  const hook = normalizeReceiver({ name: 'ops', ...fields });
   const view = checkReceiver(hook, { cluster: { version } } as ClusterState);
   return { name: hook.name, ...view, sinceIndex: 0, sealed: sealTarget(api, hook) };
 }

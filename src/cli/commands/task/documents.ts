@@ -13,6 +13,6 @@ export async function readDocuments(path: string, input?: string): Promise<reado
     throw new TaskOrgError('invalid_input', `${shown} is not as expected; nothing was submitted`, {
       details: parsed.issues,
     });
-  printWarnings(parsed.warnings.map((warning) => `${warning.path}: ${warning.message}`));
+  printWarnings(parsed.warnings);
   return parsed.documents;
 }

@@ -1,10 +1,11 @@
 import type { Command } from 'commander';
-import { readTextFile, readTextStream } from '../../../adapters/host/text-file.ts';
+import { readTextFile } from '../../../adapters/host/text-file.ts';
 import { ApiClient, isLoopbackUrl, targetOf } from '../../../client/api-client.ts';
 import { type Context, DEFAULT_CONTEXT, findContext, readContexts, writeContexts } from '../../../client/contexts.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { examples, listOptions } from '../../../terminal/command.ts';
 import { type ListOptions, note, print, printList } from '../../../terminal/output.ts';
+import { readSecret } from '../../../terminal/typed-input.ts';
 import type { EndpointView } from '../model.ts';
 
 interface SaveOptions {
@@ -20,9 +21,8 @@ async function save(
   before?: Context,
 ): Promise<void> {
   const [host = '', ...others] = urls.length > 0 ? urls : (before?.hosts ?? []);
-  const given =
-    tokenFile === '-' ? await readTextStream(process.stdin, 'the token') : tokenFile && readTextFile(tokenFile);
-  const token = given?.trim() ?? before?.token ?? process.env.TASKORG_TOKEN;
+  const given = tokenFile && (await readSecret('--token-file', tokenFile));
+  const token = (given ?? before?.token ?? process.env.TASKORG_TOKEN)?.trim();
   const ca = caFile === undefined ? before?.ca : readTextFile(caFile);
   const client = new ApiClient(targetOf({ name, hosts: [host, ...others], token, ca }));
   // Also proves the address, the certificate and the token before anything is saved.

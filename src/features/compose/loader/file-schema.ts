@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import { MOUNT_KINDS } from '../../../model/mount-kinds.ts';
+import { nestDottedKeys } from '../../../model/schema-coerce.ts';
 import {
   anything,
   duration,
@@ -182,14 +183,14 @@ const attachment = struct({
 const hooks = list(struct({ command, user: text, privileged: flag, working_dir: text, environment }));
 
 /** Task document fields that Compose has no key for. The task document's own schema checks their values. */
-const settings = struct({
+const nestedSettings = struct({
   address: anything,
   backup: anything,
   domains: anything,
   group: anything,
   healthCheck: anything,
   loopbackOnEveryMachine: flag,
-  mounts: mapOf(oneOf(...MOUNT_KINDS)),
+  mounts: (value, at) => mapOf(oneOf(...MOUNT_KINDS))(value ?? {}, at),
   onNodeLoss: anything,
   onPartition: anything,
   priority: anything,
@@ -197,6 +198,8 @@ const settings = struct({
   socketView: anything,
   update: anything,
 });
+const settings: typeof nestedSettings = (value, at) =>
+  nestedSettings(isMap(value) ? nestDottedKeys(value, (key) => !key.startsWith('x-')) : value, at);
 
 const service = struct({
   'x-task-org': settings,

@@ -48,8 +48,7 @@ function closingBrace(text: string, start: number): number {
 
 function expand(expression: string, scope: Scope, depth: number): string {
   const match = /^([A-Za-z_]\w*)(?:(:?)([-+?])(.*))?$/s.exec(expression);
-  if (match === null)
-    throw new ValueError(`\${${expression.slice(0, 60)}} is not a variable; write $$ for a literal $`);
+  if (match === null) throw new ValueError('the text in braces after $ is not a variable; write $$ for a literal $');
   const [, name = '', colon, operator, operand = ''] = match;
   const value = scope.get(name);
   if (operator === undefined) {

@@ -1,8 +1,9 @@
 import { isAbsolute, join, resolve } from 'node:path';
 import { parseBytes, parseDurationMs } from '../../../model/human-units.ts';
-import { describeValue, isRecord, joinPath } from '../../../model/schema-check.ts';
+import { describeValue, isRecord, joinPath, withoutSecret } from '../../../model/schema-check.ts';
 import { SourceScalar } from '../../../model/schema-coerce.ts';
 import { didYouMean } from '../../../model/suggest.ts';
+import { sizeWarning } from '../../../model/typed-values.ts';
 import type { Diagnostics, Location } from './diagnostics.ts';
 import { ValueError, type Variables } from './interpolate.ts';
 
@@ -25,6 +26,8 @@ export const isMap = (value: unknown): value is Record<string, unknown> =>
   isRecord(value) && !(value instanceof SourceScalar);
 
 export function expected(what: string, value: unknown): never {
+  if (value === null)
+    throw new ValueError(`expected ${what}, found nothing; fill it in or remove it, as Docker requires too`);
   throw new ValueError(`expected ${what}, found ${describeValue(value instanceof SourceScalar ? value.value : value)}`);
 }
 
@@ -60,8 +63,11 @@ export const flag: Reader<boolean> = (value) => {
 };
 
 /** Bytes, as decimal text. */
-export const size: Reader<string> = (value, at) =>
-  text(value, at) === '-1' ? '-1' : String(parseBytes(text(value, at)) ?? expected('a size such as 64m', value));
+export const size: Reader<string> = (value, at) => {
+  const warning = sizeWarning(text(value, at));
+  if (warning) at.diagnostics.warn(at.locate(at.path), warning);
+  return text(value, at) === '-1' ? '-1' : String(parseBytes(text(value, at)) ?? expected('a size such as 64m', value));
+};
 
 /** In Go's notation. */
 export const duration: Reader<string> = (value, at) => {
@@ -100,7 +106,7 @@ export const nullable =
     value === null ? null : read(value, at);
 
 function readChild<T>(read: Reader<T>, value: unknown, at: Cursor, key: string | number): T | undefined {
-  const child = { ...at, path: joinPath(at.path, key) };
+  const child = { ...at, path: joinPath(at.path, typeof key === 'string' ? withoutSecret(key) : key) };
   return at.diagnostics.attempt(at.locate(child.path), () => read(value, child));
 }
 
@@ -118,6 +124,8 @@ export const oneOrList =
 
 /** The result has no prototype, so that any name is safe as a key. */
 function readMap<T>(value: unknown, at: Cursor, readerOf: (key: string) => Reader<T>): Record<string, T> {
+  // The text may be a line with a password, or a whole file in another syntax.
+  if (typeof value === 'string') throw new ValueError('expected a map, found text');
   if (!isMap(value)) return expected('a map', value);
   const result: Record<string, T> = Object.create(null);
   at.diagnostics.remember(result, '', at.locate(at.path));

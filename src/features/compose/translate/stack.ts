@@ -46,9 +46,12 @@ const ORIGINS: Readonly<Record<string, readonly string[]>> = {
 };
 
 function settingsOf({ model }: Project, service: Service, hasData: boolean): Fields {
-  const { backup, ...defaults } = model['x-task-org'] ?? {};
+  // A key without entries must not replace the project's value, or one from the service's other keys.
+  const given = (section: Fields = {}): Fields =>
+    Object.fromEntries(Object.entries(section).filter(([, value]) => value !== null));
+  const { backup, ...defaults } = given(model['x-task-org']);
   // A task's `group` names its owner, which `planMounts` decides. The loopback setting goes into the ports.
-  const merged = { ...defaults, ...(hasData && { backup }), ...service['x-task-org'] };
+  const merged: Fields = { ...defaults, ...(hasData && { backup }), ...given(service['x-task-org']) };
   const { group: _group, loopbackOnEveryMachine: _loopback, mounts: _mounts, ...settings } = merged;
   return settings;
 }

@@ -1,8 +1,9 @@
 import { readFile } from 'node:fs/promises';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
+import { bareAddress } from '../../../model/typed-values.ts';
 import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
-import { print } from '../../../terminal/output.ts';
+import { print, printWarnings } from '../../../terminal/output.ts';
 import type { DomainSettings } from '../model.ts';
 
 const PATH = '/v1/domains/settings';
@@ -21,7 +22,7 @@ export function configureCommand(domain: Command): void {
     .option('--image <image>', 'image of Caddy')
     .option('--acme-url <url>', 'directory of the ACME CA')
     .option('--acme-root <file>', "PEM with which that CA's own address is trusted")
-    .option('--email <address>', 'contact for the CA')
+    .option('--email <address>', 'contact for the CA', bareAddress)
     .option('--address <ip>', 'free IPv4 address of the LAN, kept on a machine whose proxy is healthy')
     .option('--hook <task>', 'task that updates DNS when the healthy public machines change')
     .option('--challenge <type>', 'http or dns: how the CA validates names; dns if there is a DNS provider')
@@ -44,9 +45,10 @@ export function configureCommand(domain: Command): void {
       set: Object.fromEntries(entries.filter(([, value]) => value !== '')),
       reset: entries.flatMap(([key, value]) => (value === '' ? key : [])),
     };
-    const settings = await (entries.length > 0
+    const { warnings = [], ...settings }: DomainSettings & { warnings?: string[] } = await (entries.length > 0
       ? client.json<DomainSettings>('POST', PATH, change)
       : client.get<DomainSettings>(PATH));
+    printWarnings(warnings);
     if (format === 'json') return print(JSON.stringify(settings));
     for (const [key, value] of Object.entries(settings)) print(`${key}: ${key === 'acmeRoot' ? 'set' : value}`);
   });

@@ -8,6 +8,7 @@ import { type Routes, route } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { listing } from '../../../services/api/views.ts';
 import { pageUrls, USERS_SINCE } from '../../access/model.ts';
+import { providerWarnings } from '../certificates/credentials.ts';
 import { checkIssuerSettings } from '../certificates/settings.ts';
 import { configureDomains, publishPage, SettingsChange } from '../core/commands.ts';
 import { proxyDocument } from '../core/managed-tasks.ts';
@@ -77,20 +78,25 @@ export function domainRoutes(
       return { urls: pageUrls(pageHosts(api.driver.peer.state())) };
     },
   );
+  const ChangedSettings = Type.Object({
+    ...DomainSettings.properties,
+    warnings: Type.Optional(Type.Array(Type.String())),
+  });
   app.get('/domains/settings', route('viewer', 'The settings of the domains', DomainSettings), settings);
   app.post(
     '/domains/settings',
-    route('admin', 'Change settings of the domains', DomainSettings, { body: SettingsChange }),
+    route('admin', 'Change settings of the domains', ChangedSettings, { body: SettingsChange }),
     async ({ body }) => {
       expectVersion(api, DOMAINS_VERSION, 'a domain');
       if (body.set.trustedProxies) expectVersion(api, PROXY_SETTINGS_VERSION, 'trusting a proxy');
       checkSettings(body.set);
       checkIssuerSettings(api.driver.peer.state(), api.dataKeys, body);
+      const warnings = providerWarnings(api.driver.peer.state(), api.dataKeys, body.set);
       checkReach(api.driver.peer.state(), body.set);
       const image = body.reset.includes('image') ? defaultImageOf(api.driver.peer.state()) : body.set.image;
       if (image !== undefined) await verifyImage(image);
       await commitAndApply(api, 'domain settings', configureDomains.create(metaOf(api), body));
-      return settings();
+      return { ...settings(), ...(warnings.length > 0 && { warnings }) };
     },
   );
 }

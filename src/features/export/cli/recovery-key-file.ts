@@ -1,4 +1,5 @@
 import { readFile, writeFile } from 'node:fs/promises';
+import { decodeText } from '../../../adapters/host/text-file.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatRecoveryKey, parseRecoveryKey } from '../recovery-key.ts';
 
@@ -6,7 +7,7 @@ import { formatRecoveryKey, parseRecoveryKey } from '../recovery-key.ts';
 export async function readKeyFile(path: string): Promise<Uint8Array | undefined> {
   let text: string;
   try {
-    text = await readFile(path, 'utf8');
+    text = decodeText(await readFile(path));
   } catch (cause) {
     if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
     throw new TaskOrgError('invalid_input', `--key-file ${path} cannot be read: ${(cause as Error).message}`, {

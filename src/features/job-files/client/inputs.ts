@@ -1,6 +1,7 @@
 import { constants, type Stats } from 'node:fs';
 import { access, lstat, readdir, realpath, stat } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
+import { expandHome } from '../../../adapters/host/text-file.ts';
 import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
 import { bytesOfName, printableOf } from '../../../model/file-names.ts';
 import { formatBytes } from '../../../model/human-units.ts';
@@ -74,7 +75,7 @@ export async function checkInputs(
   const details: FieldIssue[] = [];
   for (const { path, field, role } of paths)
     try {
-      const full = resolve(baseDir, path);
+      const full = resolve(baseDir, expandHome(path, baseDir));
       const fail = (cause: unknown) => Promise.reject(unreadable(path, cause));
       const found: Stats = await stat(full).catch(fail);
       if (!found.isFile() && (role !== 'input' || !found.isDirectory()))

@@ -1,0 +1,63 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { homedir, tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { expandHome } from '../../src/adapters/host/text-file.ts';
+import { loadSettings } from '../../src/agent/settings.ts';
+import { createProgram } from '../../src/cli/program.ts';
+import { collect, finish } from '../../src/terminal/command.ts';
+import { readSecret } from '../../src/terminal/typed-input.ts';
+
+const dir = mkdtempSync(join(tmpdir(), 'typed-input-'));
+let printed = '';
+beforeEach(() => {
+  printed = '';
+  vi.spyOn(process.stderr, 'write').mockImplementation((text) => Boolean((printed += text)));
+});
+afterEach(() => vi.restoreAllMocks());
+afterAll(() => rmSync(dir, { recursive: true }));
+
+function parse(flag: string): unknown {
+  const program = createProgram();
+  const command = program.command('verb').option('--file <file>', '', collect, []);
+  command.option('--timezone <zone>').option('--sample <size>').option('--from <source>');
+  finish(program, 'task-org');
+  program.parse(['verb', flag], { from: 'user' });
+  return command.opts();
+}
+
+it.each([
+  ['--file=~/a', { file: [join(homedir(), 'a')] }, /^$/],
+  ['--from=sftp://me@host/~/a', { from: 'sftp://me@host/~/a' }, /^$/],
+  ['--data-dir=~/a', { dataDir: '~/a' }, /not the home directory/],
+  ['--sample=512', { sample: '512' }, /512 means 512 bytes/],
+  ['--sample=512b', { sample: '512b' }, /^$/],
+  ['--timezone=CST', { timezone: 'CST' }, /America\/Chicago/],
+  ['--timezone=Etc/GMT+2', { timezone: 'Etc/GMT+2' }, /means UTC-2/],
+  ['--timezone=GMT', { timezone: 'GMT' }, /^$/],
+])('reads %s', (flag, options, warning) => {
+  expect(parse(flag)).toMatchObject(options);
+  expect(printed).toMatch(warning);
+});
+
+it('refuses a zone that is far from its usual meaning', () =>
+  expect(() => parse('--timezone=bst')).toThrow('Asia/Dhaka'));
+
+it('expands ~ in the files of the settings, and keeps a directory of that name', () => {
+  const { settings } = loadSettings(['--set', 'api.keyFile=~/a'], { TASKORG_CLUSTER_KEY_FILE: '~/a' });
+  expect([settings.api.keyFile, settings.clusterKeyFile]).toEqual([join(homedir(), 'a'), join(homedir(), 'a')]);
+  mkdirSync(join(dir, '~'));
+  expect(expandHome('~/a', dir)).toBe('~/a');
+});
+
+it.each([
+  [Buffer.from('\ufeffhunter2\r\n', 'utf16le'), 'hunter2', false],
+  ['akeyb==\n', 'akeyb==', false],
+  ['password = hunter2\n', 'password = hunter2', true],
+  ['"hunter2"', '"hunter2"', true],
+  ['me\nhunter2', 'me\nhunter2', true],
+])('reads the secret of file %#', async (content, secret, warns) => {
+  writeFileSync(join(dir, 'secret'), content);
+  expect(await readSecret('--password-file', join(dir, 'secret'))).toBe(secret);
+  expect([printed !== '', printed.includes('hunter2')]).toEqual([warns, false]);
+});
