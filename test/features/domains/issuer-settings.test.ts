@@ -24,7 +24,7 @@ const configure = ({ call }: CertificateCluster, set: DomainSettings) =>
 
 async function withSecrets() {
   const cluster = await certificateCluster(1, 11);
-  await cluster.secret('dns', '# a comment\nAPI_TOKEN="hidden one"\nTTL=60\n');
+  await cluster.secret('dns', '# a comment\nAPI_TOKEN="hidden one"\rTTL=60\n');
   await cluster.secret('eab', 'hidden_key\n');
   return cluster;
 }

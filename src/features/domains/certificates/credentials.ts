@@ -1,4 +1,5 @@
 import { parseEnv } from 'node:util';
+import { decodeText } from '../../../adapters/host/text-file.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { MAX_ISSUES } from '../../../model/schema-check.ts';
 import { hasSecret } from '../../secrets/model.ts';
@@ -12,7 +13,7 @@ export class UnusableSecret extends Error {}
 function textOf(state: ClusterState, dataKeys: readonly Uint8Array[], name: string): string {
   if (!hasSecret(state, 'secret', name))
     throw new UnusableSecret(`there is no secret ${name}; create it with task-org secret create ${name} FILE`);
-  return secretValue(state, dataKeys, 'secret', name).toString();
+  return decodeText(secretValue(state, dataKeys, 'secret', name)).replace(/\r\n?/g, '\n');
 }
 
 /** lego's environment variables. */
@@ -42,9 +43,9 @@ export function providerWarnings(
   { dnsSecret }: DomainSettings,
 ): string[] {
   if (dnsSecret === undefined) return [];
-  const text = textOf(state, dataKeys, dnsSecret).replace(/^\ufeff/, '');
+  const text = textOf(state, dataKeys, dnsSecret);
   const rest = text.replace(ASSIGNMENT, (lines) => lines.replace(/.+/g, ''));
-  const numbers = rest.split('\n').flatMap((line, i) => (/^\s*[^\s#]|\r[\s\S]/.test(line) ? i + 1 : []));
+  const numbers = rest.split('\n').flatMap((line, i) => (/^\s*[^\s#]/.test(line) ? i + 1 : []));
   return numbers
     .slice(0, MAX_ISSUES)
     .map((line) => `line ${line} of secret ${dnsSecret} may be skipped or misread; write it as NAME='VALUE'`);
