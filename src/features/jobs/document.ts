@@ -3,16 +3,18 @@ import { foreignIssues } from '../../model/foreign-documents.ts';
 import { parseDurationMs } from '../../model/human-units.ts';
 import { checkValue, isRecord, MAX_ISSUES } from '../../model/schema-check.ts';
 import { coerceValue } from '../../model/schema-coerce.ts';
+import { SHARED_VOLUMES_LABEL } from '../../model/shared-volumes.ts';
 import { taskWarnings } from '../../model/task-document-warnings.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
+import { ownDataVolumes } from '../../model/task-mounts.ts';
+import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
 import { zoneWarning } from '../../model/typed-values.ts';
+import { firingName, JOB_LIMITS, type JobSpec, MAIN_TASK, overlongName, taskNameOf, type Timetable } from './model.ts';
 import { parseArray } from './model/array.ts';
 import { nextFiring } from './model/cron.ts';
 import { JobDocument, type JobFields, TASK_FIELDS } from './model/document-schema.ts';
 import { checkWorkDirectory, readFileFields, withScript } from './model/files.ts';
-import { firingName, JOB_LIMITS, type JobSpec, MAIN_TASK, overlongName, type Timetable, taskNameOf } from './model.ts';
 import { originalIssue, SwarmDocument, translateSwarm } from './model/restful-swarm.ts';
-import { readSharing } from './model/shared-volumes.ts';
 
 /** No document is this many times as large as its spec. */
 const EXPANSION = 4;
@@ -169,4 +171,32 @@ function readTimetable(doc: JobFields, issues: FieldIssue[]): Timetable | undefi
     });
   }
   return timetable;
+}
+
+/** Only volumes that a lease protects and a backup carries to the next machine can pass from job to job. */
+function whyUnshareable(spec: TaskSpec): string | undefined {
+  if (spec.backup === undefined) return 'cannot be combined with backup: off';
+  if (!isExclusive(spec)) return 'needs onPartition: stop';
+  if (spec.replication !== undefined) return 'cannot be combined with replication';
+  return spec.backup.what?.some((what) => what !== 'volumes') ? 'needs backup.what: volumes' : undefined;
+}
+
+interface Sharing {
+  readonly name?: string;
+  readonly issue?: FieldIssue;
+  readonly warning?: FieldIssue;
+}
+
+/** The name under which a task shares its volumes. `ofSchedule` is the default for the firings of a schedule. */
+function readSharing(spec: TaskSpec, asked: string | false | undefined, ofSchedule: string | undefined): Sharing {
+  const path = 'sharedVolumes';
+  if (Object.hasOwn(spec.labels, SHARED_VOLUMES_LABEL))
+    return { issue: { path: 'labels', message: `${SHARED_VOLUMES_LABEL} is reserved; use ${path}` } };
+  const name = asked ?? ofSchedule;
+  if (!name || ownDataVolumes(spec).length === 0) return {};
+  const message = whyUnshareable(spec);
+  if (message === undefined) return { name };
+  return asked
+    ? { issue: { path, message } }
+    : { warning: { path, message: `${message}, so each firing starts with empty volumes` } };
 }

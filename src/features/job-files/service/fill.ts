@@ -1,20 +1,20 @@
 import { execFile } from 'node:child_process';
-import { existsSync } from 'node:fs';
-import { chmod, copyFile, lstat, mkdir, readdir, readlink, rename, rm, symlink } from 'node:fs/promises';
+import { createReadStream, existsSync } from 'node:fs';
+import { chmod, copyFile, lstat, mkdir, readdir, readlink, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { withOwnBinds } from '../../../core/reconcile/own-binds.ts';
 import { resolveUser } from '../../../adapters/process/users.ts';
+import { withOwnBinds } from '../../../core/reconcile/own-binds.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
-import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import type { DesiredReplica, ReplicaId } from '../../../core/reconcile/types.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import { holdsSharedVolumes } from '../../../model/shared-volumes.ts';
 import type { PreStartHook } from '../../../ports/replica-hooks.ts';
+import type { AttachedSession, Runtime } from '../../../ports/runtime.ts';
 import type { FeatureContext } from '../../context.ts';
 import { indexOf, isStateful, uploads } from '../../jobs/core.ts';
 import { CONTAINER_WORK_DIRECTORY, type JobFiles, STDIN_ENTRY } from '../../jobs/model.ts';
-import { createContainerStdin } from './container-stdin.ts';
 import { removeTree } from './remove-tree.ts';
 import type { Snapshots } from './snapshots.ts';
 import { jobOfTask, tasksDirectory, type WorkContent, type WorkDirectoryOf } from './work-directory.ts';
@@ -196,4 +196,47 @@ async function giveTo(dir: string, { uid, gid }: { readonly uid: number | null; 
   if (process.getuid?.() === 0) await run('chown', ['-hR', '--', `${uid}:${gid ?? uid}`, dir]);
   // Only root can give files away. The parent directory keeps other users of the machine out.
   else if (uid !== process.getuid?.()) await run('chmod', ['-R', '--', 'a+rwX', dir]);
+}
+
+// An engine takes standard input only through a connection, and ends the input when that breaks. A marker file exists while part of
+// the input is unsent, so that a run whose input was cut short cannot count as a success.
+
+const markerOf = (file: string): string => `${file}.unsent`;
+
+function createContainerStdin(stopped: AbortSignal) {
+  const sending = new Set<string>();
+
+  async function send(session: AttachedSession, file: string): Promise<void> {
+    const write = async (): Promise<void> => {
+      for await (const piece of createReadStream(file)) {
+        const isWritten = await session.write(piece).then(
+          () => true,
+          () => false,
+        );
+        // A program may exit without reading all of its input. If the engine went away instead, this rejects.
+        if (!isWritten) return void (await session.exitCode);
+      }
+      session.closeInput();
+    };
+    await Promise.race([write(), session.exitCode]);
+    await rm(markerOf(file), { force: true });
+  }
+
+  return {
+    /** Call it when the container has been created but not started. */
+    async connect(runtime: Runtime, replicaId: ReplicaId, file: string): Promise<void> {
+      await writeFile(markerOf(file), '');
+      const done = new AbortController();
+      const options = { tty: false, interactive: true, inputOnly: true };
+      const session = await runtime.attach?.(replicaId, options, AbortSignal.any([done.signal, stopped]));
+      if (session === undefined) return;
+      sending.add(file);
+      void send(session, file)
+        .finally(() => sending.delete(file))
+        .then(() => session.exitCode)
+        .catch(() => {}) // The marker stays, and is reported when the run ends.
+        .finally(() => done.abort());
+    },
+    wasCutShort: (file: string): boolean => !sending.has(file) && existsSync(markerOf(file)),
+  };
 }

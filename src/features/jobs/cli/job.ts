@@ -3,12 +3,13 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { clientAction, collect, examples, forEachName, formatOption, listOptions } from '../../../terminal/command.ts';
-import { MOVE_TIMEOUT_S, type MoveOptions, move } from '../../../terminal/move.ts';
+import { move, MOVE_TIMEOUT_S, type MoveOptions } from '../../../terminal/move.ts';
 import {
   age,
   type Column,
   type Listing,
   type ListOptions,
+  note,
   print,
   printList,
   utcTime,
@@ -18,10 +19,9 @@ import type { JobDetail, JobView, ScheduleView } from '../schemas.ts';
 import { logsCommand } from './logs.ts';
 import { duration } from './options.ts';
 import { reportCommand } from './report.ts';
-import { rerunCommand } from './rerun.ts';
-import { describeJob, exitCodeOf, fetchJobs, jobPath, waitForJob } from './requests.ts';
-import { whyCommand } from './why.ts';
+import { describeJob, exitCodeOf, fetchJobs, jobPath, postRerun, waitForJob, waitForJobs } from './requests.ts';
 import type { FileShipper } from './submit.ts';
+import { whyCommand } from './why.ts';
 
 function submitCommand(parent: Command, loadShipper: () => Promise<FileShipper>): void {
   const command = parent
@@ -188,4 +188,23 @@ export function jobCommands(program: Command, loadShipper: () => Promise<FileShi
   whyCommand(job);
   reportCommand(job);
   return job;
+}
+
+function rerunCommand(parent: Command): void {
+  const command = parent
+    .command('rerun <job...>')
+    .description('queue finished jobs or arrays again')
+    .option('--failed', 'only those that finished without success')
+    .option('--wait', 'wait for them, and exit with the code of the first that did not succeed')
+    .addHelpText('after', examples('task-org job rerun render.7', 'task-org job rerun --failed --wait render merge'));
+  clientAction(command, async (client, names: string[], options: { failed?: boolean; wait?: boolean }) => {
+    const accepted: string[] = [];
+    await forEachName(names, async (name) => {
+      const { jobs } = await postRerun(client, name, options.failed === true);
+      if (jobs > 0) print(name);
+      else note(`${name}: nothing has failed`);
+      accepted.push(name);
+    });
+    if (options.wait) await waitForJobs(client, accepted);
+  });
 }

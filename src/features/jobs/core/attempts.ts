@@ -6,6 +6,7 @@ import type { Change, ClusterState } from '../../../core/state/types.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { type NodeId, type TaskId, taskId, type WallMs, wallMs } from '../../../model/ids.ts';
 import { SHARED_VOLUMES_LABEL, sharedTaskName } from '../../../model/shared-volumes.ts';
+import { isInternal, networkMode } from '../../../model/task-network.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 import {
   type Capacity,
@@ -14,10 +15,9 @@ import {
   type JobSpec,
   type Outcome,
   type Strategy,
-  type TaskRun,
   taskNameOf,
+  type TaskRun,
 } from '../model.ts';
-import { hostVariables, networkFields } from './network.ts';
 import { putJob, specOf } from './records.ts';
 
 // One attempt of a job: its tasks are created in one log entry, and removed in the entry that records how it ended.
@@ -220,4 +220,28 @@ export function endAttempt(c: Change, job: JobRecord, outcome: Outcome | 'requeu
     putJob(c, { ...ended, state: outcome, finishedAt: c.at });
     addEvent(c, `job.${outcome}`, job.name, `job ${job.name} ${outcome}${reason && `: ${reason}`}`);
   }
+}
+
+// How the tasks of a job find each other.
+
+/** Joins the job's private network, which exists for as long as a task names it. */
+function networkFields(job: JobRecord, of: JobSpec, task: TaskSpec): Pick<TaskSpec, 'networks'> {
+  if (!of.network || networkMode(task) !== 'bridge') return {};
+  const own = { name: `job-${job.name}`, aliases: [task.name], ...(isInternal(task) && { internal: true as const }) };
+  return { networks: [own, ...(task.networks ?? [])] };
+}
+
+/** A process has no address of its own, so TASKORG_HOST_<TASK> names its machine. */
+function hostVariables(
+  state: ClusterState,
+  { tasks }: JobSpec,
+  placements: readonly { readonly node: NodeId }[],
+): Record<string, string> {
+  const variables: Record<string, string> = {};
+  for (const [i, { node }] of tasks.length > 1 ? placements.entries() : []) {
+    const hosts = state.peers.get(node)?.addresses.flatMap((address) => address.split('/')[2] ?? []) ?? [];
+    const host = hosts.find((one) => !one.startsWith('127.') && one !== '::1') ?? hosts[0];
+    if (host) variables[`TASKORG_HOST_${tasks[i]?.spec.name.toUpperCase().replace(/\W/g, '_')}`] = host;
+  }
+  return variables;
 }

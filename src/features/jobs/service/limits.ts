@@ -1,12 +1,14 @@
+import type { Peer } from '../../../core/peer/peer.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { DesiredReplica, ReplicaId } from '../../../core/reconcile/types.ts';
 import { coalesce } from '../../../driver/coalesce.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { taskAt } from '../../../model/task-update.ts';
 import type { Limits } from '../../../ports/runtime.ts';
 import type { FeatureContext } from '../../context.ts';
 import { separateCores, tasksOn } from '../core/cores.ts';
 import { indexOf } from '../core/records.ts';
-import { type LocalReplica, localReplicas } from './local-replicas.ts';
 
 const UPDATE_TIMEOUT_MS = 10_000;
 const RETRY_MS = 30_000;
@@ -86,4 +88,23 @@ export class LimitReconciler {
       this.#applied.set(id, { limits, failure: { message, at: clock.mono() } });
     }
   }
+}
+
+interface LocalReplica {
+  readonly id: ReplicaId;
+  readonly task: TaskRecord;
+  readonly slot: number;
+}
+
+/** The replicas that the records assign to this machine. */
+function localReplicas(peer: Peer): LocalReplica[] {
+  const { assignments, tasks } = peer.state();
+  return [...(assignments.get(peer.self)?.values() ?? [])].flatMap(({ taskId, slot }) => {
+    const current = tasks.get(taskId);
+    const task = current && taskAt(current, slot);
+    const record = task?.slots[slot];
+    if (task === undefined || record?.state.kind !== 'assigned') return [];
+    const generation = record.state.adopted ?? record.generation;
+    return { id: formatReplicaId({ taskId, slot, generation, specVersion: task.specVersion }), task, slot };
+  });
 }
