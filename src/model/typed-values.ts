@@ -19,15 +19,14 @@ export function zoneWarning(timeZone: string): string | undefined {
   if (hours) return `${timeZone} means UTC${sign === '+' ? '-' : '+'}${hours}; ${advice}`;
   if (!/^(?!GMT|UCT)[A-Z]{2}T$/i.test(timeZone)) return undefined;
   try {
-    return `${timeZone} is ambiguous, and here means ${new Intl.DateTimeFormat('en', { timeZone }).resolvedOptions().timeZone}; ${advice}`;
+    return `${timeZone} is ambiguous, and here means ${new Intl.DateTimeFormat('en', { timeZone: typedZone(timeZone) }).resolvedOptions().timeZone}; ${advice}`;
   } catch {
     return undefined;
   }
 }
 
-/** ICU puts these abbreviations many hours from their usual meaning: BST in Bangladesh, and AST in Alaska. */
-export const zoneError = (timeZone: string): string | undefined =>
-  /^(ART|AST|BST|NST|SST)$/i.test(timeZone) ? zoneWarning(timeZone) : undefined;
+/** ICU takes BST for the time of Bangladesh, but people type it for British Summer Time. */
+export const typedZone = (text: string): string => (/^BST$/i.test(text) ? 'Europe/London' : text);
 
 /** The address in `Name <address>` or `mailto:address`. A list is left for the caller to refuse. */
 export const bareAddress = (text: string): string =>

@@ -1,7 +1,7 @@
-import { type Command, InvalidArgumentError } from 'commander';
+import type { Command } from 'commander';
 import { expandHome, readInput } from '../adapters/host/text-file.ts';
 import { TaskOrgError } from '../model/errors.ts';
-import { sizeWarning, tildeWarning, zoneError, zoneWarning } from '../model/typed-values.ts';
+import { sizeWarning, tildeWarning, typedZone, zoneWarning } from '../model/typed-values.ts';
 import { printWarnings } from './output.ts';
 
 /** These name a directory that is created, or that is on another machine. Released versions take `~` in them literally. */
@@ -21,12 +21,10 @@ export function checkTypedFlags(command: Command): void {
 
 function readFlag(name: string, kind: string, typed: string): string {
   if (CHECKED_SIZES.includes(name)) return typed;
-  const error = kind === 'zone' && zoneError(typed);
-  if (error) throw new InvalidArgumentError(error);
   const text = LITERAL_PATHS.includes(name) ? typed : expandHome(typed);
   const message = kind === 'zone' ? zoneWarning(text) : kind === 'size' ? sizeWarning(text) : tildeWarning(text);
   if (message) printWarnings([`--${name}: ${message}`]);
-  return text;
+  return kind === 'zone' ? typedZone(text) : text;
 }
 
 /** A second line, quotes, or a name before the value, as in the credentials files of other programs. */

@@ -146,8 +146,8 @@ it('keeps doubtful values, and warns of them', () => {
   expect(warnings.map(({ path }) => path)).toEqual(['reservations.memory', 'shmSize', 'workdir', 'command']);
   expect([...load(web('shm_size: 64')).diagnostics.warnings].join()).toContain('64 means 64 bytes');
   expect(parseJobDocument({ command: 'true', schedule: '0 4 * * *', timezone: 'BST' }, 'a')).toMatchObject({
-    timetable: { timezone: 'BST' },
-    warnings: [{ path: 'timezone', message: expect.stringContaining('Asia/Dhaka') }],
+    timetable: { timezone: 'Europe/London' },
+    warnings: [{ path: 'timezone', message: expect.stringContaining('here means Europe/London') }],
   });
 });
 

@@ -34,14 +34,13 @@ it.each([
   ['--sample=512b', { sample: '512b' }, /^$/],
   ['--timezone=CST', { timezone: 'CST' }, /America\/Chicago/],
   ['--timezone=Etc/GMT+2', { timezone: 'Etc/GMT+2' }, /means UTC-2/],
+  ['--timezone=bst', { timezone: 'Europe/London' }, /here means Europe\/London/],
+  ['--timezone=AST', { timezone: 'AST' }, /America\/Anchorage/],
   ['--timezone=GMT', { timezone: 'GMT' }, /^$/],
 ])('reads %s', (flag, options, warning) => {
   expect(parse(flag)).toMatchObject(options);
   expect(printed).toMatch(warning);
 });
-
-it('refuses a zone that is far from its usual meaning', () =>
-  expect(() => parse('--timezone=bst')).toThrow('Asia/Dhaka'));
 
 it('expands ~ in the files of the settings, and keeps a directory of that name', () => {
   const { settings } = loadSettings(['--set', 'api.keyFile=~/a'], { TASKORG_CLUSTER_KEY_FILE: '~/a' });

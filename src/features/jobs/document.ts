@@ -8,7 +8,7 @@ import { taskWarnings } from '../../model/task-document-warnings.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
-import { zoneWarning } from '../../model/typed-values.ts';
+import { typedZone, zoneWarning } from '../../model/typed-values.ts';
 import { firingName, JOB_LIMITS, type JobSpec, MAIN_TASK, overlongName, taskNameOf, type Timetable } from './model.ts';
 import { parseArray } from './model/array.ts';
 import { nextFiring } from './model/cron.ts';
@@ -73,7 +73,7 @@ function parseOwnForm(document: unknown, defaultName: string): ParsedJob {
     ...(files && { files }),
   };
   const timetable = readTimetable(doc, issues);
-  const ofZone = timetable && zoneWarning(timetable.timezone);
+  const ofZone = doc.timezone && zoneWarning(doc.timezone);
   if (ofZone) warnings.push({ path: 'timezone', message: ofZone });
   const overlong = overlongName(timetable ? { ...spec, name: firingName(spec.name, 0) } : spec);
   if (overlong !== undefined)
@@ -153,7 +153,7 @@ function readTimetable(doc: JobFields, issues: FieldIssue[]): Timetable | undefi
     return undefined;
   }
   if (doc.dependsOn?.length) issues.push({ path: 'dependsOn', message: 'cannot be combined with a schedule' });
-  const timetable = { cron: doc.schedule, timezone: doc.timezone || 'UTC', overlap: doc.overlap ?? 'allow' };
+  const timetable = { cron: doc.schedule, timezone: typedZone(doc.timezone || 'UTC'), overlap: doc.overlap ?? 'allow' };
   try {
     nextFiring({ ...timetable, timezone: 'UTC' }, 0);
   } catch (error) {

@@ -1,6 +1,6 @@
 import type { UpdatesView } from '../../features/stack-updates/model.ts';
 import { shortImageId } from '../../model/image-reference.ts';
-import { zoneError } from '../../model/typed-values.ts';
+import { zoneWarning } from '../../model/typed-values.ts';
 import { ago, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useCluster } from '../state/cluster.ts';
@@ -19,7 +19,7 @@ export function StackUpdates({ stack }: { stack: string }) {
   const send = (method: string, suffix: string, body?: object) => call(method, path + suffix, body).then(() => {});
   const saveSchedule = (form: FormData) => {
     const [cron, timezone] = [textOf(form, 'cron'), textOf(form, 'timezone')];
-    const problem = cron !== '' && zoneError(timezone);
+    const problem = cron !== '' && timezone !== schedule?.timezone && zoneWarning(timezone);
     if (problem) return Promise.reject(new Error(problem));
     const { nextAt: _, ...kept } = schedule ?? {};
     return cron === '' ? send('DELETE', '/schedule') : send('PUT', '/schedule', { ...kept, cron, timezone });
