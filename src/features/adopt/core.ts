@@ -15,7 +15,7 @@ export const Outcome = Type.Enum(['cancelled', 'failed', 'adopted'], {
   description: 'cancelled applies only before the stack has started, and the others only afterwards',
 });
 
-/** Ends one attempt. It does nothing if the attempt is in another phase, so the proposer must read the record afterwards. */
+/** Ends an attempt. The command has no effect in the wrong phase, so the proposer must read the record afterwards. */
 export const endAdoption = defineCommand({
   name: 'adoption.end',
   since,
@@ -61,7 +61,7 @@ const operations = (state: ClusterState): Operation[] =>
       endAdoption.apply(change, { stack, attempt, outcome: phase === 'copying' ? 'cancelled' : 'failed' }),
   }));
 
-/** There is no way back to the Docker of a machine that is lost, so a stack that has started keeps running, and gets its ports. */
+/** Ends the adoptions of lost machines. A stack that has started cannot return to Docker, so it counts as adopted. */
 const lostMachineController: LeaderController = {
   name: 'adoptions',
   isActive: (state) => underWay(state).length > 0,

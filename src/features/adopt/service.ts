@@ -42,7 +42,7 @@ export function createAdoptService(
   };
   const { peer } = ctx.driver;
   let originals: Promise<OriginalsWatch> | undefined;
-  /** Undefined unless a stack was adopted from this machine. */
+  /** Loads the watch on first use. Returns undefined unless a stack was adopted from this machine. */
   const watchOriginals = async (): Promise<OriginalsWatch | undefined> => {
     const isFromHere = ({ phase, node }: Adoption): boolean =>
       node === peer.self ? phase === 'adopted' : existsSync(adoptedDir(ctx.dataDir));

@@ -1,5 +1,5 @@
-// Decides what a bug report may contain. Any message can quote a command, a URL or a program's output, so nothing is searched for
-// and removed: a string is omitted unless its field is listed here, or its words stand side by side in the program's own text.
+// Decides what a bug report may contain. Any message can quote a secret, so the filter lists what is allowed. A string is kept only
+// if its field is listed here, or if its words also appear next to each other in the program's own text.
 
 /** Fields that hold a name, an id, an address or a word of a fixed set. */
 const NAME_FIELDS = new Set(
@@ -9,7 +9,7 @@ const NAME_FIELDS = new Set(
     /\s+/,
   ),
 );
-/** The program composes these from names and measurements alone. */
+/** The program composes these fields from names and measurements alone. */
 const OWN_TEXT_FIELDS = new Set(['os', 'evidence']);
 const DROPPED_FIELDS = new Set(['command', 'labels', 'lastOutput']);
 /** Settings and sections whose values hold no secret. */
@@ -18,15 +18,15 @@ const SHOWN_SETTINGS = new Set(
   data images network api telemetry dns code checks reserved membership consensus lease`.split(/\s+/),
 );
 const OMITTED = '[omitted]';
-/** One word, without the `USER:PASSWORD@` of a URL. */
+/** Matches a single word. A URL with `USER:PASSWORD@` does not match. */
 const NAME = /^[\w.:/+[\]-]+(@sha256:\w+)?$/;
-/** A count, a ratio, a duration, a version, a time or an IPv4 address. A longer number could be a PIN. */
+/** Matches a count, a ratio, a duration, a version, a time or an IPv4 address. A longer number could be a PIN. */
 const NUMBER = /^\d{1,3}(\.\d{1,3})*(ms|s|%)?$|^(\d{1,3}\.){3}\d{1,3}:\d+$|^\d\/\d$|^[\d-]{10}T[\d:.]{8,12}Z$/;
 const STACK_FRAME = /^file:.*\/dist\/[\w-]+\.js:\d+:\d+$/;
 
 /** Words are at the even indexes, with their separators between them. */
 const split = (text: string): string[] => text.split(/((?:[\s,;()"`]|:(?=\s))+)/);
-/** What follows a colon or a quotation mark is often quoted, so it does not continue a phrase. */
+/** Whether a separator continues a phrase. A colon or a quotation mark does not, because quoted input often follows. */
 const continues = (separator = ''): boolean => /^[,;)]* \(?$/.test(separator);
 
 export const shownSetting = (key: string, value: string): string =>
@@ -41,7 +41,7 @@ function mapStrings(value: unknown, map: (text: string, isName: boolean) => stri
   return Object.fromEntries(fields.map(([name, field]) => [name, mapStrings(field, map, name)]));
 }
 
-/** Returns the filter for JSON values. `program`: its source text. Messages may also use `words`, and the names in `report`. */
+/** Returns a filter for JSON values. It keeps the phrases of the source text `program`, the `words`, and the names in `report`. */
 export function createReportFilter(program: string, words: readonly string[], report: unknown) {
   const names = new Set(words);
   mapStrings(report, (text, isName) => {

@@ -8,11 +8,11 @@ import type { AllowListView, AllowRequest, AllowResult } from './schemas.ts';
 export { inspectPath, resolveLocalLinks } from './inspect.ts';
 
 export interface AllowNeeds {
-  /** All that the tasks need. */
+  /** All allow-list entries that the tasks need. */
   readonly entries: readonly string[];
-  /** Of those, what a machine that has not opted out lacks. */
+  /** The entries that are missing on some machine that has not opted out. */
   readonly missing: readonly string[];
-  /** Only those that lack something. */
+  /** The machines that lack at least one entry. */
   readonly machines: readonly {
     readonly name: string;
     readonly optedOut: boolean;
@@ -20,7 +20,7 @@ export interface AllowNeeds {
   }[];
 }
 
-/** Throws refused if the peer is of a release without these routes. */
+/** Throws refused if the peer's release has no allow-list routes. */
 export async function readAllowLists(client: ApiClient): Promise<AllowListView[]> {
   try {
     return (await client.get<{ items: AllowListView[] }>('/v1/allow')).items;
@@ -41,7 +41,7 @@ export async function allowNeeds(
   const lists = (await readAllowLists(client)).flatMap(({ name, isWitness, optedOut, entries }) =>
     isWitness ? [] : { name, optedOut, allow: entries.flatMap(({ entry, isIgnored }) => (isIgnored ? [] : entry)) },
   );
-  // The peer decides likewise between the real socket and its view.
+  // The peer chooses between the real socket and the socket view by the same rule.
   const hasRealSocket = lists.some(({ allow }) => allow.includes('engine-socket'));
   const entries = [
     ...new Set(tasks.flatMap(({ spec }) => requiredGrants(hasRealSocket ? spec : preferringView(spec)))),
@@ -53,7 +53,7 @@ export async function allowNeeds(
   return { entries, missing, machines };
 }
 
-/** Lines for a plan. Empty if no machine lacks anything. */
+/** Describes the missing entries for a plan. Returns no lines if no machine lacks anything. */
 export const describeNeeds = ({ missing, machines }: AllowNeeds): string[] => [
   ...machines.map((one) =>
     one.optedOut
@@ -63,7 +63,7 @@ export const describeNeeds = ({ missing, machines }: AllowNeeds): string[] => [
   ...(missing.length > 0 ? [`To allow that, run as an admin: ${allowCommand(missing, '--all')}`] : []),
 ];
 
-/** Resolves once placement uses the change, and the live machines have looked at its paths. */
+/** Resolves once placement uses the change, and the live machines have examined the changed paths. */
 export async function changeAllowLists(
   client: ApiClient,
   action: 'add' | 'remove',
@@ -76,7 +76,7 @@ export async function changeAllowLists(
   });
 }
 
-/** Grants on all machines that have not opted out, or on the one that answers. Both return warnings. */
+/** `allowOnAll` grants on all machines that have not opted out, and `allowHere` on the peer's machine. Both return warnings. */
 export const allowOnAll = async (client: ApiClient, entries: readonly string[]): Promise<string[]> =>
   entries.length === 0 ? [] : (await changeAllowLists(client, 'add', { entries: [...entries], all: true })).warnings;
 export const allowHere = async (client: ApiClient, entries: readonly string[]): Promise<string[]> =>

@@ -33,7 +33,7 @@ export const pinTask = defineCommand({
 
 const MAX_GRANTS = HOST_ACCESS_LIMITS.grantsPerRecord;
 
-/** `node` null: all machines. `isLocal`: requested through the API socket of `node`. */
+/** A `node` of null means all machines. `isLocal` means that the request came through the API socket of `node`. */
 export const changeGrants = defineCommand({
   name: 'host-grants.change',
   since: GRANTS_VERSION,

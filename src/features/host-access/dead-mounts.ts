@@ -11,12 +11,12 @@ import { isNetwork, mayHang, mountOf } from './mount-table.ts';
 import { askHelper } from './share-helper.ts';
 import { taskReportName } from './share-problems.ts';
 
-// A container keeps the mount that it was started with. When the machine mounts the share anew, the old mount usually fails for good.
-// The two have different device numbers, because the number of the old one is not free while the container holds it.
+// A container keeps the mount that it was started with. When the machine mounts the share anew, the old mount usually fails for
+// good. The two mounts have different device numbers, because the container's mount keeps the old number in use.
 
 interface Dependencies {
   specOf(taskId: TaskId): TaskSpec | undefined;
-  /** Of the container's first process. */
+  /** Returns the id of the container's first process. */
   pidOf(replicaId: ReplicaId): Promise<number | undefined>;
   canStart(spec: TaskSpec): Promise<boolean>;
   restart(replicaId: ReplicaId, reason: string): void;
@@ -58,7 +58,7 @@ export function watchDeadMounts({ specOf, pidOf, canStart, restart }: Dependenci
       const current = mountOf(readMounts(), await resolveLocalLinks(path));
       if (current?.device === mount.device) continue;
       const old = await askHelper(mount.device, { type: 'probe', path: `/proc/${run.pid}/root${mount.point}` });
-      // It works, or the container has ended.
+      // The old mount still works, or the container has ended.
       if (old.kind !== 'failed' || old.cause === 'ENOENT') continue;
       const state = old.cause === 'EACCES' ? 'only a peer that runs as root can check' : describeCause(old.cause);
       const problem = `${spec.name} has an earlier mount of ${path}, which ${state}`;
@@ -87,7 +87,7 @@ export function watchDeadMounts({ specOf, pidOf, canStart, restart }: Dependenci
         event.replicas.forEach(add);
       }
     },
-    /** Restarts the replicas whose share is back, and reports all that have a dead mount. */
+    /** Restarts the replicas whose share is back, and reports every replica that has a dead mount. */
     review: async (): Promise<ShareReport[]> => (await Promise.all([...runs].map((one) => check(...one)))).flat(),
   };
 }

@@ -20,7 +20,7 @@ import { createDirectory, examine, reportShare } from './inspect.ts';
 export const localPath = (source: string): string =>
   (ENGINE_SOCKETS.includes(source) ? /^unix:\/\/(.+)/.exec(process.env.DOCKER_HOST ?? '')?.[1] : undefined) ?? source;
 
-/** Says why a missing path must not be created for this start; undefined if it may. */
+/** Says why a missing path must not be created for this start. Returns undefined if the path may be created. */
 export type CreationCheck = (bind: Bind) => Promise<string | undefined>;
 
 /**
@@ -60,7 +60,7 @@ export async function enforceAllowList(
     }
     binds.push({ ...bind, source });
   }
-  // Last, so that a refused task leaves nothing behind.
+  // The directories are created last, so that a refused task leaves nothing behind.
   for (const source of absent) {
     const created = await createDirectory(source);
     if (created.kind === 'failed') throw cannotMount({ source }, created.cause);
@@ -86,7 +86,7 @@ async function missingForTarget(bind: Pick<Bind, 'source' | 'readOnly'>, allow: 
   return missing.length === 0 ? [] : missingGrants(missing, await Promise.all(allow.map(resolveGrant)));
 }
 
-/** Whether the list allows the path, and also what it links to. */
+/** Whether the allow-list covers both the path and the target of its symbolic links. */
 export async function allowsTarget(
   bind: Pick<Bind, 'source' | 'readOnly'>,
   allow: readonly string[],

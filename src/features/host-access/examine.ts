@@ -5,7 +5,7 @@ import { hasErrno } from '../../model/errors.ts';
 import type { PathKind } from '../../model/host-paths.ts';
 import { absentShare, describeMount, isNetwork, mayHang, mountOf } from './mount-table.ts';
 
-// Looks at one host path. It blocks while a share hangs, so call it through `inspect.ts`.
+// Examines one host path. These calls block while a share hangs, so use them through `inspect.ts`.
 
 export interface PathMount {
   readonly from: string;
@@ -15,9 +15,9 @@ export interface PathMount {
 
 export interface FoundPath {
   readonly kind: PathKind;
-  /** Without links. Its last components may be missing. */
+  /** The path with symbolic links resolved. Its last components may not exist. */
   readonly path: string;
-  /** Absent on the root file system. */
+  /** A path on the root file system has no `mount`. */
   readonly mount?: PathMount | undefined;
   /** `entries` is absent for a file, and for a directory that cannot be read. */
   readonly file?: {
@@ -28,12 +28,12 @@ export interface FoundPath {
   };
 }
 
-/** The path may hold data, but that cannot be told. */
+/** A path that could not be examined, and therefore may hold data. */
 export interface FailedPath {
   readonly kind: 'failed';
   /** An errno code, `hanging` or `unmounted`. */
   readonly cause: string;
-  /** The share that is to blame. */
+  /** The share that causes the failure. */
   readonly share?: string | undefined;
   readonly mount?: PathMount | undefined;
 }
@@ -56,7 +56,7 @@ async function resolvePath(path: string): Promise<{ path: string; existing: stri
   }
 }
 
-/** A new file system's `lost+found` is no data. Undefined if the peer's user may not read the directory. */
+/** Counts a directory's entries except `lost+found`. Returns undefined if the peer's user may not read the directory. */
 async function countEntries(path: string, limit: number): Promise<number | undefined> {
   let count = 0;
   try {
@@ -71,11 +71,11 @@ export interface PathQuestion {
   readonly path: string;
   /** The most entries to count. */
   readonly limit: number;
-  /** First create it as a directory. */
+  /** The path is created as a directory before it is examined. */
   readonly create?: boolean;
 }
 
-/** Pass `known` mounts only for a path that is on none that may hang. */
+/** Pass the mount table as `known` only if the path is not on a mount that may hang. */
 export async function examineNow(
   { path: source, limit, create }: PathQuestion,
   known?: readonly MountEntry[],
@@ -83,7 +83,7 @@ export async function examineNow(
   try {
     if (create) await mkdir(source, { recursive: true, mode: 0o755 });
     const { path, existing } = await resolvePath(source);
-    // Unlike stat, this triggers an automount, and reaches the server instead of a cache.
+    // Unlike stat, statfs triggers an automount, and reaches the server instead of a cache.
     if (known === undefined)
       await statfs(existing).catch((error: unknown) => {
         if (!hasErrno(error, 'ENODEV', 'ENOENT', 'EACCES', 'ENOSYS')) throw error;

@@ -12,17 +12,17 @@ import { examineNow, type FailedPath, type FoundPath, type PathQuestion, pathMou
 import { absentShare, mayHang, mountOf } from './mount-table.ts';
 import { askHelper } from './share-helper.ts';
 
-// What this machine has at a path. Every look at a user's host path goes through `examine`.
+// Reports what this machine has at a path. A user's host path is examined only through this file, since a share may hang.
 
 export const PathState = Type.Object({
   kind: Type.Enum(PATH_KINDS),
-  /** For people, such as `3 entries, changed 2026-05-31 08:00 UTC`. */
+  /** A description for the user, such as `3 entries, changed 2026-05-31 08:00 UTC`. */
   summary: Str(128),
-  /** Equal only if two processes see the very same file or directory. */
+  /** Two processes get the same identity only if they see the same file or directory. */
   identity: Str(256),
-  /** What is mounted there, if that may be a share. Only a network file system is sure to be one. */
+  /** The mount at the path, if it may be a share. Only a network file system is certainly a share. */
   mount: Type.Optional(Type.Object({ from: Str(512), isNetwork: Type.Boolean() })),
-  /** It cannot be examined. `unmounted`: the machine is set up to mount a share there. */
+  /** Why the path cannot be examined. `unmounted` means that a share is configured for the path but is not mounted. */
   failure: Type.Optional(Type.Enum(['unmounted', 'unreadable'])),
 });
 export type PathState = Static<typeof PathState>;
@@ -30,7 +30,7 @@ export type PathState = Static<typeof PathState>;
 const MAX_COUNTED = 1000;
 const MAX_LINKS = 40;
 
-/** Follows links only as far as that cannot hang. Returns the path from there on, or undefined if it never gets that far. */
+/** Follows links until the path enters a mount that may hang, and returns that path. Returns undefined for a local path. */
 async function pathOnShare(source: string, mounts: readonly MountEntry[]): Promise<string | undefined> {
   const names = source.split('/');
   for (let path = '/', links = 0; names.length > 0 && links < MAX_LINKS; ) {
@@ -47,11 +47,11 @@ async function pathOnShare(source: string, mounts: readonly MountEntry[]): Promi
   return undefined;
 }
 
-/** For comparing paths without waiting for a share: links on one are not followed. */
+/** Resolves symbolic links, except links on a share, so that paths can be compared without waiting for the share. */
 export const resolveLocalLinks = async (path: string): Promise<string> =>
   (await pathOnShare(path, readMounts())) ?? (await realpath(path).catch(() => path));
 
-/** Never blocks a thread of this process on a share, and never rejects. */
+/** Examines a path. The call never rejects, and never blocks a thread of this process on a share. */
 export const examine = (path: string, mounts = readMounts()) => ask({ path, limit: 1 }, mounts);
 export const createDirectory = (path: string) => ask({ path, limit: 1, create: true }, readMounts());
 
@@ -67,7 +67,7 @@ async function ask(question: PathQuestion, mounts: readonly MountEntry[]): Promi
   return { ...found, mount, share: mount?.from };
 }
 
-/** Nothing is there, although nothing can be created there either. */
+/** A dangling link holds no data, but no directory can be created in its place either. */
 export const isDanglingLink = (found: FoundPath | FailedPath): boolean =>
   found.kind === 'failed' && found.cause === 'ENOENT' && found.share === undefined;
 
@@ -79,7 +79,7 @@ function describeFailure(path: string, { cause, share }: FailedPath): string {
   return `the share ${share} at ${path} ${describeCause(cause)}`;
 }
 
-/** An empty directory on another file system may be the mount point of a share that is absent, and /var is no share. */
+/** An empty directory inside a local mount does not count, since a share may be missing there. Neither does a mount like /var. */
 function isShare(found: FoundPath | FailedPath): boolean {
   const { mount } = found;
   if (mount === undefined || mount.isNetwork || found.kind === 'failed') return mount?.isNetwork === true;

@@ -9,21 +9,21 @@ import type { MachinePaths } from './survey.ts';
 // Which machine has the data of services that share host paths. Pure.
 
 export interface Location {
-  /** The machine that the services are on, or that has their files. Undefined if there is none, or it is unclear. */
+  /** The machine that runs the services or has their files. It is undefined if there is no such machine or the verdict is `unclear`. */
   readonly machine: MachinePaths | undefined;
-  /** `unclear`: only the user can tell. `doubtful`: the services have a machine, but the files seem to be on another. */
+  /** With `unclear`, the user must choose. With `doubtful`, the services have a machine, but another machine seems to have the files. */
   readonly verdict: 'clear' | 'doubtful' | 'unclear';
   readonly reason: string;
-  /** What each machine has, and which of the services. */
+  /** Describes the files and the services that each machine has. */
   readonly findings: string;
 }
 
-/** Where a service has written its paths, or where one that only reads them runs now. */
+/** Returns the machines on which a service has written its paths or, if there are none, the machines that run the service now. */
 function machinesOf(state: ClusterState, spec: TaskSpec): NodeId[] {
   const pinned = pinnedMachines(state, spec);
   if (pinned.length > 0) return pinned;
   const task = taskNamed(state, spec.name);
-  // An update replaces a replica where it is, so that is where a new bind would be written.
+  // An update replaces a replica on its present machine, so a new bind would be written there.
   const slots = task?.slots.slice(0, spec.replicas) ?? [];
   return slots.flatMap(({ state: slot }) => (slot.kind === 'assigned' ? slot.node : []));
 }

@@ -4,13 +4,13 @@ import { isWithin } from '../../model/host-access.ts';
 
 // What the mount table and /etc/fstab say about shares.
 
-/** Their source means the same files on every machine. The tag of a 9p or virtiofs mount does not. */
+/** The source of such a mount names the same files on every machine. The tag of a 9p or virtiofs mount does not. */
 const NETWORK_TYPE =
   /^(nfs4?|cifs|smb3|ceph|glusterfs|lustre|afs|beegfs|sshfs|rclone|fuse\.(sshfs|rclone|glusterfs|juicefs|mfs))$/;
 const OWN_SERVER = /^(\/\/)?(localhost|127\.[\d.]+|\[::1\])[:/]/;
 const MAX_NAME_LENGTH = 512;
 
-/** The mount that a path without links is on. A mount hides those that were below its mount point before. */
+/** Finds the mount that holds a resolved path. A later mount hides the earlier mounts at or below its mount point. */
 export function mountOf(mounts: readonly MountEntry[], path: string): MountEntry | undefined {
   const around = mounts.filter(({ point }) => isWithin(path, point)).sort((a, b) => a.point.length - b.point.length);
   const visible = (mount: MountEntry): MountEntry => {
@@ -21,23 +21,23 @@ export function mountOf(mounts: readonly MountEntry[], path: string): MountEntry
   return outermost && visible(outermost);
 }
 
-/** Gluster is usually mounted from the machine's own server. */
+/** A mount from localhost is not shared with other machines. The exception is Gluster, which is usually mounted that way. */
 export const isNetwork = ({ type, source, point }: MountEntry): boolean =>
   point !== '/' && NETWORK_TYPE.test(type) && (type.endsWith('glusterfs') || !OWN_SERVER.test(source));
 
-/** Whether a system call on it depends on a server or another process. */
+/** Whether a system call on the mount depends on a server or another process. */
 export const mayHang = ({ type, point }: MountEntry): boolean =>
   point !== '/' && (NETWORK_TYPE.test(type) || /^(autofs|9p|virtiofs|gfs2|ocfs2|fuse(\..*)?)$/.test(type));
 
-/** A pool of local disks, as of mergerfs or Unraid, counts as a disk here. */
+/** Whether a system call at the path may hang. A pool of local disks, as with mergerfs or Unraid, counts as a local disk. */
 export function mayHangAt(path: string, mounts = readMounts()): boolean {
   const mount = mountOf(mounts, path);
   return mount !== undefined && mayHang(mount) && !/^fuse\.(mergerfs|shfs)$/.test(mount.type);
 }
 
 /**
- * Names the files at `path` alike on all machines, whether they mount the whole share or a directory of it. The device of any other
- * file system has another name on each machine, so it is known by its type and its place.
+ * Returns a name for the files at `path` that is the same on all machines, whether they mount the whole share or a subdirectory.
+ * Other file systems are named by type and mount point, because their device names differ between machines.
  */
 export function describeMount(mount: MountEntry, path: string): string {
   const { type, root, point } = mount;
@@ -51,7 +51,7 @@ export function describeMount(mount: MountEntry, path: string): string {
   return (base.replace(/\/+$/, '') + below).replace(/(?<!:)\/$/, '').slice(0, MAX_NAME_LENGTH);
 }
 
-/** The share that should be mounted at or above `path` but is not. `mount`: the one that the path is on instead. */
+/** Names the share that should be mounted at or above `path` but is not. `mount` is the mount that holds the path instead. */
 export function absentShare(path: string, mount: MountEntry | undefined, file = '/etc/fstab'): string | undefined {
   const [source] =
     readTable(file, /[ \t]+/).find(

@@ -11,9 +11,9 @@ import type { FailedPath } from './examine.ts';
 import { describeCause, examine } from './inspect.ts';
 import { askHelper } from './share-helper.ts';
 
-// Mounts the `shares` of this machine's tasks. They are outside the data directory, so that deleting that never reaches a NAS.
+// Mounts the `shares` of this machine's tasks outside the data directory, so that deleting the data directory never reaches a NAS.
 
-/** A drill, or a task that starts again, finds the share still mounted. */
+/** A share stays mounted for this long after a start asked for it, so that a drill or a restarting task still finds the mount. */
 const KEEP_MS = 30_000;
 const ADVICE: Readonly<Record<string, string>> = {
   EACCES: 'check the user and password, and that the server exports it to this machine',
@@ -25,9 +25,9 @@ const ADVICE: Readonly<Record<string, string>> = {
 
 export class OwnMounts {
   readonly #root: string;
-  /** By mount point: when a start last asked for it. */
+  /** When a start last asked for each mount point. */
   readonly #provided = new Map<string, number>();
-  /** By mount point, so that two starts mount a share once. */
+  /** Each mount point has a queue, so that two concurrent starts mount a share only once. */
   readonly #queues = new Map<string, ReturnType<typeof serialQueue>>();
 
   constructor(dataDir: string) {
@@ -47,7 +47,7 @@ export class OwnMounts {
     return readMounts().flatMap(({ point }) => (dirname(point) === this.#root ? point : []));
   }
 
-  /** Mounts it unless it is mounted, and returns the bind for the container. Throws runtime_failed. */
+  /** Mounts the share if necessary, and returns the bind for the container. Throws runtime_failed. */
   async provide(share: Share, password: string | undefined): Promise<Bind> {
     const point = this.#pointOf(share);
     await this.#inTurn(point, () => this.#mount(share, password));
@@ -70,7 +70,7 @@ export class OwnMounts {
     this.#provided.set(path, performance.now());
     if (this.#points().includes(path)) {
       const found = await examine(path);
-      // A mount whose server has forgotten it works again only when it is made anew.
+      // A stale mount works again only after it has been unmounted and mounted anew.
       if (found.kind !== 'failed' || found.cause === 'hanging') return;
       await askHelper(path, { type: 'unmount', path });
     }

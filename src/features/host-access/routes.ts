@@ -89,7 +89,7 @@ async function change(
   return { entries, ...(name && { node: name }), warnings: await confirm(api, machines, action, entries) };
 }
 
-/** Waits until the live machines have applied the change and looked at its paths. Returns where it has no effect yet. */
+/** Waits until the live machines have applied the change. Returns a warning for each machine where the change has no effect yet. */
 async function confirm(
   api: ApiContext,
   machines: readonly PeerRecord[],

@@ -43,7 +43,7 @@ export async function scanPaths(specs: readonly TaskSpec[], allow: readonly stri
     const examined = await examine(localPath(path), mounts);
     const found = isDanglingLink(examined) ? { kind: 'missing' as const, path } : examined;
     if (onShares.has(path) || (found.kind === 'failed' && found.share)) shares.push(reportShare(path, found));
-    // While it is unreported, no task is placed here for it, and no other machine starts one on an empty directory.
+    // The path stays unreported, so no task that needs it is placed here, and no other machine starts such a task on an empty directory.
     if (found.kind === 'failed') {
       if (found.cause !== 'hanging' && found.cause !== 'unmounted') errors.push(`cannot read ${path} (${found.cause})`);
       continue;

@@ -39,7 +39,7 @@ const MAX_NAMED_TASKS = 5;
 const SHARE_CHECK = { kind: 'share', everyMs: 5000, raiseAfterMs: 10_000 };
 
 export interface HostAccessService extends FeatureService {
-  /** For this machine's facts. Before version 11, undefined if it allows nothing. */
+  /** Returns the host access for this machine's facts. Before version 11, returns undefined if the machine allows nothing. */
   facts(): HostAccess | undefined;
   /** Checks a spec as before any start, and returns it with its links resolved and its shares as binds. */
   provide(spec: TaskSpec): Promise<TaskSpec>;
@@ -101,7 +101,7 @@ export function createHostAccessService(
   }
 
   function facts(): HostAccess | undefined {
-    // The list is known before the first scan, or a task that is submitted right after the start would be refused.
+    // The allow-list is reported before the first scan, so that a task submitted right after the peer's start is not refused.
     const access = { allow: allowList.configured(), ...found };
     if (clusterSupports(peer.state(), GRANTS_VERSION)) return { ...access, acceptsGrants: allowList.acceptsGrants() };
     return access.allow.length > 0 ? access : undefined;
@@ -146,7 +146,7 @@ export function createHostAccessService(
     return { ...spec, binds };
   }
 
-  /** Removing an entry stops no container, so the owner is told which ones still use it. */
+  /** Removing an entry stops no container, so this problem names the tasks that still use a removed entry. */
   function revokedProblem(): string[] {
     const names = assignedSpecs().flatMap((spec) =>
       missingGrants(requiredGrants(spec), allowList.entries()).length > 0 ? spec.name : [],

@@ -6,8 +6,8 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { examineNow } from './examine.ts';
 import type { HelperAnswer, HelperRequest } from './share-helper.ts';
 
-// The program of share-helper.ts. It calls mount(2) itself, as Docker does: that needs no package, and keeps a password out of
-// arguments and files.
+// The helper process of share-helper.ts. Like Docker, the helper calls mount(2) directly, which needs no mount program and keeps
+// passwords out of arguments and files.
 
 const MS_NODEV = 4;
 const MNT_DETACH = 2;
@@ -22,7 +22,7 @@ interface SystemCall {
   readonly args: readonly unknown[];
 }
 
-/** On a thread of its own, since it may block, and errno belongs to the calling thread. Resolves with errno, or 0. */
+/** Makes the call on its own thread, because the call may block and errno is per thread. Resolves with errno, or 0. */
 const callAside = (call: SystemCall): Promise<number> =>
   new Promise((resolve, reject) =>
     new Worker(new URL(import.meta.url), { workerData: call }).once('message', resolve).once('error', reject),

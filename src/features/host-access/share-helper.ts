@@ -7,7 +7,7 @@ import type { FailedPath, FoundPath, PathQuestion } from './examine.ts';
 
 export type HelperRequest =
   | ({ readonly type: 'examine' } & PathQuestion)
-  /** Whether the file system answers. Unlike `examine`, it can reach a container's through /proc. */
+  /** A probe tests whether a file system answers. Unlike `examine`, it can reach a container's mounts through /proc. */
   | { readonly type: 'probe'; readonly path: string }
   | { readonly type: 'unmount'; readonly path: string }
   | {
@@ -19,13 +19,13 @@ export type HelperRequest =
       readonly options: string;
       readonly password: string | undefined;
     };
-/** After a mount or unmount, what is at the path then. */
+/** The answer to a mount or an unmount describes what is at the path afterwards. */
 export type HelperAnswer = FoundPath | FailedPath;
 
-/** Long enough for a NAS to spin up its disks. */
+/** A call counts as hanging after this time, which is long enough for a NAS to spin up its disks. */
 export const HANG_MS = 10_000;
 const IDLE_MS = 60_000;
-/** Each hanging call keeps one. */
+/** The size of the helper's thread pool. Each hanging call occupies a thread. */
 const THREADS = 128;
 const HANGING: FailedPath = { kind: 'failed', cause: 'hanging' };
 const PROGRAM = fileURLToPath(
@@ -55,7 +55,7 @@ function startHelper(): ChildProcess {
   return child;
 }
 
-/** Never rejects. While a call with the same `key` hangs, no other is made, so that one share cannot take all threads. */
+/** Never rejects. While a call hangs, further calls with its `key` fail at once, so that one share cannot take all threads. */
 export function askHelper(key: string, request: HelperRequest): Promise<HelperAnswer> {
   if ([...pending.values()].some((call) => call.key === key && call.isOverdue)) return Promise.resolve(HANGING);
   clearTimeout(idleTimer);

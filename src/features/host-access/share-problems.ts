@@ -9,7 +9,7 @@ import type { FeatureContext } from '../context.ts';
 
 // What is wrong with the shares of a task's machines, for listings, `why` and the machine's faults.
 
-/** For a problem that only the task's own containers have. */
+/** The name under which a problem is reported if only the task's own containers have that problem. */
 export const taskReportName = ({ name }: TaskSpec): string => `task ${name}`;
 
 /** `reports` name a bind by its source, and a share that the peer mounts by the share's name. */
@@ -24,7 +24,7 @@ export function shareProblems(spec: TaskSpec, reports: readonly ShareReport[] = 
   return [...binds.map(problemOf), ...named].flatMap((problem) => problem ?? []);
 }
 
-/** It moves no task: one that hangs on a share cannot be stopped, and the share probably hangs everywhere. */
+/** The fault moves no task, because a task that hangs on a share cannot be stopped, and the share probably hangs everywhere. */
 export function shareFault(assigned: readonly TaskSpec[], reports: readonly ShareReport[] | undefined): CheckResult {
   const problems = new Set(assigned.flatMap((spec) => shareProblems(spec, reports)));
   if (problems.size === 0) return 'healthy';

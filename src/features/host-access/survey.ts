@@ -26,7 +26,7 @@ const Answer = checker(Type.Array(Null(PathState), { maxItems }));
 export interface MachinePaths {
   readonly id: NodeId;
   readonly name: string;
-  /** Of the paths that the machine allows. Undefined: it did not answer, and may allow one of them. */
+  /** The state of each path that the machine allows. The map is undefined if the machine may allow a path but did not answer. */
   readonly states: ReadonlyMap<string, PathState> | undefined;
 }
 
@@ -35,7 +35,7 @@ export async function answerSurvey(payload: Uint8Array, stream: ByteStream, allo
   const states = [];
   for (const source of readMessage(payload, Question, 'a list of paths')) {
     const state = missingGrants([`${source}:ro`], allow).length === 0 ? await inspectPath(source) : null;
-    // Links cannot be resolved in a path that cannot be examined, but it may hold data.
+    // A path that cannot be examined may hold data, so it is reported although its links cannot be checked.
     const isTold = state?.failure !== undefined || (await allowsTarget({ source, readOnly: true }, allow));
     states.push(isTold ? state : null);
   }
@@ -56,7 +56,7 @@ export async function survey(
     if (asked.length === 0) return new Map();
     const status = peer.members().get(id)?.status ?? 'alive';
     if (status === 'dead') return undefined;
-    // A machine that is well may first have to wait for an automount, or find that a share hangs.
+    // A live machine gets more time, because it may have to wait for an automount or find out that a share hangs.
     const signal = AbortSignal.timeout(TIMEOUT_MS + (status === 'alive' ? HANG_MS : 0));
     const { source } = await openStream(id, METHOD_INSPECT, encode(asked), signal);
     const states = readMessage(await unlessAborted(buffer(source), signal), Answer, 'the state of paths');

@@ -30,7 +30,7 @@ const ADVICE: Record<CredentialKind, string> = {
   'api-token': 'Replace API tokens, if they were saved or used on that machine',
 };
 
-/** Makes sure that the file holds the targets' next recovery key, and returns it. */
+/** Returns the next recovery key of the off-site targets, after making sure that `keyFile` holds that key. */
 async function saveRecoveryKey(
   client: ApiClient,
   targets: readonly string[],
@@ -43,7 +43,7 @@ async function saveRecoveryKey(
     const { recoveryKey } = await client.json<{ recoveryKey: string }>('POST', `/v1/offsite/${name}/access`);
     present.push(keys.parseRecoveryKey(recoveryKey));
   }
-  // An interrupted rotation may have written it.
+  // An interrupted rotation may have written the key file already.
   const saved = await keys.readKeyFile(keyFile);
   if (saved !== undefined && !(keys.hasMark(saved, mark) && keys.replaces(saved, present)))
     throw new TaskOrgError('refused', `--key-file ${keyFile} exists, and holds a key that is or was in use`, {
@@ -54,7 +54,7 @@ async function saveRecoveryKey(
   return keys.formatRecoveryKey(key);
 }
 
-/** The answer that brought the new certificate was verified with the old one. */
+/** Replaces the old CA in the saved contexts. The new CA is trusted because it came over a connection that the old CA verified. */
 function trustInContexts(before: string | undefined, ca: string): void {
   const saved = before ? readContexts() : undefined;
   const outdated = saved?.contexts.filter((one) => one.ca === before) ?? [];

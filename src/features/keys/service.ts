@@ -86,7 +86,7 @@ async function rotate(api: ApiContext, recoveryKey: unknown): Promise<RotationVi
 }
 
 export function createKeyService(): FeatureService {
-  // Checked by hand: a schema error would quote the key.
+  // The schema accepts any value, because a schema error would quote the key. `withRecoveryKey` validates the key.
   const recoveryKey = Type.Unknown({ description: "the off-site targets' new recovery key, if there are any" });
   const body = fields({ recoveryKey: Type.Optional(recoveryKey) });
   return {

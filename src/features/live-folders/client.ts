@@ -10,7 +10,7 @@ import { quoteWord } from '../../model/shell-words.ts';
 import { note, printWarnings } from '../../terminal/output.ts';
 import type { FolderView, MountRequest } from './model.ts';
 
-// Makes a directory of this machine a live folder. Its files are moved and copied here, with the rights of the user.
+// Turns a directory into a live folder. The command itself moves and copies the existing files, with the user's permissions.
 
 const ROUTE = '/v1/live-folders';
 const CONNECT = { everyMs: 100, timeoutMs: 20_000 };
@@ -20,11 +20,11 @@ const ATTEMPTS = 5;
 export const listFolders = async (client: ApiClient): Promise<FolderView[]> =>
   (await client.get<{ items: FolderView[] }>(ROUTE)).items;
 
-/** The folders of this machine. It asks the peer only if there are any. */
+/** Lists this machine's live folders. The peer is asked only if the mount table has any. */
 export const mountedHere = async (client: ApiClient): Promise<FolderView[]> =>
   (client.isLocal && liveMounts().length > 0 && (await listFolders(client).catch(ignoreNotFound))) || [];
 
-/** Without symbolic links. The directory itself may be missing, or a mount that gives errors. */
+/** Resolves symbolic links, even if the directory is missing or is a mount that returns errors. */
 export const realDirectory = (path: string): Promise<string> =>
   fs.realpath(path).catch(async () => join(await realDirectory(dirname(path)), basename(path)));
 
@@ -37,7 +37,7 @@ export async function checkDirectory(client: ApiClient, directory: string): Prom
   await client.get(`${ROUTE}/check${queryString({ directory })}`);
 }
 
-/** The version of everything below a directory that was last changed before `until`, by relative path. */
+/** Maps the relative path of each entry below `directory` to its version. Entries changed at or after `until` are left out. */
 export async function listVersions(directory: string, until = Infinity): Promise<Map<string, string>> {
   const versions = new Map<string, string>();
   for (const entry of (await fs.readdir(directory, { recursive: true, withFileTypes: true }).catch(ignoreEnoent)) ??
@@ -57,8 +57,8 @@ interface MountOptions {
 }
 
 /**
- * Mounts, and delivers the directory's files except for the `skipped` versions. Nothing is overwritten, and the originals stay in
- * a directory beside it. `withheld` names the skipped files that the task has not got. A missing directory is created with `newMode`.
+ * Mounts a live folder, and delivers the directory's files except for the `skipped` versions. Nothing is overwritten, and the
+ * originals stay in a sibling directory. `withheld` names the skipped files that the task lacks. A missing directory gets `newMode`.
  */
 export async function mountFolder(
   client: ApiClient,
@@ -83,7 +83,7 @@ export async function mountFolder(
     }
   if (aside !== undefined) warnWithheld(directory, aside, withheld);
   const { isBind } = await untilConnected(client, request, aside);
-  // `up` has delivered a bind's files. What the task lacks was deleted since, or is from another copy of the project.
+  // `up` has delivered a bind's files already. A file that the task lacks was deleted since, or is from another checkout.
   if (aside !== undefined && isBind && skipped === undefined)
     warnWithheld(directory, aside, await missingFiles(aside, directory));
   else if (aside !== undefined) await deliver(aside, directory, skipped ?? new Map());
@@ -154,7 +154,7 @@ async function deliver(from: string, to: string, skipped: ReadonlyMap<string, st
   printWarnings(problems);
 }
 
-/** `whereFilesAre` ends the message. */
+/** `whereFilesAre` completes the message to the user, and says where the folder's files are now. */
 export async function unmountFolder(client: ApiClient, directory: string, whereFilesAre: string): Promise<void> {
   await client.json('DELETE', ROUTE + queryString({ directory }));
   note(`${directory} is an ordinary, empty directory again; ${whereFilesAre}`);

@@ -8,7 +8,7 @@ const SQLITE = Buffer.from('SQLite format 3\0');
 /** Files of SQLite, PostgreSQL, MySQL, MongoDB, Redis, LMDB, LevelDB and their like. */
 const NAMES = /\.(db|sqlite3?|rdb|aof|mdb|ibd|wt|bolt)$|^(PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+)$/;
 
-/** Byte 18 of the header is 1 with a rollback journal, and 2 with a write-ahead log. Undefined for any other file. */
+/** Returns byte 18 of an SQLite header: 1 with a rollback journal, 2 with a write-ahead log. Returns undefined for other files. */
 function sqliteVersion(path: string): number | undefined {
   const [head, fd] = [Buffer.alloc(19), openSync(path, 'r')];
   try {
@@ -18,13 +18,13 @@ function sqliteVersion(path: string): number | undefined {
   }
 }
 
-/** File locks do not reach the application through a live folder, so such a folder is not offered as one. */
+/** A folder with a database should not become a live folder, because file locks would not reach the application. */
 export const holdsDatabase = (root: string): boolean =>
   holdsFile(root, (path) => NAMES.test(basename(path)) || sqliteVersion(path) !== undefined);
 
 export const holdsSqliteWithoutWal = (root: string): boolean => holdsFile(root, (path) => sqliteVersion(path) === 1);
 
-/** It looks from the top down. */
+/** Searches breadth first, and gives up after `MAX_EXAMINED` entries. */
 function holdsFile(root: string, matches: (path: string) => boolean): boolean {
   let examined = 0;
   const directories = [root];
@@ -43,10 +43,10 @@ function holdsFile(root: string, matches: (path: string) => boolean): boolean {
   return false;
 }
 
-/** Each marks the directory of a database server. */
+/** Each of these files marks the data directory of a database server. */
 const MARKERS = ['PG_VERSION', 'ibdata1', 'WiredTiger'];
 
-/** Judges a path below `root` by its name, and by the directories that it is in. A server's configuration is no such part. */
+/** Judges a path below `root` by its name and its parent directories. A server's `.conf` files do not count as data. */
 export function isPartOfDatabase(path: string, root: string): boolean {
   if (NAMES.test(basename(path).replace(/(-wal|-shm|-journal|\.manifest)$/, '')) || basename(path) === 'appendonlydir')
     return true;

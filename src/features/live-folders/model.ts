@@ -3,15 +3,15 @@ import { Closed } from '../../model/closed.ts';
 import { HOST_ACCESS_LIMITS } from '../../model/host-access.ts';
 
 export const METHOD_SERVE = 'live-folder.serve';
-/** Each holds a peer stream, and half of those must stay free for transfers. */
+/** Each folder holds a peer stream, and half of the peer's streams must stay free for transfers. */
 export const MAX_FOLDERS = 16;
-/** In the data directory: the list of this machine's folders, and the mount process's two sockets. */
+/** The files in the data directory: the list of this machine's folders, and the mount process's two sockets. */
 export const FILES = { list: 'live-folders.json', control: 'live.sock', data: 'folders.sock' } as const;
 
 const Path = (description: string) =>
   Type.String({ pattern: '^/[^\\x00-\\x1f]*$', maxLength: HOST_ACCESS_LIMITS.pathLength, description });
 
-/** The owner and mode that the directory had, and with which the folder appears. */
+/** The directory's owner and mode before the mount. The live folder shows the same owner and mode. */
 const Access = Type.Object({ uid: Type.Integer(), gid: Type.Integer(), mode: Type.Integer() });
 export type Access = Static<typeof Access>;
 
@@ -43,7 +43,7 @@ export interface MountConfig {
 }
 export interface MountStatus {
   readonly id: number;
-  /** By directory. */
+  /** The error of each failed mount, by directory. */
   readonly errors: Readonly<Record<string, string>>;
 }
 
@@ -53,6 +53,6 @@ export interface ServerConfig {
   readonly volume: string;
   readonly names: readonly string[];
   readonly access: Access;
-  /** The owner of new files. Absent: that of their directory. */
+  /** The owner of new files. By default, a new file gets the owner of its directory. */
   readonly user?: { readonly uid: number; readonly gid: number } | undefined;
 }

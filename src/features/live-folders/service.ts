@@ -58,7 +58,7 @@ export function createLiveFolderService(
   };
 }
 
-/** The folders of a peer whose processes have ended. */
+/** Lists the live folders that an uninstall must release. The peer's processes must have ended. */
 export function liveFolderLeftovers(dataDir: string): Leftover[] {
   const folders = readFolders(dataDir);
   const remove = async (): Promise<void> => {

@@ -8,7 +8,7 @@ import { sameGeneration } from '../../model/generation.ts';
 import { describeOutage, OUTAGE_VERSION, OutageReportSchema } from '../../model/outage.ts';
 import { Closed, GenerationSchema, SlotNumber, TaskIdSchema } from '../../model/record-schemas.ts';
 
-/** Adds an outage to the task's history and to the events. No decision depends on it, so a late report is accepted too. */
+/** Adds an outage to the task's history and to the events. No decision depends on outages, so a late report is accepted too. */
 export const recordOutage = defineCommand({
   name: 'outage.ended',
   since: OUTAGE_VERSION,

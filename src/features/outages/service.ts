@@ -25,21 +25,21 @@ import { recordOutage } from './core.ts';
 import { outageInRecords } from './core/recorded.ts';
 import { adoptBeginning, type Outage, OutageTracker, reportOf } from './core/tracker.ts';
 
-/** Asks for a slot's outage so far. */
+/** This request asks another peer for its report of a slot's open outage. */
 const METHOD_SO_FAR = 'outages.so-far';
 const Question = Closed({ taskId: TaskIdSchema, slot: SlotNumber });
 const ASK = { voters: 4, timeoutMs: 1000 } as const;
-/** A successor that is still not routed then gets no report. */
+/** An outage is not recorded if its successor gets no route within this timeout. */
 const ROUTED = { everyMs: 20, timeoutMs: 60_000 } as const;
 const RETRY_MS = 1000;
 
 export interface OutageService extends FeatureService {
-  /** The same service, whose pre-start hook counts as `phase` for a task that `isNeeded` accepts. */
+  /** Wraps a service so that the time in its pre-start hook counts as `phase`, for the tasks that `isNeeded` accepts. */
   timed(phase: OutagePhase, service: FeatureService, isNeeded?: (spec: TaskSpec) => boolean): FeatureService;
   timedData(hooks: DataHooks): DataHooks;
 }
 
-/** `isRouted`: whether this machine sends clients to its replica of the slot. */
+/** `isRouted` tells whether this machine sends clients to its replica of the slot. */
 export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKey) => boolean): OutageService {
   const { driver, clock, transport } = ctx;
   const { peer } = driver;
@@ -50,7 +50,7 @@ export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKe
 
   const comparisons = new WeakMap<Outage, Promise<void>>();
 
-  /** The voters are connected to every machine, and the master hears each lease's renewals. */
+  /** Asks the master and the voters, because the voters are connected to every machine and the master gets all lease renewals. */
   async function compareWithOthers(outage: Outage): Promise<void> {
     const own = reportOf(outage, clock.mono());
     const voters = new Set([peer.leader() ?? peer.self, ...peer.consensus().membership.voters]);
@@ -88,7 +88,7 @@ export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKe
     return outage && reportOf(outage, clock.mono());
   }
 
-  /** A step that fails keeps its phase until the next attempt. */
+  /** Counts the time of `step` as `phase`. If the step fails, the outage stays in that phase until the next attempt. */
   async function during<T>(replica: DesiredReplica, phase: OutagePhase, step: () => Promise<T>): Promise<T> {
     const begun = tracker.starting(replica, phase, clock.mono());
     if (begun && clusterSupports(peer.state(), OUTAGE_VERSION)) comparisons.set(begun, compareWithOthers(begun));
@@ -122,7 +122,7 @@ export function createOutageService(ctx: FeatureContext, isRouted: (slot: SlotKe
         const seen = soFar({ taskId: task.id, slot });
         const outage = seen ? { ...seen, ms: outageMs(seen) } : outageInRecords(task, slot, peer.facts(), clock.wall());
         if (outage === undefined) return {};
-        // Whole seconds, so that the page is not sent the task again with every update.
+        // The time is in whole seconds, so that the page is not sent the task again with every update.
         const seconds = Math.floor(outage.ms / 1000);
         return { outage: { kind: outage.kind, previousNode: peerName(peer.state(), outage.previousNode), seconds } };
       },

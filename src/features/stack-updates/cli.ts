@@ -15,7 +15,7 @@ import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from '
 import { warnOfChanges } from '../../terminal/unapplied-changes.ts';
 
 const POLL_MS = 300;
-/** The peer may be restarting. */
+/** The command tolerates a silent peer for this long, because the peer may be restarting. */
 const SILENCE_MS = 60_000;
 
 interface Options extends ScheduleOptions {

@@ -23,7 +23,7 @@ export const UpdateRequest = Closed({
   ...Timing.properties,
   services: Type.Optional(Type.Array(StackName, { ...Names, minItems: 1, description: 'only these' })),
   retry: Type.Optional(Type.Boolean({ description: 'also try versions that have failed' })),
-  /** Since version 12. */
+  /** This field exists since version 12. */
   force: Type.Optional(Type.Boolean({ description: 'also take an image that would no longer find its volumes' })),
 });
 export type UpdateRequest = Static<typeof UpdateRequest>;
@@ -47,13 +47,13 @@ export type UpdateState = Static<typeof UpdateState>;
 const ImageChange = Closed({
   task: StackName,
   service: StackName,
-  /** Image ids. */
+  /** `from` and `to` are image ids. */
   from: Type.String(),
   to: Type.String(),
   /** The task's revision before the update. */
   revision: Whole(1),
   earlierPins: ImagePins,
-  /** Of the new version. */
+  /** `fingerprints` and `builtAt` describe the new version. */
   fingerprints: Type.Array(ImageVersion.properties.fingerprint),
   builtAt: Whole(),
 });
@@ -61,62 +61,62 @@ const ImageChange = Closed({
 const Backups = Type.Array(Closed({ set: DataSetIdSchema, root: ChunkIdSchema }));
 
 const Update = Closed({
-  /** The log index at which it began. */
+  /** The log index at which the update began. */
   id: Whole(),
   state: UpdateState,
   reason: Reason,
   startedAt: Whole(),
-  /** When it entered its state. */
+  /** When the update entered its present state. */
   changedAt: Whole(),
   request: UpdateRequest,
   isScheduled: Type.Boolean(),
-  /** It does not stop the stack after this time. */
+  /** The update does not stop the stack after this time. */
   deadline: Whole(),
   attempt: Whole(1),
   /** The tasks that have a backup policy only for this update. Since version 12. */
   lent: Type.Optional(Names),
-  /** Empty until the new images are recorded. */
+  /** The list is empty until the new images are recorded. */
   changes: Type.Array(ImageChange),
   applied: Type.Optional(
     Closed({
       index: Whole(),
-      /** The `stackVersion` and the `definitionVersion` that it left. */
+      /** The `stackVersion` and the `definitionVersion` after the update's last change. */
       version: Str(32),
       definition: Str(32),
       /** The stack has no data, so its replicas are replaced one by one. */
       isRolling: Type.Boolean(),
-      /** The tasks that were not stopped, those of them that were healthy, and those that start only once the others are. */
+      /** `tasks` were not stopped before the update. Of these, `healthy` were healthy, and `delayed` wait until clients are admitted. */
       tasks: Names,
       healthy: Names,
       delayed: Names,
-      /** The tasks that had ended before it, such as a migration. Only they may end again. */
+      /** The tasks that had ended before the update, such as a migration. Any other updated task fails the update if it ends. */
       ended: Names,
       backups: Backups,
       /** Why clients may have written since the backups. */
       served: Type.Optional(Reason),
-      // The rest exists since version 12.
-      /** The tasks that start with the new versions, but have no way out until clients are admitted. */
+      // The remaining fields exist since version 12.
+      /** The tasks that start with the new versions, but cannot connect outside the stack until clients are admitted. */
       offline: Type.Optional(Names),
       /** Data outside the stack that the new versions may change. `pinned`: the backups that are kept only for this update. */
       elsewhere: Type.Optional(Closed({ tasks: Names, backups: Backups, pinned: Backups })),
-      /** Of the data as the healthy new versions have left it. Clients wait for it. */
+      /** The state of the backup that is taken once the new versions are healthy. Clients are admitted only after that backup. */
       newBackup: Type.Optional(Type.Enum(['due', 'taken'])),
     }),
   ),
-  /** From `reverting` on. `isRetried`: the attempt says nothing about the new version. */
+  /** This field is set from `reverting` on. With `isRetried`, the new version was not at fault, and another attempt follows. */
   rollback: Type.Optional(Closed({ withData: Type.Boolean(), isRetried: Type.Boolean() })),
 });
 export type Update = Static<typeof Update>;
 export type Applied = NonNullable<Update['applied']>;
 
 const StackUpdates = Closed({
-  /** Oldest first. */
+  /** The updates that have ended, oldest first. */
   history: Type.Array(Update),
-  /** Fingerprints of images that were rolled back together, or of the one that failed. */
+  /** Each entry has the fingerprint of an image that failed, or the fingerprints of images that were rolled back together. */
   failed: Type.Array(Type.Array(Type.String())),
 });
 
-// All are by stack.
+// The key of each of these tables is the stack's name.
 export const stackUpdates = defineRecord({ prefix: 'stack-update', schema: StackUpdates, since: UPDATES_VERSION });
 /** The update that is under way. It moves to `stackUpdates` when it ends. */
 export const activeUpdates = defineRecord({ prefix: 'stack-updating', schema: Update, since: UPDATES_VERSION });
@@ -154,6 +154,6 @@ export type UpdatesView = Static<typeof UpdatesView>;
 
 export const isUnderWay = ({ state }: Pick<Update, 'state'>): boolean => ACTIVE_STATES.some((one) => one === state);
 
-/** Whether the master's service has to carry out its present step. The controller decides the others. */
+/** Whether the master's service has to carry out the update's present step. The controller decides all other steps. */
 export const hasWork = ({ state, applied }: Update): boolean =>
   state === 'preparing' || state === 'reverting' || (state === 'starting' && applied?.newBackup === 'due');

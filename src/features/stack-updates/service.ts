@@ -20,7 +20,7 @@ export function createStackUpdateService(ctx: FeatureContext, images: ImageServi
   const busy = new Set<string>();
   let timer: NodeJS.Timeout | undefined;
 
-  /** Polls only while an update is under way: a change of master is no change of the records. */
+  /** Polls while an update is under way, because a change of master does not change the records. */
   function follow(api: ApiContext): void {
     const updates = signal.aborted ? [] : [...activeUpdates.all(peer.state())];
     timer = updates.length > 0 ? setTimeout(follow, POLL_MS, api).unref() : undefined;

@@ -7,9 +7,9 @@ export interface AdoptFlags {
   readonly volume: readonly string[];
   readonly replaceData?: boolean;
   readonly address?: string;
-  /** In the order given. Without `project`, it applies to every project that has no entry of its own. */
+  /** The values of `--priority`, in order. An entry without `project` applies to every project that has no entry of its own. */
   readonly priority?: readonly { readonly project?: string; readonly priority: number }[];
-  /** Seconds. */
+  /** The timeout is in seconds. */
   readonly waitTimeout?: number;
   readonly removeOriginals?: boolean;
   readonly changes?: boolean;

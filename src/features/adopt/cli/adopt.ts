@@ -128,7 +128,7 @@ async function planAll(
   return plans;
 }
 
-/** A project that is attached to more of the others' networks, such as a reverse proxy, comes after them. One that joins another's container comes last. */
+/** Sorts projects by how many other projects' networks they use. A project that joins another's container comes last. */
 function inNetworkOrder(all: readonly Docker.ContainerInfo[]): string[] {
   const projects = projectsIn(all);
   const networksOf = (project: string): string[] =>

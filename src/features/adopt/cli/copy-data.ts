@@ -21,20 +21,20 @@ import { copyOut } from '../docker/container-files.ts';
 
 // Fills the volumes of an adoption's holders from Docker's directories.
 
-/** The copy is repeated until a pass is this quick, or no longer much quicker than the one before. */
+/** Copying ahead ends once a pass takes less than `quickMs`, or more than `gain` times as long as the previous pass. */
 const PASSES = { max: 5, quickMs: 1000, gain: 0.6 };
-/** Times that the copy starts over because a volume was mounted again. */
+/** The most attempts at the copy, which starts over when a volume is mounted again. */
 const ATTEMPTS = 3;
 const PENDING_MS = 60_000;
 const WATCH_MS = 250;
 const PROGRESS_MS = 3000;
-/** The last copy's timeout, so that a stalled volume does not keep the project down: this, plus so many times the pass before. */
+/** The last copy may take `baseMs` plus `passes` times the previous pass, so a stalled volume cannot keep the project down. */
 const LAST_COPY = { baseMs: 120_000, passes: 10 };
 
 export interface CopiedData {
   /** The version of the holders that has the files. */
   readonly basis: string;
-  /** Call it once Docker's containers have stopped. */
+  /** Copies the remaining changes. Docker's containers must have stopped. */
   finish(): Promise<void>;
 }
 
@@ -112,7 +112,7 @@ function directoryOf({ volumes }: Holders, task: string, volume: string): string
   return directory;
 }
 
-/** Also removes whatever else the volumes hold, which is from the cluster's earlier data. */
+/** Creates a mirror for each source, and removes the cluster's earlier files that no mirror would overwrite. */
 async function openMirrors({ copies }: Plan, holders: Holders): Promise<{ mirror: Mirror; bytes: number }[]> {
   const mirrors = [];
   for (const { task, volume, source, dockerVolume, size } of copies) {
@@ -126,7 +126,7 @@ async function openMirrors({ copies }: Plan, holders: Holders): Promise<{ mirror
   return mirrors;
 }
 
-/** Returns the milliseconds that it took. */
+/** Runs one pass of every mirror, and returns the elapsed milliseconds. */
 async function copyAll(
   mirrors: readonly { mirror: Mirror; bytes: number }[],
   pass: number,
@@ -148,7 +148,7 @@ async function copyAll(
   return performance.now() - begun;
 }
 
-/** Ends the work before the disk is full, because Docker's containers may need it too. A write to a stalled volume cannot be awaited. */
+/** Aborts `work` before the disk fills up under Docker's containers. Does not wait for `work` to end, since a write may hang. */
 export async function whileDiskLasts<T>(
   dataDir: string,
   signal: AbortSignal,
@@ -176,7 +176,7 @@ export async function whileDiskLasts<T>(
   }
 }
 
-/** Waits for the other copies: for as long as they catch up, and for a limited time while they are not connected. */
+/** Waits until other machines have the data. The wait is unlimited while a copy catches up, and limited otherwise. */
 async function protect(
   client: ApiClient,
   plan: Plan,
@@ -201,7 +201,7 @@ async function protect(
   }
 }
 
-/** A failover of these starts from their newest backup. */
+/** Backs up the tasks without replication, because their failover starts from the newest backup. */
 async function backUpUnreplicated(client: ApiClient, { prepared, copies }: Plan, signal: AbortSignal): Promise<void> {
   for (const { spec } of prepared.draft.tasks)
     if (spec.backup !== undefined && spec.replication === undefined && copies.some(({ task }) => task === spec.name))

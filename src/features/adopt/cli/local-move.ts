@@ -22,7 +22,7 @@ export const say = (text: string): void => note(escapeLine(text));
 export const listChanges = (client: ApiClient, stack: string): Promise<ChangeList> =>
   client.get(`/v1/moves/changes?stack=${encodeURIComponent(stack)}&all=true`);
 
-/** Throws unless the command runs as root beside its peer, in a cluster that knows moves. */
+/** Throws unless the command runs as root on its peer's machine, and every machine's release supports moves. */
 export async function requireLocalPeer(client: ApiClient, verb: 'adopt' | 'eject'): Promise<LocalPeer> {
   if (!client.isLocal)
     throw new TaskOrgError('invalid_input', `${verb} works on this machine's files, so it needs this machine's peer`, {

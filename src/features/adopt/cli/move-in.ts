@@ -27,7 +27,7 @@ import { recordOriginals } from '../plan/originals.ts';
 
 // Carries out a plan. README.md has the steps, and what an interruption of each leaves.
 
-/** For the services to become healthy, beyond what their own checks allow. */
+/** The time that the services get to become healthy, in addition to the longest start period of their health checks. */
 const HEALTHY_MS = 120_000;
 const ENGINE_LAG_MS = 2000;
 
@@ -93,7 +93,7 @@ export async function moveIn(
   return { downtimeMs };
 }
 
-/** The containers are stopped now, so the next `docker system prune` deletes them. In the project's folder, `up` might deliver the files. */
+/** Saves the stopped containers' own files from `docker system prune`, outside the project's folder, which `up` may deliver. */
 async function saveOwnFiles({ dataDir }: LocalPeer, { containers, copies }: Plan, signal: AbortSignal): Promise<void> {
   for (const { Id, Name } of containers.map(({ container }) => container))
     await whileDiskLasts(dataDir, signal, (within) =>
@@ -110,7 +110,7 @@ async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<vo
   const { name, generated, prepared, request, choices, preview } = plan;
   if (generated !== undefined) {
     await mkdir(dirname(generated.path), { recursive: true });
-    // It has the containers' environment.
+    // The file is private because it contains the containers' environment variables.
     await writeFile(generated.path, generated.text, { mode: 0o600, flag: 'wx', flush: true });
   }
   printWarnings(await allowOnAll(client, plan.allow.missing));
@@ -122,7 +122,7 @@ async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<vo
     preview.steps.filter(({ service }) => request.imageIds?.[service] === undefined),
     {},
   );
-  // Project files that a container may write are uploaded once it has stopped.
+  // Project files that a container may write are uploaded after the container has stopped.
   const holdings = prepared.mountPlan.holdings.filter(({ isData }) => !isData);
   await deliverMounts(client, { ...prepared.mountPlan, holdings }, { progress: say, movesVolumes: false });
   const body = { attempt, choices, deployment: { ...prepared.request, ...request } };
@@ -135,7 +135,7 @@ async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<vo
   await provideImages(client, plan);
 }
 
-/** Also asks whether the cluster would take the services, so that a refusal costs no downtime. */
+/** Copies the images to a second machine. A dry run of the deployment comes first, so that a refusal costs no downtime. */
 async function provideImages(client: ApiClient, { name, prepared, request }: Plan): Promise<void> {
   const adoption = { step: 'start', attempt: '', basis: '' };
   const { blocked, steps } = await whileUnavailable(() =>
@@ -152,7 +152,7 @@ async function provideImages(client: ApiClient, { name, prepared, request }: Pla
       );
 }
 
-/** Each wave depends only on earlier ones. Throws if Docker has other containers than the plan: their volumes may differ too. */
+/** Groups the containers into waves, dependencies first. Throws if a container was replaced or started since the plan. */
 async function containersInOrder({ name, containers, orphans, prepared }: Plan): Promise<DockerContainer[][]> {
   const all = await listContainers();
   const known = [...containers, ...orphans].map(({ container }) => container.Id);

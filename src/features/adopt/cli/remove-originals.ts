@@ -105,7 +105,7 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       else if (dockerVolume) await engine().getVolume(dockerVolume).remove();
       else await rm(await realPathOf(path), { recursive: true });
     }
-    // The engine refuses to remove one that is in use.
+    // The engine refuses to remove a network that is in use.
     const filters = JSON.stringify({ label: [`${COMPOSE}project=${name}`] });
     for (const { Id, Name } of await engine().listNetworks({ filters }))
       if (!others.some((info) => Name in (info.NetworkSettings?.Networks ?? {})))

@@ -10,9 +10,9 @@ export interface ContentCopy {
   readonly from: number;
   readonly to: number;
   readonly sizeBytes: number;
-  /** May throw to cancel. */
+  /** Reports progress, and may throw to cancel the copy. */
   onRead(bytes: number): void;
-  /** Makes it a comparison: it is called at the first difference, and nothing is written. */
+  /** If this callback is set, the files are only compared, and the first difference calls it. */
   readonly onDifference: (() => never) | undefined;
 }
 

@@ -4,13 +4,13 @@ import { hasErrno, TaskOrgError } from '../../../model/errors.ts';
 import { closingFd } from '../../../storage/snapshots/closing.ts';
 import { byteString, type FileStat, namesIn, openDirectory } from '../../../storage/snapshots/system-calls.ts';
 
-/** A name in an open directory, so that no symbolic link is followed on the way to it. The name is a byte string. */
+/** A name in an open directory, so that an access follows no symbolic link. The name is a byte string. */
 export interface Entry {
   readonly dir: number;
   readonly name: string;
 }
 
-/** ext4, XFS, btrfs, F2FS and ZFS. On tmpfs a write through a mapping leaves the times alone, and NFS caches them. */
+/** The types of ext4, XFS, btrfs, F2FS and ZFS. On tmpfs a write through a mapping changes no time, and NFS caches times. */
 const RELIABLE_CTIME = [0xef53, 0x58465342, 0x9123683e, 0xf2f52010, 0x2fc12fc1];
 
 export const hasReliableCtime = (fd: number): boolean =>
@@ -34,7 +34,7 @@ export function withEntry<T>(path: string, use: (entry: Entry) => T): T {
   return closingFd(dir, () => use({ dir, name: byteString(basename(path)) || '.' }));
 }
 
-/** Undefined, without a call of `use`, if the entry is not a directory. */
+/** Calls `use` with the open directory. Returns undefined if the entry is not a directory. */
 export function withDirectory<T>({ dir, name }: Entry, use: (fd: number) => T): T | undefined {
   const fd = openDirectory(dir, name);
   return fd === undefined ? undefined : closingFd(fd, use);

@@ -2,11 +2,11 @@ import { namesIn, statAt } from '../../../storage/snapshots/system-calls.ts';
 import { ctimeMsOf, type Entry, hasReliableCtime, idOf, resolveExisting, withDirectory, withEntry } from './entries.ts';
 
 export interface TreeSize {
-  /** Entries of every kind, with the directories. */
+  /** The number of entries of every kind, including directories. */
   files: number;
-  /** Allocated, and counted once for all hard links of a file. */
+  /** The allocated bytes. A file with several hard links counts once. */
   bytes: number;
-  /** What a last pass will probably read: files that changed in the last minutes, and all on a file system without reliable times. */
+  /** The files that the last pass will probably read: recently changed files, and all files without a reliable ctime. */
   recentFiles: number;
   recentBytes: number;
 }

@@ -33,7 +33,7 @@ export function copyMetadata(
   if (hasSameStat(stat, old) && isDeepStrictEqual(wanted, found)) return old;
   onDifference?.();
   for (const xattr of found) if (!removeXattr(dir, name, xattr.name)) throw failure(xattr.name);
-  // In this order: a new owner clears capabilities and setuid, and an ACL changes the mode.
+  // The order matters: a new owner clears capabilities and setuid, and an ACL changes the mode.
   setOwner(dir, name, stat.uid, stat.gid);
   for (const xattr of wanted) {
     if (setXattr(dir, name, xattr)) continue;

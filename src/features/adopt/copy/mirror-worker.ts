@@ -6,14 +6,14 @@ import { idOf, resolveExisting, withEntry } from './entries.ts';
 import { measure, type TreeSize } from './measure.ts';
 import { copyFailure, Pass, type PassOptions } from './pass.ts';
 
-/** Above the coarsest ctime, one second on an old ext4, and the time that a direct write is in flight. */
+/** The margin exceeds the coarsest ctime resolution (1 s on an old ext4) and the duration of a direct write. */
 const MARGIN_MS = 2000;
 
 export interface MirrorJob {
   readonly source: string;
   readonly target: string;
   readonly flag: Flag;
-  /** Shared memory. Its one element counts the bytes read from the source. */
+  /** A counter in shared memory for the bytes read from the source. */
   readonly readBytes: BigInt64Array;
 }
 

@@ -16,7 +16,7 @@ const MEASURER_IDLE_MS = 2000;
 
 const startWorker = (idleMs?: number): WorkerLink<MirrorWorker> =>
   new WorkerLink({ role: 'mirror', options: undefined }, undefined, idleMs);
-/** A project may have many small binds, and starting a thread takes longer than measuring one. */
+/** All measurements share a thread, because starting a thread takes longer than measuring a small bind. */
 let measurer: WorkerLink<MirrorWorker> | undefined;
 
 /** Measures a file or a directory. Throws not_found if it is missing. */
@@ -30,7 +30,7 @@ export async function measureTree(path: string, signal: AbortSignal): Promise<Tr
   }
 }
 
-/** For `finish` on each tree in turn, if what changed recently goes on changing, in a few places of each file. */
+/** Estimates the total time of `finish`, assuming that recently changed files keep changing in a few places each. */
 export function estimateLastPassMs(sizes: readonly TreeSize[]): number {
   const costMs = ({ files, recentFiles, recentBytes }: TreeSize): number =>
     COST.fixedMs + files * COST.entryMs + recentFiles * COST.changedEntryMs + recentBytes / COST.changedBytesPerMs;
@@ -59,10 +59,10 @@ export class Mirror {
     return { ms: performance.now() - startedAt };
   }
 
-  /** Call it once the writers have stopped. Copies, flushes and verifies. Also throws busy, with a path, if one has not stopped. */
+  /** Copies, flushes and verifies after the writers have stopped. Throws like `copyAhead`, or busy if a file is still written. */
   async finish(signal: AbortSignal): Promise<void> {
     await this.#run('finish', signal, () => {});
-    // Frees the memory. The new thread starts only if it is called.
+    // Closing the worker frees its memory. The new worker starts no thread until its first call.
     await this.#worker.close();
     this.#worker = startWorker();
   }

@@ -8,13 +8,13 @@ import { ctimeMsOf, type Entry, hasReliableCtime, idOf, removeTree, withDirector
 import { copyMetadata, hasSameStat } from './metadata.ts';
 
 export interface PassOptions {
-  /** Only `ahead` adds to `equal`. `verify` changes nothing, and throws where the others would write. */
+  /** Only `ahead` adds to `equal`. `verify` changes nothing, and throws where the other modes would write. */
   readonly mode: 'ahead' | 'last' | 'verify';
   /** By the target's inode number, the fingerprint of each pair of files that is known to be equal. */
   readonly equal: Map<number, string>;
-  /** How much older than the flush of the source a ctime must be to prove anything. */
+  /** A file is remembered as equal only if its ctime is at least this much older than the flush of the source. */
   readonly marginMs: number;
-  /** Called between small steps, with the bytes read. May throw to cancel. */
+  /** Receives the bytes read after each small step, and may throw to cancel the pass. */
   onStep(bytes?: number): void;
 }
 
@@ -29,7 +29,7 @@ export class Pass {
   readonly #firstCopies = new Map<string, { readonly path: string; readonly inode: number }>();
   /** Target inodes with several names that already stand for a source file. */
   readonly #taken = new Set<number>();
-  /** By device, when its flush began, on both clocks. Undefined if its times prove nothing. */
+  /** When the flush of each device began. The value is undefined for a device without reliable ctimes. */
   readonly #flushes = new Map<number, { readonly wallMs: number; readonly monotonicMs: number } | undefined>();
 
   constructor(source: Entry, target: Entry, sourcePath: string, options: PassOptions) {
@@ -106,7 +106,7 @@ export class Pass {
     if (isCopied === undefined) this.#onDifference(path)?.();
   }
 
-  /** For all kinds but directories. Returns the target's new state, or undefined if the source has been replaced. */
+  /** Copies any entry except a directory. Returns the target's new state, or undefined if the source has been replaced. */
   #copyFile(
     source: Entry,
     stat: sys.FileStat,
@@ -132,7 +132,7 @@ export class Pass {
 
   #copyContent(source: Entry, stat: sys.FileStat, target: Entry, path: string): boolean {
     const onDifference = this.#onDifference(path);
-    // NFS and SMB refuse the lease that this test takes, also without a writer.
+    // `mayHaveWriter` takes a file lease, which NFS and SMB refuse even when there is no writer.
     if (onDifference && this.#flushes.get(stat.device) && mayHaveWriter(source.dir, source.name))
       throw stillWritten(`a program still has ${this.#shown(path)} open for writing`);
     const from = sys.openFile(source.dir, source.name);
@@ -156,12 +156,12 @@ export class Pass {
     if (flush !== undefined && this.#options.mode === 'ahead') sys.flushFilesystem(dir);
   }
 
-  /** Whether any write that this pass may have missed leaves another ctime than the one in `stat`. */
+  /** Whether the ctime in `stat` is so old that any write which this pass missed must have changed the ctime. */
   #isSettled(stat: sys.FileStat): boolean {
     const flush = this.#flushes.get(stat.device);
     if (flush === undefined) return false;
     const elapsedMs = performance.now() - flush.monotonicMs;
-    // The second value is the lower one if the clock has stepped back since.
+    // The second value is lower if the wall clock has stepped back since the flush.
     const flushedAt = Math.min(flush.wallMs, Date.now() - elapsedMs);
     return ctimeMsOf(stat) < flushedAt - this.#options.marginMs;
   }

@@ -12,7 +12,7 @@ import { Closed, Str } from '../../../model/record-schemas.ts';
 import { isActive } from '../../../model/records.ts';
 import { dataOwnersOf, StackName, stackTasks } from '../../compose/model.ts';
 
-// The log entry that hands a stack to Docker, and the one that takes it back. See ../eject/README.md.
+// The commands that hand a stack to Docker and take the stack back. See ../eject/README.md.
 
 /** The data of the stack's tasks that are backed up, and of its removed tasks. */
 export function stackDataSets(state: ClusterState, stack: string): DataSetRecord[] {
@@ -21,7 +21,7 @@ export function stackDataSets(state: ClusterState, stack: string): DataSetRecord
   return [...live, ...removed].flatMap((name) => dataSetsOf(state, name));
 }
 
-/** Changes with every backup of the stack. */
+/** Returns a hash that changes with every backup of the stack. */
 export function dataVersion(state: ClusterState, stack: string): string {
   const hash = createHash();
   hash.add(stableText(stackDataSets(state, stack).map((set) => [set.id, newestBackup(set)?.root])));
@@ -56,7 +56,7 @@ export const ejectStack = defineCommand({
   },
 });
 
-/** Propose it only once Docker cannot start the project any more. */
+/** Returns the stack to the cluster. Propose this command only once Docker can no longer start the project. */
 export const undoEjection = defineCommand({
   name: 'adoption.undo-eject',
   since,

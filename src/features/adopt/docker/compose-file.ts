@@ -4,7 +4,7 @@ import { mountKeys, networkKeys, portsOf, type Resources } from './compose-resou
 import { isUnset, type Keys, optionKeys, type Source } from './compose-options.ts';
 import type { ServiceContainer } from './inventory.ts';
 
-// A Compose file for containers that have none. It means the same to Docker Compose and to our loader. Pure.
+// Generates a Compose file from existing containers. Docker Compose and our loader read the file alike.
 
 /** Several containers of one service are its replicas. `differences` names each setting that the file does not express. */
 export function composeFileOf(

@@ -4,7 +4,7 @@ import { variablesOf, wordsOf } from './inspection.ts';
 
 // The Compose keys for a container's Config and HostConfig, except ports, mounts and networks. Pure.
 
-/** Keys of a service. Unset ones are dropped later. */
+/** The keys of a Compose service. Keys without a value are dropped before the file is written. */
 export type Keys = Record<string, unknown>;
 
 export interface Source {
@@ -12,13 +12,13 @@ export interface Source {
   readonly service: string;
   readonly container: Docker.ContainerInspectInfo;
   readonly image: Docker.ImageInspectInfo;
-  /** All of the project. */
+  /** All containers of the project. */
   readonly containers: readonly { readonly service: string; readonly container: Docker.ContainerInspectInfo }[];
   readonly engine: {
     readonly info?: { readonly CgroupVersion?: string; readonly DefaultRuntime?: string };
     readonly networks?: readonly Docker.NetworkInspectInfo[];
   };
-  /** Takes a sentence on something that the file does not express. */
+  /** Reports a setting that the Compose file cannot express. */
   readonly report: (sentence: string) => void;
 }
 
@@ -41,7 +41,7 @@ const TRANSLATED =
   SecurityOpt MaskedPaths ReadonlyPaths Devices DeviceRequests Ulimits NanoCpus MemorySwappiness PortBindings PublishAllPorts
   Volumes Binds Mounts Tmpfs VolumesFrom VolumeDriver NetworkMode Links BlkioWeight BlkioWeightDevice BlkioDeviceReadBps
   BlkioDeviceWriteBps BlkioDeviceReadIOps BlkioDeviceWriteIOps`.split(/\s+/);
-/** These concern only the client that created the container, or builds. */
+/** These fields concern only builds, or the client that created the container. */
 const IRRELEVANT = 'AttachStdin AttachStdout AttachStderr StdinOnce ConsoleSize ArgsEscaped OnBuild Shell'.split(' ');
 const DEFAULT_SHM_BYTES = 64 * 1024 * 1024;
 
@@ -101,7 +101,7 @@ function processKeys({ container, image, report }: Source, stopSeconds: unknown)
     command: (hasEntrypoint || !sameValue(command, wordsOf(inherited.Cmd))) && command,
     environment: Object.fromEntries([...variables].filter(([name, value]) => imageVariables.get(name) !== value)),
     labels: Object.fromEntries(labels),
-    // Always written, since our default is on-failure and Docker's is no.
+    // The policy is always written, because our default is `on-failure` and Docker's is `no`.
     restart: attempts ? `${policy}:${attempts}` : policy || 'no',
     hostname: !isBorrowed && config.Hostname !== container.Id.slice(0, 12) && config.Hostname,
     stop_grace_period: typeof stopSeconds === 'number' && (waitsForever ? '10m' : `${stopSeconds}s`),
@@ -109,7 +109,7 @@ function processKeys({ container, image, report }: Source, stopSeconds: unknown)
   };
 }
 
-/** Includes what the image gives, since our loader does not combine a test with the image's timing. */
+/** The result repeats the image's settings, because our loader does not combine a service's test with the image's timing. */
 function healthCheckOf(check: Docker.HealthConfig | undefined): Keys | undefined {
   if (check?.Test?.[0] === 'NONE') return { disable: true };
   return (
@@ -124,7 +124,7 @@ function healthCheckOf(check: Docker.HealthConfig | undefined): Keys | undefined
   );
 }
 
-/** A mode such as `container:ID`, with the service's name if the container belongs to the project. */
+/** Translates `container:ID` to `service:NAME` if the container belongs to the project. Other modes stay as they are. */
 export function namespaceOf({ containers }: Source, mode = ''): string {
   const id = /^container:(.+)/.exec(mode)?.[1];
   const owner = id && containers.find(({ container }) => container.Id.startsWith(id) || container.Name === `/${id}`);
@@ -138,7 +138,7 @@ function hostKeys(source: Source): Keys {
   const security = ((host.SecurityOpt ?? []) as string[]).filter((option) => {
     const isProfile = /^seccomp[=:]\s*\{/.test(option);
     if (isProfile) source.report("its seccomp profile is left out, so the engine's default applies");
-    // In those cases the engine adds this option.
+    // The engine adds `label=disable` by itself to a container that is privileged or has the host's PID or IPC namespace.
     return !isProfile && !(isUnlabelled && option === 'label=disable');
   });
   if (!host.Privileged && host.MaskedPaths?.length === 0) security.push('systempaths=unconfined');

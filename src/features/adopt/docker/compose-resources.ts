@@ -12,7 +12,7 @@ export interface Resources {
 
 const ANONYMOUS_VOLUME = /^[0-9a-f]{64}$/;
 
-/** Random ports are written as they were bound, except those of replicas, which cannot share one. */
+/** A random host port is written as the port that Docker chose, except for replicas, which cannot share a port. */
 export function portsOf({ container }: Source, hasReplicas: boolean): string[] {
   const { PortBindings, PublishAllPorts } = container.HostConfig;
   const asked = portBindings(PortBindings);
@@ -73,7 +73,7 @@ export function mountKeys(source: Source, { volumes }: Resources): Keys {
     const flags = [readOnly && 'ro', selinux, propagation, nocopy && 'nocopy'].filter(Boolean).join();
     const hasShortForm = subpath === undefined && !`${from}${target}`.includes(':') && (from !== undefined || !flags);
     if (hasShortForm) return [[from, target, flags].filter(Boolean).join(':')] as unknown[];
-    // Docker Compose accepts a path with a colon only if it need not create it.
+    // Docker Compose accepts a path with a colon only when `create_host_path` is false.
     const options = type === 'bind' ? { selinux, propagation, create_host_path: false } : { nocopy, subpath };
     return [{ type, source: from, target, ...readOnly, [type]: options }];
   });
@@ -81,7 +81,7 @@ export function mountKeys(source: Source, { volumes }: Resources): Keys {
   return { volumes: mounts, tmpfs };
 }
 
-/** The key under which Compose would have created `name`, unless that stands for another resource. */
+/** Returns the key from which Compose would derive `name`. Underscores are appended while another resource has that key. */
 function keyOf(project: string, name: string, declared: Readonly<Record<string, Keys>>): string {
   let key = (name.startsWith(`${project}_`) && name.slice(project.length + 1)) || name;
   while ((declared[key]?.name ?? name) !== name) key += '_';
@@ -122,7 +122,7 @@ export function networkKeys(source: Source, resources: Resources): Keys {
   return { ...common, networks: Object.fromEntries(networks) };
 }
 
-/** Returns its key. A subnet is written only where an address depends on it, since the engine may have chosen it. */
+/** Declares a network and returns its key. The engine may have chosen a bridge's subnet, so only a fixed address keeps the subnet. */
 function declareNetwork({ project, engine }: Source, name: string, needsSubnet: boolean, { networks }: Resources) {
   const network = engine.networks?.find(({ Name }) => Name === name);
   const isOwn = network ? network.Labels?.['com.docker.compose.project'] === project : name.startsWith(`${project}_`);

@@ -18,19 +18,19 @@ import { changesOf } from '../../../adapters/docker/branch-containers.ts';
 // The files that a container has written outside its mounts. They exist only in that container.
 
 const TIMEOUT_MS = 300_000;
-/** A place with more changes counts as data without a look at each. */
+/** A directory with more changed files than this counts as data, and its files are not examined. */
 const MAX_EXAMINED = 20;
 const [ADDED, DELETED] = [1, 2];
 const NEVER = new AbortController().signal;
 const TEMPORARY =
   /^\/(dev|proc|run|sys|tmp|var\/(cache|lock|log|run|tmp))(\/|$)|\/(\.cache|__pycache__)(\/|$)|\.pid$|\/docker-init$/;
-/** A volume at one of these would hide the system's files of every later image. */
+/** A volume at one of these directories would hide the system files of every later image. */
 const STANDARD = /^\/(bin|etc|home|lib|lib64|mnt|opt|root|sbin|srv|usr(\/(bin|lib|local|sbin|share))?|var(\/lib)?)?$/;
 
 export interface OwnFiles {
   /** A directory, or a file that lies directly in one of the system's directories. */
   readonly path: string;
-  /** `new`: a directory that the image lacks. `mixed`: it also has files of the image. */
+  /** `new` is a directory that the image lacks, and `mixed` is a directory that also has files of the image. */
   readonly kind: 'new' | 'mixed' | 'file';
   readonly files: readonly string[];
 }
@@ -66,7 +66,7 @@ export function groupChanges(
   }));
 }
 
-/** `mode` has the bits of Go's `fs.FileMode`. Undefined if nothing is there. */
+/** Returns undefined if the container lacks the path. `mode` has the bits of Go's `fs.FileMode`. */
 async function statIn(id: string, path: string): Promise<{ size: number; mode: number } | undefined> {
   const answer = (await engine().getContainer(id).infoArchive({ path }).catch(ignoreMissing)) as
     | IncomingMessage
@@ -85,7 +85,7 @@ const mountsOf = async (id: string): Promise<string[]> =>
 const placesOf = async (id: string, taken: readonly string[]): Promise<OwnFiles[]> =>
   groupChanges(await changesOf(engine(TIMEOUT_MS).getContainer(id)), [...taken, ...(await mountsOf(id))]);
 
-/** Only places that may have a file with content, outside the directories in `taken`. The engine cannot look at a file while the source of a mount is missing. */
+/** Finds non-empty files outside `taken`. A file also counts if the engine cannot examine it, as when a mount's source is missing. */
 export async function findOwnFiles(id: string, taken: readonly string[] = []): Promise<OwnFiles[]> {
   const found: OwnFiles[] = [];
   for (const place of await placesOf(id, taken)) {
@@ -99,7 +99,7 @@ export async function findOwnFiles(id: string, taken: readonly string[] = []): P
   return found;
 }
 
-/** Durably unpacks those entries of one of the engine's archives that `accepts` takes. */
+/** Downloads an archive from the engine, unpacks the entries for which `accepts` is true, and flushes them. */
 async function unpack(
   request: Pick<Call, 'path' | 'query'>,
   into: string,
@@ -114,7 +114,7 @@ async function unpack(
   await promisify(execFile)('sync', ['--file-system', into]);
 }
 
-/** Copies a directory's contents, owner and mode. What is mounted in it is left out. */
+/** Copies a directory out of a container, with its owner and mode. Mounts below the directory are left out. */
 export async function copyOut(id: string, path: string, into: string, signal: AbortSignal): Promise<void> {
   const mounts = (await mountsOf(id)).filter((mount) => isWithin(mount, path));
   const accepts = ({ name, uid, gid, mode }: TarEntry): boolean => {
@@ -127,7 +127,7 @@ export async function copyOut(id: string, path: string, into: string, signal: Ab
   await unpack({ path: `/containers/${id}/archive`, query: { path: `${path}/.` } }, into, accepts, signal);
 }
 
-/** Copies a stopped container's own files into a new directory below `directory`. An export needs none of its mounts. */
+/** Copies a stopped container's own files into a new directory below `directory`, even if the sources of its mounts are gone. */
 export async function keepOwnFiles(
   info: Pick<Docker.ContainerInfo, 'Id' | 'Names'>,
   directory: string,

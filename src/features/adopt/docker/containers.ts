@@ -12,7 +12,7 @@ import type { DockerContainer } from '../moves/journal.ts';
 export const COMPOSE = 'com.docker.compose.';
 /** The engine ends a stop by itself, after the container's grace period. */
 const STOP_TIMEOUT_MS = 3600_000;
-/** A port may be released a moment after the container that had it. */
+/** A start is retried, because a stopped container may release its ports a moment later. */
 const START_RETRY = { attempts: 20, pauseMs: 500 };
 
 let api: EngineApi | undefined;
@@ -36,14 +36,14 @@ export const remember = ({ Id, Name, State, HostConfig }: Docker.ContainerInspec
   wasRunning: State.Running,
 });
 
-/** Durable: the engine replaces the container's settings file by a rename. */
+/** The engine replaces the container's settings file by a rename, so syncing the directory makes the change durable. */
 async function setRestartPolicy(id: string, policy: Docker.HostRestartPolicy): Promise<void> {
   await engine().getContainer(id).update({ RestartPolicy: policy });
   const { DockerRootDir } = (await engine().info()) as { DockerRootDir: string };
   await syncDirectory(join(DockerRootDir, 'containers', id)).catch(ignoreEnoent);
 }
 
-/** First the policies, so that none returns after a reboot. `waves`: in the order in which they stop. */
+/** Stops the containers wave by wave. Their restart policies are removed first, so that no container returns after a reboot. */
 export async function retireContainers(waves: readonly (readonly DockerContainer[])[]): Promise<void> {
   for (const { id, restart } of waves.flat()) if (restart.Name !== 'no') await setRestartPolicy(id, { Name: 'no' });
   for (const wave of waves) {
@@ -53,7 +53,7 @@ export async function retireContainers(waves: readonly (readonly DockerContainer
   }
 }
 
-/** Undoes `retireContainers`, however far it got. Returns the engine's refusals, and throws if it does not answer. */
+/** Undoes a complete or partial `retireContainers`. Returns the engine's refusals, and throws if the engine does not answer. */
 export async function resumeContainers(containers: readonly DockerContainer[]): Promise<string[]> {
   const errors: string[] = [];
   for (const { id, name, restart, wasRunning } of containers) {

@@ -17,7 +17,7 @@ export function driftOf(
   // Compose 1 named the images that it built PROJECT_SERVICE.
   const ranImage = config.Image.replace(`${spec.stack}_${spec.service}`, `${spec.stack}-${spec.service}`);
   const isSameImage = [config.Image, ranImage].map(normalizeImage).includes(normalizeImage(spec.image));
-  // An entrypoint of its own also discards the image's command.
+  // A service that sets an entrypoint also discards the image's command.
   const hasEntrypoint = wordsOf(spec.command).length > 0;
   const entrypoint = wordsOf(spec.command.length > 0 ? spec.command : image.Config?.Entrypoint);
   const command = wordsOf(spec.args.length > 0 || hasEntrypoint ? spec.args : image.Config?.Cmd);
@@ -53,12 +53,12 @@ function environmentDrift(spec: TaskSpec, container: Docker.ContainerInspectInfo
 
 function portDrift(spec: TaskSpec, container: Docker.ContainerInspectInfo): string[] {
   if (/^(host|none)$/.test(container.HostConfig.NetworkMode ?? '') && spec.ports.length === 0) return [];
-  // Docker has not published them either.
+  // Docker publishes no ports on internal or LAN networks either.
   if (spec.networks?.every(({ internal, lan }) => internal || lan)) return [];
   const text = (address: string | undefined, host: number, target: string): string =>
     `${address ? `${address}:` : ''}${host ? `${host}->` : ''}${target}`;
   const wanted = new Set(spec.ports.map((port) => text(port.hostIp, port.host, `${port.container}/${port.protocol}`)));
-  // Of a range of host ports, a task takes the first.
+  // A task takes the first port of a range of host ports.
   const actual = new Set(
     portBindings(container.HostConfig.PortBindings).map(({ address, host, target }) =>
       text(address, Number.parseInt(host, 10), target),

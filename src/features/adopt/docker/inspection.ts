@@ -11,7 +11,7 @@ export const variablesOf = (env: readonly string[] | null | undefined): Map<stri
     }),
   );
 
-/** An entrypoint or a command. One empty word stands for none. */
+/** Normalizes an entrypoint or a command to a list. A single empty word means an empty list. */
 export function wordsOf(value: string | readonly string[] | null | undefined): string[] {
   const words = [value ?? []].flat();
   return words.length === 1 && words[0] === '' ? [] : words;

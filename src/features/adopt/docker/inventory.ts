@@ -3,20 +3,20 @@ import { ignoreMissing } from '../../../adapters/docker/engine-api.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { COMPOSE, engine, isOurs } from './containers.ts';
 
-// What this machine's Docker has. Only reads.
+// Lists and inspects the containers of this machine's Docker.
 
 const ANSWER_MS = 15_000;
 
 export interface ServiceContainer {
   readonly service: string;
   readonly container: Docker.ContainerInspectInfo & { readonly SizeRw?: number };
-  /** The image that it runs, which its tag may no longer name. */
+  /** The image that the container runs. The tag may have moved to another image since. */
   readonly image: Docker.ImageInspectInfo;
-  /** The engine no longer has that image, so `image` is what its tag names now, or empty. */
+  /** The engine no longer has the container's image, so `image` is what the tag names now, or empty. */
   readonly isImageGone?: boolean;
 }
 
-/** An image that Compose has built passes the project's label on to every container, but not these others. */
+/** The project label alone proves nothing, because every container of an image that Compose built inherits that label. */
 export const projectOf = (info: Docker.ContainerInfo): string | undefined =>
   isOurs(info) || ['oneoff', 'container-number'].some((key) => info.Labels?.[`${COMPOSE}${key}`] !== undefined)
     ? info.Labels[`${COMPOSE}project`]
@@ -29,11 +29,11 @@ export const isRunning = ({ State }: Docker.ContainerInfo): boolean =>
 export const usesNetworkOf = ({ HostConfig }: Docker.ContainerInfo, id: string): boolean =>
   HostConfig?.NetworkMode === `container:${id}`;
 
-/** Without those of `compose run`. */
+/** Whether Compose created the container for a service of the project. Containers of `compose run` do not count. */
 export const isServiceOf = (project: string, info: Docker.ContainerInfo): boolean =>
   projectOf(info) === project && !isOurs(info) && info.Labels[`${COMPOSE}oneoff`] !== 'True';
 
-/** Every container, also stopped ones and task-org's own. */
+/** Lists every container, including stopped containers and those of task-org. */
 export async function listContainers(): Promise<Docker.ContainerInfo[]> {
   return await engine(ANSWER_MS)
     .listContainers({ all: true })
@@ -46,7 +46,7 @@ export async function listContainers(): Promise<Docker.ContainerInfo[]> {
     });
 }
 
-/** `service`: for a container that Compose did not make. */
+/** `service` gives the service name for a container that Compose did not create. */
 export async function inspectAll(
   infos: readonly Docker.ContainerInfo[],
   service?: string,

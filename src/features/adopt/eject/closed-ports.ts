@@ -3,10 +3,10 @@ import { promisify } from 'node:util';
 import type Docker from 'dockerode';
 import { hasErrno } from '../../../model/errors.ts';
 
-// Keeps clients from a project's published ports while Docker starts it, so that a failed start has taken no write.
+// Blocks a project's published ports while Docker starts the project, so that no client writes during a start that fails.
 
 const TIMEOUT_MS = 20_000;
-/** Ahead of connection tracking, and so of Docker's address translation. */
+/** The rules run before connection tracking, and therefore before Docker's address translation. */
 const PRIORITY = -310;
 
 const tableOf = (stack: string): string => `inet task-org-eject-${stack}`;
@@ -22,7 +22,7 @@ export const publishedPorts = ({ HostConfig }: Docker.ContainerInspectInfo) =>
     })),
   );
 
-/** Call it before any of the containers has started. Does nothing without nftables, or if Docker chooses a port. */
+/** Must run before any of the containers starts. Does nothing without nftables, or if Docker chooses a port. */
 export async function closePorts(stack: string, containers: readonly Docker.ContainerInspectInfo[]): Promise<void> {
   const ports = containers.flatMap(publishedPorts);
   const isFixed = ({ protocol = '', port }: (typeof ports)[number]): boolean =>
@@ -36,7 +36,7 @@ export async function closePorts(stack: string, containers: readonly Docker.Cont
   await nft(`table ${tableOf(stack)} { ${chains.join(' ')} }`).catch(() => {});
 }
 
-/** If so, they have been closed since `closePorts`: a reboot or a reload of the firewall removes the table. */
+/** True means that the ports were closed ever since `closePorts`, because a reboot or a firewall reload removes the table. */
 export const arePortsClosed = (stack: string): Promise<boolean> =>
   nft(`list table ${tableOf(stack)}`).then(
     () => true,

@@ -17,11 +17,11 @@ import { keepOwnFiles } from '../docker/container-files.ts';
 
 // Has Compose create the containers while the cluster still runs the stack. Docker never starts such a container by itself.
 
-/** The project's containers from earlier, others that have the name of one, and leftovers of a cluster. Throws if one is running. */
+/** Finds the project's earlier containers, containers that have their names, and a cluster's leftovers. Throws if any is running. */
 export async function findOldContainers({ name, services }: Project, self: string): Promise<Docker.ContainerInfo[]> {
   const names = [...services].map(([service, { container_name }]) => container_name ?? `${name}-${service}-1`);
   const own = await containersOf(name, [...services.keys()]);
-  // Compose would start these too, and no peer removes them with the stack: branch containers, and those of an earlier peer.
+  // Compose would also start branch containers and those of an earlier peer, and no peer removes them with the stack.
   const isLeftover = (one: Docker.ContainerInfo): boolean =>
     isBranch(one) || (one.Labels[LABEL.node] !== self && !isRunning(one));
   const isInTheWay = (one: Docker.ContainerInfo): boolean =>
@@ -39,7 +39,7 @@ export async function findOldContainers({ name, services }: Project, self: strin
   return old;
 }
 
-/** Writes the journal, up to the list of all copies. `envFiles`: as the user has named them. */
+/** Creates Docker's containers and volumes, and writes all destinations to the journal. `envFiles` may be relative paths. */
 export async function createProject(
   { journal, say }: SettleContext,
   project: Project,

@@ -13,14 +13,14 @@ import type { Copy } from './schemas.ts';
 import { outermost } from '../../../model/host-paths.ts';
 import { lacksVolume } from './taken-directories.ts';
 
-// Where on this machine each copy goes, and where its files wait before and the former ones after the switch.
+// Chooses each copy's destination, the staging directory for its new files, and the directory that receives its former files.
 
 export interface Place extends PlannedCopy {
   readonly destination: string;
   readonly isNew: boolean;
 }
 
-/** Follows links, as Docker does. Undefined for a volume. */
+/** Resolves the destination of a bind, following links as Docker does. Returns undefined for a volume. */
 export async function placeOfPath(copy: PlannedCopy): Promise<Place | undefined> {
   if (copy.to.kind !== 'path') return undefined;
   const { path } = copy.to;
@@ -34,7 +34,7 @@ export async function placeOfPath(copy: PlannedCopy): Promise<Place | undefined>
   return { ...copy, destination: join(await realpath(dirname(path)), basename(path)), isNew: true };
 }
 
-/** For a volume of the containers that Compose has just created. `known`: the volumes that were there before. */
+/** Resolves the destination of a volume after `docker compose create`. `known` names the volumes that existed before. */
 export async function placeOfVolume(
   copy: PlannedCopy,
   containers: readonly Docker.ContainerInfo[],
@@ -67,13 +67,13 @@ export async function placeOfVolume(
       { ...unmounted(from), reason: `belongs in the volume ${name}, which is not on this machine's disk` },
     ]);
   const destination = await realpath((isBind && Options?.device) || Mountpoint);
-  // Docker has filled a new volume from the image. Those are no older files of the user's.
+  // Docker has filled a new volume from the image. Those files are not the user's, so they need not be kept.
   for (const entry of isBind || known.has(name) ? [] : await readdir(destination))
     await rm(join(destination, entry), { recursive: true });
   return { ...copy, destination, isNew: false };
 }
 
-/** `kept`: the project's own files, and the host paths of its services. `stamp` makes the new names unique. */
+/** `kept` lists the project's own files and its services' host paths, which must stay. `stamp` makes the new names unique. */
 export async function arrange(places: readonly Place[], kept: readonly string[], stamp: string): Promise<Copy[]> {
   const mounts = [...mountPoints()].map((path) => Buffer.from(path, 'latin1').toString());
   const stagings = new Map<string, string>();
@@ -94,7 +94,7 @@ export async function arrange(places: readonly Place[], kept: readonly string[],
   }
   const resolved = await Promise.all(kept.map((path) => realpath(path).catch(ignoreEnoent)));
   const taken = [...resolved.flatMap((path) => path ?? []), ...copies.map(({ destination }) => destination)];
-  // It grows while it is walked, since a disk may have another mounted in it.
+  // The loop also visits the copies that it appends, because mounts can be nested.
   for (const outer of copies) {
     const inside = (paths: readonly string[]) =>
       paths.filter((path) => path !== outer.destination && isWithin(path, outer.destination));

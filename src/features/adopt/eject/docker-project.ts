@@ -26,7 +26,7 @@ const MAX_OUTPUT_BYTES = 16 * 1024 * 1024;
 
 type Container = Docker.ContainerInspectInfo;
 
-/** Throws with the end of Compose's output. */
+/** Runs Docker Compose. If Compose fails, the error quotes the last line of its error output. */
 export async function runCompose(
   { command, cwd, env }: EjectMove['compose'],
   args: readonly string[],
@@ -77,7 +77,7 @@ export const hasStarted = ({ State }: Container): boolean => Date.parse(State.St
 export const lanNetworks = async (): Promise<string[]> =>
   (await engine().listNetworks()).flatMap(({ Name, Driver }) => (isLanDriver(Driver) ? Name : []));
 
-/** Whether something outside the project may have reached it. */
+/** Whether a client outside the project may have reached the container. */
 export const wasExposed = (
   stack: string,
   container: Container,
@@ -100,7 +100,7 @@ async function isFree(port: number, host: string | undefined): Promise<boolean> 
   return !isTaken;
 }
 
-/** Returns why the project does not run, if it does not. The caller must open its ports afterwards. */
+/** Starts the project, and returns the reason if the start fails. The caller must open the ports afterwards. */
 export async function startProject(stack: string, move: EjectMove, signal?: AbortSignal): Promise<string | undefined> {
   const containers = await inspectContainers(stack, move);
   if (containers.length === 0) return 'its containers were removed';
@@ -112,7 +112,7 @@ export async function startProject(stack: string, move: EjectMove, signal?: Abor
       !(await pollUntil(() => isFree(Number(port), ip), { everyMs: 50, timeoutMs: PORT_WAIT_MS }))
     )
       return `another program has the port ${port}`;
-  // Compose would start the cluster's stopped containers too, which have its labels. The peer removes them.
+  // Compose would also start the cluster's stopped containers, which have Compose labels. The peer is removing them.
   const left = async (): Promise<string[]> =>
     (await listContainers()).filter((one) => isOurs(one) && projectOf(one) === stack).map(nameOf);
   const areGone = async (): Promise<boolean> => (await left()).length === 0;
@@ -124,7 +124,7 @@ export async function startProject(stack: string, move: EjectMove, signal?: Abor
   return failure ?? (await awaitSteady(stack, move, signal));
 }
 
-/** Returns which container keeps exiting, if one does. */
+/** Waits until the containers run steadily. Otherwise returns a description of a container that has failed or keeps exiting. */
 async function awaitSteady(stack: string, move: EjectMove, signal?: AbortSignal): Promise<string | undefined> {
   const isUnsteady = ({ State }: Container): boolean =>
     State.Restarting ||

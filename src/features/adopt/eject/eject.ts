@@ -106,7 +106,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
   await (flags.dryRun ? run() : withJournal(client, peer, name, run));
 }
 
-/** What Docker will not get, and the jobs that were changed for the cluster. */
+/** Warns of data that Docker will not get, and of host scripts that still call task-org for this project. */
 async function habitWarnings(client: ApiClient, project: Project): Promise<string[]> {
   const { name, services } = project;
   const { items = [] } = (await listChanges(client, name).catch(ignoreNotFound)) ?? {};
@@ -138,7 +138,7 @@ async function habitWarnings(client: ApiClient, project: Project): Promise<strin
   ];
 }
 
-/** Docker needs ordinary directories. They become live again if the stack stays in the cluster. */
+/** Unmounts the stack's live folders, since Docker needs ordinary directories. Mounts them again if the stack stays in the cluster. */
 async function withoutLiveFolders(
   client: ApiClient,
   stack: string,
@@ -230,7 +230,7 @@ async function carryOut(
   throw failure;
 }
 
-/** Shows the progress of the peer's work, which ends if the connection does. */
+/** Sends a request and shows its progress. The peer aborts the work if the connection ends. */
 async function follow(client: ApiClient, route: string, body: object, signal: AbortSignal): Promise<void> {
   const input = await client.stream(
     'POST',

@@ -15,9 +15,9 @@ import { hasContent } from './plan.ts';
 
 // The peer's part of an eject: it copies ahead, stops the stack, copies the rest, puts the files in place, and commits.
 
-/** Copying ahead ends once a pass was this quick. */
+/** Copying ahead ends once a pass takes less than `quickMs`. */
 const AHEAD = { passes: 5, quickMs: 2000 };
-/** Larger data is read back in full only while the stack runs, so that the downtime does not grow with it. */
+/** A data set above these limits is verified only while the stack runs, so that the downtime does not grow with its size. */
 const FINAL_CHECK = { sizeBytes: 256 * 1024 * 1024, files: 10_000 };
 const WHOLE = { keepEdits: false, background: false };
 
@@ -39,7 +39,7 @@ export async function handOver(ctx: HandOver): Promise<void> {
       ? []
       : { copy, from: copy.copiedFrom, mirror: new Mirror(copy.copiedFrom, copy.source) },
   );
-  /** Returns what is to be put in place. A disk whose files the cluster does not have is left as it is. */
+  /** Returns the copies that are ready to be put in place. A disk for which the cluster has no files is left unchanged. */
   const copyAll = async (isFinal: boolean): Promise<Copy[]> => {
     for (const [set, copies] of Map.groupBy(restored, ({ set }) => set)) await stage(ctx, set, copies, isFinal);
     const ready = [...restored];

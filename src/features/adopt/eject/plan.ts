@@ -25,7 +25,7 @@ import type { TakenDirectories } from './taken-directories.ts';
 export type Destination =
   | { readonly kind: 'path'; readonly path: string; readonly onlyMissing: boolean }
   | { readonly kind: 'volume'; readonly name: string }
-  /** `volume` is the cluster's name for the one at `target`, or at one of the image's paths. */
+  /** `target` is the mount path. It is undefined for a volume that only the image declares. */
   | {
       readonly kind: 'anonymous';
       readonly service: string;
@@ -42,14 +42,14 @@ export interface PlannedCopy {
 export interface EjectPlan {
   readonly layout: string;
   readonly copies: readonly PlannedCopy[];
-  /** `formerAs`: the name that another image gets, which has this one now. */
+  /** If another local image has the name `image` now, that image is renamed to `formerAs`. */
   readonly images: readonly { readonly task: string; readonly image: string; readonly formerAs?: string }[];
   /** Paths of the machine that services bind, and that are not written back. */
   readonly hostPaths: readonly string[];
   readonly warnings: readonly string[];
 }
 
-/** Something that Docker would start without. `--leave NAME` accepts that. */
+/** Data or a service that Docker would start without. The user accepts the loss with `--leave NAME`. */
 interface Obstacle {
   readonly name: string;
   readonly reason: string;
@@ -66,7 +66,7 @@ export const refusalFor = (obstacles: readonly Obstacle[]): TaskOrgError =>
     hint: `to go on without it, add ${obstacles.map(({ name }) => `--leave ${quoteWord(name)}`).join(' ')}`,
   });
 
-/** Whether it is a file, or a directory with entries. */
+/** Whether the path is a file, or a directory with entries. */
 export async function hasContent(path: string): Promise<boolean> {
   if (!(await lstat(path).catch(ignoreEnoent))?.isDirectory())
     return (await lstat(path).catch(ignoreEnoent)) !== undefined;
@@ -94,7 +94,7 @@ export async function planEject(
   const obstacles = await findUnsaved(found, specs, holdings);
   const copies = new Map<string, PlannedCopy>();
   for (const from of [...found.volumes.filter(({ volume }) => !isCopied(volume)), ...found.seeds]) {
-    // After an `up` with that named volume, the cluster has both.
+    // After an `up` with the new named volume, the cluster has that volume as well as the adopted volume.
     const hasOwn = (name: string): boolean =>
       holdings.some(
         ({ dockerName, volume }) => dockerName === name && found.volumes.some((one) => one.volume === volume),
@@ -164,7 +164,7 @@ function labelOf(to: Destination, { volume, target }: StoredVolume): string {
   return to.kind === 'path' ? to.path : `volume ${to.name}`;
 }
 
-/** What cannot be written back, because no backup has it or the files here describe something else. */
+/** Finds the data that no backup or local path has, and the services whose image differs from the local Compose files. */
 async function findUnsaved(
   { tasks }: Survey,
   specs: readonly TaskSpec[],

@@ -35,7 +35,7 @@ async function withProgress(reply: FastifyReply, work: (report: (line: Progress)
   reply.raw.end();
 }
 
-/** No request names a path of this machine: the peer takes those from the journal, which only root can write. */
+/** No request names a path of this machine. The peer takes all paths from the journal, which only root can write. */
 export function ejectRoutes(
   dataDir: string,
   blobs: BlobService,

@@ -32,23 +32,23 @@ export const Survey = Type.Object({
 });
 export type Survey = Static<typeof Survey>;
 
-/** One volume or bind that is written back. All paths are of this machine. */
+/** A volume or bind that is written back. All paths are on this machine. */
 const Copy = Type.Object({
   label: Text,
   set: DataSetIdSchema,
   part: Text,
-  /** The part is restored into `files` of this directory, which is on the destination's file system. */
+  /** The part is restored into `STAGING/files`. This directory is on the destination's file system. */
   staging: Text,
-  /** What becomes the destination, at or below `files`. */
+  /** The path at or below `STAGING/files` that is renamed to the destination. */
   source: Text,
   destination: Text,
-  /** Receives the destination's former files. */
+  /** The directory that receives the destination's former files. */
   aside: Text,
   /** Paths in the destination that stay as they are. */
   keep: Type.Array(Text),
-  /** Adds the files that the destination lacks, and replaces none. */
+  /** The copy only adds the files that the destination lacks. */
   onlyMissing: Type.Boolean(),
-  /** Of a disk that is mounted in another destination: its directory in that one's `source`, from which its own is copied. */
+  /** For a disk that is mounted inside another destination: the directory in the outer copy's `source` that has the disk's files. */
   copiedFrom: Type.Optional(Text),
   /** The destination did not exist. */
   isNew: Type.Boolean(),
@@ -57,7 +57,7 @@ export type Copy = Static<typeof Copy>;
 
 export const EjectMove = Type.Object({
   kind: Type.Literal('eject'),
-  /** `clearing`, `restoring`: destinations hold only former files. `filling`: they hold only new ones. */
+  /** The destinations hold only former files during `clearing` and `restoring`, and only new files during `filling`. */
   step: Type.Enum(['copying', 'clearing', 'filling', 'restoring']),
   /** The id of the data replacement that stopped the stack, from `clearing` on. */
   attempt: Type.Optional(Text),
@@ -75,10 +75,10 @@ export const EjectOutcome = Type.Enum(['decide', 'started', 'failed'], {
 });
 export type EjectOutcome = Static<typeof EjectOutcome>;
 
-/** A line of the streamed answers. One with `done` or `error` is the last. */
+/** A line of a streamed answer. The last line has `done` or `error`. */
 export interface Progress {
   readonly text?: string;
-  /** Fetched since the last such line. */
+  /** The bytes fetched since the previous line with this field. */
   readonly bytes?: number;
   readonly warnings?: readonly string[];
   readonly done?: true;

@@ -7,7 +7,7 @@ import { hasStarted, inspectContainers, lanNetworks, startProject, wasExposed } 
 import type { EjectMove, EjectOutcome } from './schemas.ts';
 import { moveFiles } from './switch-files.ts';
 
-// The end of an eject, for the command and for the peer that takes over from it. README.md says why only one side runs.
+// Finishes or undoes an eject, in the command or, if the command has died, in the peer. README.md says why only one side runs.
 
 export interface EjectResult {
   readonly side: 'cluster' | 'docker';
@@ -19,7 +19,7 @@ export interface EjectResult {
 
 const removeTree = (path: string): Promise<void> => rm(path, { recursive: true, force: true });
 
-/** Whether something is left at the path. */
+/** Removes an empty directory. Returns true if something is left at the path. */
 const removeIfEmpty = (path: string): Promise<boolean> =>
   rmdir(path).then(
     () => false,
@@ -33,7 +33,7 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
     (await client.json<{ isEjected: boolean }>('POST', `/v1/stacks/${stack}/ejection/end`, { outcome }, signal))
       .isEjected;
   const isEjected = await end('decide');
-  // The peer writes the journal until it has answered.
+  // The journal is read only now, because the peer may write to it until `decide` is answered.
   const move = (await journal.read()) as EjectMove;
   if (isEjected && move.start) say(`starting ${stack} under Docker`);
   const failure = isEjected && move.start ? await startProject(stack, move, signal) : undefined;
@@ -57,7 +57,7 @@ export async function settleEjection({ client, journal, say, signal }: SettleCon
     };
   }
   const isKept = move.step === 'filling' || move.step === 'restoring';
-  // First, so that a full disk has room for the rest.
+  // The staging directories are removed first, so that a full disk has room for the remaining steps.
   if (move.step === 'copying') for (const { staging } of move.copies) await removeTree(staging);
   for (const { Id } of containers.filter((one) => isEjected || !hasStarted(one)))
     await engine()

@@ -22,7 +22,7 @@ import { newestSeed } from '../../mounts/core.ts';
 import { stackDataSets } from '../core/ejection.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
 
-// What the cluster has of a stack. It fetches the indexes of backups, but not their content.
+// Lists the tasks and volumes that the cluster has of a stack. Only the indexes of backups are fetched, not their content.
 
 export interface EjectContext {
   readonly api: ApiContext;
@@ -34,7 +34,7 @@ export interface EjectContext {
 export const newestOf = ({ api }: EjectContext, set: DataSetId): BackupRecord | undefined =>
   newestBackup(api.driver.peer.state().dataSets.get(set));
 
-/** A failure only leaves more for the final backup. */
+/** Backs up the running tasks. A failure is only logged, because the final backup will include the same changes. */
 export async function backUpRunning({ api, stack, signal }: EjectContext): Promise<void> {
   for (const { spec, slots } of stackTasks(api.driver.peer.state(), stack))
     for (const { slot, state } of spec.backup === undefined ? [] : slots) {
@@ -99,7 +99,7 @@ async function volumesIn(ctx: EjectContext, set: DataSetId): Promise<StoredVolum
         found.set(path, { set, path, volume: names[depth - 1] ?? '', task, slot, sizeBytes: 0, isEmpty: true });
       }
     }
-  // A replica may still write to a volume that this backup has empty, or lacks.
+  // A replica may still write to a volume that is empty or missing in this backup.
   const inMembers = (await partsOf(ctx, backup)).includes(`volume/${MEMBER_VOLUMES}`);
   const { taskName: owner, slot: ownSlot } = partsOfDataSet(set);
   for (const task of stackTasks(ctx.api.driver.peer.state(), ctx.stack)) {
@@ -116,7 +116,7 @@ async function volumesIn(ctx: EjectContext, set: DataSetId): Promise<StoredVolum
   return [...found.values()];
 }
 
-/** `binds`: the read-only binds of the caller's files, with the seeds that those files would have. */
+/** `binds` lists the read-only binds of the caller's project, each with the seed computed from the caller's files. */
 export async function survey(ctx: EjectContext, binds: readonly { volume: string; seed: string }[]): Promise<Survey> {
   const { peer } = ctx.api.driver;
   await backUpRunning(ctx);

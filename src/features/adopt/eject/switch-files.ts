@@ -22,7 +22,7 @@ export async function moveFiles(copies: readonly Copy[], from: Place, to: Place)
   }
 }
 
-/** One rename, unless `from` contains a path to keep or `to` exists: a directory's entries are then moved one by one. */
+/** Renames `from` to `to`. A directory is moved entry by entry if it contains a path to keep, or if `to` exists. */
 async function move(from: string, to: string, keep: readonly string[], onlyMissing: boolean): Promise<void> {
   const [source, target] = await Promise.all([from, to].map((path) => lstat(raw(path)).catch(ignoreEnoent)));
   if (source === undefined) return;

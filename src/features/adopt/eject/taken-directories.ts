@@ -5,13 +5,13 @@ import type { Project } from '../../compose/client.ts';
 import { anonymousVolume } from '../../mounts/document.ts';
 import { engine } from '../docker/containers.ts';
 
-/** By the cluster's volume: the named volume that the files now have at its path, or else why Docker has no place for it. */
+/** Maps a cluster volume to the named volume that the Compose files now have at its path, or to why Docker has no place for it. */
 export type TakenDirectories = ReadonlyMap<string, { readonly name?: string; readonly reason?: string }>;
 
 export const lacksVolume = (service: string, target: string): string =>
   `has no place in Docker's container; give ${service} a named volume at ${target} in the Compose file, and run eject again without an up`;
 
-/** For the volumes that `adopt` has added. Call it before its choices are applied to the project. */
+/** Looks up the volumes that `adopt` added. The adoption's choices must not have been applied to the project yet. */
 export async function findTakenDirectories(
   { name, services, model }: Project,
   choices: AdoptionChoices | undefined,

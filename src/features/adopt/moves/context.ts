@@ -5,6 +5,6 @@ export interface SettleContext {
   readonly client: ApiClient;
   readonly journal: Journal;
   readonly say: (text: string) => void;
-  /** Ends the work, and leaves the rest to the next call. */
+  /** An abort leaves the remaining steps to the next call of `settle`. */
   readonly signal?: AbortSignal;
 }

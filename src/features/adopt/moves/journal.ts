@@ -18,17 +18,17 @@ const DockerContainer = Type.Object({
   restart: Type.Object({ Name: Type.String(), MaximumRetryCount: Type.Integer() }),
   wasRunning: Type.Boolean(),
 });
-/** As it was before the move. */
+/** A container's state before the move. */
 export type DockerContainer = Static<typeof DockerContainer>;
 
 const AdoptMove = Type.Object({
   kind: Type.Literal('adopt'),
   attempt: Type.String(),
-  /** `stopping`: the cluster has not been asked to start the stack. `asked`: it may have. `started`: it has. */
+  /** The cluster has not started the stack in `stopping`, may have started it in `asked`, and has started it in `started`. */
   step: Type.Enum(['stopping', 'asked', 'started']),
-  /** In the order in which they start. */
+  /** The containers are listed in start order. */
   containers: Type.Array(DockerContainer),
-  /** The tasks that must come up. Those that were unhealthy under Docker need only run. */
+  /** The tasks that must come up. A task that was unhealthy under Docker only has to run. */
   tasks: Type.Array(Type.Object({ name: Type.String(), mustBeHealthy: Type.Boolean() })),
   timeoutMs: Type.Number(),
 });
@@ -50,12 +50,12 @@ export async function readMove(dataDir: string, stack: string): Promise<Move | u
   });
 }
 
-/** For the holder of the lock, and for the peer while that holder waits for it. */
+/** Only the holder of the lock may write the journal, or the peer while it serves that holder's request. */
 export async function writeMove(dataDir: string, stack: string, move: Move): Promise<void> {
   await writeWhole(pathOf(dataDir, stack), Buffer.from(JSON.stringify({ version: 1, move })));
 }
 
-/** The right to move one stack on this machine. It ends with the process. */
+/** The locked journal of one stack's move on this machine. The lock is released when the process ends. */
 export class Journal {
   readonly stack: string;
   readonly release: () => void;
@@ -67,7 +67,7 @@ export class Journal {
     this.release = lockDataDir(dataDir, join(movesDir(dataDir), `${stack}.lock`));
   }
 
-  /** Undefined while another process has it. */
+  /** Returns undefined while another process holds the lock. */
   static async lock(dataDir: string, stack: string): Promise<Journal | undefined> {
     if ((await mkdir(movesDir(dataDir), { recursive: true, mode: 0o700 })) !== undefined) await syncDirectory(dataDir);
     try {
@@ -82,7 +82,7 @@ export class Journal {
     return readMove(this.#dataDir, this.stack);
   }
 
-  /** Durable. Call it before each step that it describes. */
+  /** Writes durably. Record each step before carrying it out. */
   write(move: Move): Promise<void> {
     return writeMove(this.#dataDir, this.stack, move);
   }

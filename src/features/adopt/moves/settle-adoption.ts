@@ -8,7 +8,7 @@ import { describeState, judgeStart } from './judge-start.ts';
 import type { AdoptMove } from './journal.ts';
 import type { SettleContext } from './context.ts';
 
-// The end of an adoption, for the command and for the peer that takes over from it. README.md says why only one side runs.
+// Finishes or undoes an adoption, in the command or, if the command has died, in the peer. ../README.md says why only one side runs.
 
 const POLL_MS = 100;
 /** Longer than the longest stop grace. */
@@ -36,14 +36,14 @@ export async function settleAdoption(
     const route = `/v1/stacks/${journal.stack}/adoption/end`;
     const { adoption } = await client.json<{ adoption?: Adoption }>('POST', route, { attempt, outcome }, ctx.signal);
     if (adoption === undefined || (adoption.phase === 'copying' && adoption.attempt === '')) return undefined;
-    // A later eject or adoption has replaced the record, so this one may have been complete, and Docker's data outdated.
+    // If a later move has replaced the record, this adoption may have completed, so Docker's data may be outdated.
     return adoption.attempt === attempt ? adoption.phase : 'adopted';
   };
   let phase = move.step === 'stopping' ? undefined : await end('cancelled');
   const hasStarted = phase !== undefined || move.step === 'started';
   let failure: string | undefined;
   if (phase === 'starting') {
-    // The record says the same, so a full disk must not keep the ports closed.
+    // The cluster's record also shows the start, so a failed write, as on a full disk, need not keep the ports closed.
     if (move.step !== 'started')
       await journal
         .write({ ...move, step: 'started' })
@@ -64,7 +64,7 @@ export async function settleAdoption(
 const tasksOf = async ({ client, journal, signal }: SettleContext): Promise<ServiceView[]> =>
   (await client.get<StackDetail>(`/v1/stacks/${journal.stack}`, signal).catch(ignoreNotFound))?.tasks ?? [];
 
-/** Returns why they have failed, if they have. */
+/** Waits for the services to come up, and returns the reason if they fail. */
 async function awaitServices(
   ctx: SettleContext,
   move: AdoptMove,

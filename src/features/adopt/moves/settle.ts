@@ -4,7 +4,7 @@ import { settleAdoption } from './settle-adoption.ts';
 
 export type { SettleContext };
 
-/** Brings a move that was interrupted to a state in which exactly one side runs, and clears its journal. May be repeated. */
+/** Brings an interrupted move to a state in which exactly one side runs, and clears its journal. The call is idempotent. */
 export async function settle(ctx: SettleContext): Promise<void> {
   const move = await ctx.journal.read();
   if (move?.kind === 'adopt') await settleAdoption(ctx, move);

@@ -14,7 +14,7 @@ import { endAdoption } from '../core.ts';
 const POLL_MS = 500;
 const RETRY_MS = 2000;
 
-/** Takes over the moves of commands that have died. It is idle while there is no move. */
+/** Takes over the moves of commands that have died. The watcher is idle while there is no move. */
 export class MoveWatcher {
   readonly #ctx: FeatureContext;
   readonly #closing = new AbortController();
@@ -25,7 +25,7 @@ export class MoveWatcher {
     this.#ctx = ctx;
   }
 
-  /** Watches the moves that there are now. */
+  /** Begins to watch every move that has a journal or a lock file. */
   async start(): Promise<void> {
     const files = ((await readdir(movesDir(this.#ctx.dataDir)).catch(ignoreEnoent)) ?? []).map((file) => parse(file));
     for (const { name: stack } of files.filter(({ ext }) => ext === '.json' || ext === '.lock'))
@@ -65,7 +65,7 @@ export class MoveWatcher {
     if (this.#problems.delete(stack)) onHostChanged();
   }
 
-  /** A command that ends during its first copy has written no journal, and would keep other operations out. */
+  /** A command that dies during its first copy leaves no journal, but its adoption record would block other operations. */
   async #cancelCopy(stack: string): Promise<void> {
     const { driver, clock } = this.#ctx;
     const { self, state } = driver.peer;
@@ -75,7 +75,7 @@ export class MoveWatcher {
     await commit(driver, `the end of the adoption of ${stack}`, cancel);
   }
 
-  /** False while its command lives. */
+  /** Settles the stack's move. Returns false while the command still holds the lock. */
   async #takeOver(stack: string): Promise<boolean> {
     const { dataDir, log } = this.#ctx;
     const journal = await Journal.lock(dataDir, stack);

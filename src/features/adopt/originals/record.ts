@@ -12,19 +12,19 @@ import { isServiceOf } from '../docker/inventory.ts';
 import { adoptedDir } from '../moves/directory.ts';
 import { CopiedIn } from '../schemas.ts';
 
-// What an adoption has left on this machine. Like the journal it is a file, so that no API client can direct the peer at a path.
+// Records what an adoption has left on this machine. The record is a local file, so no API client can direct the peer at a path.
 
 const Originals = Type.Object({
   version: Type.Literal(1),
-  /** Of the adoption that it describes. */
+  /** The attempt of the adoption that this file describes. */
   attempt: Type.String(),
-  /** Their names, because one from `docker run` has no labels. */
+  /** The containers are listed by name, because a container from `docker run` has no Compose labels. */
   containers: Type.Array(Type.String()),
   /** `volume` is the cluster's volume that has the files of `path`. */
   paths: Type.Array(
     Type.Object({ path: Type.String(), volume: Type.String(), dockerVolume: Type.Optional(Type.String()) }),
   ),
-  /** When the last copy began. Absent after an adoption by an earlier release. */
+  /** When the last copy began. Adoptions by earlier releases lack this field. */
   copiedAt: Type.Optional(Type.Number()),
   /** The user has seen the changes up to this time. */
   seenAt: Type.Optional(Type.Number()),
@@ -35,7 +35,7 @@ const check = checker(Originals);
 
 const fileOf = (dataDir: string, stack: string): string => join(adoptedDir(dataDir), `${stack}.json`);
 
-/** Undefined also if it is damaged, or of another adoption than `attempt`. */
+/** Returns undefined if the file is missing or damaged, or describes an adoption other than `attempt`. */
 export async function readOriginals(dataDir: string, stack: string, attempt?: string): Promise<Originals | undefined> {
   const read = check(parseJson((await readOptionalText(fileOf(dataDir, stack))) ?? ''));
   return read.ok && read.value.attempt === (attempt ?? read.value.attempt) ? read.value : undefined;
@@ -46,7 +46,7 @@ export async function writeOriginals(dataDir: string, stack: string, originals: 
   await writeWhole(fileOf(dataDir, stack), Buffer.from(JSON.stringify(originals)));
 }
 
-/** For a stack that an earlier release has adopted: what Docker's containers mount where its services have volumes. */
+/** Derives the paths from the mounts of Docker's containers, for a stack that an earlier release adopted without recording them. */
 export async function pathsOfContainers(
   specs: readonly TaskSpec[],
   all: readonly Docker.ContainerInfo[],

@@ -25,14 +25,14 @@ import { liveMounts, readMounts } from '../../../adapters/host/mounts.ts';
 
 // Notices when Docker's containers of an adopted project run again, or files change that its services no longer see.
 
-/** All folders together are examined at this rate, so a large one is due less often. A change at its top makes it due at once. */
+/** All folders share this scan rate, so a large folder is scanned less often. A change of its top directory triggers a scan. */
 const ENTRIES_PER_SECOND = 50;
 /** Beginning a walk costs as much as this many entries. */
 const WALK_COST = 20;
 const MAX_PAUSE_MS = 6 * 3_600_000;
 /** A check waits this long for its walks, which then go on in the background. */
 const WAIT_MS = 2000;
-/** Time for the `up` that follows an edit of copied files. */
+/** An edit of copied files is not reported for this long, because an `up` usually follows. */
 const EDIT_GRACE_MS = 60_000;
 const LIMITS = { quickEntries: 2000, listed: 1000, copiedIn: 1000 };
 
@@ -51,7 +51,7 @@ interface Folder extends Readonly<Originals['paths'][number]> {
   readonly copiedAt: number;
   readonly sinceMs: number;
   readonly copiedIn: NonNullable<Originals['copiedIn']>;
-  /** Set if `up` delivers its files. */
+  /** The folder has a seed if `up` delivers its files. */
   readonly seed: string | undefined;
 }
 
@@ -132,7 +132,7 @@ export class OriginalsWatch {
     );
   }
 
-  /** Without `isAll`, it looks only at the top of each folder, and adds what the last walk has found. */
+  /** Lists the changed files. Without `isAll`, only the first entries of each folder are examined, and the last scan fills in. */
   async changes(stack: string, isAll: boolean, signal: AbortSignal): Promise<ChangeList> {
     const items: ChangeList['items'] = [];
     for (const folder of (await this.#folders()).filter((one) => one.stack === stack)) {
@@ -145,7 +145,7 @@ export class OriginalsWatch {
     return { items: items.slice(0, LIMITS.listed), isComplete: isAll && items.length < LIMITS.listed };
   }
 
-  /** Stops reporting a file or directory as it was at that time, if `target` is its place in the cluster. */
+  /** Stops reporting the changes of `path` up to the time `at`, provided that `target` is the matching path in the cluster. */
   async noteCopy(copy: { stack: string; path: string; target: string; at: number }): Promise<void> {
     const { stack, path, target, at } = copy;
     const folder = (await this.#folders()).find(
@@ -158,13 +158,13 @@ export class OriginalsWatch {
     this.#scans.delete(folder.path);
   }
 
-  /** Earlier releases drop facts that have this field. */
+  /** Names the affected stacks only from version 12 on, because earlier releases drop facts that have the field `stacks`. */
   #concerned(found: readonly { stack: string }[]): { stacks?: string[] } {
     const stacks = [...new Set(found.map(({ stack }) => stack))].slice(0, FAULT_LIMITS.stacks);
     return clusterSupports(this.#deps.state(), 12) ? { stacks } : {};
   }
 
-  /** Also those that have since been ejected on another machine, since the data here is just as old. */
+  /** Lists the stacks adopted from this machine. A stack ejected on another machine counts, since the data here is still outdated. */
   async #stacks() {
     const { dataDir, self, state, listContainers } = this.#deps;
     const stacks = [];

@@ -7,9 +7,9 @@ import type { MountKind } from '../../../model/mount-kinds.ts';
 import type { TreeSize } from '../copy/mirror.ts';
 import { isMeantFor, type OtherUser } from './other-users.ts';
 
-// Decides what becomes of each bind of a project. Pure, except that it asks for sizes as it needs them.
+// Decides what becomes of each bind of a project. The only I/O is through `BindContext.measure`.
 
-/** Larger read-only paths stay where they are. `up` reads and uploads a copied one whenever it runs. */
+/** Larger read-only paths stay on the machine, because every `up` reads and uploads a copied path. */
 const MAX_COPIED = {
   absolute: { files: 10_000, bytes: 256 * 1024 ** 2 },
   relative: { files: 100_000, bytes: 1024 ** 3 },
@@ -17,18 +17,18 @@ const MAX_COPIED = {
 
 export interface FoundBind {
   readonly path: string;
-  /** As it is stored in the choices: relative to the project's directory if the files write it so. */
+  /** The path as the adoption's choices store it. It is relative if the Compose files give a relative path. */
   readonly storedAs: string;
-  /** By `x-task-org.mounts` or `--storage`. */
+  /** The kind that the user chose with `x-task-org.mounts` or `--storage`. */
   readonly chosen?: MountKind | undefined;
-  /** Without symbolic links. */
+  /** The path with symbolic links resolved. */
   readonly realPath: string;
   readonly kind: 'directory' | 'file' | 'missing' | 'special';
   readonly isWritten: boolean;
   readonly isOnNetwork: boolean;
-  /** A network file system is mounted in it. */
+  /** A network file system is mounted at or below the path. */
   readonly hasShare?: boolean;
-  /** A global service has it, or it propagates mounts. */
+  /** The bind belongs to a global service, or propagates mounts. */
   readonly isPerMachine: boolean;
 }
 
@@ -36,14 +36,14 @@ export interface BindContext {
   /** The project's Compose files. */
   readonly files: readonly string[];
   readonly others: readonly OtherUser[];
-  /** The most that a folder may hold to fit on this machine and on a second one. */
+  /** The largest size at which a folder fits on both this machine and a second machine. */
   readonly maxBytes: (storedAs: string) => number;
   readonly measure: (realPath: string) => Promise<TreeSize>;
 }
 
 export interface BindFate {
   readonly bind: FoundBind;
-  /** `inside`: it is part of an enclosing folder's volume. */
+  /** `inside` means that the bind is part of an enclosing folder's volume. */
   readonly as: MountKind | 'host' | 'inside';
   readonly reason: string;
   readonly size?: TreeSize | undefined;
@@ -54,7 +54,7 @@ const CHOSEN = 'as you chose';
 export const staysOnHost = (as: BindFate['as'] | undefined): boolean =>
   as === 'host' || as === 'pinned' || as === 'shared';
 
-/** Both as written and on the disk: a symbolic link may lead out of a folder. */
+/** Whether `inner` is in `outer` both as written and on the disk. A symbolic link may lead out of a folder. */
 const contains = (outer: FoundBind, inner: FoundBind): boolean =>
   isWithin(inner.path, outer.path) && inner.realPath === outer.realPath + inner.path.slice(outer.path.length);
 
@@ -106,7 +106,7 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
   const { files = 0, bytes = 0 } = size ?? {};
   const holdsProject = ctx.files.some((file) => isWithin(file, bind.path));
   if (chosen === 'live') return { bind, size, as: 'replicated', reason: 'live, as you chose' };
-  // A single file is delivered like a project's, and what a service writes to it is replicated all the same.
+  // A single file is delivered like a project file. A service's writes to the file are still replicated.
   if (chosen === 'copied' || chosen === 'replicated')
     return { bind, size, as: bind.kind === 'file' || holdsProject ? 'copied' : chosen, reason: CHOSEN };
   if (isWritten(bind, all) && bind.kind !== 'file' && !holdsProject)
@@ -133,7 +133,7 @@ function obstacleTo(bind: FoundBind, all: readonly FoundBind[], { files, others 
   if (parts.some((one) => one.isPerMachine)) return 'each machine has its own';
   if (parts.some((one) => one.kind === 'special')) return 'a socket or device in it is mounted';
   const users = others.filter((one) => (written || one.isWritten) && isMeantFor(one, bind.realPath, files));
-  // The user may choose to leave the others with the old files, unless a copy would be made while one of them has it in use.
+  // By choosing a kind, the user may leave other containers with the old files, unless they would use the files during the copy.
   const other =
     users.find((one) => one.isRunning && (!written || isWithin(one.realPath, bind.realPath))) ??
     users.find((one) => bind.chosen === undefined && (one.isRunning || one.project !== undefined));

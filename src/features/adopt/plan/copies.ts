@@ -13,12 +13,12 @@ import { realPathOf } from './find-mounts.ts';
 export interface Copy {
   readonly task: string;
   readonly volume: string;
-  /** Undefined: it starts empty, or gets the project's files when its service starts. */
+  /** Without a source, the volume starts empty, or gets the project's files when its service starts. */
   readonly source: string | undefined;
-  /** Set if the source is a Docker volume. A folder goes into the volume's `content` instead. */
+  /** The name of the source, if that is a Docker volume. A bound folder is copied into the volume's `content` directory instead. */
   readonly dockerVolume?: string;
   readonly size?: TreeSize;
-  /** In place of a source: a directory of this container itself. */
+  /** A directory of the container's own file system that fills the volume instead of `source`. */
   readonly inContainer?: { readonly id: string; readonly path: string };
 }
 
@@ -26,7 +26,10 @@ export interface Copy {
 export const takenFrom = (copies: readonly Copy[], id: string): string[] =>
   copies.flatMap(({ inContainer }) => (inContainer?.id === id ? inContainer.path : []));
 
-/** Throws if some of the project's data cannot be copied. `taken`: directories of the containers that become volumes. `chosen`: the Docker volumes that have a kind. */
+/**
+ * Plans the copy of each volume, and throws if some data cannot be copied. `taken` lists the containers' directories that become
+ * volumes, and `chosen` names the Docker volumes whose kind the user chose.
+ */
 export async function planCopies(
   { draft, project }: Prepared,
   containers: readonly ServiceContainer[],
@@ -74,7 +77,7 @@ export async function planCopies(
   return copies;
 }
 
-/** Without containers, nothing else shows that this is the machine and the folder with the project's data. */
+/** Throws unless the project's data is here. Without containers, only the data shows that the machine and folder are right. */
 export function expectData(name: string, { draft }: Prepared, copies: readonly Copy[]): void {
   const [missing] = copies.flatMap(({ task, volume, source }) => {
     const { dockerName } = draft.holdings.find((one) => one.task === task && one.volume === volume) ?? {};
@@ -93,7 +96,7 @@ export function expectData(name: string, { draft }: Prepared, copies: readonly C
 
 const isSamePath = (a: string, b: string): boolean => a.replace(/\/+$/, '') === b;
 
-/** Undefined if Docker has no such volume. */
+/** Returns the directory of a Docker volume, or undefined if Docker has no such volume. */
 async function directoryOf(
   name: string,
   others: BindContext['others'],

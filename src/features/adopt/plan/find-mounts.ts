@@ -8,7 +8,7 @@ import type { FoundBind } from './bind-fates.ts';
 import { readMounts } from '../../../adapters/host/mounts.ts';
 import { isWithin } from '../../../model/host-access.ts';
 
-// Where a project's data is on this machine, by its files and by what its containers mount.
+// Finds a project's data on this machine, from its Compose files and its containers' mounts.
 
 /** A path that does not exist is returned as it is. A stopped container's mount may have a file where a directory was. */
 export const realPathOf = (path: string): Promise<string> =>
@@ -78,7 +78,7 @@ export async function compareMounts(
       for (const { target, source } of binds) wanted.set(resolve(target), await realPathOf(source));
       for (const { type, target, source, dockerName } of mounts)
         wanted.set(resolve(target), type === 'bind' ? await realPathOf(source) : (dockerName ?? ANONYMOUS));
-      // Docker has a volume for these, which holds nothing itself.
+      // Docker reports a mount with driver options as a volume, although the data is elsewhere.
       for (const mount of volumes.filter((one) => hasDriverOptions(project, one)))
         wanted.set(resolve(mount.target), project.model.volumes?.[mount.source ?? '']?.name ?? '');
       const present = new Map<string, string>();

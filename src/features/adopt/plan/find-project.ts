@@ -10,13 +10,13 @@ import { composeFileOf } from '../docker/compose-file.ts';
 import { COMPOSE, engine, isOurs } from '../docker/containers.ts';
 import { inspectAll, isServiceOf, nameOf, projectOf, type ServiceContainer } from '../docker/inventory.ts';
 
-// From a name, or the working directory, to a project's files and containers.
+// Finds a project's files and containers, given its name or the working directory.
 
 export interface FoundProject {
   readonly name: string;
   readonly options: LoadOptions;
   readonly containers: readonly ServiceContainer[];
-  /** For containers without a Compose file. It is written when the adoption begins. */
+  /** A Compose file for containers that have none. The file is written when the adoption begins. */
   readonly generated?: { readonly path: string; readonly text: string; readonly differences: readonly string[] };
 }
 
@@ -36,7 +36,7 @@ const asName = (text: string): string =>
 export const projectsIn = (all: readonly Docker.ContainerInfo[]): string[] =>
   [...new Set(all.flatMap((info) => (isOurs(info) ? [] : (projectOf(info) ?? []))))].sort();
 
-/** `wanted`: a project or a container. */
+/** `wanted` names a project or a container. By default, the project of the working directory is used. */
 export async function findProject(
   all: readonly Docker.ContainerInfo[],
   wanted: string | undefined,
@@ -68,7 +68,7 @@ export async function findProject(
   return { name, options: localOptions({ ...files, projectName: name }), containers: [] };
 }
 
-/** The labels come first, since the project may have been started with `-p` or `-f`. */
+/** The containers' labels take precedence over the Compose file, because the project may have been started with `-p` or `-f`. */
 export async function nameOfThisFolder(all: readonly Docker.ContainerInfo[], files: Files): Promise<string> {
   const { findProjectName, localOptions } = await loadProjectTools();
   const directory = files.file[0] === undefined ? process.cwd() : dirname(resolve(files.file[0]));
@@ -104,7 +104,7 @@ export async function nameOfThisFolder(all: readonly Docker.ContainerInfo[], fil
 async function withFiles(name: string, own: readonly Docker.ContainerInfo[], files: Files): Promise<FoundProject> {
   const { localOptions } = await loadProjectTools();
   const containers = await inspectAll(own);
-  // The container that was created last knows the files of the last `up`.
+  // The labels of the newest container name the files of the last `up`.
   const newest = own.toSorted((a, b) => b.Created - a.Created)[0];
   const directory = labelOf(newest, 'working_dir');
   const listed = (key: string): string[] =>

@@ -2,12 +2,12 @@ import { basename } from 'node:path';
 import { wordsOf } from '../docker/inspection.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
 
-// Well-known programs that acknowledge a write before they flush it, by the name of their image or program. Pure.
+// Well-known programs that acknowledge a write before flushing it are recognized by the name of their image or executable.
 
 const SETTINGS: readonly { readonly names: RegExp; readonly setting: string; readonly isSet?: RegExp }[] = [
   {
     names: /^(redis|valkey|keydb)(-stack)?(-server)?$/,
-    // With the option alone, it would start from an empty log in place of its snapshot.
+    // With the option alone, Redis would start from an empty log instead of its snapshot.
     setting:
       'send it CONFIG SET appendonly yes, wait for that log to be written, and only then start it with --appendonly yes --appendfsync always',
     isSet: /^(?=.*--appendonly\W+yes)(?=.*--appendfsync\W+always)/s,
@@ -22,7 +22,7 @@ const SETTINGS: readonly { readonly names: RegExp; readonly setting: string; rea
   { names: /^clickhouse(-server)?$/, setting: 'set fsync_after_insert and fsync_part_directory to 1 under merge_tree' },
 ];
 
-/** The setting that makes it flush, unless its command line has that. */
+/** Returns advice on making the container's program flush its writes, unless its command line has that setting already. */
 export function flushSetting({
   Config: { Image, Entrypoint, Cmd },
 }: ServiceContainer['container']): string | undefined {

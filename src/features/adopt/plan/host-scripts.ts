@@ -15,20 +15,20 @@ const PACKAGED = /^\/(usr\/)?(s?bin|lib|libexec|share)\//;
 
 const ASSIGNMENT = /^(?:export |local |readonly )?(\w+)=("[^"(`]*"|'[^']*'|[^\s(`]*)\s*(#.*)?$/;
 
-/** The user in a line of the system's tables, or in a unit. */
+/** Matches the user name in a line of a system crontab, or in a systemd unit. */
 const USER = /^(?:@\w+\s+|(?:[\d*]\S*\s+){3}\S+\s+\S+\s+|User=)([\w.-]+)/m;
 
-/** How a file comes to run. Only a script that a line names has `directories`. */
+/** The context in which a file runs. `directories` is set only for a script that another file calls. */
 interface Call extends Partial<Pick<ScriptLine, 'isAtBoot' | 'directories' | 'variables'>> {
-  /** The lines of a table are independent of each other, and begin in their user's home. */
+  /** The file is a crontab, whose lines are independent of each other and start in their user's home directory. */
   readonly isTable?: boolean;
   readonly home?: string | undefined;
 }
 
 interface Machine {
-  /** By the name of the user. */
+  /** The home directories, by user name. */
   readonly homes: ReadonlyMap<string, string>;
-  /** Undefined also once the limit of files is reached. */
+  /** Returns undefined if the file is unreadable or not accepted, or once the limit of files is reached. */
   read(file: string, accepts?: (text: string) => boolean): string | undefined;
 }
 
@@ -38,11 +38,11 @@ export interface ScriptLine {
   /** Continued lines are joined. */
   readonly text: string;
   readonly isAtBoot: boolean;
-  /** The constants that the script has set so far. That of a loop has several values. */
+  /** The variables that the script has set so far. A loop variable has several values. */
   readonly variables: ReadonlyMap<string, readonly string[]>;
-  /** Where it runs, as far as that is known. They may have wildcards. */
+  /** The line's possible working directories, as far as they are known. They may contain wildcards. */
   readonly directories: readonly string[];
-  /** Where paths lead through symbolic links. */
+  /** Maps each path to the same path with symbolic links resolved. */
   readonly realPaths?: ReadonlyMap<string, string>;
 }
 
@@ -80,7 +80,7 @@ export const pathsIn = (
     )
     .flatMap((path) => [...new Set([path, realPaths?.get(path) ?? path])]);
 
-/** Adds `realPaths`. */
+/** Resolves the symbolic links in the paths that the lines name, and returns the lines with `realPaths`. */
 export async function withRealPaths(lines: readonly ScriptLine[]): Promise<ScriptLine[]> {
   const realPaths = new Map([['/', '/']]);
   // The end of a path may be a wildcard, or a file that does not exist yet.
@@ -125,7 +125,7 @@ export function readHostScripts(root = '/'): ScriptLine[] {
       .filter((file) => file.endsWith('.service'))
       .map((file) => [file, { isAtBoot: !existsSync(file.replace(/service$/, 'timer')), home }]);
   const ownerOf = (table: string): string => (/\/(spool|crontabs)\//.test(table) ? basename(table) : '');
-  // It grows while it is walked.
+  // The loop below appends the scripts that each file calls.
   const queue = new Map<string, Call>([
     ...filesAt(TABLES).map((file) => [file, { isTable: true, home: homes.get(ownerOf(file)) }] as const),
     ...unitsIn(join(root, 'etc/systemd/system')),
@@ -154,7 +154,7 @@ export function readHostScripts(root = '/'): ScriptLine[] {
   return [...new Map(lines.map((line) => [`${line.file}:${line.number}`, line])).values()];
 }
 
-/** Leaves out comments, and lines that only set a variable or the directory. Returns the variables at the end. */
+/** Yields a file's lines, except comments and lines that only set a variable or the directory. Returns the final variables. */
 function* parse(
   file: string,
   whole: string,
@@ -169,7 +169,7 @@ function* parse(
     ...(call.variables ?? []),
     ['0', [dirname(file)]],
   ]);
-  // That of a unit may come last, and that of a template stands for many.
+  // A unit may set its working directory after its commands. In a template unit, `%i` stands for any name.
   const ofUnit = /^WorkingDirectory=-?(\/.*)/m.exec(whole)?.[1]?.replace(/%[iI]/, '*');
   const setsHome = /^HOME=/m.test(whole);
   let [next, lasting] = [1, ofUnit ? [resolve(ofUnit)] : (call.directories ?? [])];
@@ -221,7 +221,7 @@ function* parse(
   return variables;
 }
 
-/** How to call task-org where the PATH is as short as cron's. */
+/** Returns the command that calls task-org by its absolute path, since cron has a short PATH. */
 export function programForScripts(dataDir: string): string {
   const installed = ['/usr/local/bin/task-org', '/usr/bin/task-org'].find(existsSync);
   const isDefault = dataDir === (installedService()?.dataDir ?? homeDataDir());

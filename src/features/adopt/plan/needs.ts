@@ -10,12 +10,12 @@ import type { ServiceContainer } from '../docker/inventory.ts';
 // Measures a project under Docker, so that its copies go to a machine with room from the start.
 
 const STATS_TIMEOUT_MS = 10_000;
-/** The mean CPU usage of a younger container is mostly that of its start. */
+/** The mean CPU usage of a container younger than this mostly reflects its start, and is ignored. */
 const SETTLED_MS = 600_000;
 
 export interface TaskNeed {
   readonly spec: TaskSpec;
-  /** Undefined if it does not run. */
+  /** The need is undefined if the service does not run or could not be measured. */
   readonly need: Need | undefined;
 }
 
@@ -41,7 +41,7 @@ export const measureNeeds = (
     }),
   );
 
-/** Whether these projects would have room elsewhere if this machine were lost. It never fails, since it only warns. */
+/** Warns if the tasks would have no room elsewhere after the loss of this machine. A failed request also becomes a warning. */
 export async function capacityWarnings(client: ApiClient, needs: readonly TaskNeed[]): Promise<string[]> {
   const tasks: Additions['tasks'] = needs.flatMap((one) => {
     const { name, stack = name, group, priority, onNodeLoss, replicas } = one.spec;
@@ -61,8 +61,8 @@ export async function capacityWarnings(client: ApiClient, needs: readonly TaskNe
 }
 
 /**
- * `isCopying`: only the holders of the volumes exist yet, and each stands for its whole group. A failure is ignored, since the cluster
- * measures the tasks itself once they run.
+ * Records the measured needs. With `isCopying`, only the holders of the volumes exist, and each holder gets the need of its whole
+ * group. A failure is ignored, since the cluster measures the tasks itself once they run.
  */
 export async function recordNeeds(client: ApiClient, needs: readonly TaskNeed[], isCopying: boolean): Promise<void> {
   const tasks = needs.flatMap(({ spec: { name, volumesOnly }, need }) => {

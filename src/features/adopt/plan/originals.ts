@@ -9,7 +9,7 @@ import { isMeantFor, type OtherUser } from './other-users.ts';
 import type { Plan } from './plan.ts';
 import type { OriginalsList } from '../schemas.ts';
 
-/** Call it just before the last copy. */
+/** Records the containers and paths that stay behind. Must run just before the last copy, since later changes are reported. */
 export async function recordOriginals(dataDir: string, plan: Plan, attempt: string): Promise<void> {
   const { name, copies, prepared } = plan;
   const paths = copies.flatMap(({ source: path, volume, dockerVolume }) =>
@@ -22,7 +22,7 @@ export async function recordOriginals(dataDir: string, plan: Plan, attempt: stri
   await writeOriginals(dataDir, name, { version: 1, attempt, containers, paths, copiedAt: Date.now() });
 }
 
-/** Why `adopt --remove-originals` must not delete a volume or folder, if there is a reason. `files`: the project's Compose files. */
+/** Returns the reason, if any, why `adopt --remove-originals` must keep a volume or folder. `files` are the Compose files. */
 export async function reasonToKeep(
   { path, dockerVolume, copiedAt }: Pick<OriginalsList['items'][number], 'path' | 'dockerVolume' | 'copiedAt'>,
   others: readonly OtherUser[],

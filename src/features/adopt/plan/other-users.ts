@@ -15,28 +15,28 @@ import type { OriginalsList } from '../schemas.ts';
 
 // Who else on this machine uses a project's paths and volumes.
 
-/** Directories that are searched for projects without containers. */
+/** The most directories that are searched for projects without containers. */
 const MAX_NEIGHBOURS = 200;
 
-/** One mount of a container, or of a project's files. */
+/** A mount that another container has, or that another project's Compose files declare. */
 export interface OtherUser {
-  /** Such as `the container web` or `the project shop`. */
+  /** A description for messages, such as `the container web` or `the project shop`. */
   readonly who: string;
   readonly project?: string | undefined;
-  /** Empty for a volume that only a Compose file names. */
+  /** The path is empty for a volume that only a Compose file names. */
   readonly realPath: string;
   readonly volume?: string | undefined;
   readonly isWritten: boolean;
   readonly isRunning: boolean;
-  /** Of a project without containers. */
+  /** The project's folder. It is set only for a project without containers. */
   readonly directory?: string;
-  /** Its project was adopted, and has its present files in the cluster. */
+  /** The project was adopted, so its present files are in the cluster. */
   readonly isMoved?: boolean;
 }
 
 /**
- * Whether a mount is there for the files at `path`. An editor, a monitor or a backup tool mounts a directory of the system, or one
- * that has the project's `files` too.
+ * Whether a mount exists in order to use the files at `path`. A mount of a system directory, or of a directory that also contains
+ * the Compose `files`, does not count: it usually belongs to an editor, a monitor or a backup tool.
  */
 export const isMeantFor = ({ realPath }: OtherUser, path: string, files: readonly string[]): boolean =>
   realPath !== '' &&
@@ -48,7 +48,7 @@ export const isMeantFor = ({ realPath }: OtherUser, path: string, files: readonl
 export const listOriginals = async (client: ApiClient): Promise<OriginalsList['items']> =>
   (await client.get<OriginalsList>('/v1/moves/originals')).items;
 
-/** `strangers`: every container that is not part of the move. */
+/** `strangers` lists every container that is not part of the move. */
 export async function findOtherUsers(
   client: ApiClient,
   own: Project,
@@ -104,7 +104,7 @@ function mountsOf({ services, model }: Project): Pick<OtherUser, 'realPath' | 'v
   );
 }
 
-/** Equal for an old copy of a project, which is no other user of its data. */
+/** An old copy of a project's folder has the same signature as the project, and does not count as another user of the data. */
 function signatureOf(project: Project): string {
   const mounts = mountsOf(project).map(({ realPath, volume }) =>
     (realPath || volume || '').replace(project.directory, '').replace(`${project.name}_`, ''),
@@ -114,7 +114,7 @@ function signatureOf(project: Project): string {
 
 const neighbours = new Map<string, Project | undefined>();
 
-/** After `docker compose down` only a project's folder is left, usually beside those of the others. */
+/** Loads the projects in sibling directories, because `docker compose down` leaves only a project's folder to find. */
 async function projectsBeside(directories: readonly string[]): Promise<Project[]> {
   const { loadProject, localOptions, unlessInvalid } = await loadProjectTools();
   const options = localOptions({ file: [], profile: ['*'] });

@@ -25,7 +25,7 @@ import { isWithin } from '../../../model/host-access.ts';
 import { isDirectoryIn } from '../docker/container-files.ts';
 import { findOtherUsers } from './other-users.ts';
 
-// Everything that can be decided and checked while Docker runs the project. Changes nothing.
+// Plans an adoption: decides and checks as much as possible while Docker still runs the project, and changes nothing.
 
 const NEVER = new AbortController().signal;
 const NOTHING: TreeSize = { files: 0, bytes: 0, recentFiles: 0, recentBytes: 0 };
@@ -43,13 +43,13 @@ export interface Plan extends FoundProject {
   readonly preview: DeployView;
   readonly allow: AllowNeeds;
   readonly machines: readonly Machine[];
-  /** Containers of the project whose service its files no longer have. They stay under Docker. */
+  /** The project's containers whose service is no longer in the Compose files. They stay under Docker. */
   readonly orphans: readonly ServiceContainer[];
   readonly others: BindContext['others'];
   readonly sharedNetworks: readonly string[];
-  /** Running containers of other projects that use the network of one of its containers. */
+  /** The running containers of other projects that share the network namespace of a container of this project. */
   readonly joiners: readonly string[];
-  /** What the cluster has of the project. `outdated`: from before it went back to Docker. `unknown`: it may be newer than Docker's. */
+  /** The cluster's data of the project. `outdated` data predates a return to Docker, and `unknown` data may be newer than Docker's. */
   readonly earlier: 'none' | 'partial' | 'outdated' | 'unknown';
   /** The other machine to whose Docker the project went last. */
   readonly dockerOn: string | undefined;
@@ -85,7 +85,7 @@ export async function planAdoption(
       project,
       strangers.filter((info) => isRunning(info) || projectOf(info) !== found.name),
     ),
-    // The space for an earlier copy is taken already.
+    // A folder that an earlier attempt copied occupies its space already.
     maxBytes: (path) =>
       adoption?.choices?.binds.some((one) => one.path === path && one.as === 'replicated')
         ? Infinity
@@ -224,7 +224,7 @@ async function takenDirectories(texts: readonly string[], containers: readonly S
   return taken;
 }
 
-/** `sudo` drops the variables of the user's shell. A service might then start with an empty password or key, and make a new one. */
+/** `sudo` drops the variables of the user's shell. A service might then start with an empty password, or generate a new key. */
 function expectVariablesSet({ project, draft }: Prepared, containers: readonly ServiceContainer[]): void {
   const unset = [...project.diagnostics.unsetVariables.keys()];
   for (const { spec } of unset.length > 0 ? draft.tasks : []) {
@@ -241,7 +241,7 @@ function expectVariablesSet({ project, draft }: Prepared, containers: readonly S
   }
 }
 
-/** The choices name binds. Every volume is replicated anyway. */
+/** Throws if `--storage` gives a volume a kind other than `replicated`, because an adoption stores kinds only for binds. */
 async function expectStorable(withFlags: Project, withoutFlags: Project): Promise<void> {
   const { kindLines } = await loadProjectTools();
   const inFiles = kindLines(withoutFlags);
@@ -262,7 +262,7 @@ function choicesOf(
   volumes: AdoptionChoices['volumes'],
   canReplicate: boolean,
 ): AdoptionChoices {
-  // `up` delivers relative binds and leaves absolute ones by itself.
+  // The defaults need no entry: `up` delivers relative binds, and leaves absolute binds on the host.
   const binds = fates.flatMap(({ as, bind: { storedAs: path } }) =>
     as === 'inside' || as === (isAbsolute(path) ? 'host' : 'copied') ? [] : { path, as },
   );
@@ -295,7 +295,7 @@ async function expectSpace({ dataDir }: LocalPeer, copies: readonly Copy[]): Pro
     );
 }
 
-/** External networks, and the project's own if another container is attached. */
+/** Returns the external networks, and those of the project's own networks to which an outside container is attached. */
 function networksToJoin({ model }: Project, strangers: readonly Docker.ContainerInfo[]): string[] {
   const attached = strangers
     .filter((info) => !isOurs(info))
@@ -305,7 +305,7 @@ function networksToJoin({ model }: Project, strangers: readonly Docker.Container
   );
 }
 
-/** What does not run under Docker stays stopped, unless a service that runs depends on it, or the user has named a stopped project. */
+/** Lists the tasks that stay stopped: neither they nor a dependant runs under Docker. Without `--all`, a stopped project starts. */
 function notToStart({ draft }: Prepared, containers: readonly ServiceContainer[], isAll: boolean): string[] {
   const specs = draft.tasks.map(({ spec }) => spec);
   const started = new Set(

@@ -86,7 +86,7 @@ export function describeCrash(
   if (State.Restarting || (State.Running && RestartCount > 1 && nowMs - Date.parse(State.StartedAt) < STEADY_MS))
     return 'it keeps crashing under Docker already, which would undo the adoption; correct that, or stop it first';
   if (State.Running) return State.Health?.Status === 'unhealthy' ? 'it is unhealthy under Docker already' : undefined;
-  // The higher codes are those of the signals of a stop.
+  // An exit code of 128 or more comes from a signal, as after an ordinary stop.
   return State.OOMKilled || (State.ExitCode > 0 && State.ExitCode < 128)
     ? `it has failed under Docker already, with exit code ${State.ExitCode}`
     : undefined;
@@ -146,7 +146,7 @@ function describeSharing({ name, copies, fates, others }: Plan): string[] {
   ];
 }
 
-/** `program`: how scripts call task-org. */
+/** `program` is the command with which scripts call task-org. */
 export async function scriptsOf(plan: Plan, program: string): Promise<ScriptAdvice[]> {
   const { name, containers, copies, fates, prepared, request } = plan;
   const specs = prepared.draft.tasks.map(({ spec }) => spec);

@@ -12,7 +12,7 @@ const EXEC_OPTIONS = /^(\s+((-[dit]*[euw]|--env|--env-file|--user|--workdir)\s+(
 const NO_PATHS =
   /^([\d*,/-]+\s+){3}\S+\s+\S+|\b(cd|for \w+ in)\s[^;&|]+|(docker(-compose)?|task-org)(?!\s+run)\s[^;&|<>]*/g;
 const STATE_VERBS = ['restart', 'start', 'stop'];
-/** Too many scripts name these for other reasons. */
+/** These paths are ignored, because too many scripts name them for other reasons. */
 const COMMON = ['/', '/*', '/tmp', '/var', '/var/lib'];
 
 export interface ScriptSubject {
@@ -26,7 +26,7 @@ export interface ScriptSubject {
     readonly path: string;
     readonly dockerVolume?: string | undefined;
     readonly place: string;
-    /** `TASK:PATH`, for `volume cp`. */
+    /** The data's place in the backups, as the `TASK:PATH` that `volume cp` takes. */
     readonly inBackup?: string;
     readonly isStopped?: boolean;
     readonly isLive?: boolean;
@@ -37,7 +37,7 @@ export interface ScriptAdvice {
   readonly file: string;
   readonly line: number;
   readonly text: string;
-  /** The line to use in its place, if there is one. */
+  /** The line to use instead of `text`, if task-org has an equivalent. */
   readonly replacement?: string;
   readonly notes: readonly string[];
 }
@@ -77,7 +77,7 @@ export function adviseScripts(written: readonly ScriptLine[], subject: ScriptSub
   });
 }
 
-/** Whether one is at or below the other. In `pattern`, a name may be `*`, or an argument such as `$1`. */
+/** Whether either path is at or below the other. A component of `pattern` may be `*`, or an argument such as `$1`. */
 function overlapsPattern(pattern: string, path: string): boolean {
   const names = path.split('/');
   return pattern
@@ -136,7 +136,7 @@ function pathsUsed(text: string, line: ScriptLine): string[] {
   return [...pathsIn(first, line), ...moved].filter((path) => !COMMON.includes(path));
 }
 
-/** `stops`: the script stops containers. */
+/** Returns a note for each adopted folder or volume that the line uses. `stops` is true if the script stops containers. */
 function describeData(
   text: string,
   line: ScriptLine,

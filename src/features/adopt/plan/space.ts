@@ -6,7 +6,7 @@ import type { NodeView } from '../../../services/api/schemas.ts';
 import type { Listing } from '../../../terminal/output.ts';
 import type { LocalPeer } from '../schemas.ts';
 
-/** Kept free on this machine, where Docker's containers go on writing. A replicated volume stalls a little below it. */
+/** This much space stays free, since Docker's containers go on writing. A replicated volume stalls at a little less free space. */
 export const RESERVE_BYTES = 384 * 1024 ** 2;
 
 export interface Machine {
@@ -23,7 +23,7 @@ export async function freeBytesAt(path: string): Promise<number> {
 export const machineName = async (client: ApiClient, node: string): Promise<string> =>
   (await client.get<Listing<NodeView>>('/v1/nodes')).items.find(({ id }) => id === node)?.name ?? node;
 
-/** The live machines that can hold data: this one, and then those with the most space. */
+/** Lists the live machines that can hold data: this machine first, and then the others by descending free space. */
 export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<[Machine, ...Machine[]]> {
   const { items } = await client.get<Listing<NodeView>>('/v1/nodes');
   const describe = ({ name, resources, load }: NodeView): Machine => {
@@ -33,7 +33,7 @@ export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<
   const self = items.find(({ id }) => id === peer.id);
   const others = items
     .filter((node) => node !== self && node.status === 'alive' && node.role !== 'witness')
-    // One that has just joined has not reported its disk yet, which is not the same as a full one.
+    // A machine that has just joined has not reported its disk yet, and must not count as full.
     .filter(({ resources }) => (resources as NodeResources | null)?.diskBytes !== undefined)
     .map(describe);
   return [
@@ -46,11 +46,11 @@ export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<
   ];
 }
 
-/** The largest folder that fits here and, if there are others, on one of them. */
+/** The size of the largest folder that fits on this machine and, if there are other machines, on a second machine. */
 export const maxFolderBytes = (machines: readonly Machine[]): number =>
   Math.min(...machines.slice(0, 2).map(({ freeBytes }) => freeBytes)) - RESERVE_BYTES;
 
-/** At most: backups are compressed, and the cluster may choose other machines. */
+/** Estimates each machine's space as an upper bound: backups are compressed, and the cluster may choose other machines. */
 export function spaceNeeded(machines: readonly Machine[], bytes: number) {
   return machines.slice(0, 1 + DEFAULT_COPIES).map(({ name, freeBytes }, i) => ({
     machine: name,

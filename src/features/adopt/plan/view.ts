@@ -16,7 +16,7 @@ import { about, risksOf, scriptsOf } from './risks.ts';
 
 // A plan as the user sees it. This is also what `--format json` prints.
 
-/** To stop the containers, and to start the services and see them healthy, if they do both promptly. */
+/** The usual time to stop the containers, start the services and see them healthy. */
 const STOP_AND_START_MS = 5000;
 
 export interface MountView {
@@ -24,14 +24,14 @@ export interface MountView {
   readonly services: readonly string[];
   readonly fate: 'replicated' | 'backed up' | 'not backed up' | 'copied' | 'shared' | 'pinned' | 'machine';
   readonly reason: string;
-  /** Null if it was not measured. */
+  /** Both numbers are null if the mount was not measured. */
   readonly files: number | null;
   readonly sizeBytes: number | null;
 }
 
 export type PlanView = Awaited<ReturnType<typeof viewPlan>>;
 
-/** `program`: how scripts call task-org. */
+/** `program` is the command with which scripts call task-org. */
 export async function viewPlan(plan: Plan, program: string) {
   const { name, prepared, copies, containers, request, allow, earlier } = plan;
   const sizes = copies.flatMap(({ size }) => size ?? []);
@@ -61,7 +61,7 @@ export async function viewPlan(plan: Plan, program: string) {
     space: spaceNeeded(plan.machines, bytes),
     allow,
     clusterData: earlier,
-    /** Those of `differences` that lose or break something. */
+    /** The entries of `differences` that lose or break something. */
     risks,
     scripts: await scriptsOf(plan, program),
     differences: [...risks, ...(await differencesOf(plan, program))],
@@ -128,7 +128,7 @@ function viewVolumes(plan: Plan): MountView[] {
   });
 }
 
-/** With the options that the project needs, when run in its directory. */
+/** Returns `task-org compose` with the options that select this project from within its directory. */
 async function composeCommand({ name, options, prepared: { project } }: Plan): Promise<string> {
   const { loadProject, unlessInvalid } = await loadProjectTools();
   const usual = unlessInvalid(() =>
@@ -144,13 +144,13 @@ async function composeCommand({ name, options, prepared: { project } }: Plan): P
   return ['task-org compose', ...words.map(quoteWord)].join(' ');
 }
 
-/** One line for a key that gets the same warning in many places, such as `:z` on each mount, so that it hides nothing else. */
+/** Merges a warning that repeats for one key, such as `:z` on each mount, into one line, so that other warnings stay visible. */
 export const foldByKey = (lines: Iterable<string>): string[] =>
   [...Map.groupBy(lines, (line) => line.replace(/^\S+: \S+\./, '')).values()].flatMap((same) =>
     same.length > 3 ? `${same[0]}; likewise in ${same.length - 1} more places` : same,
   );
 
-/** A live folder is slower than a disk, so it is not offered for a library. */
+/** A live folder is slower than a disk, so the plan does not suggest it for a large folder such as a media library. */
 const MAX_OFFERED_LIVE = { files: 1000, bytes: 1024 ** 3 };
 
 async function differencesOf(plan: Plan, program: string): Promise<string[]> {

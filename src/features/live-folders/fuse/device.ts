@@ -11,7 +11,7 @@ const STALL_MS = 60_000;
 const INIT = fuse.initReply(pageBytes());
 const buffer = Buffer.alloc(fuse.MAX_MESSAGE_BYTES);
 
-/** One mount. Passes the kernel's requests to a connection, and fails them while there is none. */
+/** The FUSE device of one mount. It forwards the kernel's requests to a connection, and fails them while it has no connection. */
 export class Device {
   isClosed = false;
   readonly #folder: Folder;
@@ -32,7 +32,7 @@ export class Device {
     this.#poll = koffi.node.poll(this.#fd, { readable: true }, () => this.#read());
   }
 
-  /** Replaces the connection. Resolves when it has ended. */
+  /** Replaces the present connection by `socket`, and resolves when the new connection has ended. */
   async serve(socket: Socket, replies: AsyncIterable<Buffer>): Promise<void> {
     this.#disconnect();
     this.#socket = socket;
@@ -47,7 +47,7 @@ export class Device {
     }
   }
 
-  /** The mount stays, and every call on it fails. */
+  /** Closes the device. The directory stays mounted, and every system call on it fails. */
   close(): void {
     if (this.isClosed) return;
     this.isClosed = true;
@@ -68,7 +68,7 @@ export class Device {
     try {
       message = buffer.subarray(0, readSync(this.#fd, buffer));
     } catch (error) {
-      // ENODEV: someone has unmounted it.
+      // Any other error, usually ENODEV, means that the folder was unmounted.
       if (!['EAGAIN', 'EINTR', 'ENOENT'].includes((error as NodeJS.ErrnoException).code ?? '')) this.close();
       return;
     }
@@ -76,14 +76,14 @@ export class Device {
     const { opcode, unique } = request;
     if (opcode === fuse.OP.interrupt) return;
     if (opcode === fuse.OP.init) this.#send(fuse.reply(unique, 0, INIT));
-    // The kernel then sends getattr instead.
+    // After ENOSYS, the kernel sends getattr instead of statx.
     else if (opcode === fuse.OP.statx) this.#send(fuse.reply(unique, os.errno.ENOSYS));
     else if (this.#socket !== undefined) {
       if (this.#pending.size === 0) this.#stall.refresh();
       if (fuse.needsReply(request)) this.#pending.add(unique);
       this.#socket.write(frame(message));
     } else if (opcode === fuse.OP.getattr && request.nodeId === fuse.ROOT_ID) {
-      // So that listing the directory above it works.
+      // The root has attributes even without a connection, so that its parent directory can be listed.
       const { access } = this.#folder;
       const root = fuse.attributes(fstatSync(this.#fd, { bigint: true }), {
         ...access,

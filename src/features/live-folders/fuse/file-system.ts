@@ -4,10 +4,10 @@ import type { ServerConfig } from '../model.ts';
 import { closing, failure, type Node, Nodes, pathOf } from './nodes.ts';
 import { attributes, MAX_DATA_BYTES, OP, type Request, reply, struct } from './protocol.ts';
 
-// Carries out FUSE requests on a directory of a volume, one at a time. It lets the kernel cache nothing.
+// Carries out FUSE requests on a directory of a volume, one at a time. The replies let the kernel cache nothing.
 
 const { O_APPEND, O_CREAT, O_EXCL, O_RDWR, O_SYNC, O_TRUNC, O_WRONLY, S_IFDIR } = fs.constants;
-/** These have the same values on every architecture. */
+/** Only these flags are passed on. They have the same values on every architecture. */
 const OPEN_FLAGS = O_WRONLY | O_RDWR | O_APPEND | O_TRUNC | O_SYNC;
 const FOPEN_DIRECT_IO = 1;
 /** Bits of `fuse_setattr_in.valid`. */
@@ -35,9 +35,9 @@ export function openFileSystem(config: ServerConfig): (request: Request) => Buff
     return attributes(stats, { uid: node.creator || uid, gid, mode: shown });
   }
 
-  /** `fuse_entry_out` */
+  /** Encodes a `fuse_entry_out`. */
   const entryOf = (node: Node, stats: fs.BigIntStats): Buffer[] => [struct(40, node.id), attributesOf(node, stats)];
-  /** `fuse_attr_out` */
+  /** Replies with a `fuse_attr_out`. */
   const getattr: Handler = (_, node) => [
     struct(16),
     nodes.with(node, (fd) => attributesOf(node, fs.fstatSync(fd, BIG))),
@@ -64,7 +64,7 @@ export function openFileSystem(config: ServerConfig): (request: Request) => Buff
       return entryOf(Object.assign(nodes.see(parent, name, stats), { creator: uid }), stats);
     });
 
-  /** `fuse_open_out` */
+  /** Registers an open file, and encodes its `fuse_open_out`. */
   function handleOf(node: Node, fd: number, isChanged: boolean): Buffer {
     const id = nodes.newId();
     files.set(id, { fd, node, isChanged });
@@ -86,7 +86,7 @@ export function openFileSystem(config: ServerConfig): (request: Request) => Buff
       const stats = nodes.with(parent, (fd) => fs.lstatSync(pathOf(fd, name), BIG));
       return entryOf(nodes.see(parent, name, stats), stats);
     },
-    // Owners are mapped, so a change of one is ignored.
+    // The folder shows mapped owners, so a change of owner is ignored.
     [OP.setattr]: (request, node) => {
       const { body } = request;
       const has = (bit: number): boolean => (body.readUInt32LE(0) & bit) !== 0;
@@ -158,7 +158,7 @@ export function openFileSystem(config: ServerConfig): (request: Request) => Buff
       return [struct(8, fs.writeSync(file.fd, body, 40, body.readUInt32LE(16), numberAt(body, 8)))];
     },
     [OP.fsync]: (request) => fs.fsyncSync(fileOf(request).fd),
-    // Sent for every close(). Few programs that drop a file call fsync before they delete their own copy.
+    // The kernel sends flush for every close(). The file is synced, since few programs call fsync before deleting their own copy.
     [OP.flush]: (request) => {
       const file = fileOf(request);
       if (file.isChanged) fs.fsyncSync(file.fd);
@@ -204,7 +204,7 @@ export function openFileSystem(config: ServerConfig): (request: Request) => Buff
 
 type Listed = readonly [name: string, type: number];
 
-/** For an entry without a type, Node's `opendir` calls lstat synchronously. In the agent that would wait for the agent itself. */
+/** Every entry gets a type. Otherwise Node's `opendir` calls lstat synchronously, and an agent listing the folder deadlocks. */
 function list(directory: number): Listed[] {
   const typeOf = (entry: fs.Dirent<Buffer>): number =>
     entry.isDirectory() ? DT.directory : entry.isSymbolicLink() ? DT.link : entry.isFile() ? DT.file : DT.special;
@@ -216,7 +216,7 @@ function list(directory: number): Listed[] {
   ];
 }
 
-/** As many `fuse_dirent` as fit. */
+/** Encodes as many `fuse_dirent` entries as fit into `maxBytes`. */
 function directoryEntries(names: readonly Listed[], offset: number, maxBytes: number): Buffer[] {
   const entries: Buffer[] = [];
   for (let i = offset, bytes = 0; i < names.length; i++) {

@@ -13,7 +13,7 @@ const CHECK_MS = 1000;
 const devices = new Map<string, Device>();
 
 async function apply({ id, version, folders }: MountConfig & Envelope): Promise<void> {
-  // The agent then starts the program of its own release, which mounts the folders again.
+  // After an upgrade this process exits. The agent starts the program of its own release, which mounts the folders again.
   if (version !== process.argv[3]) process.exit(0);
   const errors: Record<string, string> = {};
   for (const [directory, device] of devices) {
@@ -30,7 +30,7 @@ async function apply({ id, version, folders }: MountConfig & Envelope): Promise<
   agent.send({ id, errors });
 }
 
-/** The agent's first message names the directory, and the others are replies. */
+/** The agent's first message names the directory. All later messages are FUSE replies. */
 async function accept(socket: Socket): Promise<void> {
   const messages = messagesOf(socket);
   const device = devices.get(String((await messages.next()).value));

@@ -33,7 +33,7 @@ function setImmutable(fd: number, isImmutable: boolean): void {
   check(ioctl(fd, FS_IOC_SETFLAGS, flags), problem);
 }
 
-/** Another user may own a directory above it, and swap that for a link. */
+/** Unmounts the directory and opens it for `work`. Refuses symbolic links, since another user may own and replace a parent. */
 function withUnmounted(directory: string, work: (fd: number) => void): void {
   for (const path of liveMounts())
     if (path === directory) check(umount2(path, MNT_DETACH_NOFOLLOW), 'cannot unmount it');
@@ -48,7 +48,7 @@ export function mountLocked({ directory, access }: Folder, fuseFd: number): void
     try {
       fchmodSync(fd, 0);
     } catch (error) {
-      // It is immutable already.
+      // EPERM means that the directory is immutable already.
       if (!hasErrno(error, 'EPERM')) throw error;
     }
     setImmutable(fd, true);
@@ -61,7 +61,7 @@ export function mountLocked({ directory, access }: Folder, fuseFd: number): void
   });
 }
 
-/** Makes it an ordinary directory again. No error if it is gone. */
+/** Turns a live folder back into an ordinary directory. A missing directory is not an error. */
 export function release({ directory, access }: Folder): void {
   try {
     withUnmounted(directory, (fd) => {

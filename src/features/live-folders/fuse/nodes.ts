@@ -12,13 +12,13 @@ const O_PATH = 0o10000000;
 export interface Node {
   readonly id: bigint;
   readonly identity: string;
-  /** Where it was last seen. Undefined for the root. */
+  /** Where the file was last seen. The root has no place. */
   place?: { readonly parent: Node; readonly name: string };
-  /** How many of its lookups the kernel has not forgotten. */
+  /** The number of lookups of this node that the kernel has not forgotten yet. */
   lookups: bigint;
-  /** Its open files, which outlast a rename or a deletion. */
+  /** The file's open descriptors, which stay valid after a rename or a deletion. */
   readonly fds: Set<number>;
-  /** The local user who created it, and to whom it appears to belong unless that is root. */
+  /** The local user who created the file. The folder shows this user as the owner, unless the user is root. */
   creator?: number;
 }
 
@@ -48,7 +48,7 @@ export class Nodes {
   readonly #config: ServerConfig;
   readonly #byId = new Map([[ROOT_ID, this.root]]);
   readonly #byIdentity = new Map<string, Node>();
-  /** Begins at random, because the kernel still has the ids of earlier servers. */
+  /** Ids begin at a random value, because the kernel still has the ids of earlier servers. */
   #lastId = BigInt(randomInt(1, 2 ** 31)) << 32n;
 
   constructor(config: ServerConfig) {
@@ -57,14 +57,14 @@ export class Nodes {
 
   readonly newId = (): bigint => ++this.#lastId;
 
-  /** Throws ESTALE, on which the kernel looks the path up again. */
+  /** Throws ESTALE for an unknown id, which makes the kernel look the path up again. */
   get(id: bigint): Node {
     const node = this.#byId.get(id);
     if (node === undefined) throw failure('ESTALE');
     return node;
   }
 
-  /** Records where a file is. With `lookups` of 0, only if the kernel knows it. */
+  /** Records where a file is. If `lookups` is 0, a file that the kernel does not know is not recorded. */
   see(parent: Node, name: string, stats: BigIntStats, lookups = 1n): Node {
     const identity = identityOf(stats);
     const node = this.#byIdentity.get(identity) ?? { id: this.newId(), identity, lookups: 0n, fds: new Set() };
@@ -86,7 +86,7 @@ export class Nodes {
     this.#byIdentity.delete(node.identity);
   }
 
-  /** No descriptor is kept, so that a file that the application deletes frees its space. */
+  /** Calls `work` with a descriptor of the node. Descriptors are not cached, so that a deleted file frees its space. */
   with<T>(node: Node, work: (fd: number) => T): T {
     const [fd] = node.fds;
     return fd === undefined ? closing(this.#open(node), work) : work(fd);

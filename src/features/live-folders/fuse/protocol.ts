@@ -10,7 +10,7 @@ export const ROOT_ID = 1n;
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_MESSAGE_BYTES = MAX_DATA_BYTES + 4096;
 
-/** `fuse_in_header` */
+/** Decodes a `fuse_in_header`. */
 export const parseRequest = (message: Buffer) => ({
   opcode: message.readUInt32LE(4),
   unique: message.readBigUInt64LE(8),
@@ -22,10 +22,10 @@ export type Request = ReturnType<typeof parseRequest>;
 
 export const needsReply = ({ opcode }: Request): boolean => opcode !== OP.forget && opcode !== OP.batchForget;
 
-/** The opcodes of both fit in their first byte. */
+/** The opcodes of unlink and rmdir fit into one byte, so only that byte is compared. */
 export const isDeletion = (message: Uint8Array): boolean => message[4] === OP.unlink || message[4] === OP.rmdir;
 
-/** A structure whose bigint fields have 64 bits, and whose other fields have 32. It is padded with zeros to `bytes`. */
+/** Encodes a structure, padded with zeros to `bytes`. A bigint field takes 64 bits, and a number takes 32. */
 export function struct(bytes: number, ...fields: (number | bigint)[]): Buffer {
   const out = Buffer.alloc(bytes);
   let at = 0;
@@ -40,15 +40,15 @@ export function struct(bytes: number, ...fields: (number | bigint)[]): Buffer {
 /** FUSE_ATOMIC_O_TRUNC, FUSE_BIG_WRITES and FUSE_MAX_PAGES. */
 const INIT_FLAGS = (1 << 3) | (1 << 5) | (1 << 22);
 
-/** `fuse_init_out`, with up to 16 background requests. The kernel limits a read in pages, whose size depends on the machine. */
+/** Encodes a `fuse_init_out` for up to 16 background requests. The limit of a read is in pages, whose size depends on the machine. */
 export const initReply = (pageBytes: number): Buffer =>
   struct(64, 7, 31, 0, INIT_FLAGS, 16 | (12 << 16), MAX_DATA_BYTES, 1, MAX_DATA_BYTES / pageBytes);
 
-/** `fuse_out_header` and the body. */
+/** Encodes a `fuse_out_header`, followed by the body. */
 export const reply = (unique: bigint, errno: number, ...body: Buffer[]): Buffer =>
   Buffer.concat([struct(16, 16 + body.reduce((sum, { length }) => sum + length, 0), -errno, unique), ...body]);
 
-/** `fuse_attr` */
+/** Encodes a `fuse_attr`. */
 export function attributes(stats: BigIntStats, { uid, gid, mode }: Access): Buffer {
   const times = [stats.atimeNs, stats.mtimeNs, stats.ctimeNs];
   const [seconds, nanoseconds] = [times.map((ns) => ns / 10n ** 9n), times.map((ns) => Number(ns % 10n ** 9n))];

@@ -11,12 +11,12 @@ import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/c
 import { HOLD_VERSION, holdBackup } from '../../backup/core.ts';
 import type { Folder } from '../model.ts';
 
-// An `rm -r` of a project's folder also deletes the application's files in its live folders. Nothing tells it from a wanted
-// deletion until the Compose file is gone too, so a backup is taken before each series of deletions, and held if that happens.
+// An `rm -r` of a project's folder also deletes the application's files in its live folders. The mistake shows only once the Compose
+// file is gone too. So a backup is taken before each series of deletions, and is held if the Compose file disappears.
 
 /** Deletions that follow each other within this time are one series. */
 const SERIES_GAP_MS = 10_000;
-/** Then the newest backup has to do. The mount gives up on a request after a minute. */
+/** After this wait, the newest existing backup is used instead, because the mount fails a request after a minute. */
 const BACKUP_WAIT_MS = 20_000;
 const POLL_MS = 500;
 
@@ -29,7 +29,7 @@ export class DeletionGuard {
   readonly #fileOf: ComposeFileOf;
   #lastAt = 0;
   #isWatching = false;
-  /** Until the Compose file is back, later deletions are the user's own. */
+  /** A backup has been held. Further deletions count as intended until the Compose file is back. */
   #isReported = false;
 
   constructor(api: ApiContext, folder: Folder, fileOf: ComposeFileOf) {
@@ -52,7 +52,7 @@ export class DeletionGuard {
     this.#isReported &&= !existsSync(file);
     if (this.#isReported || !clusterSupports(state, HOLD_VERSION)) return;
     const set = dataSetOf(holder.name, 0);
-    // Without tiers, each extra backup would make an older one expire.
+    // Without tiers, each extra backup would make an older backup expire.
     const fresh =
       holder.backup.tiers &&
       (await data.backUpNow(set, node, AbortSignal.timeout(BACKUP_WAIT_MS)).catch(() => undefined));

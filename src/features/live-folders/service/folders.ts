@@ -49,11 +49,11 @@ interface Entry {
   readonly folder: Folder;
   readonly stopping: AbortController;
   readonly guard: DeletionGuard;
-  /** Undefined while it is connected. */
+  /** Why the folder is not connected. The value is undefined while the folder is connected. */
   problem: string | undefined;
 }
 
-/** The live folders of this machine: keeps each mounted, and connected to the machine that runs its task. */
+/** Keeps each live folder of this machine mounted, and connected to the machine that runs its task. */
 export class Folders {
   readonly #ctx: FeatureContext;
   readonly #api: ApiContext;
@@ -77,7 +77,7 @@ export class Folders {
     }));
   }
 
-  /** Throws unless this machine may mount at that path. */
+  /** Throws unless this machine may mount a live folder at `directory`. */
   async check(directory: string): Promise<void> {
     const { dataDir, allowList } = this.#ctx;
     const refusal = (problem: string, hint: string) => new TaskOrgError('refused', `${directory} ${problem}`, { hint });
@@ -91,7 +91,7 @@ export class Folders {
       throw refusal(`cannot be mounted: a machine has at most ${MAX_FOLDERS} live folders`, 'unmount one');
   }
 
-  /** Throws already_exists if the directory has files. One that is a live folder already gets the new target. */
+  /** Mounts a live folder, or gives an existing live folder a new target. Throws already_exists if a new directory has files. */
   mount({ directory, path, task }: MountRequest): Promise<void> {
     return this.#inTurn(async () => {
       const { spec } = findTaskOrContainer(this.#ctx.driver.peer, task);
@@ -102,7 +102,7 @@ export class Folders {
       const access = known?.access ?? (await inspectEmpty(directory));
       const isBind = await this.#recordIfBind(spec, volume, directory);
       const folder = { directory, task: spec.name, path, access, isBind, ...(spec.stack && { stack: spec.stack }) };
-      // First, so that no directory is ever locked without an entry.
+      // The list is saved before the mount, so that a crash cannot leave an immutable directory that is not listed.
       await this.#save([...this.#folders().filter((one) => one !== known), folder]);
       this.#start(folder);
       await this.#expectMounted(directory).catch(async (error: unknown) => {
@@ -123,7 +123,7 @@ export class Folders {
     });
   }
 
-  /** The folders stay mounted, and give errors. */
+  /** Disconnects all folders. They stay mounted, and return errors until an agent connects them again. */
   stop(): void {
     for (const { stopping } of this.#entries.values()) stopping.abort();
     this.#link?.close();
@@ -131,7 +131,7 @@ export class Folders {
 
   readonly #folders = (): Folder[] => [...this.#entries.values()].map(({ folder }) => folder);
 
-  /** A copy of the project will now have files that were never delivered, and `up` must not take them for new ones. */
+  /** Records that a project's bind is live, so that `up` does not take the task's files in a copy of the project for new files. */
   async #recordIfBind(spec: TaskSpec, volume: string, directory: string): Promise<boolean> {
     const state = this.#ctx.driver.peer.state();
     const seed = (groupOwner(state, spec)?.spec ?? spec).volumes.find(({ name }) => name === volume)?.seed;
@@ -203,7 +203,7 @@ export class Folders {
     })();
   }
 
-  /** Throws unless the task's machine is alive and the directory is still allowed. */
+  /** Finds the task's replica. Throws unless its machine is alive, and the directory is still in place and allowed. */
   #locate({ task: name, directory }: Folder) {
     const { peer } = this.#ctx.driver;
     expectInPlace(directory);
@@ -264,7 +264,7 @@ export class Folders {
   }
 }
 
-/** For a folder that the mount process has mounted. A mount moves with the directories above it. */
+/** Throws if a mounted folder is no longer at its path, which happens when a parent directory is renamed. */
 function expectInPlace(directory: string): void {
   if (!liveMounts().includes(directory))
     throw new TaskOrgError('refused', `a directory above ${directory} was moved; move it back`);

@@ -29,7 +29,7 @@ const PROGRAM = new URL(
 const WATCH_MS = 100;
 const checkRequest = checker(ServeRequest);
 
-/** The volume that holds a task's `path`, and the names that lead there from its top. Throws invalid_input. */
+/** Returns the volume that holds a task's `path`, and the path's components inside that volume. Throws invalid_input. */
 export function findVolume(spec: TaskSpec, path: string): { volume: string; names: string[] } {
   const refusal = (problem: string, hint: string) =>
     new TaskOrgError('invalid_input', `${spec.name}:${path} ${problem}`, { hint });

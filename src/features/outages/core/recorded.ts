@@ -7,8 +7,8 @@ import type { TaskRecord } from '../../../model/records.ts';
 export type OpenOutage = Pick<OutageReport, 'kind' | 'previousNode'> & { readonly ms: number };
 
 /**
- * For a peer that did not see an outage begin: the slot's successor has not passed its health check yet. The time counts
- * from the master's decision.
+ * Derives an open outage from the records, for a peer that did not see the outage begin. The outage lasts from the master's decision
+ * until the slot's successor passes its health check.
  */
 export function outageInRecords(
   task: TaskRecord,

@@ -12,25 +12,25 @@ import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { OUTAGE_PHASES, type OutagePhase, type OutageReport, outageMs } from '../../../model/outage.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 
-// Follows each slot from the loss of its replica until a successor is ready. Every peer does, since any may get the successor, and
-// one that was away takes the beginning from another. Only durations pass between peers, so their clocks need not agree.
+// Follows each slot from the loss of its replica until a successor is ready. Every peer does so, since any peer may run the
+// successor. A peer that missed the beginning asks the others. Peers exchange only durations, so their clocks need not agree.
 
-/** Only a peer that probes a machine is sure to have heard it lately. Another's last sign of life counts if it is this recent. */
+/** A peer that did not probe the lost machine dates the outage from their last contact only if that contact is this recent. */
 const RECENT_MS = 5000;
-/** A decision that is older when it is applied is being caught up on. */
+/** A decision older than this begins no outage, because the peer that applies it is only catching up on the log. */
 const LIVE_MS = 2000;
-/** Peers whose totals differ by less have seen the same beginning. */
+/** Two peers have seen the same beginning of an outage if their totals differ by less than this. */
 const SAME_MS = 1000;
 
 type Origin = Pick<OutageReport, 'kind' | 'previousNode'>;
 
 export interface Outage extends SlotKey {
-  /** Undefined while this peer does not know how it began. */
+  /** The origin is undefined while this peer does not know how the outage began. */
   origin: Origin | undefined;
   readonly spentMs: Map<OutagePhase, number>;
   phase: OutagePhase;
   phaseSince: number;
-  /** The replica that was lost last. `leaseEndsAt` is the earliest end, until the slot is closed. */
+  /** The replica that was lost last. Until the slot is closed, `leaseEndsAt` is only the earliest possible end of its lease. */
   lost?: { readonly generation: Generation; leaseEndsAt: number; isClosed: boolean };
   /** The successor's generation, once its start has begun on this machine. */
   startedAs?: Generation | undefined;
@@ -51,7 +51,7 @@ function enter(outage: Outage, phase: OutagePhase, now: number): void {
   outage.phaseSince = now;
 }
 
-/** The outage until now, if its beginning is known. */
+/** Reports the outage up to `now`. Returns undefined if its beginning is unknown. */
 export function reportOf(
   { origin, spentMs, phase: current, phaseSince }: Outage,
   now: number,
@@ -69,8 +69,8 @@ export function reportOf(
 }
 
 /**
- * Corrects the time until `own` by what other peers had at that moment. The longest has missed nothing. Of those that have seen the
- * same beginning, the shortest has heard the lost machine last.
+ * Corrects the beginning of an outage by comparing this peer's report, `own`, with other peers' reports. The longest report has
+ * missed no phase. Among reports with that beginning, the shortest is from the peer that heard the lost machine last.
  */
 export function adoptBeginning(outage: Outage, own: OutageReport | undefined, others: readonly OutageReport[]): void {
   const all = [...(own ? [own] : []), ...others].sort((a, b) => outageMs(b) - outageMs(a));
@@ -88,7 +88,7 @@ export function adoptBeginning(outage: Outage, own: OutageReport | undefined, ot
 
 export class OutageTracker {
   readonly #open = new Map<string, Outage>();
-  /** A machine may lose hundreds of replicas, and each change of facts looks at all their outages. */
+  /** Indexes each machine's replicas by slot, because every change of facts checks all open outages, which may be hundreds. */
   readonly #bySlot = new WeakMap<readonly ReplicaFact[], ReadonlyMap<string, readonly ReplicaFact[]>>();
   readonly #view: View;
   #seenIndex: number;
@@ -123,7 +123,7 @@ export class OutageTracker {
         const { status, lastHeardAt } = this.#view.members().get(node) ?? {};
         const hasRun = this.#replicasOn(node, key).every(({ startedAt }) => startedAt !== null);
         if (this.of(key) || !hasRun || status === 'dead' || Math.abs(wall - at) > LIVE_MS) continue;
-        // The master may act before this peer's own verdict.
+        // The master may close the slot while this peer still only suspects the machine.
         const isLost = cause.kind === 'lost' && status === 'suspect';
         const beganAt = isLost ? (lastHeardAt ?? Number.NEGATIVE_INFINITY) : now;
         const origin = { kind: isLost ? 'failover' : 'move', previousNode: node } as const;
@@ -132,7 +132,7 @@ export class OutageTracker {
     this.#seenIndex = state.applied;
   }
 
-  /** A step of a start on this machine. Returns the outage if this is its successor's first step. */
+  /** Records that a start on this machine has entered `phase`. Returns the outage if this is the successor's first step. */
   starting(
     replica: Pick<DesiredReplica, 'taskId' | 'slot' | 'generation' | 'isSuccessor'>,
     phase: OutagePhase,
@@ -184,7 +184,7 @@ export class OutageTracker {
     return outage;
   }
 
-  /** The loss of a successor continues the outage. */
+  /** Begins an outage for a lost replica. If that replica was itself a successor, the open outage continues. */
   #lose(
     task: TaskRecord,
     { slot, generation }: Pick<SlotRecord, 'slot' | 'generation'>,
@@ -211,13 +211,13 @@ export class OutageTracker {
     return bySlot.get(slotText(key)) ?? [];
   }
 
-  /** The machine that is to run the slot now, and its replica. That may be the old one, if its machine has returned. */
+  /** Returns the machine that is to run the slot now, with its replica. That may be the old replica, if its machine has returned. */
   #successor(
     outage: Outage,
     { state, generation }: SlotRecord,
   ): { node: NodeId; fact?: ReplicaFact | undefined } | undefined {
     const view = this.#view;
-    // A caretaker's replica is in no record.
+    // A replica that a caretaker started without a master appears only in the facts, and not in the records.
     for (const node of view.leader() === null ? view.facts().keys() : []) {
       const fact = this.#replicasOn(node, outage).find(
         (one) => one.generation.provisional && sameBase(one.generation, generation),
@@ -234,7 +234,7 @@ export class OutageTracker {
     return isCurrent ? { node, fact } : undefined;
   }
 
-  /** Before a successor starts on this machine. */
+  /** Chooses the phase of an outage whose successor has not begun to start on this machine. */
   #wait(outage: Outage, task: TaskRecord, slot: SlotRecord, now: number): void {
     const { lost } = outage;
     const owner = groupOwner(this.#view.state(), task.spec);
@@ -244,7 +244,7 @@ export class OutageTracker {
       lost.isClosed = true;
       if (outage.phase === 'lease') lost.leaseEndsAt = Math.max(lost.leaseEndsAt, now);
     }
-    // No event marks the end of a lease, so the time after it is corrected here.
+    // No event marks the end of a lease, so the time since that end is moved to the placement phase here.
     if (lost.isClosed && outage.phase === 'lease' && now > lost.leaseEndsAt)
       enter(outage, 'placement', Math.max(outage.phaseSince, lost.leaseEndsAt));
     const hasLease = Number.isFinite(lost.leaseEndsAt) && (!lost.isClosed || now < lost.leaseEndsAt);

@@ -43,7 +43,7 @@ import { OPERATIONS_VERSION } from '../../../model/operations.ts';
 
 const UNDER_WAY = refused('refused', 'an update of it is under way; follow it with --status');
 
-/** `elsewhere`: tasks of other stacks whose data it may change. */
+/** `elsewhere` lists the tasks of other stacks whose data the update may change. */
 export const claimOf = (stack: string, elsewhere: readonly TaskRecord[] = []): Claim & { id: string } => ({
   id: `update:${stack}`,
   kind: 'update',
@@ -132,7 +132,7 @@ export const scheduleUpdates = defineCommand({
   },
 });
 
-/** A window that has passed, as while the cluster was off, is left out. So is a stack that is down or paused. */
+/** Begins a scheduled update, unless its window has passed, the stack is down, or an earlier update is paused. */
 export const fireSchedule = defineCommand({
   name: 'stack-update.fire',
   since,
@@ -159,7 +159,7 @@ const Step = Type.Union([
   Closed({ action: Type.Literal('revert') }),
   Closed({ action: Type.Literal('restart'), task: StackName }),
   Closed({ action: Type.Literal('retry') }),
-  // These two exist since version 12.
+  // The steps `lend` and `back-up` exist since version 12.
   Closed({ action: Type.Literal('lend') }),
   Closed({ action: Type.Literal('back-up'), newBackup: Type.Enum(['due', 'taken']) }),
   Closed({ action: Type.Literal('end'), state: UpdateState, reason: Reason }),
@@ -224,7 +224,7 @@ export function advance(change: Change, stack: string, update: Update, step: Ste
   }
 }
 
-/** Names what it was decided on, so that a late or repeated one does nothing. */
+/** The command names the update, attempt and state that it was decided on, so a late or repeated command does nothing. */
 export const advanceUpdate = defineCommand({
   name: 'stack-update.advance',
   since,
@@ -247,12 +247,12 @@ export const advanceUpdate = defineCommand({
 
 export const targetOf = (stack: string, { id, attempt, state }: Update) => ({ stack, id, attempt, state });
 
-/** How `down` ends an update. Otherwise the new versions may have changed the data, and it pauses. */
+/** The state in which `down` leaves an update. From any other state the update pauses, since the data may have changed. */
 const AFTER_REMOVAL: Partial<Record<UpdateState, UpdateState>> = { preparing: 'skipped', restarting: 'rolled-back' };
 
 export const updateHook: ApplyHook = {
   since,
-  // A further task would start on data that is half converted. Below version 12 this also keeps other versions out.
+  // A new task would start on half-converted data. Below version 12, this check also refuses deployments of other versions.
   checkTask: (state, _id, spec) => {
     if (!isClosedToClients(state, spec)) return undefined;
     const end = clusterSupports(state, OPERATIONS_VERSION)

@@ -18,11 +18,11 @@ import { exposureOf } from './reach.ts';
 // Judges the services of each update. Progress is in the records; a new master loses only the timers, and so waits longer.
 
 const TICK_MS = 200;
-/** A new version without a health check must run for this long before clients get to it. */
+/** A new version without a health check must run for this long before clients are admitted. */
 const UNCHECKED_MS = 10_000;
-/** A service may crash for this long while another is still starting. */
+/** A service may keep crashing for this long, because a service that it needs may still be starting. */
 const CRASH_GRACE_MS = 20_000;
-/** A short timeout is meant for the new versions, and must not fail the way back. */
+/** A rollback gets at least this long, because a short `--wait-timeout` is meant only for the new versions. */
 const MIN_ROLLBACK_MS = 60_000;
 const CRASHES = 3;
 const RESTART_AFTER_MS = 5_000;
@@ -34,7 +34,7 @@ interface View {
   readonly applied: Applied;
   /** The services that were not stopped before the update. */
   readonly tasks: readonly TaskRecord[];
-  /** Milliseconds for which every step has asked about `key`. */
+  /** Returns the milliseconds since the timer `key` started. The timer is reset when a step of the controller does not ask for it. */
   elapsed(key: string): number;
 }
 
@@ -54,13 +54,13 @@ const PLANNED: readonly MoveCause['kind'][] = ['operator', 'drain', 'group'];
 function departureOf({ applied }: View, task: TaskRecord): string | undefined {
   const closed = task.decisions.find(({ what, index }) => what === 'closed' && index > applied.index);
   if (closed === undefined) return undefined;
-  // Only a machine that is alive releases a slot that was not closed, and it names no cause.
+  // A decision without a cause means that a live machine released the slot by itself.
   if (closed.cause === undefined) return cut(`${serviceName(task)} was interrupted (${closed.reason})`);
   const how = PLANNED.includes(closed.cause.kind) ? `was moved (${closed.reason})` : 'lost its machine';
   return cut(`${serviceName(task)} ${how}`);
 }
 
-/** Differs for each start of a container. */
+/** Returns a key that differs for each start of a container. */
 function runOf({ ctx }: View, task: TaskRecord, slot: SlotRecord): string {
   return `${task.id} ${slot.slot} ${slot.generation.g} ${reportOf(ctx, task, slot)?.restarts}`;
 }
@@ -82,7 +82,7 @@ function judgeReplica(view: View, task: TaskRecord, slot: SlotRecord): Problem |
     : { task, text: 'does not keep running', isFinal: false };
 }
 
-/** The likeliest cause comes first. */
+/** Lists the problems of the tasks, with the likeliest cause of a failure first. */
 function problemsOf(view: View, tasks: readonly TaskRecord[]): Problem[] {
   const problems = tasks.flatMap((task) => [
     ...task.slots.flatMap((slot) => judgeReplica(view, task, slot) ?? []),
@@ -95,7 +95,7 @@ function problemsOf(view: View, tasks: readonly TaskRecord[]): Problem[] {
   return problems.sort((a, b) => rank(b) - rank(a));
 }
 
-/** Why clients may have written although the stack is closed to them. That follows from who can reach a service, not from its health. */
+/** Says why clients may have written although the stack is closed. Any reachable service counts, whether or not it is healthy. */
 function whyServed({ ctx, stack, applied }: View): string | undefined {
   for (const task of stackTasks(ctx.state, stack)) {
     const { name } = task.spec;
@@ -108,10 +108,10 @@ function whyServed({ ctx, stack, applied }: View): string | undefined {
   return undefined;
 }
 
-/** A database may have failed over to a backup from before the migration, so even a success would prove nothing. */
+/** Says which task left its machine. A database may have failed over to unmigrated data, so a healthy stack would prove nothing. */
 function whyInterrupted(view: View): string | undefined {
   const { ctx, applied, tasks } = view;
-  // Where the failure would be a pause, a task that has lost no data may as well go on.
+  // If a failure would pause the update instead of repeating it, only a task that may have lost data counts.
   const mayRepeat = applied.served === undefined && applied.elsewhere === undefined;
   const matters = (task: TaskRecord): boolean =>
     mayRepeat || (task.spec.backup !== undefined && task.spec.replication === undefined);
@@ -119,14 +119,14 @@ function whyInterrupted(view: View): string | undefined {
   return all.filter(matters).flatMap((task) => departureOf(view, task) ?? [])[0];
 }
 
-/** A failover takes the newest backup, so that must be one of the new versions' before clients are admitted. */
+/** A failover starts from the newest backup, so the new versions' data is backed up before clients are admitted. */
 function admit({ ctx, applied }: View): Step | undefined {
   const needsBackup = !applied.isRolling && clusterSupports(ctx.state, OPERATIONS_VERSION);
   if (!needsBackup || applied.newBackup === 'taken') return { action: 'open' };
   return applied.newBackup === undefined ? { action: 'back-up', newBackup: 'due' } : undefined;
 }
 
-/** A task that had no way out may have given up, or be waiting long for its next start. */
+/** Restarts a task that crashed while its outgoing connections were blocked, since it may have given up or be in a long backoff. */
 function restartOffline({ ctx, applied, tasks, update }: View): Step | undefined {
   const wasOffline = ({ spec, decisions }: TaskRecord): boolean =>
     applied.offline?.includes(spec.name) === true &&
@@ -171,7 +171,7 @@ function judgeNewVersions(view: View): Step | undefined {
     const runs = judged.flatMap((task) => task.slots.map((slot) => runOf(view, task, slot)));
     return elapsed(`steady ${runs}`) >= monitorMs ? { action: 'end', state: 'completed', reason: '' } : undefined;
   }
-  // The loss of a machine, or the want of one, is no fault of the new version.
+  // A lost or missing machine is not the fault of the new version.
   const lacksMachine = judged.some(({ slots }) =>
     slots.some(({ state }) => state.kind !== 'finished' && (!('node' in state) || !ctx.isAlive(state.node))),
   );
@@ -201,7 +201,7 @@ function judgeOldVersions(view: View): Step | undefined {
         .slice(0, UPDATE_LIMITS.reasonLength)
         .toWellFormed(),
     };
-  // One without a restart policy may have started before its database.
+  // A service without a restart policy may have failed because it started before its database.
   const failed = problems.find(
     ({ task }) =>
       task.slots.some(({ state }) => state.kind === 'failed') &&

@@ -16,7 +16,7 @@ export function reportOf(reports: Reports, task: TaskRecord, { slot, state, gene
   return reports.facts.get(state.node)?.copies.find((one) => isOfSlot(one) && runsCurrentSpec(task, one));
 }
 
-/** Undefined if it serves, or has finished with code 0. */
+/** Describes what is wrong with a replica. Returns undefined if the replica serves, or has finished with code 0. */
 export function problemOf(reports: Reports, task: TaskRecord, slot: SlotRecord): string | undefined {
   const { state } = slot;
   if (state.kind === 'finished') return undefined;
@@ -32,7 +32,7 @@ export function problemOf(reports: Reports, task: TaskRecord, slot: SlotRecord):
 export const isHealthy = (reports: Reports, task: TaskRecord): boolean =>
   task.slots.every((slot) => problemOf(reports, task, slot) === undefined);
 
-/** It has neither become healthy nor failed yet. */
+/** Whether a replica of the task has neither become healthy nor failed yet. */
 export const isStarting = (reports: Reports, task: TaskRecord): boolean =>
   task.slots.some((slot) => {
     const { state = 'preparing', health, restarts = 0, error } = reportOf(reports, task, slot) ?? {};

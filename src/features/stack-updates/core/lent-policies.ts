@@ -9,7 +9,7 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { ownDataVolumes } from '../../../model/task-mounts.ts';
 import type { BackupPolicy, TaskSpec } from '../../../model/task-spec.ts';
 
-// A service whose only volumes are those of its image has no backup policy. An update lends it one for as long as it may take data back.
+// A service with only its image's volumes has no backup policy. An update lends it a policy while a rollback may need the data.
 
 const POLICY: BackupPolicy = { everyMs: 86_400_000, copies: 1, keep: 1, before: [], after: [] };
 
@@ -25,7 +25,7 @@ const setSpec = (change: Change, { id }: TaskRecord, spec: TaskSpec): boolean =>
   taskUpdate({ ...change, isChecked: true }, { type: 'task.update', by: change.by, at: change.at, taskId: id, spec })
     .ok;
 
-/** Returns the names of the tasks that got one. */
+/** Returns the names of the tasks that were lent a policy. */
 export const lendPolicies = (change: Change, tasks: readonly TaskRecord[]): string[] =>
   tasks.flatMap((task) =>
     needsPolicy(change.state, task) && setSpec(change, task, { ...task.spec, backup: POLICY }) ? task.spec.name : [],

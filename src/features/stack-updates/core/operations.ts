@@ -51,7 +51,7 @@ function cancellation(stack: string, update: Update, stopping?: string): Pick<Op
   }
 }
 
-/** An update begins when it stops its stack. Until then it only pulls and waits. */
+/** An update counts as begun once it stops its stack. Until then, the update only pulls images and waits. */
 export const updateOperations = (state: ClusterState): Operation[] =>
   [...activeUpdates.all(state)].map(([stack, update]) => {
     const isPreparing = update.state === 'preparing';

@@ -21,7 +21,7 @@ import { tasksIn } from '../../../core/state/operations.ts';
 // What an update of a stack covers, read from the records.
 
 const [TRUE, FALSE] = [/^(true|t|1)$/i, /^(false|f|0)$/i];
-/** Projects that come from Watchtower already have the last two. */
+/** Watchtower's labels count too, so that projects which used Watchtower need no change. */
 const OPT_OUT_LABELS = [
   ['task-org.update', FALSE],
   ['com.centurylinklabs.watchtower.enable', FALSE],
@@ -41,7 +41,7 @@ export function definitionOf(state: ClusterState, stack: string): string {
 export const tasksNamed = (state: ClusterState, names: readonly string[] = []): TaskRecord[] =>
   names.flatMap((name) => taskNamed(state, name) ?? []);
 
-/** Changes with the definition or the image of any service. A further platform's pin is appended, and changes nothing. */
+/** Returns a hash of the services' definitions and images. Appending a pin for another platform does not change the hash. */
 export function stackVersion(state: ClusterState, stack: string): string {
   const hash = createHash();
   hash.add(definitionOf(state, stack));
@@ -65,13 +65,13 @@ export function whyExcluded({ spec, desired }: TaskRecord): string | undefined {
 export const dataSetsIn = (tasks: readonly TaskRecord[]): DataSetId[] =>
   tasks.flatMap(({ spec, slots }) => (spec.backup ? slots.map(({ slot }) => dataSetOf(spec.name, slot)) : []));
 
-/** The data of a group's member is in its owner's backups. */
+/** Adds the owners of the tasks' groups, because a member's data is in its owner's backups. */
 export const withOwners = (state: ClusterState, tasks: readonly TaskRecord[]): TaskRecord[] =>
   tasksIn(state, { kind: 'update', tasks: tasks.map(({ id }) => id) });
 
 export const writesData = (task: TaskRecord): boolean => writtenPaths(task, task.spec).length > 0;
 
-/** What these tasks write that a restore would not take back. */
+/** Names a path that one of the tasks writes and that no backup holds, if there is such a path. */
 export function whyDataIsUncovered(state: ClusterState, tasks: readonly TaskRecord[]): string | undefined {
   for (const task of tasks) {
     const { spec } = task;
@@ -99,7 +99,7 @@ export function whyNotRestorable(state: ClusterState, { backups }: Applied): str
   );
 }
 
-/** Whether the stack has the same definition, and each updated service its new or its earlier version. That outlasts `down` and `up`. */
+/** Whether the definition is unchanged, and each updated service has its new or earlier version, even after `down` and `up`. */
 function isAsLeftBy(state: ClusterState, stack: string, { applied, changes }: Update): boolean {
   const hasKnownVersion = ({ task, fingerprints, earlierPins }: Update['changes'][number]): boolean => {
     const known = [...fingerprints, ...earlierPins.map(({ fingerprint }) => fingerprint)];
@@ -114,7 +114,7 @@ export function reversibleUpdate(state: ClusterState, stack: string): Update | u
   return last && last.rollback === undefined && isAsLeftBy(state, stack, last) ? last : undefined;
 }
 
-/** It waits for a decision. A deployment of other files or images is one, and so is an update by hand. */
+/** Returns the update that waits for the user's decision. Deploying other files or images, or a manual update, ends the wait. */
 export function pausedUpdate(state: ClusterState, stack: string): Update | undefined {
   const last = endedUpdates(state, stack).findLast(({ state }) => state !== 'skipped');
   return last?.state === 'paused' && isAsLeftBy(state, stack, last) ? last : undefined;

@@ -9,7 +9,7 @@ import { writesData } from './plan.ts';
 
 // Who can reach a stack while it is closed to clients, and which data outside it the stack can reach.
 
-// Nothing else tells these from other services, so they are known by the last part of their image's name.
+// Tunnels and databases are recognized by the last part of their image's name, since nothing else identifies them.
 const TUNNELS =
   /^(cloudflared|tailscale|ngrok|frpc|newt|zrok|rathole|chisel|inlets|playit|netbird|zerotier|wireguard)\b/;
 const DATABASES =
@@ -19,7 +19,7 @@ const EXTERNAL_DATA_LABEL = 'task-org.external-data';
 
 const programOf = ({ spec }: TaskRecord): string => repositoryOf(spec.image).replace(/.*\//, '');
 
-/** It connects to a relay outside, through which clients come in. */
+/** A tunnel connects to an outside relay, through which clients reach the stack. */
 export const isTunnel = (task: TaskRecord): boolean => TUNNELS.test(programOf(task));
 
 function withDependencies(tasks: readonly TaskRecord[], roots: readonly TaskRecord[]): Set<TaskRecord> {
@@ -34,8 +34,8 @@ function withDependencies(tasks: readonly TaskRecord[], roots: readonly TaskReco
 }
 
 /**
- * Of the tasks that no new version is declared to need, those that have dependencies are `delayed` until clients are admitted. The
- * others may be needed all the same, so they start, but `offline`. Either could otherwise bring writes in from outside.
+ * Holds back the tasks that no updated service depends on, since they could bring in writes from outside. A task with dependencies
+ * is `delayed` until clients are admitted. Any other task may be an undeclared dependency, so it starts `offline`.
  */
 export function heldBack(state: ClusterState, tasks: readonly TaskRecord[], changed: readonly string[]) {
   const early = tasks.filter((task) => !(clusterSupports(state, OPERATIONS_VERSION) && isTunnel(task)));
@@ -72,7 +72,7 @@ export function exposureOf(state: ClusterState, task: TaskRecord): string | unde
   return shared && `the network ${shared.name}`;
 }
 
-/** On a reverse proxy's network, the others are applications that have nothing to do with each other. */
+/** Finds other stacks' tasks that may store this task's data. On a reverse proxy's network, only known databases count. */
 function databasesOf(state: ClusterState, task: TaskRecord): TaskRecord[] {
   if (networkMode(task.spec) !== 'bridge' || DATABASES.test(programOf(task)) || isTunnel(task)) return [];
   return networksOf(task.spec).flatMap(({ name }) => {
@@ -83,7 +83,7 @@ function databasesOf(state: ClusterState, task: TaskRecord): TaskRecord[] {
   });
 }
 
-/** The tasks outside the stack whose data these may change. Undefined if they have no data elsewhere; empty if it is outside the cluster. */
+/** Returns other stacks' tasks whose data `tasks` may change. An empty list means data outside the cluster; undefined means none. */
 export function dataElsewhere(state: ClusterState, tasks: readonly TaskRecord[]): TaskRecord[] | undefined {
   const labelOf = ({ spec }: TaskRecord): string | undefined => spec.labels[EXTERNAL_DATA_LABEL]?.toLowerCase();
   const found = new Set(tasks.flatMap((task) => (labelOf(task) === 'false' ? [] : databasesOf(state, task))));

@@ -8,7 +8,7 @@ const listed = (names: readonly string[]): string =>
 export const describeElsewhere = (tasks: readonly string[]): string =>
   tasks.length === 0 ? 'data outside the cluster' : `the data of ${listed(tasks)}, outside this stack`;
 
-/** The stack must be stopped for this: a new version that restarts would convert the restored data again. */
+/** The advice stops the stack first, because a new version that restarts would convert the restored data again. */
 export function adviseOnElsewhere(stack: string, { backups: own, elsewhere }: Applied, isRolledBack = false): string {
   const { tasks = [], backups = [] } = elsewhere ?? {};
   const compose = `task-org compose -p ${stack}`;
@@ -22,7 +22,7 @@ export function adviseOnElsewhere(stack: string, { backups: own, elsewhere }: Ap
   return `A rollback does not restore ${describeElsewhere(tasks)}. To take that back too, for all its users: ${steps.join('; ')}`;
 }
 
-/** One or two sentences, for events, alerts, the command line and the page. */
+/** Describes an update in one or two sentences, for events, alerts, the command line and the page. */
 export function describeUpdate(stack: string, { state, reason, changes, applied, rollback }: Update): string {
   const what = listed(changes.map(({ service }) => service));
   const withData = rollback?.withData && applied?.backups.length ? ', with the data from before' : '';

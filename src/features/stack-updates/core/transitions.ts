@@ -60,7 +60,7 @@ export const ApplyStep = Closed({
 
 export const PulledStep = Closed({
   action: Type.Literal('pulled'),
-  /** Normalized. */
+  /** The image's name, as `normalizeImage` returns it. */
   reference: Str(600),
   fingerprints: Type.Array(Str(32), { maxItems: MAX_PLATFORMS }),
   builtAt: Whole(),
@@ -69,7 +69,7 @@ export const PulledStep = Closed({
 export const FailStep = Closed({
   action: Type.Literal('fail'),
   reason: Reason,
-  /** Absent if a machine was lost, which says nothing about the new version. */
+  /** The task that failed. No task is named if a machine was lost, since that says nothing about the new version. */
   task: Type.Optional(StackName),
 });
 
@@ -93,11 +93,11 @@ export function save(change: Change, stack: string, next: Update, hasMoved = tru
   activeUpdates.delete(change, stack);
   if (state === 'completed')
     for (const { set, root } of applied?.elsewhere?.pinned ?? []) unpinBackup(change, set, root);
-  // A later update must not release the only backups from before this one.
+  // The backups from before this update become manual backups, so that a later update does not release them.
   if (state === 'paused' || state === 'superseded')
     for (const { set, root } of applied?.backups ?? []) disownBackup(change, set, root);
   const { history = [], failed = [] } = stackUpdates.get(change.state, stack) ?? {};
-  // Nights without a change must not push the others out.
+  // Repeated updates that changed nothing replace each other, so that they do not push real updates out of the history.
   const isRepeat = (one: Update): boolean => one.state === state && !applied && history.at(-1) === one;
   const earlier = history.filter((one) => one.id !== update.id && !isRepeat(one));
   const proven = state === 'completed' ? fingerprintsOf(update.changes) : [];
@@ -118,8 +118,8 @@ export function markFailed(change: Change, stack: string, changes: Update['chang
 }
 
 /**
- * A pull has moved the tag. Every task that runs another version of it keeps that, so that `up` and `restart` do not deploy the
- * new one without a backup of the stack.
+ * Holds the pins of every task that runs another version of a tag which a pull has moved. Otherwise `up` and `restart` would deploy
+ * the new version without a backup of the stack.
  */
 export function holdOtherVersions(
   change: Change,
@@ -138,7 +138,7 @@ export function holdOtherVersions(
 const withHold = (pins: readonly ImagePin[], builtAt: number, pulledAt: number): ImagePin[] =>
   pins.map((pin) => ({ ...pin, held: { builtAt: Math.max(builtAt, pin.held?.builtAt ?? 0), pulledAt } }));
 
-/** Keeps the newest backups of other stacks' data. Their other clients go on writing, so only a person restores those. */
+/** Pins the newest backups of other stacks' data. Only the user restores them, because other clients go on writing to that data. */
 function keepElsewhere(change: Change, tasks: readonly TaskRecord[]): NonNullable<Applied['elsewhere']> {
   const { state, by, at } = change;
   const [backups, pinned]: [Applied['backups'], Applied['backups']] = [[], []];
@@ -182,7 +182,7 @@ export function applyImages(
     const imagePins = step.images.find((one) => one.task === name)?.pins;
     if (imagePins === undefined) continue;
     const spec = { ...task.spec, imagePins };
-    // Only the pins differ, so nothing refuses it.
+    // Only the pins differ, so the task's update cannot be refused.
     taskUpdate({ ...change, isChecked: true }, { type: 'task.update', by, at, taskId: task.id, spec });
     const pins = currentPins(spec);
     changes.push({
@@ -245,7 +245,7 @@ export function fail(
   return save(change, stack, { ...update, state: 'reverting', reason: step.reason, rollback });
 }
 
-/** Returns all images, and with `withData` all data, in this one entry. */
+/** Reverts all images, and with `withData` all data, in a single log entry. */
 export function revert(change: Change, stack: string, update: Update): ApplyResult {
   const { state, at } = change;
   const { applied, rollback, changes } = update;
@@ -258,7 +258,7 @@ export function revert(change: Change, stack: string, update: Update): ApplyResu
   for (const { set, root } of rollback.withData ? applied.backups : []) continueFrom(change, set, root, why);
   for (const { task: name, earlierPins, fingerprints, builtAt } of changes) {
     const task = taskNamed(state, name);
-    // In a rolling update, its own rollout may have taken it back, or the user may have deployed a third version.
+    // In a rolling update, the task's own rollout may have reverted the image, or the user may have deployed a third version.
     if (task?.spec.imagePins?.some(({ fingerprint }) => fingerprints.includes(fingerprint)))
       revertImage({ ...change, isChecked: true }, task, withHold(earlierPins, builtAt, at), update.reason);
   }

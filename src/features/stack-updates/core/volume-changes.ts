@@ -1,16 +1,16 @@
 import { isBelow } from '../../../model/data-paths.ts';
 
 export interface ImageVolumes {
-  /** The VOLUME paths of the present image, and of the new one. */
+  /** The VOLUME paths of the present image (`before`) and of the new image (`after`). */
   readonly before: readonly string[];
   readonly after: readonly string[];
-  /** Where the task itself mounts something that lasts. */
+  /** The paths at which the task mounts a volume, a bind or a share. */
   readonly mounted: readonly string[];
-  /** Those of `before` that are known to hold no file. */
+  /** The paths in `before` that are known to hold no file. */
   readonly empty: readonly string[];
 }
 
-/** Why the new image would start without data that the present one has. */
+/** Says why the new image would start without some of the present image's data, if it would. */
 export function whyDataIsLeftBehind({ before, after, mounted, empty }: ImageVolumes): string | undefined {
   const dropped = before.filter((path) => !after.includes(path) && !empty.includes(path));
   const added = after.filter((path) => !before.includes(path) && !mounted.includes(path));

@@ -44,7 +44,7 @@ function viewUpdate(stack: string, update: Update, isLatest: boolean): UpdateVie
   return { id, state, summary, startedAt, isScheduled, changes, backups };
 }
 
-/** As if every service that can be updated had a new image. */
+/** Lists why a failed update would pause, assuming that every service that can be updated gets a new image. */
 function pauseCauses(state: ClusterState, tasks: readonly TaskRecord[]): string[] {
   const updated = tasks.filter((task) => task.spec.service !== undefined && whyExcluded(task) === undefined);
   const elsewhere = clusterSupports(state, OPERATIONS_VERSION) && dataElsewhere(state, updated);
@@ -114,7 +114,7 @@ export function updateRoutes(app: Routes, api: ApiContext): void {
   async function change(name: string, create: () => Command): Promise<UpdatesView> {
     expectVersion(api, UPDATES_VERSION, 'compose update');
     await api.driver.readCurrent();
-    // Throws for an unknown stack.
+    // This call throws for an unknown stack.
     viewUpdates(state(), name);
     await commitAndApply(api, `stack ${name}`, create());
     return viewUpdates(state(), name);

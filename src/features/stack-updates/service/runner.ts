@@ -6,7 +6,7 @@ import { backUpNewData, end, fitted, prepare, propose, report, rollBack, type Wo
 const POLL_MS = 500;
 const RETRY_MS = 5_000;
 
-/** Stacks with one schedule are pulled and stopped one after another. */
+/** Scheduled updates take turns, so that stacks with the same schedule are not all pulled and stopped at once. */
 let lastInLine: Promise<unknown> = Promise.resolve();
 
 function inTurn(work: Work, lastObstacle = 'its window has passed'): Promise<string | undefined> {
@@ -18,7 +18,7 @@ function inTurn(work: Work, lastObstacle = 'its window has passed'): Promise<str
   return done;
 }
 
-/** Carries out the state `preparing` or `reverting`, or the backup in `starting`, until the update has left it or this peer is no longer the master. */
+/** Carries out `preparing`, `reverting` or the backup in `starting`. Retries while the step is due and this peer is the master. */
 export async function carryOut(work: Work): Promise<void> {
   const { api, stack, update, signal } = work;
   const { peer } = api.driver;
@@ -51,7 +51,7 @@ export async function carryOut(work: Work): Promise<void> {
       signal.throwIfAborted();
       const { message, hint } = toTaskOrgError(cause);
       api.log.warn({ stack, error: message }, 'a step of an update failed');
-      // Each attempt may stop the stack.
+      // The attempts are limited, because each attempt may stop the stack.
       if (++failures >= UPDATE_LIMITS.attempts && isDue())
         return await giveUp([message, hint].filter(Boolean).join('; '));
       continue;

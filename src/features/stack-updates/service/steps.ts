@@ -56,7 +56,7 @@ export const fitted = (text: string): string => text.slice(0, UPDATE_LIMITS.reas
 export const end = (work: Work, state: Update['state'], reason: string): Promise<void> =>
   propose(work, { action: 'end', state, reason: fitted(reason) });
 
-/** Says what the state `preparing` is doing. */
+/** Records the progress of an update in the state `preparing`. */
 export async function report(work: Work, text: string): Promise<void> {
   const reason = fitted(text);
   if (activeUpdates.get(work.api.driver.peer.state(), work.stack)?.reason !== reason)
@@ -65,7 +65,7 @@ export async function report(work: Work, text: string): Promise<void> {
 
 const reportsOf = ({ driver: { peer }, clock }: ApiContext): Reports => peer.clusterView(clock.mono(), clock.wall());
 
-/** What has to pass before the stack is stopped. `changed`: the services that get a new image, once those are known. */
+/** Says what the update must wait for before it stops the stack. `changed` lists the services with a new image, once known. */
 export function whyWaiting(api: ApiContext, stack: string, changed?: readonly TaskRecord[]): string | undefined {
   const state = api.driver.peer.state();
   const conflict = conflictOf(state, claimOf(stack, dataElsewhere(state, changed ?? servicesOf(state, stack))));
@@ -115,7 +115,7 @@ async function pullImages(work: Work, tasks: readonly TaskRecord[]) {
   return { specs, warnings };
 }
 
-/** So that the stack is not down while its machines fetch them. Returns why the update must not go on with one of them. */
+/** Copies the images to the stack's machines before the downtime. Returns the problem if a new image would leave data behind. */
 async function deliverImages(work: Work, specs: readonly TaskSpec[]): Promise<string | undefined> {
   const { api, images, update, signal } = work;
   const { peer } = api.driver;
@@ -127,7 +127,7 @@ async function deliverImages(work: Work, specs: readonly TaskSpec[]): Promise<st
     const bring = (node: NodeId) =>
       images.bring(imageFor(spec, peer.facts().get(node)?.arch ?? ''), node, () => {}, signal);
     const deliveries = [...new Set(places.map(({ node }) => node))].map(bring);
-    // Unless its volumes have to be compared, a machine that fails here tries again at the start.
+    // A failed delivery matters only if the volumes must be compared. Otherwise the machine fetches the image when the task starts.
     await Promise.allSettled(deliveries);
     if (update.request.force || task === undefined || !writesData(task)) continue;
     await Promise.all(deliveries);
@@ -140,7 +140,7 @@ async function deliverImages(work: Work, specs: readonly TaskSpec[]): Promise<st
   return undefined;
 }
 
-/** Backs up those of the tasks that run. */
+/** Backs up the assigned replicas of the tasks that have a backup policy. */
 async function backUp({ api, signal }: Work, tasks: readonly TaskRecord[]): Promise<void> {
   for (const { spec, slots } of tasks)
     for (const { slot, state } of slots)
@@ -162,7 +162,7 @@ export async function backUpNewData(work: Work): Promise<undefined> {
   await propose(work, { action: 'back-up', newBackup: 'taken' });
 }
 
-/** Returns what it waits for, if it has to be called again. */
+/** Pulls and applies the new images. Returns an obstacle if the caller has to try again later. */
 export async function prepare(work: Work): Promise<string | undefined> {
   const { api, stack, update } = work;
   const { state } = api.driver.peer;
@@ -176,7 +176,7 @@ export async function prepare(work: Work): Promise<string | undefined> {
   const failed = retry ? [] : failedAmong(state(), stack, specs.flatMap(fingerprintsOf));
   const known = specs.filter((spec) => fingerprintsOf(spec).some((one) => failed.includes(one)));
   if (known.length > 0) {
-    // Versions that are released together may need each other. That others wait is news, and so an alert.
+    // Versions released together may need each other, so none is applied. `skipped` alerts the user that other services are held up.
     const waiting = specs.filter((spec) => !known.includes(spec)).map(({ service }) => service);
     const why = `the newest version of ${known.map(({ service }) => service).join(', ')} has failed or was undone before; --retry tries it again`;
     return void (await (waiting.length === 0

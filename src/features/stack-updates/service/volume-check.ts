@@ -15,7 +15,7 @@ import type { FeatureContext } from '../../context.ts';
 import { whyDataIsLeftBehind } from '../core/volume-changes.ts';
 import { Reason, UPDATE_LIMITS } from '../model.ts';
 
-// Compares the volumes of a task's present image with those of its next, on the machine that has both and the data.
+// Compares the volumes of a task's present and new images, on the machine that has both images and the data.
 
 const METHOD = 'update.volumes';
 const TIMEOUT_MS = 30_000;
@@ -55,7 +55,7 @@ async function checkHere(ctx: FeatureContext, { name, slot, imagePins }: Static<
   const lasting = spec.volumes.map(({ path }) => path);
   const pathsOf = (volumes: typeof after): string[] => volumes.map(({ path }) => path);
   const problem = whyDataIsLeftBehind({
-    // Without the present image, those that were recorded from it have to do.
+    // If the present image is gone, the volumes in the task's record are used instead.
     before: pathsOf(before ?? task.imageVolumes ?? []),
     after: pathsOf(after),
     mounted: [...lasting, ...hostMountTargets(spec)].map(cleanPath),
