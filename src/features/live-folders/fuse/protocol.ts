@@ -1,11 +1,11 @@
 import type { BigIntStats } from 'node:fs';
-import { OP } from '../../../model/fuse-opcodes.ts';
 import { splitFrames } from '../../../model/framing.ts';
+import { OP, struct } from '../../../adapters/host/fuse-messages.ts';
 import type { Access } from '../model.ts';
 
 // The messages of FUSE 7.31, little endian. The names in backticks are those of the kernel's `fuse.h`.
 
-export { OP };
+export { OP, struct };
 export const ROOT_ID = 1n;
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_MESSAGE_BYTES = MAX_DATA_BYTES + 4096;
@@ -24,18 +24,6 @@ export const needsReply = ({ opcode }: Request): boolean => opcode !== OP.forget
 
 /** The opcodes of unlink and rmdir fit into one byte, so only that byte is compared. */
 export const isDeletion = (message: Uint8Array): boolean => message[4] === OP.unlink || message[4] === OP.rmdir;
-
-/** Encodes a structure, padded with zeros to `bytes`. A bigint field takes 64 bits, and a number takes 32. */
-export function struct(bytes: number, ...fields: (number | bigint)[]): Buffer {
-  const out = Buffer.alloc(bytes);
-  let at = 0;
-  for (const field of fields)
-    at =
-      typeof field === 'bigint'
-        ? out.writeBigUInt64LE(BigInt.asUintN(64, field), at)
-        : out.writeUInt32LE(field >>> 0, at);
-  return out;
-}
 
 /** FUSE_ATOMIC_O_TRUNC, FUSE_BIG_WRITES and FUSE_MAX_PAGES. */
 const INIT_FLAGS = (1 << 3) | (1 << 5) | (1 << 22);

@@ -1,6 +1,6 @@
 import { readSync, writeSync } from 'node:fs';
 import { constants } from 'node:os';
-import { OP } from '../../../model/fuse-opcodes.ts';
+import { OP, struct } from '../../../adapters/host/fuse-messages.ts';
 import { MAX_VOLUME_BYTES } from '../../../model/task-replication.ts';
 import { free } from '../../../storage/chunks/free.ts';
 import type { Range, Write } from '../core/messages.ts';
@@ -28,6 +28,19 @@ export const REQUEST_MEMORY_BYTES = TABLE_BYTES + 4096 + MAX_WRITE_BYTES;
 /** Requests served in one turn of the event loop. */
 const BATCH = 16;
 const { ECONNABORTED, EIO, ENODEV, ENOSYS, EOPNOTSUPP } = constants.errno;
+
+/** `max_background` and `congestion_threshold` have 16 bits each. */
+const QUEUE_LIMITS = (2 * SLOTS) | ((2 * SLOTS) << 16);
+/** A `fuse_init_out`. Its last fields are `max_write`, `time_gran` and `max_pages`. */
+const INIT_REPLY = struct(64, 7, 31, 0, INIT_FLAGS, QUEUE_LIMITS, MAX_WRITE_BYTES, 0, MAX_WRITE_BYTES / 4096);
+/** A `fuse_attr_out`: the seconds for which it is valid, then inode and size, then mode and link count. */
+const ATTR_REPLY = Buffer.concat([
+  struct(16, 2 ** 31 - 1),
+  struct(60, 1n, BigInt(MAX_VOLUME_BYTES)),
+  struct(28, 0o100600, 1),
+]);
+/** A `fuse_statfs_out` with `bsize`, `namelen` and `frsize`. The loop driver takes its discard granularity from the block size. */
+const STATFS_REPLY = Buffer.concat([struct(40), struct(40, 4096, 255, 4096)]);
 
 export interface BlockHandlers {
   read(into: Buffer, offset: number): Promise<void>;
@@ -114,12 +127,8 @@ export class FuseDevice {
       this.#serveSlot(slot);
     } else if (opcode === OP.write) {
       const length = request.readUInt32LE(IN.size);
-      const written = Buffer.alloc(8);
-      written.writeUInt32LE(length);
-      this.#write(
-        { offset: numberAt(request, IN.offset), length, data: request.subarray(IN.data, IN.data + length) },
-        written,
-      );
+      const data = request.subarray(IN.data, IN.data + length);
+      this.#write({ offset: numberAt(request, IN.offset), length, data }, struct(8, length));
     } else if (opcode === OP.fallocate) {
       const write = { offset: numberAt(request, IN.offset), length: numberAt(request, IN.size), data: undefined };
       if (request.readUInt32LE(IN.mode) & FALLOC_PUNCH_HOLE_OR_ZERO_RANGE) this.#write(write, undefined);
@@ -162,10 +171,10 @@ export class FuseDevice {
     const request = this.#request;
     if (opcode === OP.forget || opcode === OP.batchForget || opcode === OP.interrupt)
       request.writeUInt32LE(0, IN.opcode);
-    else if (opcode === OP.init) this.#answer(request, 0, initReply());
-    else if (opcode === OP.getattr) this.#answer(request, 0, attributesReply());
+    else if (opcode === OP.init) this.#answer(request, 0, INIT_REPLY);
+    else if (opcode === OP.getattr) this.#answer(request, 0, ATTR_REPLY);
     else if (opcode === OP.open) this.#answer(request, 0, Buffer.alloc(16));
-    else if (opcode === OP.statfs) this.#answer(request, 0, statfsReply());
+    else if (opcode === OP.statfs) this.#answer(request, 0, STATFS_REPLY);
     else this.#answer(request, opcode === OP.release || opcode === OP.flush || opcode === OP.destroy ? 0 : ENOSYS);
   }
 
@@ -200,36 +209,3 @@ export function unansweredWrite({ memoryFd }: FuseHolder): Range {
 
 const isOpen = (request: Buffer): boolean => request.readUInt32LE(IN.opcode) !== 0;
 const numberAt = (bytes: Buffer, at: number): number => bytes.readUInt32LE(at) + bytes.readUInt32LE(at + 4) * 2 ** 32;
-
-/** `fuse_init_out` */
-function initReply(): Buffer {
-  const out = Buffer.alloc(64);
-  out.writeUInt32LE(7, 0);
-  out.writeUInt32LE(31, 4);
-  out.writeUInt32LE(INIT_FLAGS, 12);
-  out.writeUInt16LE(2 * SLOTS, 16); // max_background
-  out.writeUInt16LE(2 * SLOTS, 18); // congestion_threshold
-  out.writeUInt32LE(MAX_WRITE_BYTES, 20);
-  out.writeUInt16LE(MAX_WRITE_BYTES / 4096, 28); // max_pages
-  return out;
-}
-
-/** `fuse_attr_out` */
-function attributesReply(): Buffer {
-  const out = Buffer.alloc(104);
-  out.writeUInt32LE(2 ** 31 - 1, 0); // valid for this many seconds
-  out.writeUInt32LE(1, 16); // inode
-  out.writeBigUInt64LE(BigInt(MAX_VOLUME_BYTES), 24);
-  out.writeUInt32LE(0o100600, 76);
-  out.writeUInt32LE(1, 80); // links
-  return out;
-}
-
-/** `fuse_statfs_out`. The loop driver takes its discard granularity from the block size. */
-function statfsReply(): Buffer {
-  const out = Buffer.alloc(80);
-  out.writeUInt32LE(4096, 40);
-  out.writeUInt32LE(255, 44); // longest name
-  out.writeUInt32LE(4096, 48);
-  return out;
-}

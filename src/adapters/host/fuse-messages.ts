@@ -28,3 +28,15 @@ export const OP = {
   fallocate: 43,
   statx: 52,
 } as const;
+
+/** Encodes a structure, padded with zeros to `bytes`. A bigint field takes 64 bits, and a number takes 32. */
+export function struct(bytes: number, ...fields: (number | bigint)[]): Buffer {
+  const out = Buffer.alloc(bytes);
+  let at = 0;
+  for (const field of fields)
+    at =
+      typeof field === 'bigint'
+        ? out.writeBigUInt64LE(BigInt.asUintN(64, field), at)
+        : out.writeUInt32LE(field >>> 0, at);
+  return out;
+}
