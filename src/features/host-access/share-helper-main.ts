@@ -3,6 +3,7 @@ import { statfs } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { getSystemErrorName } from 'node:util';
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
+import { answerRequests } from '../../adapters/process/request-process.ts';
 import { examineNow } from './examine.ts';
 import type { HelperAnswer, HelperRequest } from './share-helper.ts';
 
@@ -55,12 +56,8 @@ async function answer(request: HelperRequest): Promise<HelperAnswer> {
 }
 
 if (isMainThread) {
-  process.on('message', async ({ id, request }: { id: number; request: HelperRequest }) => {
-    const failed = ({ code = 'EIO' }: NodeJS.ErrnoException): HelperAnswer => ({ kind: 'failed', cause: code });
-    process.send?.({ id, answer: await answer(request).catch(failed) }, () => {});
-  });
-  // An orderly exit would wait for the threads that hang.
-  process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
+  const failed = ({ code = 'EIO' }: NodeJS.ErrnoException): HelperAnswer => ({ kind: 'failed', cause: code });
+  answerRequests((request: HelperRequest) => answer(request).catch(failed));
 } else {
   const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
   const { signature, args } = workerData as SystemCall;

@@ -1,5 +1,4 @@
-import { type ChildProcess, fork } from 'node:child_process';
-import { fileURLToPath } from 'node:url';
+import { RequestProcess } from '../../adapters/process/request-process.ts';
 import type { FailedPath, FoundPath, PathQuestion } from './examine.ts';
 
 // A system call on a hanging share may never return, and then keeps its process from ending, even after SIGKILL. So the agent
@@ -28,31 +27,19 @@ const IDLE_MS = 60_000;
 /** The size of the helper's thread pool. Each hanging call occupies a thread. */
 const THREADS = 128;
 const HANGING: FailedPath = { kind: 'failed', cause: 'hanging' };
-const PROGRAM = fileURLToPath(
-  new URL(import.meta.url.endsWith('.ts') ? './share-helper-main.ts' : './share-helper.js', import.meta.url),
+const NO_HELPER: FailedPath = { kind: 'failed', cause: 'ECHILD' };
+const PROGRAM = new URL(
+  import.meta.url.endsWith('.ts') ? './share-helper-main.ts' : './share-helper.js',
+  import.meta.url,
 );
 
-const pending = new Map<number, { readonly key: string; isOverdue: boolean; settle(answer: HelperAnswer): void }>();
-let helper: ChildProcess | undefined;
+const pending = new Set<{ readonly key: string; isOverdue: boolean }>();
+let helper: RequestProcess<HelperRequest, HelperAnswer> | undefined;
 let idleTimer: NodeJS.Timeout | undefined;
-let nextId = 0;
 
-function startHelper(): ChildProcess {
-  const child = fork(PROGRAM, {
-    execArgv: [],
-    cwd: '/',
-    stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
-    env: { UV_THREADPOOL_SIZE: String(THREADS) },
-  });
-  const onEnd = (): void => {
-    if (helper !== child) return;
-    helper = undefined;
-    for (const { settle } of pending.values()) settle({ kind: 'failed', cause: 'ECHILD' });
-  };
-  child.on('error', onEnd).on('disconnect', onEnd).unref();
-  child.on('message', ({ id, answer }: { id: number; answer: HelperAnswer }) => pending.get(id)?.settle(answer));
-  child.channel?.unref();
-  return child;
+async function send(request: HelperRequest): Promise<HelperAnswer | undefined> {
+  helper ??= new RequestProcess(PROGRAM, () => (helper = undefined), { UV_THREADPOOL_SIZE: String(THREADS) });
+  return await helper.ask(request);
 }
 
 /** Never rejects. While a call hangs, further calls with its `key` fail at once, so that one share cannot take all threads. */
@@ -60,24 +47,18 @@ export function askHelper(key: string, request: HelperRequest): Promise<HelperAn
   if ([...pending.values()].some((call) => call.key === key && call.isOverdue)) return Promise.resolve(HANGING);
   clearTimeout(idleTimer);
   return new Promise((resolve) => {
-    const id = nextId++;
+    const call = { key, isOverdue: false };
     const timer = setTimeout(() => {
       call.isOverdue = true;
       resolve(HANGING);
     }, HANG_MS);
-    const settle = (answer: HelperAnswer): void => {
+    const settle = (answer: HelperAnswer = NO_HELPER): void => {
       clearTimeout(timer);
-      pending.delete(id);
-      if (pending.size === 0) idleTimer = setTimeout(() => helper?.connected && helper.disconnect(), IDLE_MS).unref();
+      pending.delete(call);
+      if (pending.size === 0) idleTimer = setTimeout(() => helper?.end(), IDLE_MS).unref();
       resolve(answer);
     };
-    const call = { key, isOverdue: false, settle };
-    pending.set(id, call);
-    try {
-      helper ??= startHelper();
-      helper.send({ id, request });
-    } catch {
-      settle({ kind: 'failed', cause: 'ECHILD' });
-    }
+    pending.add(call);
+    send(request).then(settle, () => settle());
   });
 }

@@ -3,9 +3,10 @@ import { lookup } from 'node:dns/promises';
 import { realpath } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { readMounts } from '../../../adapters/host/mounts.ts';
+import { answerRequests } from '../../../adapters/process/request-process.ts';
 import type { StoreReply } from '../../../model/tie-breaker.ts';
 import { fileStore, LOCAL_FILES } from './files.ts';
-import { type HelperRequest, RECORD_BYTES, type RecordStore, type StoreAccess } from './types.ts';
+import { RECORD_BYTES, type RecordStore, type StoreAccess, type StoreCall } from './types.ts';
 
 // The helper process that talks to one store. A call on a hanging share may never return, so the agent makes none itself.
 // Its start counts against the first request's time limit, so it loads only what its kind of store needs.
@@ -35,7 +36,7 @@ async function locate({ location }: StoreAccess): Promise<string | null> {
   return mayHangAt(path) ? options.flatMap((option) => /^addr=(.+)/.exec(option)?.[1] ?? []).join(' ') : null;
 }
 
-async function perform(access: StoreAccess, request: HelperRequest): Promise<string | null> {
+async function perform({ access, request }: StoreCall): Promise<string | null> {
   if (request.op === 'locate') return await locate(access);
   opened ??= open(access);
   const store = await opened;
@@ -57,9 +58,4 @@ const describe = ({ message, code = 'it has failed' }: NodeJS.ErrnoException): S
   error: (message.replace(/, \w+ '.*/s, '') || code).slice(0, RECORD_BYTES),
 });
 
-process.on('message', async ({ id, access, request }: { id: number; access: StoreAccess; request: HelperRequest }) => {
-  const reply = await perform(access, request).then((value) => ({ value }), describe);
-  process.send?.({ id, reply }, () => {});
-});
-// An orderly exit would wait for the threads that hang.
-process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
+answerRequests((call: StoreCall) => perform(call).then((value) => ({ value }), describe));

@@ -24,3 +24,4 @@ export interface StoreAccess extends StoreConnection {
 
 /** `locate` is answered with the server's addresses, separated by spaces, or with null for a local disk. */
 export type HelperRequest = StoreRequest | { readonly op: 'make-folder' } | { readonly op: 'locate' };
+export type StoreCall = { readonly access: StoreAccess; readonly request: HelperRequest };
