@@ -5,25 +5,23 @@ import { defineCommand } from '../../core/state/descriptors.ts';
 import { ALL_MACHINES, GRANTS_VERSION, GrantEntry, grantsOf, hostGrants } from '../../core/state/host-grants.ts';
 import { hostPins, pinPaths, recordPin } from '../../core/state/host-pins.ts';
 import { OK, refused } from '../../core/state/results.ts';
+import { Closed } from '../../model/closed.ts';
 import { HOST_ACCESS_LIMITS } from '../../model/host-access.ts';
 import { HOST_PATHS_VERSION } from '../../model/host-paths.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { CLOSED, NodeIdSchema, Null, Str, Whole } from '../../model/record-schemas.ts';
+import { NodeIdSchema, Null, Str, Whole } from '../../model/record-schemas.ts';
 import { AbsolutePath } from '../../model/task-container.ts';
 
 /** The operator says which machine has the data that a task writes. The task need not exist yet. */
 export const pinTask = defineCommand({
   name: 'host-paths.pin',
   since: HOST_PATHS_VERSION,
-  schema: Type.Object(
-    {
-      task: Str(63),
-      replicas: Whole(0, LIMITS.replicasPerTask),
-      node: NodeIdSchema,
-      paths: Type.Array(AbsolutePath(''), { maxItems: 64 }),
-    },
-    CLOSED,
-  ),
+  schema: Closed({
+    task: Str(63),
+    replicas: Whole(0, LIMITS.replicasPerTask),
+    node: NodeIdSchema,
+    paths: Type.Array(AbsolutePath(''), { maxItems: 64 }),
+  }),
   apply: (change, { task, replicas, node, paths }) => {
     if (!change.state.peers.has(node)) return refused('not_found', `no machine ${node}`);
     for (let slot = 0; slot < replicas; slot++) pinPaths(change, { task, slot, node }, paths);
@@ -37,15 +35,12 @@ const MAX_GRANTS = HOST_ACCESS_LIMITS.grantsPerRecord;
 export const changeGrants = defineCommand({
   name: 'host-grants.change',
   since: GRANTS_VERSION,
-  schema: Type.Object(
-    {
-      action: Type.Enum(['add', 'remove']),
-      node: Null(NodeIdSchema),
-      entries: Type.Array(GrantEntry, { maxItems: MAX_GRANTS }),
-      isLocal: Type.Boolean(),
-    },
-    CLOSED,
-  ),
+  schema: Closed({
+    action: Type.Enum(['add', 'remove']),
+    node: Null(NodeIdSchema),
+    entries: Type.Array(GrantEntry, { maxItems: MAX_GRANTS }),
+    isLocal: Type.Boolean(),
+  }),
   apply: (change, { action, node, entries, isLocal }) => {
     const subject = node === null ? 'all machines' : change.state.peers.get(node)?.name;
     if (subject === undefined) return refused('not_found', `no machine ${node}`);

@@ -8,9 +8,7 @@ import {
 } from '../../core/state/key-rotations.ts';
 import { tieBreakers } from '../../core/state/tie-breaker.ts';
 import type { ClusterState } from '../../core/state/types.ts';
-import { clusterSupports } from '../../model/cluster-version.ts';
-import { TaskOrgError } from '../../model/errors.ts';
-import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf, expectVersion } from '../../services/api/context.ts';
 import { fields, route } from '../../services/api/openapi.ts';
 import { viewNode } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
@@ -68,10 +66,12 @@ async function view(api: ApiContext): Promise<RotationView> {
 
 async function rotate(api: ApiContext, recoveryKey: unknown): Promise<RotationView> {
   expectOk(await api.driver.readCurrent(), WHAT);
-  if (!clusterSupports(api.driver.peer.state(), KEY_ROTATION_VERSION))
-    throw new TaskOrgError('refused', 'rotating the keys needs this release on every machine', {
-      hint: 'finish the upgrade; task-org node ls shows the releases',
-    });
+  expectVersion(
+    api,
+    KEY_ROTATION_VERSION,
+    'rotating the keys',
+    'finish the upgrade; task-org node ls shows the releases',
+  );
   const state = api.driver.peer.state();
   const key = api.random.bytes(32);
   const number = keyRotations.all(state).size + 1;

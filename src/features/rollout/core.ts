@@ -7,7 +7,7 @@ import { rolloutOperations } from './core/operations.ts';
 
 export { revertImage } from './core/commands.ts';
 export { isServing } from './core/controller.ts';
-export { BRANCHES_NEEDED, noteOtherVersion, writtenPaths } from './core/data-risk.ts';
+export { lacksRoomForBranches, noteOtherVersion, uncoveredPaths, writtenPaths } from './core/data-risk.ts';
 export { disownBackup, historyOf, keepOwnBackups, previousRevision, revisionOf, unpinBackup } from './core/history.ts';
 
 export const rolloutCore: FeatureCore = {

@@ -12,6 +12,9 @@ export const UPDATE_DEFAULTS = { monitorMs: 60_000, waitTimeoutMs: 300_000, wind
 
 export const Names = Type.Array(StackName, { maxItems: STACK_LIMITS.services });
 export const Reason = Str(UPDATE_LIMITS.reasonLength);
+/** Cuts a text to the length of a `Reason`, or to a share of that length. */
+export const fitted = (text: string, share = 1): string =>
+  text.slice(0, UPDATE_LIMITS.reasonLength * share).toWellFormed();
 const Ms = (minimum: number, description: string) => Type.Integer({ minimum, maximum: MAX_UPDATE_MS, description });
 
 export const Timing = Closed({
@@ -153,6 +156,12 @@ export const UpdatesView = Type.Object({
 export type UpdatesView = Static<typeof UpdatesView>;
 
 export const isUnderWay = ({ state }: Pick<Update, 'state'>): boolean => ACTIVE_STATES.some((one) => one === state);
+
+/** Whether the update is still in the attempt and state that a step was decided on. */
+export const isAt = (
+  update: Update | undefined,
+  { id, attempt, state }: Pick<Update, 'id' | 'attempt' | 'state'>,
+): boolean => update?.id === id && update.attempt === attempt && update.state === state;
 
 /** Whether the master's service has to carry out the update's present step. The controller decides all other steps. */
 export const hasWork = ({ state, applied }: Update): boolean =>

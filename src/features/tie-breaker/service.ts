@@ -4,13 +4,12 @@ import { peerName } from '../../core/state/peer-name.ts';
 import { setTieBreaker, TieBreakerRecord, tieBreakerOf } from '../../core/state/tie-breaker.ts';
 import { pollUntil } from '../../driver/retry.ts';
 import { encodeCbor, readMessage } from '../../model/cbor.ts';
-import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { Closed, checker, Null, Str } from '../../model/record-schemas.ts';
 import { locationUrl, type StoreConnection } from '../../model/store-location.ts';
 import { LOCATIONS_HINT, TIE_BREAKER_VERSION, TieBreakerView } from '../../model/tie-breaker.ts';
-import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../services/api/context.ts';
+import { type ApiContext, commitAndApply, expectOk, metaOf, expectVersion } from '../../services/api/context.ts';
 import { fields, route } from '../../services/api/openapi.ts';
 import { isThere } from '../../services/api/task-data.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
@@ -105,10 +104,7 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
       throw new TaskOrgError('refused', 'a tie-breaker is tested by two machines, and only this one is up', {
         hint: 'start the other machine, or join one with task-org token',
       });
-    if (!clusterSupports(peer.state(), TIE_BREAKER_VERSION))
-      throw new TaskOrgError('refused', 'a tie-breaker needs this release on every machine', {
-        hint: 'finish the upgrade; task-org node ls shows the releases',
-      });
+    expectVersion(api, TIE_BREAKER_VERSION, 'a tie-breaker', 'finish the upgrade; task-org node ls shows the releases');
     if (isTesting) throw new TaskOrgError('busy', 'another tie-breaker is being tested', { retryable: true });
     const random = (bytes: number): string => Buffer.from(ctx.random.bytes(bytes)).toString('hex');
     const store = {

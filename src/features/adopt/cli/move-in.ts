@@ -5,7 +5,7 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { printWarnings, shortId } from '../../../terminal/output.ts';
 import { type KeptBackup, loadProjectTools, type Prepared } from '../../compose/client.ts';
-import type { DeployView, StackDetail } from '../../compose/schemas.ts';
+import type { StackDetail } from '../../compose/schemas.ts';
 import { allowHere, allowOnAll } from '../../host-access/client.ts';
 import { copyToSecondMachine } from '../../images/client.ts';
 import { deliverMounts, expectUnused } from '../../mounts/client.ts';
@@ -18,12 +18,12 @@ import { type AdoptionResult, settleAdoption } from '../moves/settle-adoption.ts
 import type { SettleContext } from '../moves/settle.ts';
 import { takenFrom } from '../plan/copies.ts';
 import { recordNeeds } from '../plan/needs.ts';
-import type { Plan } from '../plan/plan.ts';
+import { recordOriginals } from '../plan/originals.ts';
+import { type Plan, previewStart } from '../plan/plan.ts';
 import type { LocalPeer } from '../schemas.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 import { type CopiedData, copyAhead, whileDiskLasts } from './copy-data.ts';
 import { say, whileUnavailable } from './local-move.ts';
-import { recordOriginals } from '../plan/originals.ts';
 
 // Carries out a plan. README.md has the steps, and what an interruption of each leaves.
 
@@ -137,9 +137,8 @@ async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<vo
 
 /** Copies the images to a second machine. A dry run of the deployment comes first, so that a refusal costs no downtime. */
 async function provideImages(client: ApiClient, { name, prepared, request }: Plan): Promise<void> {
-  const adoption = { step: 'start', attempt: '', basis: '' };
   const { blocked, steps } = await whileUnavailable(() =>
-    client.json<DeployView>('PUT', `/v1/stacks/${name}`, { ...prepared.request, ...request, adoption, dryRun: true }),
+    previewStart(client, name, { ...prepared.request, ...request }),
   );
   if (blocked !== undefined) throw new TaskOrgError('refused', blocked);
   for (const [image, [step]] of Map.groupBy(steps, ({ pinnedImage }) => pinnedImage))

@@ -53,10 +53,8 @@ export class Mirror {
    * Copies while files change or vanish, and flushes the target. `onProgress` gets the bytes that this pass has copied or compared
    * so far. Throws disk_full, aborted, not_found, or store_failed for an I/O error.
    */
-  async copyAhead(signal: AbortSignal, onProgress: (bytes: number) => void): Promise<{ ms: number }> {
-    const startedAt = performance.now();
-    await this.#run('copyAhead', signal, onProgress);
-    return { ms: performance.now() - startedAt };
+  copyAhead(signal: AbortSignal, onProgress: (bytes: number) => void): Promise<void> {
+    return this.#run('copyAhead', signal, onProgress);
   }
 
   /** Copies, flushes and verifies after the writers have stopped. Throws like `copyAhead`, or busy if a file is still written. */

@@ -1,6 +1,6 @@
 import type Docker from 'dockerode';
 import { isUnset, type Keys, namespaceOf, type Source } from './compose-options.ts';
-import { portBindings } from './inspection.ts';
+import { portBindings, isAnonymous } from './inspection.ts';
 
 // The Compose keys for a container's ports, mounts and networks. Pure.
 
@@ -9,8 +9,6 @@ export interface Resources {
   readonly volumes: Record<string, Keys>;
   readonly networks: Record<string, Keys>;
 }
-
-const ANONYMOUS_VOLUME = /^[0-9a-f]{64}$/;
 
 /** A random host port is written as the port that Docker chose, except for replicas, which cannot share a port. */
 export function portsOf({ container }: Source, hasReplicas: boolean): string[] {
@@ -40,7 +38,7 @@ export function mountKeys(source: Source, { volumes }: Resources): Keys {
     const isShared = containers.some(
       (other) => other.service !== service && other.container.Mounts.some(({ Name }) => Name === name),
     );
-    if (ANONYMOUS_VOLUME.test(name) && !isShared && driver === 'local') return undefined;
+    if (isAnonymous(name) && !isShared && driver === 'local') return undefined;
     const key = keyOf(project, name, volumes);
     const options = settings?.find(({ Source }) => Source === name)?.VolumeOptions?.DriverConfig?.Options;
     const isPlain = driver === 'local' && isUnset(options);

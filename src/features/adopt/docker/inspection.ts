@@ -26,3 +26,5 @@ export const portBindings = (ports: Docker.PortMap | null | undefined) =>
       target,
     })),
   );
+
+export const isAnonymous = (volume: string | undefined): boolean => /^[0-9a-f]{64}$/.test(volume ?? '');

@@ -1,19 +1,20 @@
 import { mkdir } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import type Docker from 'dockerode';
+import { isBranch, LABEL } from '../../../adapters/docker/container-spec.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import type { Project } from '../../compose/client.ts';
 import { expectUnused } from '../../mounts/client.ts';
+import { keepOwnFiles } from '../docker/container-files.ts';
 import { engine, isOurs } from '../docker/containers.ts';
+import { isAnonymous } from '../docker/inspection.ts';
 import { isRunning, isServiceOf, listContainers, nameOf, projectOf } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
 import { arrange, type Place, placeOfPath, placeOfVolume } from './destinations.ts';
 import { containersOf, runCompose } from './docker-project.ts';
 import type { EjectPlan } from './plan.ts';
 import type { EjectMove } from './schemas.ts';
-import { isBranch, LABEL } from '../../../adapters/docker/container-spec.ts';
-import { keepOwnFiles } from '../docker/container-files.ts';
 
 // Has Compose create the containers while the cluster still runs the stack. Docker never starts such a container by itself.
 
@@ -73,7 +74,7 @@ export async function createProject(
       await keepOwnFiles(old, project.directory, say);
       await container.remove();
       for (const { Name = '', Destination } of old.Mounts)
-        if (/^[0-9a-f]{64}$/.test(Name)) say(`the older files of ${Destination} in ${name} stay in the volume ${Name}`);
+        if (isAnonymous(Name)) say(`the older files of ${Destination} in ${name} stay in the volume ${Name}`);
     } else {
       await container.update({ RestartPolicy: { Name: 'no' } });
       await container.rename({ name: `${name}-before-eject-${stamp}` });

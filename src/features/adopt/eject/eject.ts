@@ -7,19 +7,20 @@ import { confirm } from '../../../terminal/confirm.ts';
 import { bytes, print, printWarnings } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
+import type { StackDetail } from '../../compose/schemas.ts';
 import { mountedHere, mountFolder, unmountFolder } from '../../live-folders/client.ts';
 import { listChanges, requireLocalPeer, say, whileUnavailable, withJournal } from '../cli/local-move.ts';
+import { nameOf } from '../docker/inventory.ts';
 import type { SettleContext } from '../moves/context.ts';
+import { withHint } from '../plan/find-project.ts';
+import { readHostScripts, type ScriptLine, wordsIn } from '../plan/host-scripts.ts';
+import { isAbout } from '../plan/script-advice.ts';
 import { machineName } from '../plan/space.ts';
 import { createProject, findOldContainers } from './create-project.ts';
 import { findCompose } from './docker-project.ts';
 import { type EjectPlan, planEject } from './plan.ts';
 import type { EjectMove, Progress } from './schemas.ts';
 import { type EjectResult, settleEjection } from './settle.ts';
-import { nameOf } from '../docker/inventory.ts';
-import { readHostScripts, type ScriptLine, wordsIn } from '../plan/host-scripts.ts';
-import type { StackDetail } from '../../compose/schemas.ts';
-import { isAbout } from '../plan/script-advice.ts';
 import { findTakenDirectories } from './taken-directories.ts';
 
 export interface EjectFlags {
@@ -40,7 +41,8 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
   if ((await stat(peer.dataDir)).uid !== 0)
     throw new TaskOrgError('refused', 'eject needs a peer that runs as root, to keep the owners of files');
   const tools = await loadProjectTools();
-  const loaded = loadFiles(() => tools.loadProject(tools.localOptions(flags)));
+  const hint = "Docker needs the project's files: copy them here and run this in their folder, or name them with -f";
+  const loaded = withHint(hint, () => tools.loadProject(tools.localOptions(flags)));
   const { name } = loaded;
   const isJson = flags.format === 'json';
   const run = async (ctx?: SettleContext, interrupted = new AbortController().signal): Promise<void> => {
@@ -85,7 +87,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     if (ctx === undefined) return isJson ? print(JSON.stringify(summary)) : undefined;
     await confirm(`Eject ${name}?`, flags.yes);
     const services = [...project.services.keys()];
-    const move = {
+    const move: EjectMove = {
       kind: 'eject',
       step: 'copying',
       layout: plan.layout,
@@ -93,10 +95,8 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       copies: [],
       start: flags.start,
       compose,
-    } as const;
-    const result = await withoutLiveFolders(client, name, () =>
-      carryOut(ctx, project, plan, { ...move, copies: [] }, flags, interrupted),
-    );
+    };
+    const result = await withoutLiveFolders(client, name, () => carryOut(ctx, project, plan, move, flags, interrupted));
     if (isJson) print(JSON.stringify({ ...summary, ...result }));
     else for (const { label, path } of result.older) print(escapeLine(`the older files of ${label} are in ${path}`));
     if (result.failure !== undefined) throw notStarted(name, result);
@@ -156,16 +156,6 @@ async function withoutLiveFolders(
       await mountFolder(client, { directory, task, path }).catch((error: Error) =>
         printWarnings([`${directory} is not live again: ${error.message}`]),
       );
-  }
-}
-
-function loadFiles(load: () => Project): Project {
-  try {
-    return load();
-  } catch (cause) {
-    if (!(cause instanceof TaskOrgError) || cause.details.length > 0) throw cause;
-    const hint = "Docker needs the project's files: copy them here and run this in their folder, or name them with -f";
-    throw new TaskOrgError(cause.code, cause.message, { cause, hint });
   }
 }
 

@@ -1,4 +1,4 @@
-import { lstat, opendir, realpath, statfs } from 'node:fs/promises';
+import { lstat, opendir, realpath } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { createImageCatalog } from '../../../adapters/docker/images/image-catalog.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
@@ -6,18 +6,19 @@ import { imageVolumeAt } from '../../../model/data-paths.ts';
 import { ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
 import { isDataPath } from '../../../model/host-paths.ts';
 import { formerImageName } from '../../../model/image-reference.ts';
-import { quoteWord } from '../../../model/shell-words.ts';
 import { isImageVolumePart } from '../../../model/image-volumes.ts';
+import { quoteWord } from '../../../model/shell-words.ts';
 import { isOnLan } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { bytes } from '../../../terminal/output.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
+import { realDirectory } from '../../live-folders/client.ts';
 import { isLiveFolder, prepareMounts } from '../../mounts/client.ts';
 import type { MountPlan } from '../../mounts/document.ts';
 import { engine } from '../docker/containers.ts';
-import type { StoredVolume, Survey } from './schemas.ts';
-import { realDirectory } from '../../live-folders/client.ts';
+import { freeBytesAt } from '../plan/space.ts';
 import { absentDisks } from './disks.ts';
+import type { StoredVolume, Survey } from './schemas.ts';
 import type { TakenDirectories } from './taken-directories.ts';
 
 // Matches the cluster's data with the mounts of the project's files. Changes nothing.
@@ -68,8 +69,8 @@ export const refusalFor = (obstacles: readonly Obstacle[]): TaskOrgError =>
 
 /** Whether the path is a file, or a directory with entries. */
 export async function hasContent(path: string): Promise<boolean> {
-  if (!(await lstat(path).catch(ignoreEnoent))?.isDirectory())
-    return (await lstat(path).catch(ignoreEnoent)) !== undefined;
+  const found = await lstat(path).catch(ignoreEnoent);
+  if (!found?.isDirectory()) return found !== undefined;
   for await (const _ of await opendir(path)) return true;
   return false;
 }
@@ -204,16 +205,14 @@ async function expectSpace(copies: readonly PlannedCopy[]): Promise<void> {
   for (const { from, to } of copies) {
     let path = to.kind === 'path' ? to.path : join(DockerRootDir, 'volumes');
     while (!(await realpath(path).catch(ignoreEnoent)) || (await isLiveFolder(path))) path = dirname(path);
-    const [{ dev }, { bavail, bsize }] = [await lstat(await realpath(path)), await statfs(path)];
+    const [{ dev }, free] = [await lstat(await realpath(path)), await freeBytesAt(path)];
     const needed = (neededByDevice.get(dev) ?? 0) + from.sizeBytes;
     neededByDevice.set(dev, needed);
-    if (needed > bavail * bsize)
+    if (needed > free)
       throw new TaskOrgError(
         'disk_full',
-        `the disk of ${path} has ${bytes(bavail * bsize)} free, and needs at least ${bytes(needed)}`,
-        {
-          hint: 'free some space, or eject on another machine; nothing was changed',
-        },
+        `the disk of ${path} has ${bytes(free)} free, and needs at least ${bytes(needed)}`,
+        { hint: 'free some space, or eject on another machine; nothing was changed' },
       );
   }
 }

@@ -1,12 +1,13 @@
 import { realpath, stat } from 'node:fs/promises';
 import { relative, resolve } from 'node:path';
+import { readMounts } from '../../../adapters/host/mounts.ts';
 import { hasErrno, ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
+import { isWithin } from '../../../model/host-access.ts';
 import { loadProjectTools, type Project } from '../../compose/client.ts';
 import { inspectPath, isNetwork } from '../../host-access/client.ts';
+import { isAnonymous } from '../docker/inspection.ts';
 import type { ServiceContainer } from '../docker/inventory.ts';
 import type { FoundBind } from './bind-fates.ts';
-import { readMounts } from '../../../adapters/host/mounts.ts';
-import { isWithin } from '../../../model/host-access.ts';
 
 // Finds a project's data on this machine, from its Compose files and its containers' mounts.
 
@@ -16,7 +17,6 @@ export const realPathOf = (path: string): Promise<string> =>
     if (!hasErrno(error, 'ENOENT', 'ENOTDIR')) throw error;
     return path;
   });
-export const isAnonymous = (volume: string | undefined): boolean => /^[0-9a-f]{64}$/.test(volume ?? '');
 
 export async function findBinds(project: Project): Promise<FoundBind[]> {
   const { declaredBindKind, sortMounts } = await loadProjectTools();

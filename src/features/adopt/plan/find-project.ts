@@ -6,6 +6,7 @@ import { isWithin } from '../../../model/host-access.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import { type LoadOptions, loadProjectTools } from '../../compose/client.ts';
+import type { AdoptFlags } from '../cli/adopt-flags.ts';
 import { composeFileOf } from '../docker/compose-file.ts';
 import { COMPOSE, engine, isOurs } from '../docker/containers.ts';
 import { inspectAll, isServiceOf, nameOf, projectOf, type ServiceContainer } from '../docker/inventory.ts';
@@ -20,10 +21,7 @@ export interface FoundProject {
   readonly generated?: { readonly path: string; readonly text: string; readonly differences: readonly string[] };
 }
 
-interface Files {
-  readonly file: readonly string[];
-  readonly envFile: readonly string[];
-}
+type Files = Pick<AdoptFlags, 'file' | 'envFile'>;
 
 const labelOf = (info: Docker.ContainerInfo | undefined, key: string): string =>
   info?.Labels[`${COMPOSE}project.${key}`] ?? '';
@@ -68,6 +66,16 @@ export async function findProject(
   return { name, options: localOptions({ ...files, projectName: name }), containers: [] };
 }
 
+/** Runs `load`, and gives its error the hint unless the error names fields of a Compose file. */
+export function withHint<T>(hint: string, load: () => T): T {
+  try {
+    return load();
+  } catch (cause) {
+    if (!(cause instanceof TaskOrgError) || cause.details.length > 0) throw cause;
+    throw new TaskOrgError(cause.code, cause.message, { cause, hint });
+  }
+}
+
 /** The containers' labels take precedence over the Compose file, because the project may have been started with `-p` or `-f`. */
 export async function nameOfThisFolder(all: readonly Docker.ContainerInfo[], files: Files): Promise<string> {
   const { findProjectName, localOptions } = await loadProjectTools();
@@ -78,14 +86,8 @@ export async function nameOfThisFolder(all: readonly Docker.ContainerInfo[], fil
       hint: 'name one: task-org adopt PROJECT',
     });
   if (here[0] !== undefined) return here[0];
-  let name: string;
-  try {
-    name = findProjectName(localOptions(files));
-  } catch (cause) {
-    if (!(cause instanceof TaskOrgError) || cause.details.length > 0) throw cause;
-    const hint = "run this in the project's folder, or name the project: task-org adopt PROJECT";
-    throw new TaskOrgError(cause.code, cause.message, { cause, hint });
-  }
+  const hint = "run this in the project's folder, or name the project: task-org adopt PROJECT";
+  const name = withHint(hint, () => findProjectName(localOptions(files)));
   const elsewhere = labelOf(
     all.find((info) => isServiceOf(name, info)),
     'working_dir',

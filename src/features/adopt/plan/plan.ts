@@ -62,7 +62,7 @@ export async function planAdoption(
   all: readonly Docker.ContainerInfo[],
   flags: AdoptFlags,
 ): Promise<Plan> {
-  const { fetchAdoption, joinDockerNetworks, keepLiveBinds, kindLines, loadProject, prepare, stackRoute } =
+  const { fetchAdoption, joinDockerNetworks, keepLiveBinds, kindLines, loadProject, prepare } =
     await loadProjectTools();
   const adoption = await fetchAdoption(client, found.name);
   const earlier = await earlierData(client, peer, found.name, adoption);
@@ -127,13 +127,7 @@ export async function planAdoption(
     keepStopped: notToStart(prepared, containers, flags.all === true),
     ...(fates.some(({ as, bind }) => (as === 'host' || as === 'pinned') && bind.isWritten) && { bindsOn: peer.id }),
   };
-  const adoptionStep = { step: 'start', attempt: '', basis: '' };
-  const preview = await client.json<DeployView>('PUT', stackRoute(found.name), {
-    ...prepared.request,
-    ...request,
-    adoption: adoptionStep,
-    dryRun: true,
-  });
+  const preview = await previewStart(client, found.name, { ...prepared.request, ...request });
   const allow = await allowNeeds(client, prepared.draft.tasks);
   const orphans = found.containers.filter((one) => !containers.includes(one));
   const { others } = ctx;
@@ -167,6 +161,12 @@ export async function planAdoption(
         ? await machineName(client, adoption.node)
         : undefined,
   };
+}
+
+/** A dry run of the deployment that starts the services. */
+export function previewStart(client: ApiClient, name: string, request: Prepared['request']): Promise<DeployView> {
+  const adoption = { step: 'start', attempt: '', basis: '' };
+  return client.json('PUT', `/v1/stacks/${encodeURIComponent(name)}`, { ...request, adoption, dryRun: true });
 }
 
 async function earlierData(

@@ -7,7 +7,7 @@ import { isIngress } from '../../../model/task-network.ts';
 import { loadProjectTools } from '../../compose/client.ts';
 import { estimateLastPassMs, type TreeSize } from '../copy/mirror.ts';
 import { type BindFate, staysOnHost } from './bind-fates.ts';
-import { isAnonymous } from './find-mounts.ts';
+import { isAnonymous } from '../docker/inspection.ts';
 import type { Plan } from './plan.ts';
 import { spaceNeeded } from './space.ts';
 import { waitingServices } from './waiting.ts';

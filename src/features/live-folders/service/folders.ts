@@ -4,11 +4,12 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as delay } from 'node:timers/promises';
-import { liveMounts } from '../../../adapters/host/mounts.ts';
 import { writeWhole } from '../../../adapters/data-dir/data-dir.ts';
+import { liveMounts } from '../../../adapters/host/mounts.ts';
 import { RELEASE } from '../../../adapters/host/own-release.ts';
 import { groupOwner } from '../../../core/state/groups.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
+import { serialQueue } from '../../../driver/serial-queue.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { ignoreEnoent, TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
@@ -24,6 +25,7 @@ import { allowsTarget } from '../../host-access/service.ts';
 import { CHOICES_VERSION, recordLive } from '../../mounts/core.ts';
 import { mayBeBindOf } from '../../mounts/document.ts';
 import { release } from '../fuse/mount-point.ts';
+import { isDeletion, MAX_MESSAGE_BYTES } from '../fuse/protocol.ts';
 import {
   FILES,
   type Folder,
@@ -34,10 +36,9 @@ import {
   type MountRequest,
   type MountStatus,
 } from '../model.ts';
+import { type ComposeFileOf, DeletionGuard } from './deletions.ts';
 import { readFolders } from './list-file.ts';
 import { findVolume } from './serve.ts';
-import { isDeletion, MAX_MESSAGE_BYTES } from '../fuse/protocol.ts';
-import { type ComposeFileOf, DeletionGuard } from './deletions.ts';
 
 const PROGRAM = new URL(
   import.meta.url.endsWith('.ts') ? '../fuse/mount-main.ts' : './folder-mounts.js',
@@ -60,7 +61,7 @@ export class Folders {
   readonly #fileOf: ComposeFileOf;
   readonly #entries = new Map<string, Entry>();
   #link: HelperLink<MountConfig, MountStatus> | undefined;
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #inTurn = serialQueue();
 
   constructor(ctx: FeatureContext, api: ApiContext, fileOf: ComposeFileOf) {
     this.#fileOf = fileOf;
@@ -139,12 +140,6 @@ export class Folders {
     if (clusterSupports(state, CHOICES_VERSION))
       await commitAndApply(this.#api, 'the live folder', recordLive.create(metaOf(this.#api), { volume, seed }));
     return true;
-  }
-
-  #inTurn(work: () => Promise<void>): Promise<void> {
-    const done = this.#queue.then(work, work);
-    this.#queue = done;
-    return done;
   }
 
   #save(folders: readonly Folder[]): Promise<void> {

@@ -1,5 +1,5 @@
+import { replicaOf } from '../../../core/master/slots.ts';
 import type { NodeFacts } from '../../../model/facts.ts';
-import { sameGeneration } from '../../../model/generation.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { OutageReport } from '../../../model/outage.ts';
 import type { TaskRecord } from '../../../model/records.ts';
@@ -16,15 +16,13 @@ export function outageInRecords(
   facts: ReadonlyMap<NodeId, NodeFacts>,
   wall: number,
 ): OpenOutage | undefined {
-  const { state, generation } = task.slots[slot] ?? {};
-  if (state?.kind !== 'assigned' || !generation || task.spec.job || task.spec.mode === 'global') return undefined;
+  const record = task.slots[slot];
+  if (record?.state.kind !== 'assigned' || task.spec.job || task.spec.mode === 'global') return undefined;
   const own = task.decisions.filter((one) => one.slot === slot);
   const last = own.findLast(({ what }) => what === 'assigned' || what === 'recovered');
   const closed = own.findLast(({ what, cause }) => what === 'closed' && cause !== undefined);
   if (last?.what !== 'assigned' || last.cause === undefined || !closed?.node) return undefined;
-  const fact = facts
-    .get(state.node)
-    ?.copies.find((one) => one.taskId === task.id && one.slot === slot && sameGeneration(one.generation, generation));
+  const fact = replicaOf(facts.get(record.state.node), task, record);
   if (fact?.health !== 'starting' || fact.hasServed) return undefined;
   const kind = closed.cause?.kind === 'lost' ? 'failover' : 'move';
   return { kind, previousNode: closed.node, ms: Math.max(0, wall - closed.at) };

@@ -4,6 +4,7 @@ import { DAMAGE_VERSION, type VolumeDamage, type VolumeRecord } from '../../../c
 import type { DataSetId } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { printable } from '../../../model/file-names.ts';
+import { shortId } from '../../../model/terminal-text.ts';
 import { DATA_NAME, type DamageView, dataRootOf, type MountView } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
 
@@ -11,8 +12,6 @@ import type { ReplicationContext } from './context.ts';
 
 const LISTED_FILES = 3;
 const PATH_LENGTH = 60;
-/** As in listings. */
-const SHORT_ID_LENGTH = 12;
 const LOOKUP_MS = 10_000;
 
 const shortened = (path: string): string =>
@@ -31,9 +30,7 @@ async function describeFile(ctx: ReplicationContext, set: DataSetId, file: strin
   if (found === undefined) return shortened(path);
   const { volumes = [] } = ownerOf(ctx.driver.peer.state(), set)?.task.spec ?? {};
   const mountPath = volumes.find(({ name }) => found.part === `volume/${name}`)?.path ?? found.part;
-  const source = found.backup
-    ? `newest backup with it: ${found.backup.slice(-SHORT_ID_LENGTH)}`
-    : 'in no backup that can be read';
+  const source = found.backup ? `newest backup with it: ${shortId(found.backup)}` : 'in no backup that can be read';
   return `${shortened(`${mountPath}${found.path}`)} (${source})`;
 }
 

@@ -1,5 +1,6 @@
-import { isQueued } from '../../../core/starts/start-times.ts';
+import { replicaOf } from '../../../core/master/slots.ts';
 import type { ControllerContext, LeaderController } from '../../../core/peer/controllers.ts';
+import { isQueued } from '../../../core/starts/start-times.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import {
@@ -8,16 +9,15 @@ import {
   outlastsFirstCheck,
   UNCHECKED_SERVES_AFTER_MS,
 } from '../../../model/first-check.ts';
-import { sameGeneration } from '../../../model/generation.ts';
 import { monoMs, type NodeId, taskId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
+import { replicaCauseOf } from '../../../model/released/causes.ts';
 import { runsCurrentSpec } from '../../../model/task-update.ts';
 import { DEFAULT_UPDATE_POLICY, type UpdatePolicy } from '../../../model/update-policy.ts';
 import { heldSlots, MAX_MESSAGE, type Rollout, rollouts } from '../model.ts';
 import { advanceRollout, type Step } from './commands.ts';
 import { putsDataAtRisk, releasedSlots } from './data-risk.ts';
 import { historyOf, revisionOf } from './history.ts';
-import { replicaCauseOf } from '../../../model/released/causes.ts';
 
 // Decides each rollout's next step. Progress is in the records; a new master loses only the timers, and so waits longer.
 
@@ -46,11 +46,7 @@ function liveMachine({ ctx, task }: TaskView, slot: number): NodeId | undefined 
 function lastFactOf({ ctx, task }: TaskView, slot: number): ReplicaFact | undefined {
   const record = task.slots[slot];
   if (record === undefined || record.state.kind === 'pending' || !ctx.isAlive(record.state.node)) return undefined;
-  return ctx.facts
-    .get(record.state.node)
-    ?.copies.find(
-      (one) => one.taskId === task.id && one.slot === slot && sameGeneration(one.generation, record.generation),
-    );
+  return replicaOf(ctx.facts.get(record.state.node), task, record);
 }
 
 const factOf = (view: TaskView, slot: number): ReplicaFact | undefined =>

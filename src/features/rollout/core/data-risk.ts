@@ -28,7 +28,7 @@ const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
   ...(['backup', 'replication', 'imagePins', 'domains', 'runsWith'] as const),
 ]);
 /** One for the newest backup, and one for what the failed replica wrote after it. */
-export const BRANCHES_NEEDED = 2;
+const BRANCHES_NEEDED = 2;
 const NAMES_SHOWN = 3;
 
 const programOf = (spec: TaskSpec): object =>
@@ -52,6 +52,16 @@ export function writtenPaths(task: TaskRecord, reader: TaskSpec): string[] {
     ...(keepsOwnFiles ? ['.'] : []),
   ];
 }
+
+/** The paths that the task writes and that no backup holds. */
+export function uncoveredPaths(state: ClusterState, task: TaskRecord): string[] {
+  const written = writtenPaths(task, task.spec);
+  const paths = [...writtenHostPaths(task.spec), ...writtenShares(task.spec), ...dataLocation(state, task).leftBehind];
+  return paths.filter((path) => written.includes(path));
+}
+
+export const lacksRoomForBranches = (state: ClusterState, set: DataSetId): boolean =>
+  (state.dataSets.get(set)?.branches.length ?? 0) + BRANCHES_NEEDED > LIMITS.branchesPerSet;
 
 /** Whether the new version, once it runs, may leave data that the revision to return to cannot use. */
 export function putsDataAtRisk(state: ClusterState, task: TaskRecord, { fallback }: Rollout): boolean {
@@ -142,12 +152,7 @@ function obstacleToRestore(
   restore: readonly KeptData[] | undefined,
 ): string | undefined {
   const { spec } = task;
-  const written = writtenPaths(task, spec);
-  const unprotected = [
-    ...writtenHostPaths(spec),
-    ...writtenShares(spec),
-    ...dataLocation(state, task).leftBehind,
-  ].filter((p) => written.includes(p));
+  const unprotected = uncoveredPaths(state, task);
   if (unprotected.length > 0) return `no backup holds ${listed(unprotected)}`;
   if (restore === undefined) return 'there is no backup from before the update';
   if (rollout.isSuccessor) return 'it followed an update that had not completed';
@@ -157,9 +162,7 @@ function obstacleToRestore(
   if (!isExclusive(spec)) return 'with onPartition: keep, it may have been in service out of sight of the master';
   if (restore.some(({ slot }) => !rollout.exact?.includes(slot)))
     return 'the backup from before the update may lack the last writes of the old version';
-  const full = restore.find(
-    ({ set }) => (state.dataSets.get(set)?.branches.length ?? 0) + BRANCHES_NEEDED > LIMITS.branchesPerSet,
-  );
+  const full = restore.find(({ set }) => lacksRoomForBranches(state, set));
   if (full !== undefined) return `${full.set} has no room for another branch`;
   return spec.update?.failureAction === 'pause' ? 'its failureAction is pause' : undefined;
 }

@@ -1,13 +1,17 @@
 import { type Static, Type } from 'typebox';
 import { whyNotRunnable } from '../../../core/state/adoptions.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
 import { taskDesire } from '../../../core/state/apply-tasks.ts';
 import { isClosedToClients } from '../../../core/state/closed-stacks.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ApplyHook, Change, Claim } from '../../../core/state/types.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
+import { OPERATIONS_VERSION } from '../../../model/operations.ts';
 import { Closed, Null, Whole } from '../../../model/record-schemas.ts';
+import type { TaskRecord } from '../../../model/records.ts';
 import { removeStack } from '../../compose/core.ts';
 import { STACK_LIMITS, StackName } from '../../compose/model.ts';
 import {
@@ -20,8 +24,12 @@ import {
   UpdateRequest,
   UpdateState,
   updateSchedules,
+  isAt,
 } from '../model.ts';
+import { lendPolicies } from './lent-policies.ts';
 import { pausedUpdate, reversibleUpdate, servicesOf, stackVersion, tasksNamed, whyNotRestorable } from './plan.ts';
+import { dataElsewhere } from './reach.ts';
+import { adviseOnElsewhere } from './text.ts';
 import {
   ApplyStep,
   applyImages,
@@ -33,13 +41,6 @@ import {
   revert,
   save,
 } from './transitions.ts';
-import { ownerOf } from '../../../core/state/apply-data.ts';
-import type { TaskRecord } from '../../../model/records.ts';
-import { lendPolicies } from './lent-policies.ts';
-import { dataElsewhere } from './reach.ts';
-import { adviseOnElsewhere } from './text.ts';
-import { clusterSupports } from '../../../model/cluster-version.ts';
-import { OPERATIONS_VERSION } from '../../../model/operations.ts';
 
 const UNDER_WAY = refused('refused', 'an update of it is under way; follow it with --status');
 
@@ -237,9 +238,9 @@ export const advanceUpdate = defineCommand({
     );
     return claimOf(stack, dataElsewhere(state, changed));
   },
-  apply: (change, { stack, id, attempt, state, step }) => {
+  apply: (change, { stack, step, ...target }) => {
     const update = activeUpdates.get(change.state, stack);
-    return update?.id === id && update.attempt === attempt && update.state === state
+    return update && isAt(update, target)
       ? advance(change, stack, update, step)
       : refused('stale', 'the update has moved on');
   },

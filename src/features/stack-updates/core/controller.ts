@@ -1,15 +1,15 @@
 import type { ControllerContext, ControllerStep, LeaderController } from '../../../core/peer/controllers.ts';
 import { replacementOf } from '../../../core/state/replacements.ts';
-import type { Command } from '../../../model/commands.ts';
 import type { MoveCause } from '../../../model/cause.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
-import { OPERATIONS_VERSION } from '../../../model/operations.ts';
+import type { Command } from '../../../model/commands.ts';
 import { monoMs } from '../../../model/ids.ts';
+import { OPERATIONS_VERSION } from '../../../model/operations.ts';
 import { isActive, type SlotRecord, type TaskRecord } from '../../../model/records.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { cronController } from '../../jobs/core.ts';
 import { historyOf } from '../../rollout/core.ts';
-import { type Applied, activeUpdates, UPDATE_LIMITS, type Update, updateSchedules } from '../model.ts';
+import { type Applied, activeUpdates, type Update, updateSchedules, fitted } from '../model.ts';
 import { advanceUpdate, fireSchedule, type Step, targetOf } from './commands.ts';
 import { problemOf, reportOf } from './health.ts';
 import { serviceName, servicesOf, stackVersion, tasksNamed, withOwners } from './plan.ts';
@@ -44,7 +44,7 @@ interface Problem {
   readonly isFinal: boolean;
 }
 
-const cut = (text: string): string => text.slice(0, UPDATE_LIMITS.reasonLength / 2).toWellFormed();
+const cut = (text: string): string => fitted(text, 1 / 2);
 const describe = ({ task, text }: Problem): string => cut(`${serviceName(task)}: ${text}`);
 const changeOf = ({ update }: View, { spec }: TaskRecord) => update.changes.find(({ task }) => task === spec.name);
 
@@ -193,14 +193,8 @@ function judgeOldVersions(view: View): Step | undefined {
     return update.rollback?.isRetried
       ? { action: 'retry' }
       : { action: 'end', state: 'rolled-back', reason: update.reason };
-  if (isLate)
-    return {
-      action: 'end',
-      state: 'paused',
-      reason: `${cut(update.reason)}; after the rollback, ${describe(problem)}`
-        .slice(0, UPDATE_LIMITS.reasonLength)
-        .toWellFormed(),
-    };
+  const reason = fitted(`${cut(update.reason)}; after the rollback, ${describe(problem)}`);
+  if (isLate) return { action: 'end', state: 'paused', reason };
   // A service without a restart policy may have failed because it started before its database.
   const failed = problems.find(
     ({ task }) =>

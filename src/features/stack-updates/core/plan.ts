@@ -1,22 +1,18 @@
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import { dataLocation } from '../../../core/state/data-location.ts';
 import { definitionVersion } from '../../../core/state/definition-version.ts';
+import { tasksIn } from '../../../core/state/operations.ts';
 import { createHash } from '../../../core/state/stable.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { backupOf, type DataSetId, dataSetOf } from '../../../model/backups.ts';
-import { writtenHostPaths } from '../../../model/host-access.ts';
 import { currentPins } from '../../../model/image-pin.ts';
 import { isTag } from '../../../model/image-reference.ts';
-import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import { writtenShares } from '../../../model/shares.ts';
 import { keepsLayer } from '../../../model/task-spec.ts';
 import { stackTasks } from '../../compose/model.ts';
-import { BRANCHES_NEEDED, writtenPaths } from '../../rollout/core.ts';
+import { writtenPaths, uncoveredPaths, lacksRoomForBranches } from '../../rollout/core.ts';
 import { type Applied, activeUpdates, endedUpdates, stackUpdates, type Update } from '../model.ts';
 import { withoutLentPolicy } from './lent-policies.ts';
-import { tasksIn } from '../../../core/state/operations.ts';
 
 // What an update of a stack covers, read from the records.
 
@@ -74,19 +70,14 @@ export const writesData = (task: TaskRecord): boolean => writtenPaths(task, task
 /** Names a path that one of the tasks writes and that no backup holds, if there is such a path. */
 export function whyDataIsUncovered(state: ClusterState, tasks: readonly TaskRecord[]): string | undefined {
   for (const task of tasks) {
-    const { spec } = task;
-    const written = writtenPaths(task, spec);
-    const paths = [...writtenHostPaths(spec), ...writtenShares(spec), ...dataLocation(state, task).leftBehind];
-    const path = paths.find((one) => written.includes(one));
+    const [path] = uncoveredPaths(state, task);
     if (path !== undefined) return `no backup holds ${path.slice(0, 200)} of ${serviceName(task)}`;
   }
   return undefined;
 }
 
 export function whyNoRoom(state: ClusterState, sets: readonly DataSetId[]): string | undefined {
-  const full = sets.find(
-    (set) => (state.dataSets.get(set)?.branches.length ?? 0) + BRANCHES_NEEDED > LIMITS.branchesPerSet,
-  );
+  const full = sets.find((set) => lacksRoomForBranches(state, set));
   return full && `${full} has no room for another branch; remove some with task-org volume discard`;
 }
 

@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { continueFrom } from '../../../core/state/apply-data.ts';
+import { backupPin } from '../../../core/state/apply-retention.ts';
 import { taskUpdate } from '../../../core/state/apply-tasks.ts';
 import { addEvent, putTask } from '../../../core/state/change.ts';
 import { closedStacks } from '../../../core/state/closed-stacks.ts';
@@ -7,10 +8,12 @@ import { OK, refused } from '../../../core/state/results.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { Change } from '../../../core/state/types.ts';
 import { newestBackup } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { currentPins, type ImagePin, ImagePins, MAX_PLATFORMS } from '../../../model/image-pin.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
 import { LIMITS } from '../../../model/limits.ts';
+import { OPERATIONS_VERSION } from '../../../model/operations.ts';
 import { Closed, Str, Whole } from '../../../model/record-schemas.ts';
 import { isActive, type TaskRecord } from '../../../model/records.ts';
 import { STACK_LIMITS, StackName } from '../../compose/model.ts';
@@ -24,8 +27,9 @@ import {
   stackUpdates,
   UPDATE_LIMITS,
   type Update,
+  fitted,
 } from '../model.ts';
-import { describeElsewhere, describeUpdate } from './text.ts';
+import { returnPolicies } from './lent-policies.ts';
 import {
   dataSetsIn,
   definitionOf,
@@ -39,11 +43,8 @@ import {
   whyNotRestorable,
   withOwners,
 } from './plan.ts';
-import { backupPin } from '../../../core/state/apply-retention.ts';
-import { clusterSupports } from '../../../model/cluster-version.ts';
-import { OPERATIONS_VERSION } from '../../../model/operations.ts';
-import { returnPolicies } from './lent-policies.ts';
 import { dataElsewhere, heldBack } from './reach.ts';
+import { describeElsewhere, describeUpdate } from './text.ts';
 
 // How an update advances in the records. README.md has the safety argument.
 
@@ -75,8 +76,7 @@ export const FailStep = Closed({
 
 /** Stores the update. The stack is closed to clients in the states whose writes may be taken back. */
 export function save(change: Change, stack: string, next: Update, hasMoved = true): ApplyResult {
-  const reason = next.reason.slice(0, UPDATE_LIMITS.reasonLength).toWellFormed();
-  const { lent, ...rest } = { ...next, reason, ...(hasMoved && { changedAt: change.at }) };
+  const { lent, ...rest } = { ...next, reason: fitted(next.reason), ...(hasMoved && { changedAt: change.at }) };
   const { state, applied } = rest;
   const keepsPolicies = isUnderWay(rest) && state !== 'monitoring';
   if (!keepsPolicies) returnPolicies(change, lent ?? []);

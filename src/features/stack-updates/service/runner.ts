@@ -1,21 +1,20 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { serialQueue } from '../../../driver/serial-queue.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
-import { activeUpdates, UPDATE_LIMITS } from '../model.ts';
-import { backUpNewData, end, fitted, prepare, propose, report, rollBack, type Work, whyWaiting } from './steps.ts';
+import { fitted, UPDATE_LIMITS } from '../model.ts';
+import { backUpNewData, end, prepare, propose, report, rollBack, type Work, whyWaiting, isCurrent } from './steps.ts';
 
 const POLL_MS = 500;
 const RETRY_MS = 5_000;
 
 /** Scheduled updates take turns, so that stacks with the same schedule are not all pulled and stopped at once. */
-let lastInLine: Promise<unknown> = Promise.resolve();
+const scheduled = serialQueue();
 
 function inTurn(work: Work, lastObstacle = 'its window has passed'): Promise<string | undefined> {
   if (!work.update.isScheduled) return prepare(work);
   const isLate = (): boolean => work.api.clock.wall() > work.update.deadline;
   if (isLate()) return Promise.resolve(lastObstacle);
-  const done = lastInLine.then(() => (isLate() ? 'other stacks took the time' : prepare(work)));
-  lastInLine = done.catch(() => {});
-  return done;
+  return scheduled(async () => (isLate() ? 'other stacks took the time' : await prepare(work)));
 }
 
 /** Carries out `preparing`, `reverting` or the backup in `starting`. Retries while the step is due and this peer is the master. */
@@ -24,15 +23,7 @@ export async function carryOut(work: Work): Promise<void> {
   const { peer } = api.driver;
   const isPreparing = update.state === 'preparing';
   const deadline = isPreparing ? update.deadline : api.clock.wall() + update.request.waitTimeoutMs;
-  const isDue = (): boolean => {
-    const now = activeUpdates.get(peer.state(), stack);
-    return (
-      peer.leader() === peer.self &&
-      now?.id === update.id &&
-      now.state === update.state &&
-      now.attempt === update.attempt
-    );
-  };
+  const isDue = (): boolean => peer.leader() === peer.self && isCurrent(work);
   const giveUp = (why: string): Promise<void> => {
     if (isPreparing) return end(work, 'skipped', why);
     if (update.state === 'reverting')

@@ -1,11 +1,13 @@
 import { conflictOf } from '../../../core/state/operations.ts';
 import { replacementOf, replacements } from '../../../core/state/replacements.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
+import { backupOf, dataSetOf } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { currentPins, imageFor, releasePins, replacesImage } from '../../../model/image-pin.ts';
-import { backupOf, dataSetOf } from '../../../model/backups.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
+import { OPERATIONS_VERSION } from '../../../model/operations.ts';
 import { hasEnded, isActive, type TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf, retrying } from '../../../services/api/context.ts';
@@ -16,6 +18,7 @@ import { stopWavesKeepingEnded } from '../../compose/service.ts';
 import type { ImageService } from '../../images/service.ts';
 import { advanceUpdate, claimOf, type Step, targetOf } from '../core/commands.ts';
 import { isHealthy, isStarting, type Reports } from '../core/health.ts';
+import { needsPolicy } from '../core/lent-policies.ts';
 import {
   dataSetsIn,
   failedAmong,
@@ -27,11 +30,8 @@ import {
   whyExcluded,
   writesData,
 } from '../core/plan.ts';
-import { activeUpdates, UPDATE_LIMITS, type Update } from '../model.ts';
-import { clusterSupports } from '../../../model/cluster-version.ts';
-import { OPERATIONS_VERSION } from '../../../model/operations.ts';
-import { needsPolicy } from '../core/lent-policies.ts';
 import { dataElsewhere, isTunnel } from '../core/reach.ts';
+import { activeUpdates, type Update, isAt, fitted } from '../model.ts';
 import type { CheckVolumes } from './volume-check.ts';
 
 // The steps of an update that pull images or stop the stack. The master runs them, and a new master runs them again.
@@ -50,8 +50,6 @@ const commandOf = ({ api, stack, update }: Work, step: Step) =>
 
 export const propose = (work: Work, step: Step): Promise<void> =>
   commitAndApply(work.api, `update of stack ${work.stack}`, commandOf(work, step));
-
-export const fitted = (text: string): string => text.slice(0, UPDATE_LIMITS.reasonLength).toWellFormed();
 
 export const end = (work: Work, state: Update['state'], reason: string): Promise<void> =>
   propose(work, { action: 'end', state, reason: fitted(reason) });
@@ -82,11 +80,12 @@ export function whyWaiting(api: ApiContext, stack: string, changed?: readonly Ta
   return undefined;
 }
 
-/** Throws if the update has moved on, as under another master. */
-function expectCurrent({ api, stack, update }: Work): void {
-  const now = activeUpdates.get(api.driver.peer.state(), stack);
-  if (now?.id !== update.id || now.attempt !== update.attempt || now.state !== update.state)
-    throw new TaskOrgError('refused', 'the update has moved on');
+/** False once the update has moved on, as under another master. */
+export const isCurrent = ({ api, stack, update }: Work): boolean =>
+  isAt(activeUpdates.get(api.driver.peer.state(), stack), update);
+
+function expectCurrent(work: Work): void {
+  if (!isCurrent(work)) throw new TaskOrgError('refused', 'the update has moved on');
 }
 
 const fingerprintsOf = (spec: TaskSpec): string[] => currentPins(spec).map(({ fingerprint }) => fingerprint);

@@ -13,7 +13,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { StackName } from '../../compose/model.ts';
 import type { FeatureContext } from '../../context.ts';
 import { whyDataIsLeftBehind } from '../core/volume-changes.ts';
-import { Reason, UPDATE_LIMITS } from '../model.ts';
+import { Reason, fitted } from '../model.ts';
 
 // Compares the volumes of a task's present and new images, on the machine that has both images and the data.
 
@@ -61,9 +61,7 @@ async function checkHere(ctx: FeatureContext, { name, slot, imagePins }: Static<
     mounted: [...lasting, ...hostMountTargets(spec)].map(cleanPath),
     empty,
   });
-  return (
-    problem && `the new image of ${spec.service} ${problem}`.slice(0, UPDATE_LIMITS.reasonLength / 2).toWellFormed()
-  );
+  return problem && fitted(`the new image of ${spec.service} ${problem}`, 1 / 2);
 }
 
 export function createVolumeCheck(ctx: FeatureContext) {
