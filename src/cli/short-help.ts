@@ -1,7 +1,7 @@
 import { Help } from 'commander';
 import { VERBS } from './verbs.ts';
 
-const DAILY = ['status', 'run', 'up', 'down', 'ps', 'logs', 'exec', 'why', 'stop', 'rm', 'node', 'backup'];
+const DAILY = ['status', 'adopt', 'up', 'down', 'compose', 'run', 'ps', 'logs', 'why', 'update', 'node', 'backup'];
 const WIDTH = 80;
 
 /** `task-org --help`, for a screen of 80 by 24: the daily commands with their summaries, and the names of the others. */
@@ -14,7 +14,7 @@ export function shortHelp(): string {
     return `${heading}:`.padEnd(indent) + lines.replaceAll('\n', `\n${' '.repeat(indent)}`);
   });
   return `Usage: task-org [--host HOST | --context NAME | --data-dir DIR] COMMAND
-${DAILY.map((name) => `  ${name.padEnd(8)}${summaries.get(name)}`).join('\n')}
+${DAILY.map((name) => `  ${name.padEnd(9)}${summaries.get(name)}`).join('\n')}
 
 ${groups.join('\n')}
 More: task-org COMMAND --help, or task-org help --all

@@ -20,7 +20,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ['down', 'remove a Compose project; its data stays (compose down)', loadUpAndDown],
     ['adopt', 'move a Compose project from Docker into the cluster, with its data', loadMoves],
     ['eject', 'move a Compose project from the cluster to Docker, with its data', loadMoves],
-    ['compose', 'run a Compose project on the cluster', loadCompose],
+    ['compose', 'manage a Compose project; compose update takes its newest images', loadCompose],
     ['run', 'run a container or a process as a task', async () => (await import('./commands/task/run.ts')).runCommand],
     [
       'apply',
@@ -56,7 +56,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ],
     [
       'update',
-      'change cores and memory of running tasks',
+      'change cores and memory of running tasks, but not their images',
       async () => (await import('../features/jobs/cli.ts')).loadUpdateCommand(),
     ],
     ['rm', 'remove tasks', async () => (await import('./commands/task/change.ts')).changeCommands],

@@ -70,6 +70,12 @@ it('the short help fits 80 by 24, and names every command', () => {
   expect(shortHelp().split(/\s+/)).toEqual(expect.arrayContaining(names));
 });
 
+it('the short help begins with adopt, and tells update from compose update', () => {
+  expect(shortHelp().split('\n').slice(0, 4)).toContainEqual(expect.stringMatching(/^ {2}adopt /));
+  expect(shortHelp()).toMatch(/^ {2}compose .*compose update .*images$/m);
+  expect(shortHelp()).toMatch(/^ {2}update +change cores and memory/m);
+});
+
 it("a readable log line escapes users' text", () => {
   const time = new Date(2026, 0, 1, 8, 5).getTime();
   const json = JSON.stringify({ level: 40, time, task: 'a\x1b[2J', error: 'no\nway', n: 1, msg: 'failed\x9b' });
