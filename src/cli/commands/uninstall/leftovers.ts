@@ -40,7 +40,7 @@ const OWN_MOUNT = /^((run\/)?mounts\/[^/]+|(previous-cluster-\d+\/)?replicated\/
 /** Named one by one, because users keep files of their own in the data directory. */
 const PEER_FILES =
   `caddy view mounts upgrade reserve fetched-images.json join-request join-error duplicate-identity peer.log peer.log.1
-  api.port api.sock net.sock view.sock volumes.sock live.sock folders.sock upgrade run`.split(/\s+/);
+  api.port api.sock net.sock view.sock volumes.sock live.sock folders.sock live-folders.json moves run`.split(/\s+/);
 
 /** Removes what the finders find, in their order, and looks again. Returns what is still there, or could not be checked. */
 export async function sweep(finders: readonly Finder[], stepMs = STEP_MS): Promise<string[]> {
@@ -235,6 +235,10 @@ export const volumes = async (peer: Peer, shared: ReadonlySet<string | undefined
 
 /** The files that identify the peer go last, so that an interrupted run can be repeated. */
 export async function deleteData({ dir }: Peer): Promise<void> {
+  // Beside the peer's records, this folder has the user's files that adopt saved from containers. Those stay.
+  const adopted = join(dir, 'adopted');
+  for (const name of namesIn(adopted)) if (name.endsWith('.json')) await removeTree(join(adopted, name));
+  await removeIfEmpty(adopted);
   const rank = (name: string): number => MARKERS.indexOf(name);
   for (const name of ownNames(dir).sort((a, b) => rank(a) - rank(b))) await removeTree(join(dir, name));
   await removeIfEmpty(dir);
