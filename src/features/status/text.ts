@@ -118,7 +118,7 @@ export function problemsOf(
       ({ image, node, tasks }): Problem => ({
         kind: 'image',
         name: image,
-        problem: `it is on ${node}, but on no other reachable machine and in no registry, so ${tasks.join(', ')} cannot fail over`,
+        problem: `it is on ${node}, and no other reachable machine has it or can pull it, so ${tasks.join(', ')} cannot fail over`,
         next: `task-org image push ${image} NODE`,
       }),
     ),

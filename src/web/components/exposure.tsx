@@ -75,7 +75,7 @@ export function WhatIf({ node }: { node: string }) {
           )}
           {soleImages.length > 0 && (
             <Notice>
-              Only {node} has these images, and no registry: {soleImages.map(({ image }) => image).join(', ')}.
+              Only {node} has these images or can pull them: {soleImages.map(({ image }) => image).join(', ')}.
             </Notice>
           )}
           {plans.map((plan) => (

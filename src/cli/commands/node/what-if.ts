@@ -156,5 +156,5 @@ export function printLosses(found: WhatIfView, { format, stack }: Options): void
   if (found.onlyThere.length > 0)
     print(`No other machine in reach has the data of: ${found.onlyThere.join(', ')} (not running).`);
   for (const { image, tasks } of found.soleImages ?? [])
-    print(`No other machine in reach and no registry has the image ${image}, of ${tasks.join(', ')}.`);
+    print(`No other reachable machine has or can pull the image ${image}, of ${tasks.join(', ')}.`);
 }
