@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path';
 import { expect, it } from 'vitest';
 import { referencePages } from '../config/tooling/reference-pages.ts';
 import { checkTools } from '../src/features/install/service.ts';
+import { isAsShown, stepsOf } from './fixtures/tutorial-page.ts';
 
 const pages = globSync(['*.md', '{config,docs,examples,scenarios,src,test}/**/*.md']);
 const withoutCodeBlocks = (page: string): string => readFileSync(page, 'utf8').replaceAll(/```.*?```/gs, '');
@@ -102,4 +103,27 @@ it.each(['docs/install.md', 'docs/network.md'])('%s installs the packages that d
   const asked = checkTools('/nonexistent').map(({ remedy }) => remedy?.split(' ').at(-1));
   expect(asked).toContain('nftables');
   expect(asked.filter((name) => !installed?.includes(name ?? ''))).toEqual([]);
+});
+
+it('the tutorial shows the files of its example', () => {
+  const files = stepsOf(readFileSync('docs/getting-started.md', 'utf8')).filter((step) => step.kind === 'file');
+  expect(files).toHaveLength(2);
+  for (const { name, text } of files) expect(text).toBe(readFileSync(join('examples/notes', name), 'utf8'));
+});
+
+it("the tutorial's test names a command that it cannot run, and notices other output", () => {
+  expect(() => stepsOf('```sh\ntask-org ps\n```')).toThrow('task-org ps');
+  expect(() => stepsOf('```console\nattic# ls\nshed# task-org ps\n```')).toThrow('shed# task-org ps');
+  const shown = '...\n0 of 1 after 2.0 s\n';
+  expect(isAsShown('first\n0 of 1  after 13 s\n', shown)).toBe(true);
+  expect(['', '1 of 1 after 2.0 s', '0 of 1 after 2.0 s\nmore'].filter((one) => isAsShown(one, shown))).toEqual([]);
+});
+
+it("each release's section of the changelog fits on two screens", () => {
+  const sections = readFileSync('CHANGELOG.md', 'utf8').split(/^## /m).slice(1);
+  expect(sections.length).toBeGreaterThan(0);
+  for (const lines of sections.map((section) => section.trim().split('\n'))) {
+    expect(lines.length, lines[0]).toBeLessThanOrEqual(50);
+    expect(lines.filter((line) => line.length > 150)).toEqual([]);
+  }
 });
