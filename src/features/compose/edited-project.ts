@@ -15,11 +15,11 @@ import { sortMounts } from './translate/mounts.ts';
 import { imageOf } from './translate/names.ts';
 import { asksForReplication, setProjectReplication } from './translate/replication.ts';
 
-// Translates files that were pasted or edited in the page. Pure.
+// Translates files that were pasted or edited in the page, without any I/O.
 
 export interface EditedProject {
   readonly name: string;
-  /** With the new files and variables, and otherwise as it was deployed. */
+  /** The deployed project, with the edited files and variables in place of its own. */
   readonly stored: StoredProject;
   readonly removeOrphans: boolean | undefined;
   readonly deployed: readonly DeployedTask[];
@@ -40,7 +40,7 @@ export interface EditLookups {
   readonly newestSeed: (seed: string) => string | undefined;
 }
 
-/** Throws invalid_input. */
+/** Translates the edited files into a stack. Throws invalid_input. */
 export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: EditLookups) {
   const { stored, seeds } = edit;
   const project = { ...withChoices(load(edit), edit.choices), importedBinds: edit.importedBinds };
@@ -70,7 +70,7 @@ export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: E
       project,
       deployed,
       (volume, empty) => seeds[volume] ?? newestSeed(empty),
-      // The folder may have had files there.
+      // A stored bind may start empty only if it was deployed empty, since its folder may have had files.
       (volume, empty) => !(volume in stored.binds) || stored.deployed?.seeds[volume] === empty,
     );
   const { plan, ...stack } = textStack(project, networkOf, planned, (path) => storedBytes(stored, path));
@@ -82,7 +82,7 @@ export function stackFromFiles(edit: EditedProject, { networkOf, newestSeed }: E
   };
 }
 
-/** Also the services that were deployed by name or in another profile. */
+/** Loads the project, including the services that were deployed by name or in another profile. */
 function load({ name, stored, deployed }: EditedProject): Project {
   const options = { ...storedOptions(name, stored), maxSize: MAX_EXPANDED_SIZE };
   const project = loadProject(options);

@@ -32,7 +32,7 @@ export const StackRevision = Type.Object({
 });
 export type StackRevision = Static<typeof StackRevision>;
 
-/** `GET /stacks/:name/files`; not_found if there are none. The main Compose file is the first. */
+/** The answer to `GET /stacks/:name/files`, which is not_found without files. The main Compose file comes first. */
 export const StackFiles = Type.Object({
   revision: Type.Number(),
   latest: Type.Number({ description: "the stack's present revision: the basis for deploying" }),
@@ -110,7 +110,7 @@ export const StoredProject = Closed({
   files: Files,
   resources: Type.Record(Type.String(), Type.String(), { description: 'files of secrets and configs, as base64' }),
   binds: Type.Record(Type.String(), Type.String(), { description: 'the paths of copied binds, by volume' }),
-  /** Set by the peer. Seeds are by volume, and machines by the name of their Docker network. */
+  /** The peer sets this field. It maps volumes to their seeds, and Docker networks to their machines. */
   deployed: Type.Optional(Closed({ seeds: StringMap, images: Strings, dockerNetworks: StringMap })),
 });
 export type StoredProject = Static<typeof StoredProject>;

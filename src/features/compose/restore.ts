@@ -4,7 +4,7 @@ import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '
 import { fileParts, revisions } from './core/revisions.ts';
 import { openProject } from './sealed-project.ts';
 
-/** The stored files of all stacks, or of `only`. They are decrypted in memory, and the peer encrypts them with its own keys. */
+/** Restores the files of all stacks, or of `only`. They are decrypted in memory, and the peer encrypts them again. */
 export const stackFilesRestore = (
   client: ApiClient,
   exported: ExportedState,

@@ -11,7 +11,7 @@ const contextOf = (stack: string): string => `files of stack ${stack}`;
 export const sealProject = (keys: Keys, stack: string, project: StoredProject): Uint8Array =>
   encrypt(keys, contextOf(stack), gzipSync(JSON.stringify(project)));
 
-/** Undefined for a revision without files. */
+/** Decrypts a revision's project. Returns undefined if the revision has no files. */
 export function openProject(
   keys: Keys,
   { stack, files }: RevisionRecord,

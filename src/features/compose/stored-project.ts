@@ -6,7 +6,7 @@ import { type LoadOptions, type Project, settingsOptions } from './loader/load-p
 import { sortMounts } from './translate/mounts.ts';
 import { serviceMounts } from './translate/stack.ts';
 
-// Reads a project from what the cluster has stored, without its folder. Pure.
+// Reads a project from what the cluster has stored, without its folder and without any I/O.
 
 export const FROM_FOLDER = 'write the project into a folder with task-org compose checkout, and run task-org up there';
 
@@ -41,7 +41,7 @@ export function mountSettings(project: Project, { holdings }: MountPlan): Pick<S
   };
 }
 
-/** Such as nginx.conf, .env or Caddyfile, but not conf.d. */
+/** Matches names such as nginx.conf, .env and Caddyfile, but not conf.d. */
 const looksLikeFile = (path: string): boolean => /\.(?!d$)[^.]+$|^[A-Z]\w*file$/.test(basename(path));
 
 /**

@@ -15,7 +15,7 @@ import { BindPreview, bindHolders, PreviewRequest, previewDelivery } from './pre
 import { newestOf } from './stored-volumes.ts';
 import type { previewReaders } from './worker.ts';
 
-/** Enough for the manifest of the largest bind. */
+/** A request of this size holds the manifest of the largest bind. */
 const PREVIEW_BYTES = 64 * 1024 ** 2;
 const PREVIEW_HEAP_MIB = 512;
 const Name = Type.String({ pattern: NAME_PATTERN });
@@ -55,7 +55,7 @@ export function bindRoutes(app: Routes, ctx: MountContext, api: ApiContext, expe
     async ({ params, body }, reply) => {
       await expectOwn(params, body.seed);
       return await previewDelivery(ctx, api, params, body, whileWaited(reply)).catch((cause: Error) => {
-        // The client takes these for a peer that is away or lacks the route, and would say nothing.
+        // The client would silently ignore these codes, as if the peer were unreachable or lacked the route.
         throw hasCode(cause, 'not_found', 'unreachable')
           ? new TaskOrgError('refused', cause.message, { cause })
           : cause;
@@ -75,7 +75,7 @@ export function bindRoutes(app: Routes, ctx: MountContext, api: ApiContext, expe
   );
 }
 
-/** Restarts the running tasks that no deployment will, because their seed stays the same. */
+/** Records the choice. It also restarts the running tasks whose seed is unchanged, since no deployment will. */
 async function choose(
   ctx: MountContext,
   api: ApiContext,

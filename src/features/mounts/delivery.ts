@@ -15,14 +15,14 @@ export const STAGING = 'incoming';
 export const REPLACED = 'replaced';
 
 const Paths = Type.Array(RelativePath);
-/** Stored in the volume, beside the content, so that both are backed up and restored together. */
+/** The state is stored in the volume, beside the content, so that both are backed up and restored together. */
 const VolumeState = Type.Object({
   seed: Type.String(),
   delivered: Entries,
-  /** Required by release 0.4.0 and earlier. */
+  /** Releases up to 0.4.0 require this field. */
   conflicts: Type.Array(Type.Unknown()),
   last: Type.Optional(Delivery),
-  /** The id of the last choice that this data has seen. */
+  /** The id of the last choice that was applied to this data. */
   choiceId: Type.Optional(DeliveryId),
   /** The deliveries that can be undone, newest first. */
   replaced: Type.Optional(
@@ -61,7 +61,7 @@ export async function commitDelivery(dir: string, { pending, ...state }: VolumeS
     await moveAll(dir, pending.outgoing, SEED_CONTENT, to);
     await moveAll(dir, pending.incoming, from, SEED_CONTENT);
     for (const [path, mode] of pending.modes) await chmod(fileAt(dir, SEED_CONTENT, path), mode);
-    // Entry points often take ownership of their files.
+    // An overwritten file keeps its owner, because a container's entry point often changes the owner of its files.
     const overwritten = new Set(pending.from === STAGING && process.getuid?.() === 0 ? pending.outgoing : []);
     for (const path of pending.incoming.filter((one) => overwritten.has(one))) {
       const { uid, gid } = await lstat(fileAt(dir, to, path));
@@ -74,7 +74,7 @@ export async function commitDelivery(dir: string, { pending, ...state }: VolumeS
   return state;
 }
 
-/** Skips the paths that `target` has already, and makes the rest durable. */
+/** Moves the paths durably from `source` to `target`, and skips those that `target` has already. */
 async function moveAll(dir: string, paths: readonly string[], source: string, target: string): Promise<void> {
   for (const path of paths) {
     if ((await entryAt(directoryTree(dir), join(target, path), false)) !== undefined) continue;

@@ -9,25 +9,25 @@ import { findWriters, type Writer } from './host-files.ts';
 import type { EngineProject, EngineVolume } from './local-engine.ts';
 import type { Place, Target } from './volume-routes.ts';
 
-// Compares what the local engine has of a project with what the cluster has. Changes nothing, and has no wording for users.
+// Compares a project's data in the local engine with its data in the cluster. The caller words the findings.
 
 export interface ProjectDraft {
   readonly tasks: readonly { readonly spec: TaskSpec; readonly document: Readonly<Record<string, unknown>> }[];
   readonly holdings: MountPlan['holdings'];
 }
 
-/** `use` is absent if none of the draft's services would mount it. */
+/** `use` is absent if none of the draft's services would mount the volume. */
 export interface FoundVolume extends EngineVolume {
   readonly use?: Target & Place & { readonly isBackedUp: boolean };
 }
 
 export interface EngineFindings extends Omit<EngineProject, 'volumes'> {
   readonly volumes: readonly FoundVolume[];
-  /** Of relative binds, of the volumes, and of the paths that the caller names. */
+  /** The containers that can write to the relative binds, the volumes, or the paths that the caller names. */
   readonly writers: readonly Writer[];
 }
 
-/** Undefined without an engine, and unless `isRequired` also if it hangs or refuses. */
+/** Returns undefined without an engine. An engine that hangs or refuses is an error only with `isRequired`. */
 export async function inspectEngine(
   client: ApiClient,
   project: string,
@@ -81,7 +81,10 @@ function usesOf({ containers, volumes }: EngineProject, { tasks, holdings }: Pro
   return uses;
 }
 
-/** An older peer, or a limited token, can only tell which named volumes have data. Without a peer, none has. */
+/**
+ * Finds where volumes are stored. An older peer or a limited token reveals only which named volumes have data. If the peer
+ * is unreachable, every volume counts as empty.
+ */
 export async function locate(client: ApiClient, volumes: readonly Target[], project?: string): Promise<Place[]> {
   if (volumes.length === 0) return [];
   const orNothing = (error: unknown): undefined => {

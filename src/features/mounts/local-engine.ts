@@ -5,20 +5,20 @@ import { EngineApi } from '../../adapters/docker/engine-api.ts';
 import { hasCode, hasErrno, TaskOrgError } from '../../model/errors.ts';
 import { printWarnings } from '../../terminal/output.ts';
 
-// What the local Docker engine has of a Compose project. Only reads. Load it on demand.
+// Reads a Compose project's containers, volumes and networks from the local engine. Import this file on demand.
 
 const TIMEOUT_MS = { required: 10_000, optional: 5_000 };
 const COMPOSE = 'com.docker.compose.';
 
 export interface EngineContainer {
   readonly name: string;
-  /** Undefined for a container of `compose run`. */
+  /** A container of `compose run` has no service. */
   readonly service: string | undefined;
-  /** Its replica's number, from 0. */
+  /** Replicas are numbered from 0. */
   readonly slot: number;
-  /** Also while it is paused or restarting. */
+  /** A paused or restarting container counts as running. */
   readonly isRunning: boolean;
-  /** With `always`, the engine starts it at the next boot even if it was stopped. */
+  /** With `always`, the engine starts the container at the next boot even if it was stopped. */
   readonly restart: string;
   readonly volumes: readonly { readonly name: string; readonly path: string }[];
 }
@@ -27,7 +27,7 @@ export interface EngineVolume {
   readonly name: string;
   readonly isAnonymous: boolean;
   readonly directory: string;
-  /** `remote`: a driver's volume or a mounted device, whose directory is empty while no container uses it. */
+  /** `remote` means a driver's volume or a mounted device, whose directory is empty while no container uses it. */
   readonly content: 'files' | 'empty' | 'unreadable' | 'remote';
 }
 
@@ -39,7 +39,7 @@ export interface EngineProject {
 
 let hasTimedOut = false;
 
-/** Unless `isRequired`, undefined stands for an engine that cannot be asked. One that hangs delays a command only once. */
+/** Returns undefined without an engine, and after any failure unless `isRequired`. Optional calls time out only once. */
 export async function askEngine<T>(isRequired: boolean, ask: (docker: Docker) => Promise<T>): Promise<T | undefined> {
   if (hasTimedOut && !isRequired) return undefined;
   const signal = AbortSignal.timeout(TIMEOUT_MS[isRequired ? 'required' : 'optional']);
@@ -72,7 +72,7 @@ export async function withMountSources(
 export const isTaskContainer = ({ Labels }: Docker.ContainerInfo): boolean =>
   Labels?.['org.task-org.task'] !== undefined;
 
-/** Without task-org's own containers. The volumes are those with the project's label, those that its containers mount, and `named`. */
+/** Leaves out task-org's containers. Lists the volumes that have the project's label, that it mounts, or are in `named`. */
 export async function readProject(docker: Docker, project: string, named: readonly string[]): Promise<EngineProject> {
   const isOwn = ({ Labels }: { Labels?: Record<string, string> | undefined }) =>
     Labels?.[`${COMPOSE}project`] === project;

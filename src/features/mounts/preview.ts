@@ -58,7 +58,7 @@ export async function previewDelivery(
   if (isSettled(writable ? holder?.seed : uploaded, holder?.isWithheld)) return {};
   const name = writable && (holder?.task.spec.name ?? (await locateVolumes(ctx, project, [volume])).get(volume));
   const slot = holder?.task.slots[0]?.state;
-  // If this fails the preview is less recent. The machine that delivers plans again in any case.
+  // If the backup fails, the preview uses an older one. The machine that delivers plans again in any case.
   if (name && slot?.kind === 'assigned' && holder?.task.spec.backup)
     await data.backUpNow(dataSetOf(name, 0), slot.node, signal).catch((error: unknown) => {
       ctx.log.debug({ volume, error: String(error) }, 'previewing a delivery against an older backup');
@@ -88,7 +88,7 @@ export async function previewDelivery(
   return { change: { ...summary, presentSeed }, ...(liveRecords.get(ctx.peer.state(), volume) && { wasLive: true }) };
 }
 
-/** The files of a part, and its state file, if it has one. */
+/** Opens one part of a snapshot as a tree, and reads its state file if it has one. */
 async function openSnapshot(ctx: MountContext, backup: BackupRecord, part: string, signal: AbortSignal) {
   const { root, holders, files: count, sizeBytes } = backup;
   if (count > LIMIT.files || (sizeBytes > LIMIT.fetchedBytes && !holders.includes(ctx.peer.self)))
@@ -129,7 +129,7 @@ async function openSnapshot(ctx: MountContext, backup: BackupRecord, part: strin
       return { content, mode, sizeBytes, modifiedAt: Math.floor(modifiedAt / 1000) };
     },
   };
-  /** Reads the wanted files and all links in one walk, since each walk scans the index. Must precede the use of `mount`. */
+  /** Reads the wanted files and all links in one walk, since each walk scans the index. Call it before using `mount`. */
   const load = (isWanted: (name: string) => boolean): Promise<void> =>
     read([...files].flatMap(([name, { path, kind }]) => (kind === 'link' || isWanted(name) ? path : [])));
   return { mount, stored, load };

@@ -19,8 +19,8 @@ export async function upload(
 }
 
 /**
- * Sends one archive, and returns the answer. `sources`: real paths, by their names in it. If a container writes to one, the
- * archive breaks off, and the peer stores none of it. `needsEngine`: the engine must confirm that none does.
+ * Sends one archive, and returns the answer. `sources` maps names in the archive to real paths. If a container writes to a
+ * source, the upload fails and the peer stores nothing. With `needsEngine`, the engine must confirm that none does.
  */
 export async function uploadAll(
   client: ApiClient,

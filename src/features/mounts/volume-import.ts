@@ -48,13 +48,13 @@ export async function expectCopyable(
 export const hasImportRoute = ({ use }: FoundVolume): boolean =>
   use?.path !== undefined || (use?.slot === 0 && !isImageVolumePart(`volume/${use.volume}`));
 
-/** For a task that does not exist yet. Peers of earlier releases take it too. */
+/** Uploads a volume for a task that does not exist yet. Peers of earlier releases have this route too. */
 export async function uploadVolume(client: ApiClient, { task, volume }: Target, directory: string, progress: Progress) {
   const route = `volumes/${encodeURIComponent(task)}/${encodeURIComponent(volume)}`;
   await uploadAll(client, route, new Map([[SEED_CONTENT, directory]]), progress, true);
 }
 
-/** Copies the volumes into the cluster, all or none once it is upgraded. Replaces those that have data there. */
+/** Copies the volumes into the cluster, over any data there. The import is atomic once every machine is upgraded. */
 export async function importVolumes(
   client: ApiClient,
   volumes: readonly FoundVolume[],

@@ -46,7 +46,7 @@ export type Place = Static<typeof Place>;
 const NAME = NAME_PATTERN.slice(1, -1);
 const PATH = `${NAME}\\.(0|[1-9]\\d{0,2})/volume/(${MEMBER_VOLUMES}/${NAME}\\.\\d{1,3}/)?${NAME}`;
 
-/** Keeps owners and extended attributes. The latter need native bindings, which are loaded on demand. */
+/** Keeps owners and extended attributes. The attributes need native bindings, which are loaded on demand. */
 export const EXACT: UnpackOptions = {
   owner: 'kept',
   setXattr: async (path, xattr) => (await import('../../storage/snapshots/tree.ts')).setKeptXattr(path, xattr),
@@ -156,7 +156,7 @@ interface Upload {
   readonly dir: string;
 }
 
-/** The tasks run on until the whole archive has arrived. */
+/** The tasks keep running until the whole archive has arrived. */
 async function importAll(
   ctx: MountContext,
   api: ApiContext,
@@ -194,7 +194,7 @@ async function importAll(
       const imported = own.some((path) => isImageVolumePart(`volume/${basename(path)}`)) ? 'image-volumes' : 'volumes';
       staged.push({ set, imported, ...(await stageParts(ctx, set, changes, signal)) });
     }
-    // Holders keep unrecorded chunks for ten minutes, which the later snapshots may have used up.
+    // The earlier copies are renewed, because holders keep unrecorded chunks for only ten minutes.
     for (const [i, one] of staged.slice(0, -1).entries()) {
       const placement = { key: one.set, copies: DEFAULT_COPIES, previous: one.holders };
       staged[i] = { ...one, holders: await ctx.blobs.keepCopies(one.root, placement, signal) };

@@ -11,10 +11,10 @@ import type { Project } from '../loader/load-project.ts';
 import { liveBinds } from '../translate/mount-kinds.ts';
 import { stackRoute } from './project.ts';
 
-/** Entries of each adopted folder that `up` looks at, from the top down. */
+/** `up` examines at most this many entries of each adopted folder, from the top down. */
 const MAX_EXAMINED = 2000;
 
-/** Undefined also with a peer of an earlier release, or none: only a dry run gets any further then. */
+/** Returns undefined if the stack was not adopted, or if the peer is unreachable or runs an earlier release. */
 export async function fetchAdoption(client: ApiClient, stack: string): Promise<Adoption | undefined> {
   const answer = await client.get<{ adoption?: Adoption }>(`${stackRoute(stack)}/adoption`).catch((error: unknown) => {
     if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
@@ -53,11 +53,11 @@ interface Original {
   readonly copiedIn: { path: string; at: number }[];
 }
 
-/** Only an admin on the machine of an adoption gets any. */
+/** Lists the original folders of adopted stacks. The peer shows them only to an admin on their machine. */
 const fetchOriginals = async (client: ApiClient): Promise<Original[]> =>
   (client.isLocal && (await client.get<{ items: Original[] }>('/v1/moves/originals').catch(() => {}))?.items) || [];
 
-/** Tells the peer of a copy out of an adopted folder, which began at `at`. If that fails, the peer goes on reporting the file. */
+/** Records a copy out of an adopted folder that began at `at`. If this fails, the peer keeps reporting the file. */
 export async function noteCopy(
   client: ApiClient,
   copy: { stack: string; path: string; target: string; at: number },

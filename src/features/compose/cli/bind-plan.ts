@@ -30,14 +30,14 @@ const REASONS = {
 };
 
 export interface PlannedBind {
-  /** Relative to the working directory. */
+  /** The path is relative to the working directory. */
   readonly path: string;
   readonly volume: string;
   readonly seed: string;
   readonly writable: boolean;
   readonly choice: Choice;
   readonly id: string;
-  /** Absent if the peer could not tell. */
+  /** The change is absent if the peer could not compute it. */
   readonly change?: (Summary & { readonly presentSeed: string }) | undefined;
 }
 
@@ -68,14 +68,14 @@ const describeLive = (path: string, isLive = false): string[] => [
   ...(isLive ? [] : [`${path}: to make it an ordinary bind, run task-org up with --use-cluster ${quoteWord(path)}`]),
 ];
 
-/** False without a peer, when only a dry run gets any further. */
+/** Returns false if the peer is unreachable, because a dry run must work without one. */
 const hasData = (client: ApiClient, project: string, volume: string): Promise<boolean> =>
   whileNoMaster(() => projectVolumes(client, project)).then(
     (volumes) => volumes.includes(volume),
     (error: unknown) => (hasCode(error, 'unreachable') ? false : Promise.reject(error)),
   );
 
-/** No line if nothing was deleted or overwritten. */
+/** Returns the line with the undo command, or no line if nothing was deleted or overwritten. */
 export const describeUndo = (path: string, summary: Summary, project: string, volume: string, id: string): string[] =>
   summary.withheld || summary.deleted.count + summary.overwritten.count === 0
     ? []
@@ -98,7 +98,10 @@ function choicesOf(paths: readonly string[], flags: UpFlags): Map<string, Choice
   return choices;
 }
 
-/** Prints the plan on standard error and, unless it is a dry run, asks at a terminal. Changes nothing. `untouched`: tasks that keep their spec. */
+/**
+ * Prints the plan on standard error, and changes nothing. At a terminal it asks before a risky delivery, except in a dry
+ * run. `untouched` names the tasks that keep their spec.
+ */
 export async function planBinds(
   client: ApiClient,
   mounts: PreparedMounts,
@@ -144,7 +147,7 @@ export async function planBinds(
     ) {
       // The manifest includes the directory itself.
       const hasFiles = files.length > 1;
-      // The seed is no base for a merge: users have changed the volume through the folder since.
+      // The seed cannot be the base of a merge, because users have changed the volume through the live folder.
       if (change && wasLive) {
         if (hasFiles) show(describeLive(path, isLive));
         kept.set(volume, change.presentSeed);
@@ -173,7 +176,7 @@ export async function planBinds(
     holdings: holdings.map(({ seed, ...rest }) => ({ ...rest, ...(seed && !kept.has(rest.volume) && { seed }) })),
   };
   return {
-    /** What to upload. */
+    /** These mounts are to be uploaded. */
     delivered,
     /** The volumes that do not get the project's files. */
     undelivered: [
@@ -187,7 +190,7 @@ export async function planBinds(
       const own = volumes?.map((one) => (one.seed ? { ...one, seed: kept.get(one.name) ?? one.seed } : one));
       return own ? { ...(task as object), volumes: own } : task;
     },
-    /** Call it after the upload, just before the tasks are changed. */
+    /** Records the choices. Call this after the upload, just before the tasks are changed. */
     record: async (): Promise<void> => {
       for (const { path, volume, seed, writable, choice, id, change } of binds.filter(
         ({ volume }) => !kept.has(volume),
@@ -198,7 +201,7 @@ export async function planBinds(
           show(describeUndo(path, change, project, volume, isCopy ? change.presentSeed.slice(-32) : id));
       }
     },
-    /** Prints where the machines did something other than the plan said. Known once the tasks have started. */
+    /** Prints the deliveries that differed from the plan. Call this after the tasks have started. */
     report: async (): Promise<void> => {
       for (const { volume, path, delivery } of await deliveryReports(client, delivered))
         if (delivery.withheld || binds.some(({ id }) => id === delivery.id)) {

@@ -15,7 +15,7 @@ import { fetchProject, unlessInvalid } from './project.ts';
 
 const NEVER = new AbortController().signal;
 
-/** Writes a stored project into `target`, which must be missing, or empty but for live folders. */
+/** Writes a stored project into `target`, which must be missing or contain nothing but live folders. */
 export async function checkout(client: ApiClient, name: string, target: string, revision?: number): Promise<void> {
   const root = resolve(target);
   const real = await realpath(root).catch(() => root);
@@ -35,7 +35,7 @@ export async function checkout(client: ApiClient, name: string, target: string, 
   const write = async (path: string, data: string | Buffer, mode: number): Promise<void> => {
     const file = await place(path);
     if (file === undefined) return void notes.push(`${path} is not written: it would be outside ${target}`);
-    // A copied bind may have brought it, and its mode is part of that bind.
+    // A copied bind may contain the same file. Rewriting the file would change its mode, and so the bind.
     const isFile = (await readdir(dirname(file), { withFileTypes: true })).some(
       (one) => one.name === basename(file) && one.isFile(),
     );
@@ -49,7 +49,7 @@ export async function checkout(client: ApiClient, name: string, target: string, 
     await write(CHECKOUT_FILE, `${JSON.stringify({ name, ...settings }, null, 2)}\n`, 0o600);
     for (const { path, role, text } of files) await write(path, text, role === 'env' ? 0o600 : 0o644);
   } catch (error) {
-    // An up from a part of the project could deliver an empty bind.
+    // The partial checkout is removed, because `up` could deliver an empty bind from it.
     for (const entry of (await readdir(root).catch(ignoreEnoent)) ?? [])
       if (!isLive(entry)) await rm(join(root, entry), { recursive: true });
     throw error;
@@ -64,7 +64,7 @@ export async function checkout(client: ApiClient, name: string, target: string, 
   );
 }
 
-/** As far below `root` as the project's paths lead up, since a bind's data is stored under its relative path. */
+/** Nests the project so that its `../` paths stay inside `root`. Those paths identify the data of its binds. */
 function projectDirectory(root: string, { directory, files, resources, binds }: StoredProject): string {
   const paths = [...files.map(({ path }) => path), ...Object.keys(resources), ...Object.values(binds)];
   const depth = Math.max(...paths.map((path) => normalize(path).split('/').lastIndexOf('..') + 1));
@@ -72,7 +72,7 @@ function projectDirectory(root: string, { directory, files, resources, binds }: 
   return join(root, ...names.slice(names.length - depth));
 }
 
-/** Creates the parents of `path`. Undefined if it is outside `root`, or behind a link that a bind has brought. */
+/** Creates the parents of `path`. Returns undefined if the path is outside `root` or behind a symbolic link. */
 async function placeIn(root: string, path: string): Promise<string | undefined> {
   if (!isWithin(path, root)) return undefined;
   const names = relative(root, path).split('/').slice(0, -1);
@@ -108,7 +108,7 @@ async function writeBinds(
   return notes;
 }
 
-/** What the project uses, but is not in its new directory. */
+/** Returns a warning for everything that the project uses and the checkout lacks. */
 function leftOut(name: string, stored: StoredProject, directory: string): string[] {
   const project = unlessInvalid(() => loadProject(storedOptions(name, stored)));
   if (project === undefined) return [];

@@ -14,11 +14,11 @@ import { projectValues } from '../translate/values.ts';
 import { fetchProject, stackRoute, unlessInvalid } from './project.ts';
 import type { UpFlags } from './up-flags.ts';
 
-// The command line's side of the files that the cluster keeps.
+// Collects the project files that the cluster stores, and checks them against edits made in the page.
 
 type ReadBytes = (path: string) => Uint8Array | string | undefined;
 
-/** Undefined with a peer of an earlier release, or none: only a dry run gets any further then. */
+/** Returns undefined if the peer is unreachable, runs an earlier release, or refuses the token. */
 export const fetchRevisions = (client: ApiClient, name: string): Promise<RevisionList | undefined> =>
   client.get<RevisionList>(`${stackRoute(name)}/revisions`).catch((error: unknown): undefined => {
     if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
@@ -32,13 +32,13 @@ export const regularFile = (path: string): Buffer | undefined => {
   }
 };
 
-/** With the line ends and byte order mark that reading has removed. */
+/** Returns the text with its original line endings and byte order mark, which the loader has removed. */
 function asWritten(path: string, text: string): string {
   const raw = regularFile(path)?.toString();
   return raw?.replace(/^\ufeff/, '').replace(/\r\n?/g, '\n') === text ? raw : text;
 }
 
-/** What the cluster is to keep of a project. `values`: the files of secrets and configs that were read, which may be pipes. */
+/** Builds the project to store. `values` has the secrets and configs read so far, since a pipe can be read only once. */
 export function captureProject(
   options: LoadOptions,
   project: Project,
@@ -46,7 +46,7 @@ export function captureProject(
   { values, replication }: { values: ReadonlyMap<string, ReturnType<ReadBytes>>; replication: UpFlags['replication'] },
 ): StoredProject {
   const { directory } = project;
-  // So that another profile can be enabled later.
+  // The files of all profiles are stored, so that another profile can be enabled later.
   const all = unlessInvalid(() => loadProject({ ...options, services: [], profiles: ['*'] })) ?? project;
   const resources = { ...options.stored?.project.resources };
   const keep: ReadBytes = (path) => {

@@ -16,7 +16,7 @@ import { sortMounts } from '../translate/mounts.ts';
 import { stackRoute } from './project.ts';
 import { confirmUp, type UpFlags } from './up-flags.ts';
 
-// A bind's data is either at its path or in a volume. A change of its kind must not make a service use the other, outdated place.
+// A bind's data is either at its path or in a volume. A change of kind must not give a service the outdated one.
 
 /** A dry run works without a peer, an earlier release knows no kinds, and a limited token deploys no host path. */
 function ignoreUnknown(error: unknown): undefined {
@@ -25,7 +25,7 @@ function ignoreUnknown(error: unknown): undefined {
 
 const withParents = (path: string): string[] => (path === '/' ? [] : [path, ...withParents(dirname(path))]);
 
-/** Throws refused, or asks. `project`: before the imports of this deployment. */
+/** Refuses a change of kind that would lose data, or asks first. `project` excludes this deployment's imports. */
 export async function expectDataKept(client: ApiClient, project: Project, flags: UpFlags): Promise<void> {
   const sorted = [...sortMounts(project).values()];
   const onHost = sorted.flatMap(({ binds }) => binds.map(({ source }) => source)).filter(isDataPath);

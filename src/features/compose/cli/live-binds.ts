@@ -17,8 +17,8 @@ import { importedAt } from './import-binds.ts';
 type Deployment = { readonly project: Project; readonly draft: Pick<StackDraft, 'tasks' | 'holdings'> };
 
 /**
- * Checks the folders, and changes nothing. `since`: the deployment takes the files that are older, because it reads them later.
- * Returns the function that mounts the folders once the services run; `undelivered` are volumes whose bind it has left out after all.
+ * Checks the folders without changing them, and returns a function that mounts them once the services run. That function
+ * takes the volumes whose files were not delivered. Files older than `since` are left to the deployment.
  */
 export async function planLiveBinds(
   client: ApiClient,

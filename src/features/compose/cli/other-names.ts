@@ -22,9 +22,9 @@ const listVolumes = async (client: ApiClient): Promise<readonly VolumeView[]> =>
   (await client.get<Listing<VolumeView>>('/v1/volumes')).items;
 
 /**
- * The names under which the cluster has data of this project, if it has none under the present one. A renamed folder shares
- * nothing but its content with the old one, so a project counts if it has data for at least half of the same mounts. A group
- * that the files no longer have says nothing about its services, so its project needs exactly the same mounts, and no other services.
+ * Finds other names under which the cluster has this project's data, if it has none under the present name. Only the
+ * content identifies a renamed folder, so a project matches if it has data for at least half of the same mounts. A project
+ * that is found only by a former group must have exactly the same mounts, and no other services.
  */
 export async function otherNames(client: ApiClient, project: Project): Promise<string[]> {
   const holdingsAs = (name: string) => {
@@ -47,7 +47,7 @@ export async function otherNames(client: ApiClient, project: Project): Promise<s
   };
   try {
     if (own.length === 0 || (await hasDataAs(project.name))) return [];
-    // The services may have been grouped differently then.
+    // The services may have been grouped differently under the other name.
     const suffixes = [
       ...serviceMounts(project).flatMap(({ name }) => [`-${name}`, `-${name}.volumes`]),
       ...own.map(({ task }) => task.slice(project.name.length)),
@@ -67,7 +67,7 @@ export async function otherNames(client: ApiClient, project: Project): Promise<s
   }
 }
 
-/** Warnings for data that a rename leaves behind: a named volume's, or that of a service's anonymous one. `plan`: of the whole project. */
+/** Warns of the data that a renamed volume or service leaves behind. `plan` must cover the whole project. */
 export async function renameWarnings(
   client: ApiClient,
   plan: MountPlan,

@@ -22,7 +22,7 @@ import { whileNoMaster } from './retry.ts';
 import { isStrict, type UpFlags } from './up-flags.ts';
 import { printAllWarnings } from './up-plan.ts';
 
-// What `up` says about a project's data elsewhere: in the local engine, or in the cluster under another name.
+// Finds a project's existing data for `up`, in the local engine or in the cluster under another name.
 
 interface Deployment {
   readonly project: Project;
@@ -33,7 +33,7 @@ interface Deployment {
   readonly withheld: readonly string[];
 }
 
-/** Warns, and unless this is a plain dry run throws for what cannot be copied. Changes nothing until `importVolumes` is called. */
+/** Prints warnings and, except in a plain dry run, throws if data cannot be copied. Only `importVolumes` changes anything. */
 export async function findExistingData(
   client: ApiClient,
   { project, draft, imports, steps, withheld }: Deployment,
@@ -44,7 +44,7 @@ export async function findExistingData(
   const paths = imports.map(({ path }) => path);
   const engine = await whileNoMaster(() => inspectEngine(client, project.name, draft, { isRequired, paths }));
   const names = isCreating ? await warnOfOtherNames(client, project) : [];
-  // For the sake of dry runs, the lookups so far take a peer that does not answer for one without data.
+  // The lookups above treat an unreachable peer as one without data, which is safe only in a dry run.
   if (isStrict(flags) && client.failure !== undefined) throw client.failure;
   const volumes = (engine?.volumes ?? []).filter(
     (one) => isRequired && one.use?.isBackedUp && hasImportRoute(one) && (flags.replaceVolumes || !one.use.hasData),
@@ -89,7 +89,7 @@ export async function warnOfOtherNames(client: ApiClient, project: Project): Pro
   return names;
 }
 
-/** For a volume that the cluster has too: whether it was never imported, or has changed since. Undefined if that is not known. */
+/** Tells whether Docker's volume has data that the cluster's volume never received. Returns undefined if unknown. */
 async function hasUnimportedData({ use, content, directory }: FoundVolume): Promise<boolean | undefined> {
   if (!use?.hasData || !use.isBackedUp || use.importedAt === undefined || content !== 'files') return undefined;
   // A running container may remove files meanwhile.
@@ -111,7 +111,7 @@ const label = ({ name, isAnonymous, use }: FoundVolume): string =>
     ? `Docker's anonymous volume ${name.slice(0, 12)}${use ? ` of ${use.task}` : ''}`
     : `Docker's volume ${name}`;
 
-/** What does no harm is named only while the project moves in, so that a routine `up` is quiet. */
+/** Harmless leftovers are reported only while the project moves in, so that a routine `up` is quiet. */
 function engineWarnings(
   { containers, networks, volumes, writers }: EngineFindings,
   imported: readonly FoundVolume[],

@@ -12,7 +12,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { stackTasks } from '../model.ts';
 import { volumesOnlySpec } from './volume-holds.ts';
 
-// The two deployments of an adoption: of tasks that only hold the volumes, and then of the services in their place.
+// An adoption deploys twice: first tasks that only hold the volumes, and then the services that replace them.
 
 export const StartAdopted = Closed({ step: Type.Literal('start'), attempt: Attempt, basis: Str(64) });
 export const AdoptionStep = Type.Union([
@@ -35,7 +35,7 @@ export function holderSpecs(specs: readonly TaskSpec[], node: NodeId): TaskSpec[
     );
 }
 
-/** Changes whenever files that were written into a holder's volumes may have been lost or replaced. */
+/** Returns a version that changes whenever files in a holder's volumes may have been lost or replaced. */
 export function holdersVersion(state: ClusterState, stack: string): string {
   const hash = createHash();
   for (const { id, spec, slots } of stackTasks(state, stack).filter((task) => task.spec.volumes.length > 0)) {
@@ -62,7 +62,7 @@ export function adoptionRefusal(state: ClusterState, stack: string, step?: Adopt
     : refused('stale', 'a volume was mounted again after the copy');
 }
 
-/** Call it before the tasks change. The caller has made sure that a volume which is discarded here is in a backup, or a partial copy. */
+/** Call this before the tasks change. The caller ensures that any discarded volume is backed up or only a partial copy. */
 export function applyAdoption(change: Change, stack: string, step: AdoptionStep, specs: readonly TaskSpec[]): void {
   const { state, at } = change;
   const before = adoptions.get(state, stack);

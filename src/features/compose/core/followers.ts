@@ -4,7 +4,7 @@ import { tasksWith } from '../../../core/state/groups.ts';
 import { slotText } from '../../../core/lease/keys.ts';
 import { monoMs } from '../../../model/ids.ts';
 
-/** A move whose last backup fails ends where it began. */
+/** A move is retried after this time, because a task stays on its machine if its final backup fails. */
 const RETRY_MS = 5000;
 
 export const followersController: LeaderController = {

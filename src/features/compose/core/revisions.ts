@@ -7,12 +7,12 @@ import { ImagePins } from '../../../model/image-pin.ts';
 import { Bytes, Closed, Str, Whole } from '../../../model/record-schemas.ts';
 import { STACK_LIMITS, StackName, stacks, stackTasks } from '../model.ts';
 
-// A stack's last revisions, with their encrypted files. The files are staged in parts, which have no effect until a revision names them.
+// Stores a stack's last revisions with their encrypted files. Staged parts take effect once a revision names them.
 
 export const REVISIONS_VERSION = 11;
-/** Stacks that are down and have no data, but whose files are kept. */
+/** The cluster keeps the files of this many stacks that are down and have no data. */
 const REMOVED_STACKS_KEPT = 50;
-/** Of one revision, so that its record fits in a command. */
+/** A revision keeps at most this many image pins, so that its record fits in a command. */
 const MAX_PINS = 48;
 
 const FilesId = Type.String({ pattern: '^[0-9a-f]{32}$' });
@@ -25,14 +25,14 @@ export const RevisionRecord = Closed({
   stack: StackName,
   revision: Whole(1),
   at: Whole(),
-  /** The `definitionVersion` that these files gave. Absent if only some of their services were deployed. */
+  /** The `definitionVersion` that these files produced. It is absent if only some of their services were deployed. */
   definition: Type.Optional(Str(32)),
-  /** The images that ran when the revision was replaced. Its deployment may not have pinned them yet. */
+  /** The images are recorded when the revision is replaced, because they may be unpinned when it is deployed. */
   pins: Type.Optional(Type.Array(Closed({ task: StackName, tag: Str(1024), pins: ImagePins }))),
 });
 export type RevisionRecord = Static<typeof RevisionRecord>;
 
-/** In `stack.deploy`. `basis`: the revision that the stack must have, or null if it must not exist. */
+/** This is a field of `stack.deploy`. The stack must have the revision `basis`, or must not exist if that is null. */
 export const RevisionStep = Closed({
   ...AUTHORED,
   basis: Type.Optional(Type.Union([Whole(), Type.Null()])),
@@ -41,9 +41,9 @@ export const RevisionStep = Closed({
 export type RevisionStep = Static<typeof RevisionStep>;
 
 const STORED = { since: REVISIONS_VERSION, exported: true };
-/** By `STACK.REVISION`. */
+/** The key is `STACK.REVISION`. */
 export const revisions = defineRecord({ prefix: 'stack-revision', schema: RevisionRecord, ...STORED });
-/** By `ID.PART`. */
+/** The key is `ID.PART`. */
 export const fileParts = defineRecord({
   prefix: 'stack-files',
   schema: Closed({ at: Whole(), data: Bytes }),
@@ -54,11 +54,11 @@ const keyOf = ({ stack, revision }: RevisionRecord): string => `${stack}.${revis
 export const partKeys = (files: FilesRef | undefined): string[] =>
   Array.from({ length: files?.parts ?? 0 }, (_, part) => `${files?.id}.${part}`);
 
-/** Newest first. */
+/** Returns the stack's revisions, newest first. */
 export const revisionsOf = (state: ClusterState, name: string): RevisionRecord[] =>
   [...revisions.all(state).values()].filter(({ stack }) => stack === name).sort((a, b) => b.revision - a.revision);
 
-/** 0 for an unknown stack. */
+/** Returns 0 for an unknown stack. */
 export const presentRevision = (state: ClusterState, name: string): number =>
   Math.max(stacks.get(state, name)?.revision ?? 0, revisionsOf(state, name)[0]?.revision ?? 0);
 
@@ -99,7 +99,7 @@ export const stageFiles = defineCommand({
   },
 });
 
-/** Call it before a deployment or removal changes the stack's tasks. */
+/** Records the running images in the last revision. Call this before a deployment or removal changes the tasks. */
 export function closeRevision(change: Change, name: string): void {
   const [last] = revisionsOf(change.state, name);
   if (last?.files === undefined || last.pins !== undefined) return;
@@ -113,7 +113,7 @@ export function closeRevision(change: Change, name: string): void {
 function add(change: Change, record: RevisionRecord): void {
   revisions.put(change, keyOf(record), record);
   const all = revisionsOf(change.state, record.stack);
-  // Deployments without files do not push out the last files.
+  // The newest revision with files is kept, however many deployments without files follow it.
   const kept = all.find(({ files }) => files);
   prune(
     change,
@@ -121,14 +121,14 @@ function add(change: Change, record: RevisionRecord): void {
   );
 }
 
-/** Call it once the tasks are changed. */
+/** Records a new revision. Call this after the tasks have changed. */
 export function addRevision(change: Change, stack: string, revision: number, step: RevisionStep): void {
   const { basis: _, isPartial, ...authored } = step;
   const definition = step.files && !isPartial && { definition: definitionVersion(stackTasks(change.state, stack)) };
   add(change, { ...authored, stack, revision, at: change.at, ...definition });
 }
 
-/** For the removal of a stack. */
+/** Runs when a stack is removed. Drops the revisions of the oldest removed stacks, and with `withData` this stack's. */
 export function dropRevisions(change: Change, name: string, withData: boolean): void {
   const all = [...revisions.all(change.state).values()].sort((a, b) => b.at - a.at || (keyOf(a) < keyOf(b) ? -1 : 1));
   const removed = new Set(all.flatMap(({ stack }) => (stack === name || stacks.get(change.state, stack) ? [] : stack)));
@@ -139,7 +139,7 @@ export function dropRevisions(change: Change, name: string, withData: boolean): 
   );
 }
 
-/** For `cluster restore`, oldest first. It does nothing if the cluster has a later revision of that stack. */
+/** `cluster restore` imports revisions oldest first. A revision is ignored if the cluster has a later one. */
 export const importRevision = defineCommand({
   name: 'stack.import-revision',
   since: REVISIONS_VERSION,

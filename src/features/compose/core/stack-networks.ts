@@ -11,7 +11,7 @@ function clusterObstacle(state: ClusterState): StackNetwork['obstacle'] {
   return machines.all(state).size === 0 ? 'no-service-network' : undefined;
 }
 
-/** Whether those keys apply to all networks of the stack without being asked for. */
+/** Tells whether `ipv4_address`, `internal` and macvlan apply to the stack's networks without `enforce: true`. */
 export const enforcesNetworks = (state: ClusterState, stack: string): boolean =>
   stackTasks(state, stack).some(({ spec }) => spec.service !== undefined && !spec.oneOff)
     ? stacks.get(state, stack)?.enforcesNetworks === true

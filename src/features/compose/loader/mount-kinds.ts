@@ -5,16 +5,16 @@ import { didYouMean } from '../../../model/suggest.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import type { Mount, Service } from './file-schema.ts';
 
-// A service's `x-task-org.mounts`. A kind belongs to the source, so it holds for every service that mounts that source.
+// Reads `x-task-org.mounts`. A kind belongs to the source, so it holds for every service that mounts that source.
 
 type Services = { readonly allServices: ReadonlyMap<string, Service> };
 type Loading = Services & { readonly diagnostics: Diagnostics };
 
-/** Undefined for an anonymous volume, which no other service can name. */
+/** Returns undefined for an anonymous volume, which no other service can name. */
 const sourceOf = ({ type, source }: Mount): string | undefined =>
   source ? (type === 'bind' ? resolve(source) : source) : undefined;
 
-/** Every line of the project. `mount` is undefined if the service has none at that path. */
+/** Lists the `x-task-org.mounts` entries of all services. `mount` is undefined if nothing is mounted at the path. */
 export const kindLines = ({ allServices }: Services) =>
   [...allServices].flatMap(([service, { volumes = [], 'x-task-org': { mounts: lines = {} } = {} }]) =>
     Object.entries(lines).map(([path, kind]) => {
@@ -33,7 +33,7 @@ export function declaredKind(project: Services, mount: Mount): MountKind | undef
 export const declaredBindKind = (project: Services, source: string): MountKind | undefined =>
   declaredKind(project, { type: 'bind', source, target: '' });
 
-/** Adds the lines that `--storage [SERVICE:]PATH=KIND` stands for. Without a service, it needs a path that one source has. */
+/** Adds the entries for `--storage [SERVICE:]PATH=KIND`. Without SERVICE, all mounts at PATH must have one source. */
 export function addKindLines({ allServices, diagnostics }: Loading, flags: readonly string[]): void {
   for (const text of flags) {
     const refusal = (message: string) => new TaskOrgError('invalid_input', `--storage ${text}: ${message}`);

@@ -28,7 +28,7 @@ export interface FilesContext {
   readonly signal: AbortSignal;
 }
 
-/** Its directory exists nowhere. It only has to differ from the paths that the files name. */
+/** A pasted project gets a directory that does not exist, and that differs from every path in its files. */
 const pastedProject = (name: string, files: StoredProject['files']): StoredProject => ({
   directory: `/task-org/projects/${name}`,
   files,
@@ -75,7 +75,7 @@ export async function deployFiles(ctx: FilesContext, name: string, body: DeployF
   return await deployStored({ ...ctx, api: { ...api, images } }, name, stored, request, { basis, isRollback });
 }
 
-/** `POST /stacks`: like `up` from a folder with these files. */
+/** Serves `POST /stacks`, which acts like `up` in a folder with these files. */
 export async function deployText(ctx: FilesContext, body: ComposeText): Promise<FilesDeployed> {
   const { compose, env, name: _, profiles = [], replication, ...options } = body;
   const name = await read('name', body, {});
@@ -86,7 +86,7 @@ export async function deployText(ctx: FilesContext, body: ComposeText): Promise<
   return await deployStored(ctx, name, stored, options, { isRollback: false });
 }
 
-/** The files to merge: as before if they are all there, or else the first unless it has a usual name. */
+/** Keeps the earlier list of Compose files if all still exist. Otherwise a standard name wins over the first file. */
 function mainFiles(before: string[], files: StoredProject['files']): string[] {
   if (before.length > 0 && before.every((path) => files.some((file) => file.path === path))) return before;
   const paths = files.flatMap(({ path, role }) => (role === 'compose' ? path : []));
@@ -95,14 +95,14 @@ function mainFiles(before: string[], files: StoredProject['files']): string[] {
 
 const keepingImages = ({ images }: ApiContext, earlier: RevisionRecord['pins']): ApiContext['images'] => ({
   resolve: async (spec, before) => {
-    // Also in a rollback: an update of the same tag may have converted the data since.
+    // Even a rollback keeps the present image of an unchanged tag, because that image may have migrated the data.
     if (before?.image === spec.image) return spec;
     const pins = earlier?.find(({ task, tag }) => task === spec.name && tag === spec.image)?.pins;
     return pins === undefined ? await images.resolve(spec, before) : { ...spec, imagePins: pins };
   },
 });
 
-/** What a rollback does to the files that the editor does not show. The seeds are by volume. */
+/** Describes what a rollback does to files that the editor does not show. `next` and `now` map volumes to seeds. */
 function otherFiles(
   present: StoredProject | undefined,
   { binds, resources, deployed }: StoredProject,
@@ -153,7 +153,7 @@ async function deployStored(
   const before = presentRevision(state, name);
   const result = await deploy(api, name, { ...request, revision: { author, ...basis } }, volumes, async () => {
     for (const seed of emptySeeds) await volumes.storeEmptySeed(seed, signal);
-    // This would also take data that no stack has left.
+    // A limited token skips this step, which could give it data that belongs to no stack.
     if (api.permit === undefined) await volumes.arrange(name, storedVolumes(holdings), signal);
   });
   const revision = presentRevision(api.driver.peer.state(), name);

@@ -25,7 +25,7 @@ export function filesRoutes(app: Routes, api: ApiContext, volumes: VolumeTransfe
     author: authorOf(request, origin),
     signal: whileWaited(reply),
   });
-  // Also without a master: the files are needed most when machines are lost.
+  // The files are served even without a master, because they are needed most when machines are lost.
   const expectStored = async (name: string, revision: number | undefined): Promise<StoredRevision> => {
     await api.driver.readCurrent();
     const stored = findStored(api, name, revision);
@@ -117,7 +117,7 @@ function listRevisions(api: ApiContext, name: string): RevisionList {
     ...{ revision, at, by, origin },
     hasFiles: files !== undefined,
   }));
-  // Deployed by a controller, or before the upgrade.
+  // A revision has no record if a controller or an earlier release deployed it.
   const { revision = 0, updatedAt: at = 0 } = stacks.get(state, name) ?? {};
   if (revision > (items[0]?.revision ?? 0)) items.unshift({ revision, at, by: '', origin: 'api', hasFiles: false });
   const edit = findStored(api, name)?.project.edit;
@@ -128,7 +128,7 @@ function listRevisions(api: ApiContext, name: string): RevisionList {
   };
 }
 
-/** For the newest files. A plan tells what differs, since tasks also change outside deployments. */
+/** Explains how the newest files differ from what runs. It uses a dry run, since tasks also change outside deployments. */
 async function whyOutdated(ctx: FilesContext, stored: StoredRevision, basis: number): Promise<string | undefined> {
   const { stack, revision, definition, project } = stored;
   const state = ctx.api.driver.peer.state();

@@ -10,7 +10,7 @@ export function withImportedImageVolumes(state: ClusterState, document: unknown)
   if (document.service !== undefined) return { backup: {}, ...document };
   const volumes = [document.volumes].flat().filter(isRecord);
   if (volumes.some(({ name }) => name === MEMBER_VOLUMES)) return document;
-  // In the order of `planMounts`, which adds it from now on.
+  // The volumes are sorted as in `planMounts`, which adds this volume in later deployments.
   volumes.push({ name: MEMBER_VOLUMES, path: `/${MEMBER_VOLUMES}` });
   return { ...document, volumes: volumes.sort((a, b) => (`${a.name}` < `${b.name}` ? -1 : 1)) };
 }

@@ -4,9 +4,9 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 
-// `network_mode: container:NAME` for a container of another stack.
+// Resolves `network_mode: container:NAME` for a container of another stack.
 
-/** The tasks that Docker's name may stand for, by the most exact rule that finds any. */
+/** Finds the tasks that a container name may refer to. The most exact rule that matches any task wins. */
 function tasksCalled(state: ClusterState, name: string, { stack }: TaskSpec): TaskSpec[] {
   const others = [...state.tasks.values()].flatMap(({ spec }) => (spec.stack === stack || spec.oneOff ? [] : spec));
   const rules = [
@@ -17,7 +17,7 @@ function tasksCalled(state: ClusterState, name: string, { stack }: TaskSpec): Ta
   return rules.map((rule) => others.filter(rule)).find((found) => found.length > 0) ?? [];
 }
 
-/** Why the network that it joins cannot be found or used. */
+/** Explains why the task cannot join the other container's network. Returns undefined if it can. */
 export function joinProblem(state: ClusterState, spec: TaskSpec): string | undefined {
   const name = spec.runsWith;
   if (name === undefined || spec.namespaces?.network !== name) return undefined;
@@ -30,7 +30,7 @@ export function joinProblem(state: ClusterState, spec: TaskSpec): string | undef
   return undefined;
 }
 
-/** Replaces the container's name by its task's. A dry run goes on without it: its project may be deployed first. */
+/** Replaces the container's name by its task's. A dry run accepts a missing container, which may be deployed later. */
 export function withJoinedTask(state: ClusterState, spec: TaskSpec, isDryRun: boolean): TaskSpec {
   const problem = joinProblem(state, spec);
   if (problem !== undefined && !isDryRun)
@@ -40,7 +40,7 @@ export function withJoinedTask(state: ClusterState, spec: TaskSpec, isDryRun: bo
   return { ...spec, runsWith: name, namespaces: { ...spec.namespaces, network: name } };
 }
 
-/** About the tasks of other stacks that stop with these. */
+/** Warns of the tasks in other stacks that stop because they use the network of a removed task. */
 export function joinerWarnings(state: ClusterState, removed: readonly TaskRecord[]): string[] {
   return [...state.tasks.values()].flatMap(({ spec, desired }) => {
     const joined = removed.find((one) => one.spec.name === spec.namespaces?.network && one.spec.stack !== spec.stack);

@@ -15,9 +15,9 @@ import { type MachinePaths, survey } from '../../host-access/service.ts';
 import { stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 
-// Before a deployment: which of the stack's host paths are on shares. What is found is stored in the binds.
+// Finds out before a deployment which host paths are on shares, and records the result in the binds.
 
-/** What a task's document says itself. Its spec cannot tell that from a default. */
+/** The settings that a task's document states explicitly. In its spec they look the same as defaults. */
 interface Stated {
   readonly name?: string;
   readonly onNodeLoss?: TaskSpec['onNodeLoss'];
@@ -39,14 +39,14 @@ interface Context {
   readonly isAdoptionPlan?: boolean | undefined;
 }
 
-/** A bind that propagates mounts is meant to start before them. */
+/** A bind that propagates mounts is not checked for a share, because its service may start before the mount exists. */
 const mayBeShare = (bind: Bind): boolean =>
   needsShare(bind) || (isDataPath(bind.source) && (bind.propagation ?? 'private').endsWith('private'));
 const machinesWith = ({ machines }: Context, { source }: Bind, from: string | undefined): string[] =>
   machines.flatMap(({ name, states }) => (from !== undefined && states?.get(source)?.mount?.from === from ? name : []));
 const declaration = ({ target }: Bind): string => `x-task-org: {mounts: {${target}: shared}}`;
 
-/** `specs` are those of `request.tasks`. */
+/** `specs` must be the parsed form of `request.tasks`. */
 export async function planShares(api: ApiContext, specs: TaskSpec[], request: DeployRequest): Promise<SharePlan> {
   const { peer } = api.driver;
   const paths = new Set(specs.flatMap(({ binds = [] }) => binds.filter(mayBeShare).map(({ source }) => source)));
@@ -97,12 +97,12 @@ function decideBind(ctx: Context, subject: Subject): Bind {
   const remembered = bind.mountedFrom ?? before?.mountedFrom;
   const isAbsent = machinesWith(ctx, bind, remembered).length === 0;
   const isKept = remembered !== undefined && !(isAbsent && ctx.recreate);
-  // Only remembering a share restarts nothing, so it would take the place of a restart that was asked for.
+  // Recording a share restarts nothing. It is postponed, because that update would replace the requested restart.
   const isPutOff = ctx.recreate && own !== undefined && remembered === undefined && own.shared === bind.shared;
   const found =
     isKept || isPutOff ? undefined : findShare(ctx, subject, bind.shared === true || before?.shared === true);
   const mountedFrom = found?.from ?? remembered;
-  // These keep the defaults that they had before shares were recognised.
+  // Such binds keep the defaults that they had before shares were recognised.
   const keepsSettings = bind.pinned || own !== undefined || stated.onNodeLoss === 'reschedule';
   const shared = bind.shared || before?.shared || (!keepsSettings && found?.isNetwork);
   if (isKept && isAbsent)
@@ -112,7 +112,7 @@ function decideBind(ctx: Context, subject: Subject): Bind {
   return { ...bind, ...(shared && { shared }), ...(mountedFrom !== undefined && { mountedFrom }) };
 }
 
-/** The machines that the service runs on, or has to. */
+/** Returns the machines that the service runs on or is tied to. */
 function homesOf({ state, machines, chosen }: Context, spec: TaskSpec): readonly MachinePaths[] {
   const slots = taskNamed(state, spec.name)?.slots ?? [];
   const ids = [
@@ -125,7 +125,7 @@ function homesOf({ state, machines, chosen }: Context, spec: TaskSpec): readonly
   );
 }
 
-/** Unless it is declared, a path counts as a share only if that takes no machine with files from the service. */
+/** An undeclared path counts as a share only if the service then loses no machine that has local files there. */
 function findShare(
   ctx: Context,
   { spec, stated, bind, warn }: Subject,

@@ -26,7 +26,7 @@ import { openProject, sealProject } from '../sealed-project.ts';
 
 export type Author = Pick<RevisionStep, 'by' | 'origin'>;
 
-/** Without `origin`, a session is the page's. */
+/** Without `origin`, a request with a login session is attributed to the page. */
 export function authorOf(request: FastifyRequest, origin?: Author['origin']): Author {
   const { name, kind } = principalOf(request);
   return { by: name, origin: origin ?? (kind === 'session' ? 'page' : 'api') };
@@ -36,7 +36,7 @@ export interface StoredRevision extends RevisionRecord {
   readonly project: StoredProject;
 }
 
-/** By default the newest that has files. */
+/** Decrypts a revision's files. The default is the newest revision that has files. */
 export function findStored(
   api: Pick<ApiContext, 'driver' | 'dataKeys'>,
   name: string,
@@ -48,7 +48,7 @@ export function findStored(
   return project && { ...record, project };
 }
 
-/** What stored files cannot say themselves, since it came from the project's folder or machine. */
+/** Collects the facts that came from the project's folder or machine, which the stored files do not contain. */
 export function deployedFacts(specs: readonly TaskSpec[]): NonNullable<StoredProject['deployed']> {
   const own = specs.filter(({ oneOff }) => !oneOff);
   const volumes = own.flatMap((spec) => spec.volumes);
@@ -60,7 +60,7 @@ export function deployedFacts(specs: readonly TaskSpec[]): NonNullable<StoredPro
   };
 }
 
-/** By volume: the deployed seed, or else the one in `project`. With `isRollback` the other way round, except for live folders. */
+/** Maps volumes to seeds. The deployed seed wins over that in `project`, except in a rollback of a bind that is not live. */
 export function seedsOf(api: ApiContext, name: string, project?: StoredProject, isRollback = false) {
   const state = api.driver.peer.state();
   const present = deployedFacts(stackTasks(state, name).map(({ spec }) => spec)).seeds;
@@ -87,7 +87,7 @@ export interface RevisionRequest extends Pick<RevisionStep, 'basis'> {
   readonly isPartial?: boolean | undefined;
 }
 
-/** What a deployment of `specs` records. `isNew`: the files differ from the present revision's, so there is something to commit. */
+/** Plans the revision for a deployment. `isNew` is true if the files differ from those of the present revision. */
 export function planRevision(
   api: ApiContext,
   name: string,
@@ -109,7 +109,7 @@ export function planRevision(
   const own = isEdited ? { revision: present + 1, at: api.clock.wall(), by: author.by } : last?.project.edit;
   const edit = author.origin === 'cli' ? given.edit : own;
   const project = { ...given, deployed: deployedFacts([...others, ...specs]), ...(edit && { edit }) };
-  // A job that deploys from a new folder each time changes nothing by that alone.
+  // The directory is ignored, so that a CI job that deploys from a new folder each time adds no revision.
   if (last?.files && sameValue({ ...project, directory: '' }, { ...last.project, directory: '' }))
     return { step: { ...step, files: last.files }, staging: [], isNew: last.revision !== present };
   const { files, staging } = stageProject(api, name, project);

@@ -6,7 +6,7 @@ import type { Mount } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { declaredKind } from '../loader/mount-kinds.ts';
 
-/** Applies what `adopt` chose. Settings in the project's files take precedence. Changes the model, and may be repeated. */
+/** Applies the choices of `adopt` to the model in place. It is idempotent, and the project's own settings win. */
 export function withChoices(project: Project, choices: AdoptionChoices | undefined): Project {
   if (choices === undefined) return project;
   const { model, services } = project;

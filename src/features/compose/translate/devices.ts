@@ -1,9 +1,9 @@
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 
-// Placement follows the devices that a service names. These rules are for one that may use others.
+// Placement follows the devices that a service names. These rules cover a service that may use unnamed devices.
 
-/** Every machine has these, whatever is plugged into it. */
+/** Every machine has these directories, whatever is plugged into it. */
 const ALL_DEVICES = /^\/dev(\/bus(\/usb)?)?\/?$/;
 const NO_HARDWARE = /^\/dev\/(net|fuse|shm|log|u?random|null)(\/|$)/;
 
@@ -18,6 +18,6 @@ export function hasUnnamedDevices(service: Service, defaults: Service['x-task-or
   return (privileged === true || paths.length > 0) && paths.every((path) => ALL_DEVICES.test(path));
 }
 
-/** The machine that such a service stays on. Only `adopt` knows one. */
+/** Returns the machine that a service with unnamed devices stays on. Only an adopted project has one. */
 export const deviceHostOf = ({ choices, model }: Project, service: Service): string | undefined =>
   hasUnnamedDevices(service, model['x-task-org']) ? choices?.deviceHost : undefined;

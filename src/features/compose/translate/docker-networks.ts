@@ -8,7 +8,7 @@ export interface ClusterNetwork {
   readonly tasks: readonly { readonly name: string; readonly dockerOn?: string }[];
 }
 
-/** Joins the services on these networks to Docker's networks of the same names on `machine`. What the file says comes first. */
+/** Joins these networks to Docker's networks of the same names on `machine`. A `dockerOn` in the file wins. */
 export function joinDockerNetworks({ model }: Project, machine: string, names: readonly string[]): void {
   for (const [key, network] of Object.entries(model.networks ?? {}))
     if (names.includes(network.name ?? key))
@@ -16,8 +16,8 @@ export function joinDockerNetworks({ model }: Project, machine: string, names: r
 }
 
 /**
- * Decides which network an external one is. It is Docker's if tasks have joined that already, or if only Docker has it. A network
- * that the cluster has by itself stays as it is, and so does a project that is deployed in it.
+ * Decides whether an external network is Docker's or the cluster's. It is Docker's if tasks have joined it already, or if
+ * only Docker has it. A network of the cluster stays unchanged, and so does a project that is deployed in it.
  */
 export function resolveExternalNetworks(
   project: Project,

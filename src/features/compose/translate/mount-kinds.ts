@@ -9,7 +9,7 @@ import { sortMounts } from './mounts.ts';
 import { asksForReplication } from './replication.ts';
 import { hasDriverOptions } from './shares.ts';
 
-// Whether the kinds in a project's files can be met.
+// Checks that each mount can have the kind that the project's files give it.
 
 export const HOW_TO_MOVE_OUT =
   'undo that change, and run sudo task-org eject, which writes the present data to its path; then change the kind, and run task-org down -v and sudo task-org adopt';

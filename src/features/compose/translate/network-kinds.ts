@@ -6,7 +6,7 @@ import type { Project } from '../loader/load-project.ts';
 import { isEmpty } from '../loader/render.ts';
 import type { StackNetwork } from '../model.ts';
 
-// `ipv4_address`, `internal`, and the drivers macvlan and ipvlan.
+// Translates `ipv4_address`, `internal`, and the drivers macvlan and ipvlan.
 
 type Network = NonNullable<ComposeFile['networks']>[string];
 

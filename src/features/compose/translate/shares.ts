@@ -5,7 +5,7 @@ import type { Mount } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 
-// Volumes with `driver_opts` of the local driver. No message may quote `o`, which can hold a password.
+// Translates volumes with `driver_opts` of the local driver. No message may quote `o`, which can hold a password.
 
 /** As in the kernel, two commas stand for one in the password. */
 const PASSWORD = /(?:^|,)pass(?:word)?=((?:[^,]|,,)*)/;
@@ -21,7 +21,7 @@ function optionsOf({ model }: Volumes, { type, source = '' }: Mount) {
 
 export const hasDriverOptions = (project: Volumes, mount: Mount): boolean => optionsOf(project, mount) !== undefined;
 
-/** A volume that only binds a path of the machine is that bind. Docker does not create its source. */
+/** Turns a volume with `o: bind` into the equivalent bind. As in Docker, a missing source is not created. */
 export function withoutBindVolume(project: Volumes, mount: Mount): Mount {
   const { o = '', device = '' } = optionsOf(project, mount) ?? {};
   const flags = o.split(',');
@@ -37,7 +37,7 @@ export function withoutBindVolume(project: Volumes, mount: Mount): Mount {
   };
 }
 
-/** The share that a volume stands for, and the password, which is deployed as the secret that the share names. */
+/** Returns the share that a volume describes, and its password. The password is deployed as a secret. */
 export function shareOf(project: Volumes, mount: Mount): { share: Share; password?: string } | undefined {
   const options = optionsOf(project, mount);
   if (options === undefined) return undefined;
