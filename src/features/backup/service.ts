@@ -39,6 +39,7 @@ export { backUpSlot, pinBackup } from './routes/backup-now.ts';
 export { checkNewest } from './routes/files.ts';
 export { importIntoSlot } from './routes/import-slot.ts';
 export { VolumeParam } from './routes/volumes.ts';
+export type { StackLookups };
 export type { MountedVolumes } from './service/context.ts';
 export type { VolumeData } from './service/volume-data.ts';
 export type { AgentDrills } from './service/start-drills.ts';

@@ -1,5 +1,6 @@
 import { writeFile } from 'node:fs/promises';
 import { Argument, type Command, Option } from 'commander';
+import { queryString } from '../../client/query-string.ts';
 import {
   clientAction,
   collect,
@@ -135,10 +136,9 @@ function searchCommand(code: Command): void {
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText('after', examples('task-org code search --status run-failed --since 1h'));
   clientAction(command, async (client, options: Options) => {
-    const query = new URLSearchParams();
-    for (const key of ['id', 'user', 'status', 'since', 'until', 'order', 'limit', 'page'])
-      if (options[key] !== undefined) query.set(key, options[key]);
-    const found = await client.get<RunPage>(`/v1/code?${query}`);
+    const { id, user, status, since, until, order, limit, page } = options;
+    const query = queryString({ id, user, status, since, until, order, limit, page });
+    const found = await client.get<RunPage>(`/v1/code${query}`);
     printList(found, COLUMNS, (run) => run.id, options);
     if (found.pages > 1) note(`page ${found.page} of ${found.pages} (${found.total} runs); see --page`);
   });

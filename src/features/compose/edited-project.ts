@@ -1,7 +1,7 @@
-import { dirname, relative, resolve } from 'node:path';
+import { resolve } from 'node:path';
 import type { AdoptionChoices } from '../../core/state/adoptions.ts';
 import { overlaps } from '../../model/host-paths.ts';
-import { bindVolume, type DeployedTask, isBindVolume, type MountPlan } from '../mounts/document.ts';
+import { type DeployedTask, isBindVolume, type MountPlan } from '../mounts/document.ts';
 import { MAX_EXPANDED_SIZE, textStack } from './document.ts';
 import type { StoredProject } from './files-schemas.ts';
 import { loadProject, type Project } from './loader/load-project.ts';
@@ -10,7 +10,7 @@ import { FROM_FOLDER, mountSettings, planStoredMounts, storedBytes, storedOption
 import { withChoices } from './translate/adoption.ts';
 import { joinDockerNetworks } from './translate/docker-networks.ts';
 import { remainingTasks } from './translate/groups.ts';
-import { HOW_TO_MOVE_OUT, pathsToImport } from './translate/mount-kinds.ts';
+import { HOW_TO_MOVE_OUT, pathsToImport, enclosingBindVolumes } from './translate/mount-kinds.ts';
 import { sortMounts } from './translate/mounts.ts';
 import { imageOf } from './translate/names.ts';
 import { asksForReplication, setProjectReplication } from './translate/replication.ts';
@@ -93,16 +93,11 @@ function load({ name, stored, deployed }: EditedProject): Project {
   return others.length === 0 ? project : loadProject({ ...options, services: [...services.keys(), ...others] });
 }
 
-const withParents = (path: string): string[] => (path === '/' ? [] : [path, ...withParents(dirname(path))]);
-
 /** A bind's data is either at its path or in a volume, and only `up` can move it. */
 function checkHostPaths(project: Project, { stored, hostBinds, seeds }: EditedProject): void {
-  const { name, directory, diagnostics, relativePaths, hostPaths } = project;
+  const { directory, diagnostics, relativePaths, hostPaths } = project;
   const [sorted, imports] = [sortMounts(project), pathsToImport(project)];
-  const wasCopied = (path: string): boolean =>
-    withParents(path).some(
-      (one) => bindVolume(name, relativePaths.has(path) ? relative(directory, one) : one) in seeds,
-    );
+  const wasCopied = (path: string): boolean => enclosingBindVolumes(project, path).some((volume) => volume in seeds);
   for (const [service, { volumes = [] }] of project.services)
     for (const mount of volumes.filter(({ type }) => type === 'bind')) {
       const written = resolve(mount.source ?? '');

@@ -1,4 +1,4 @@
-export { describeDamage, type Listed, listSnapshots, throwIfDamaged } from './cli/verify.ts';
+export { describeDamage, type Listed } from './cli/verify.ts';
 export type { ExportedData, Manifest } from './manifest.ts';
 export {
   formatRecoveryKey,

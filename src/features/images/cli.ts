@@ -67,10 +67,7 @@ function bringCommands(image: Command): void {
 
 async function bring(client: ApiClient, body: { image: string; nodes?: string[] }, options: Options): Promise<void> {
   const headers = { 'content-type': 'application/json' };
-  const text = async function* (): AsyncGenerator<Uint8Array> {
-    yield new TextEncoder().encode(JSON.stringify(body));
-  };
-  const response = await client.stream('POST', '/v1/images/bring', headers, text());
+  const response = await client.stream('POST', '/v1/images/bring', headers, JSON.stringify(body));
   for await (const line of createInterface({ input: response })) {
     if (line === '') continue;
     const progress = JSON.parse(line) as BringLine;

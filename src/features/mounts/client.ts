@@ -2,6 +2,7 @@ import { hash } from 'node:crypto';
 import { basename } from 'node:path';
 import type { ApiClient } from '../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
+import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
 import {
   CHECKOUT_FILE,
@@ -20,9 +21,9 @@ import { isLiveFolder, resolveSource } from './host-files.ts';
 import { DIRECTORY, directoryTree, type Manifest, readManifest } from './manifest.ts';
 import type { BindPreview, PreviewRequest } from './preview.ts';
 import type { ConflictView, Missing } from './routes.ts';
-import { type Progress, upload } from './upload.ts';
+import { type Progress, uploadAll } from './upload.ts';
 
-export { type EngineFindings, type FoundVolume, inspectEngine, locate } from './engine-findings.ts';
+export { type EngineFindings, type FoundVolume, ignoreUnavailable, inspectEngine, locate } from './engine-findings.ts';
 export {
   changesSince,
   checkImportable,
@@ -88,7 +89,7 @@ export async function deployedTasksOf(client: ApiClient, project: string): Promi
   try {
     return (await client.get<{ items: DeployedTask[] }>(`${projectRoute(project)}/tasks`)).items;
   } catch (error) {
-    if (error instanceof TaskOrgError && ['unreachable', 'not_found'].includes(error.code)) return [];
+    if (hasCode(error, 'unreachable', 'not_found')) return [];
     throw error;
   }
 }
@@ -127,7 +128,8 @@ export async function deliverMounts(
   for (const [seed, path] of sources)
     if (missing.seeds.includes(seed)) {
       const isQuiet = await isLiveFolder(path);
-      await upload(client, `seeds/${seed}`, await sourceOf(path), (text) => isQuiet || progress(`${path}: ${text}`));
+      const content = new Map([[SEED_CONTENT, await sourceOf(path)]]);
+      await uploadAll(client, `seeds/${seed}`, content, (text) => isQuiet || progress(`${path}: ${text}`));
     }
 }
 
@@ -138,9 +140,8 @@ export async function uploadImport(
   path: string,
   progress: Progress,
 ): Promise<void> {
-  await upload(client, `seeds/${importSeed(project, path)}`, await resolveSource(path), (message) =>
-    progress(`${path}: ${message}`),
-  );
+  const content = new Map([[SEED_CONTENT, await resolveSource(path)]]);
+  await uploadAll(client, `seeds/${importSeed(project, path)}`, content, (message) => progress(`${path}: ${message}`));
 }
 
 export const previewBind = (client: ApiClient, project: string, volume: string, request: PreviewRequest) =>

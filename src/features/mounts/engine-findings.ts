@@ -87,16 +87,18 @@ function usesOf({ containers, volumes }: EngineProject, { tasks, holdings }: Pro
  */
 export async function locate(client: ApiClient, volumes: readonly Target[], project?: string): Promise<Place[]> {
   if (volumes.length === 0) return [];
-  const orNothing = (error: unknown): undefined => {
-    if (!hasCode(error, 'not_found', 'forbidden', 'unreachable')) throw error;
-  };
   const located = await client
     .json<{ items: Place[] }>('POST', '/v1/mounts/import-places', { project, volumes })
-    .catch(orNothing);
+    .catch(ignoreUnavailable);
   if (located !== undefined) return located.items;
   const known =
     project === undefined
       ? undefined
-      : await client.get<{ items: string[] }>(`/v1/mounts/projects/${project}`).catch(orNothing);
+      : await client.get<{ items: string[] }>(`/v1/mounts/projects/${project}`).catch(ignoreUnavailable);
   return volumes.map(({ volume }) => ({ hasData: known?.items.includes(volume) === true }));
+}
+
+/** Ignores a lookup that fails because the peer is unreachable, runs an earlier release, or refuses a limited token. */
+export function ignoreUnavailable(error: unknown): undefined {
+  if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
 }

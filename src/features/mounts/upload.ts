@@ -1,26 +1,16 @@
 import { text } from 'node:stream/consumers';
 import type { ApiClient } from '../../client/api-client.ts';
 import { formatBytes } from '../../model/human-units.ts';
-import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { type Packable, packFiles, readFiles } from '../../services/archive/pack.ts';
 import { whileUnused } from './host-files.ts';
 
 const PROGRESS_MS = 2_000;
 export type Progress = (message: string) => void;
 
-/** A missing source is an empty directory, as in Docker. */
-export async function upload(
-  client: ApiClient,
-  route: string,
-  source: string | undefined,
-  progress: Progress,
-): Promise<void> {
-  await uploadAll(client, route, new Map([[SEED_CONTENT, source]]), progress);
-}
-
 /**
  * Sends one archive, and returns the answer. `sources` maps names in the archive to real paths. If a container writes to a
  * source, the upload fails and the peer stores nothing. With `needsEngine`, the engine must confirm that none does.
+ * A missing source becomes an empty directory, as in Docker.
  */
 export async function uploadAll(
   client: ApiClient,

@@ -4,17 +4,21 @@ import { pinningPaths } from '../../../src/core/state/host-pins.ts';
 import { planImports } from '../../../src/features/compose/cli/import-binds.ts';
 import { expectDataKept } from '../../../src/features/compose/cli/kind-changes.ts';
 import { stackFromText } from '../../../src/features/compose/document.ts';
+import { declaredKind } from '../../../src/features/compose/loader/mount-kinds.ts';
 import type { UsedHostPath } from '../../../src/features/compose/service/bind-imports.ts';
+import { choiceFor, withChoices } from '../../../src/features/compose/translate/adoption.ts';
 import { bindVolume } from '../../../src/features/mounts/document.ts';
 import type { Project } from '../../../src/features/compose/loader/load-project.ts';
-import { chosenKind, withChoices } from '../../../src/features/compose/translate/adoption.ts';
 import { translateProject } from '../../../src/features/compose/translate/stack.ts';
 import { load } from './project.ts';
 
 const service = (volumes: string[], mounts?: object) => ({ image: 'app', volumes, 'x-task-org': { mounts } });
 const project = (services: object, rest = {}): Project => load(JSON.stringify({ services, ...rest }));
 const kinds = (loaded: Project, name: string) =>
-  loaded.services.get(name)?.volumes?.map((mount) => chosenKind(loaded, mount));
+  loaded.services.get(name)?.volumes?.map((mount) => {
+    const adopted = mount.type === 'bind' ? choiceFor(loaded, mount.source ?? '')?.as : undefined;
+    return declaredKind(loaded, mount) ?? (adopted === 'host' ? undefined : adopted);
+  });
 const refusal = (message: string) =>
   expect.objectContaining({ details: [expect.objectContaining({ message: expect.stringContaining(message) })] });
 

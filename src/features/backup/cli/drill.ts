@@ -2,9 +2,10 @@ import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { tasksOfStack } from '../../../client/stack-tasks.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import type { DrillView, VolumeView } from '../../../services/api/schemas-data.ts';
+import type { DrillView } from '../../../services/api/schemas-data.ts';
 import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
-import { bytes, type Column, type Listing, note, printList } from '../../../terminal/output.ts';
+import { bytes, type Column, note, printList } from '../../../terminal/output.ts';
+import { listVolumes } from './backup/ls.ts';
 
 const seconds = (ms: number): string => (ms === 0 ? '-' : `${(ms / 1000).toFixed(1)} s`);
 
@@ -23,8 +24,7 @@ async function setsToDrill(
   task: string | undefined,
   stack: string | undefined,
 ): Promise<readonly { id: string }[]> {
-  if (task !== undefined && stack === undefined)
-    return (await client.get<Listing<VolumeView>>(`/v1/volumes?task=${encodeURIComponent(task)}`)).items;
+  if (task !== undefined && stack === undefined) return (await listVolumes(client, task)).items;
   if (task !== undefined || stack === undefined)
     throw new TaskOrgError('invalid_input', 'expected either a task, or --stack', { hint: 'task-org drill --help' });
   const tasks = await tasksOfStack(client, stack);

@@ -1,9 +1,10 @@
 import { planSuccessors, type SuccessorPlan } from '../../../core/master/successors.ts';
 import { couldGoOn } from '../../../core/master/what-if.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import { type DataSetId, type DataSize, newestBackup } from '../../../model/backups.ts';
+import type { DataSetId, DataSize } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import type { BackupContext } from './context.ts';
+import { isThere } from '../../../services/api/task-data.ts';
+import { type BackupContext, newestOf } from './context.ts';
 
 /** A larger standby is restored and scrubbed beside the other maintenance, which it would delay. */
 const LARGE_BYTES = 1024 ** 3;
@@ -11,8 +12,7 @@ export const isLarge = (backup: Pick<DataSize, 'sizeBytes'> | undefined): boolea
   (backup?.sizeBytes ?? 0) > LARGE_BYTES;
 
 export function successorsOf({ peer, clock }: BackupContext, node: NodeId): SuccessorPlan {
-  const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
-  return planSuccessors({ state: peer.state(), facts: peer.facts(), wall: clock.wall(), isAlive }, node);
+  return planSuccessors({ state: peer.state(), facts: peer.facts(), wall: clock.wall(), isAlive: isThere(peer) }, node);
 }
 
 /** Whether this machine holds the newest backup of a replica that runs elsewhere, and could run it. One with room goes first. */
@@ -21,7 +21,7 @@ export function couldTakeOver(ctx: BackupContext, set: DataSetId): boolean {
   const state = peer.state();
   const owner = ownerOf(state, set);
   const held = owner?.slot.state;
-  if (newestBackup(state.dataSets.get(set))?.holders.includes(peer.self) !== true) return false;
+  if (newestOf(ctx, set)?.holders.includes(peer.self) !== true) return false;
   if (owner === undefined || held?.kind !== 'assigned' || held.node === peer.self) return false;
   if (owner.task.spec.replication !== undefined) return false;
   const plan = successorsOf(ctx, held.node);
@@ -30,7 +30,7 @@ export function couldTakeOver(ctx: BackupContext, set: DataSetId): boolean {
 }
 
 export const isWithinLimit = ({ peer, standbyBytes }: BackupContext, set: DataSetId): boolean =>
-  standbyBytes > 0 && (newestBackup(peer.state().dataSets.get(set))?.sizeBytes ?? 0) <= standbyBytes;
+  standbyBytes > 0 && (newestOf({ peer }, set)?.sizeBytes ?? 0) <= standbyBytes;
 
 /** Whether a standby stays. It outlasts a short interruption, such as the failover of its slot to another machine. */
 export function keepsStandby(ctx: BackupContext, set: DataSetId): boolean {

@@ -3,9 +3,13 @@ import { examples, formatOption, wideOption } from '../../../terminal/command.ts
 import { type Column, printList } from '../../../terminal/output.ts';
 import { LANGUAGE_NAMES, LANGUAGES, presetCommands } from '../document.ts';
 
-const items = LANGUAGE_NAMES.map((name) => ({ name, extensions: LANGUAGES[name].extensions, ...presetCommands(name) }));
+const PRESETS = LANGUAGE_NAMES.map((name) => ({
+  name,
+  extensions: LANGUAGES[name].extensions,
+  ...presetCommands(name),
+}));
 
-const COLUMNS: readonly Column<(typeof items)[number]>[] = [
+const LANGUAGE_COLUMNS: readonly Column<(typeof PRESETS)[number]>[] = [
   { title: 'LANGUAGE', value: ({ name }) => name },
   { title: 'EXTENSIONS', value: ({ extensions }) => extensions.join(' ') },
   { title: 'COMPILE', width: Infinity, value: ({ compile }) => compile ?? '' },
@@ -17,5 +21,7 @@ export function languagesCommand(code: Command): void {
     .description('list the language presets, with their commands for a directory')
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText('after', examples('task-org code languages'))
-    .action((options: { format?: string }) => printList({ items }, COLUMNS, ({ name }) => name, options));
+    .action((options: { format?: string }) =>
+      printList({ items: PRESETS }, LANGUAGE_COLUMNS, ({ name }) => name, options),
+    );
 }

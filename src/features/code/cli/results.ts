@@ -2,6 +2,7 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import type { ApiClient } from '../../../client/api-client.ts';
+import { queryString } from '../../../client/query-string.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { escapeLine, escapeText } from '../../../model/terminal-text.ts';
 import { bytes, type Column, note, print, printTable, time } from '../../../terminal/output.ts';
@@ -15,12 +16,7 @@ export const runPath = (id: string): string => `/v1/code/${encodeURIComponent(id
 
 /** `path` names one file of a tar. */
 export const download = async (client: ApiClient, id: string, file: string, path?: string): Promise<Buffer> =>
-  buffer(
-    await client.stream(
-      'GET',
-      `${runPath(id)}/files/${file}${path === undefined ? '' : `?${new URLSearchParams({ path })}`}`,
-    ),
-  );
+  buffer(await client.stream('GET', `${runPath(id)}/files/${file}${queryString({ path })}`));
 
 /** Unpacks a downloaded tar. It replaces no file, and so writes through no link. */
 export async function saveFiles(tar: Buffer, directory: string): Promise<void> {

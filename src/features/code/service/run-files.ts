@@ -1,7 +1,7 @@
 import { storeCandidates } from '../../../core/backup/holders.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import type { NodeId } from '../../../model/ids.ts';
+import { isThere } from '../../../services/api/task-data.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
 import type { FeatureContext } from '../../context.ts';
 import { allRuns, setHolders } from '../core/commands.ts';
@@ -15,7 +15,7 @@ export type RunFiles = ReturnType<typeof createRunFiles>;
 /** Moves the files of runs between chunk stores. */
 export function createRunFiles({ driver, clock }: FeatureContext, blobs: BlobService) {
   const { peer } = driver;
-  const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
+  const isAlive = isThere(peer);
 
   /** Copies local files to a second machine. One copy is enough only where the cluster has no other active machine. */
   async function replicate(files: StoredFile[], signal: AbortSignal): Promise<FileSet> {

@@ -1,12 +1,11 @@
 import { resolve } from 'node:path';
 import type { ApiClient } from '../../../client/api-client.ts';
 import type { Adoption } from '../../../core/state/adoptions.ts';
-import { hasCode } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import { resolveLocalLinks } from '../../host-access/client.ts';
 import { holdsDatabase } from '../../live-folders/client.ts';
-import { changesSince, isCopiedIn } from '../../mounts/client.ts';
+import { changesSince, isCopiedIn, ignoreUnavailable } from '../../mounts/client.ts';
 import type { Project } from '../loader/load-project.ts';
 import { liveBinds } from '../translate/mount-kinds.ts';
 import { stackRoute } from './project.ts';
@@ -16,9 +15,7 @@ const MAX_EXAMINED = 2000;
 
 /** Returns undefined if the stack was not adopted, or if the peer is unreachable or runs an earlier release. */
 export async function fetchAdoption(client: ApiClient, stack: string): Promise<Adoption | undefined> {
-  const answer = await client.get<{ adoption?: Adoption }>(`${stackRoute(stack)}/adoption`).catch((error: unknown) => {
-    if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
-  });
+  const answer = await client.get<{ adoption?: Adoption }>(`${stackRoute(stack)}/adoption`).catch(ignoreUnavailable);
   return answer?.adoption;
 }
 

@@ -20,7 +20,7 @@ export function imagesCommand(compose: Command): void {
     const stack = tasks[0]?.stack;
     const rows = (stack === undefined ? [] : await fetchImages(client, stack))
       .filter(({ task }) => tasks.some(({ name }) => name === task))
-      .map(rowOf)
+      .map(imageRow)
       .sort((a, b) => a.ContainerName.localeCompare(b.ContainerName));
     if (flags.quiet) for (const id of new Set(rows.flatMap(({ ID }) => ID || []))) print(id.replace(/^sha256:/, ''));
     else if (flags.format === 'json') print(JSON.stringify(rows));
@@ -41,7 +41,7 @@ export function imagesCommand(compose: Command): void {
 }
 
 /** With the field names of Docker's JSON. */
-const rowOf = ({ id, task, slot, image, platform, sizeBytes, builtAt }: ReplicaImage) => ({
+const imageRow = ({ id, task, slot, image, platform, sizeBytes, builtAt }: ReplicaImage) => ({
   ID: id,
   ContainerName: `${task}-${slot + 1}`,
   Repository: repositoryOf(image),

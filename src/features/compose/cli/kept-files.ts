@@ -3,9 +3,9 @@ import { hostname } from 'node:os';
 import { basename, relative, resolve } from 'node:path';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { sameValue } from '../../../core/state/stable.ts';
-import { hasCode } from '../../../model/errors.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { printWarnings } from '../../../terminal/output.ts';
+import { ignoreUnavailable } from '../../mounts/client.ts';
 import type { MountPlan } from '../../mounts/document.ts';
 import type { RevisionList, StoredProject } from '../files-schemas.ts';
 import { discoverFiles, type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
@@ -20,9 +20,7 @@ type ReadBytes = (path: string) => Uint8Array | string | undefined;
 
 /** Returns undefined if the peer is unreachable, runs an earlier release, or refuses the token. */
 export const fetchRevisions = (client: ApiClient, name: string): Promise<RevisionList | undefined> =>
-  client.get<RevisionList>(`${stackRoute(name)}/revisions`).catch((error: unknown): undefined => {
-    if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
-  });
+  client.get<RevisionList>(`${stackRoute(name)}/revisions`).catch(ignoreUnavailable);
 
 export const regularFile = (path: string): Buffer | undefined => {
   try {

@@ -1,29 +1,20 @@
 import { existsSync } from 'node:fs';
-import { dirname, relative } from 'node:path';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { hasCode, TaskOrgError } from '../../../model/errors.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { isDataPath, overlaps } from '../../../model/host-paths.ts';
 import { printWarnings } from '../../../terminal/output.ts';
-import { projectVolumes } from '../../mounts/client.ts';
-import { bindVolume } from '../../mounts/document.ts';
+import { projectVolumes, ignoreUnavailable } from '../../mounts/client.ts';
 import type { Project } from '../loader/load-project.ts';
 import { declaredBindKind } from '../loader/mount-kinds.ts';
 import type { UsedHostPath } from '../service/bind-imports.ts';
 import { choiceFor } from '../translate/adoption.ts';
-import { HOW_TO_MOVE_OUT } from '../translate/mount-kinds.ts';
+import { HOW_TO_MOVE_OUT, enclosingBindVolumes } from '../translate/mount-kinds.ts';
 import { sortMounts } from '../translate/mounts.ts';
 import { stackRoute } from './project.ts';
 import { confirmUp, type UpFlags } from './up-flags.ts';
 
 // A bind's data is either at its path or in a volume. A change of kind must not give a service the outdated one.
-
-/** A dry run works without a peer, an earlier release knows no kinds, and a limited token deploys no host path. */
-function ignoreUnknown(error: unknown): undefined {
-  if (!hasCode(error, 'unreachable', 'not_found', 'forbidden')) throw error;
-}
-
-const withParents = (path: string): string[] => (path === '/' ? [] : [path, ...withParents(dirname(path))]);
 
 /** Refuses a change of kind that would lose data, or asks first. `project` excludes this deployment's imports. */
 export async function expectDataKept(client: ApiClient, project: Project, flags: UpFlags): Promise<void> {
@@ -32,7 +23,7 @@ export async function expectDataKept(client: ApiClient, project: Project, flags:
   const copied = sorted.flatMap(({ mounts }) => mounts.filter(({ type }) => type === 'bind'));
   if (onHost.length + copied.length === 0) return;
   const route = `${stackRoute(project.name)}/host-paths`;
-  const used = (await client.get<{ items: UsedHostPath[] }>(route).catch(ignoreUnknown))?.items;
+  const used = (await client.get<{ items: UsedHostPath[] }>(route).catch(ignoreUnavailable))?.items;
   if (used === undefined) return;
   for (const source of new Set(copied.map((mount) => mount.source))) {
     const kind = declaredBindKind(project, source);
@@ -58,8 +49,7 @@ export async function expectDataKept(client: ApiClient, project: Project, flags:
   );
   const volumes = added.length === 0 ? [] : await projectVolumes(client, project.name);
   for (const source of added) {
-    const stored = (path: string) => (project.relativePaths.has(source) ? relative(project.directory, path) : path);
-    if (withParents(source).some((path) => volumes.includes(bindVolume(project.name, stored(path)))))
+    if (enclosingBindVolumes(project, source).some((volume) => volumes.includes(volume)))
       throw new TaskOrgError('refused', `${source} was copied, and the cluster has its present data`, {
         hint: `keep its kind copied; or, to use the path again, ${HOW_TO_MOVE_OUT}`,
       });

@@ -1,9 +1,8 @@
 import type { ApiClient } from '../../../client/api-client.ts';
 import { imageVolumeAt } from '../../../model/data-paths.ts';
-import { hasCode } from '../../../model/errors.ts';
 import type { VolumeView } from '../../../services/api/schemas-data.ts';
 import type { Listing } from '../../../terminal/output.ts';
-import { deployedTasksOf, projectVolumes } from '../../mounts/client.ts';
+import { deployedTasksOf, projectVolumes, ignoreUnavailable } from '../../mounts/client.ts';
 import { isBindVolume, type MountPlan, NAMED_OWNER_SUFFIX, planMounts } from '../../mounts/document.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
@@ -11,12 +10,6 @@ import { taskNameOf } from '../translate/names.ts';
 import { serviceMounts } from '../translate/stack.ts';
 
 const MAX_CANDIDATES = 64;
-
-/** A dry run works without a peer, and a limited token sees no other project. */
-function noneIfUnknown(error: unknown): never[] {
-  if (hasCode(error, 'unreachable', 'forbidden', 'not_found')) return [];
-  throw error;
-}
 
 const listVolumes = async (client: ApiClient): Promise<readonly VolumeView[]> =>
   (await client.get<Listing<VolumeView>>('/v1/volumes')).items;
@@ -63,7 +56,7 @@ export async function otherNames(client: ApiClient, project: Project): Promise<s
     const matches = await Promise.all(names.map((name) => (similar.includes(name) ? hasDataAs : isSameAs)(name)));
     return names.filter((_, i) => matches[i]);
   } catch (error) {
-    return noneIfUnknown(error);
+    return ignoreUnavailable(error) ?? [];
   }
 }
 
@@ -75,7 +68,7 @@ export async function renameWarnings(
 ): Promise<string[]> {
   const isCreating = steps.some(({ action }) => action === 'create');
   const changed = steps.filter(({ action, fields }) => (action === 'remove' ? isCreating : fields.includes('volumes')));
-  const sets = changed.length === 0 ? [] : await listVolumes(client).catch(noneIfUnknown);
+  const sets = changed.length === 0 ? [] : ((await listVolumes(client).catch(ignoreUnavailable)) ?? []);
   return sets.flatMap(({ id, task, backups, volumes }) => {
     const step = changed.find((one) => one.task === task);
     if (step === undefined || backups === 0) return [];

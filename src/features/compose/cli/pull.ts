@@ -1,4 +1,5 @@
 import type { ApiClient } from '../../../client/api-client.ts';
+import { inParallel } from '../../../driver/in-parallel.ts';
 import { hasCode, TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { parseDurationMs } from '../../../model/human-units.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
@@ -32,27 +33,23 @@ export async function pullServices(
   quiet: boolean | undefined,
 ): Promise<Map<string, TaskOrgError>> {
   const failures = new Map<string, TaskOrgError>();
-  const queue = [...Map.groupBy(policies.keys(), (service) => imageOf(project, service))];
-  const work = async (): Promise<void> => {
-    for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
-      const [image, services] = next;
-      const say = (words: string): void => void (quiet || note(escapeLine(`${services.join(', ')}: ${words}`)));
-      try {
-        const request = requestFor(
-          image,
-          services.map((service) => policies.get(service) ?? ''),
-        );
-        const { words, warnings } = await pullFromRegistry(client, request, say);
-        say(words);
-        printWarnings(warnings);
-      } catch (cause) {
-        const error = toTaskOrgError(cause);
-        if (hasCode(error, 'unreachable', 'unauthorized', 'forbidden')) throw error;
-        for (const service of services) failures.set(service, error);
-      }
+  const byImage = Map.groupBy(policies.keys(), (service) => imageOf(project, service));
+  await inParallel(byImage, PULLS_AT_ONCE, async ([image, services]) => {
+    const say = (words: string): void => void (quiet || note(escapeLine(`${services.join(', ')}: ${words}`)));
+    try {
+      const request = requestFor(
+        image,
+        services.map((service) => policies.get(service) ?? ''),
+      );
+      const { words, warnings } = await pullFromRegistry(client, request, say);
+      say(words);
+      printWarnings(warnings);
+    } catch (cause) {
+      const error = toTaskOrgError(cause);
+      if (hasCode(error, 'unreachable', 'unauthorized', 'forbidden')) throw error;
+      for (const service of services) failures.set(service, error);
     }
-  };
-  await Promise.all(Array.from({ length: PULLS_AT_ONCE }, work));
+  });
   return failures;
 }
 

@@ -14,11 +14,9 @@ import { stackRoute } from './project.ts';
 import { whileNoMaster } from './retry.ts';
 import { oneOffDocument, overrideService, type RunFlags } from './run-document.ts';
 import { attachToRun, untilStarted } from './run-session.ts';
+import { type Prepared, prepare, readBytes } from './up-prepare.ts';
 import { up } from './up.ts';
 import { printAllWarnings } from './up-plan.ts';
-import { prepare, readBytes } from './up-prepare.ts';
-
-type Prepared = Awaited<ReturnType<typeof prepare>>;
 
 export async function run(
   client: ApiClient,

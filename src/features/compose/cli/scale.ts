@@ -5,7 +5,7 @@ import { Poll } from '../../../terminal/poll.ts';
 import { fetchServices, projectName } from './project.ts';
 import { waitForStack } from './wait.ts';
 
-const POLL_MS = 50;
+const APPLY_POLL_MS = 50;
 const APPLY_TIMEOUT_MS = 10_000;
 
 export function scaleCommand(compose: Command): void {
@@ -24,7 +24,7 @@ export function scaleCommand(compose: Command): void {
     for (const { id, service } of tasks)
       await client.json('POST', `/v1/tasks/${id}/scale`, { replicas: Number(wanted[service]) });
     // The change is committed, but this peer may not have applied it yet.
-    for (const poll = new Poll(POLL_MS, APPLY_TIMEOUT_MS); !poll.isOverdue; await poll.pause())
+    for (const poll = new Poll(APPLY_POLL_MS, APPLY_TIMEOUT_MS); !poll.isOverdue; await poll.pause())
       if ((await fetch()).every(({ service, slots }) => slots.length === Number(wanted[service]))) break;
     await waitForStack(
       client,

@@ -109,7 +109,7 @@ function rmCommand(compose: Command): void {
   type Flags = { force?: boolean; stop?: boolean; volumes?: boolean };
   clientAction(command, async (client, names: string[], { force, stop, volumes }: Flags) => {
     const services = (await listServices(client, compose, names))
-      .filter(({ state, slots }) => stop || state === 'stopped' || slots.every((slot) => hasEnded(slot.state)))
+      .filter(({ state, slots }) => stop || state === 'stopped' || slots.every((slot) => hasExited(slot.state)))
       .map(({ service }) => service);
     if (services.length === 0) return note('no stopped containers');
     await confirm(`Remove ${services.join(', ')}?`, force, '--force');
@@ -118,4 +118,4 @@ function rmCommand(compose: Command): void {
   });
 }
 
-const hasEnded = (state: string): boolean => state === 'finished' || state === 'failed';
+const hasExited = (state: string): boolean => state === 'finished' || state === 'failed';

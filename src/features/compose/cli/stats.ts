@@ -61,7 +61,7 @@ async function printReading(client: ApiClient, tasks: readonly ServiceView[], fl
       );
       if (usage === undefined && isRunning(replica)) warnings.push(`${replica.name}: no reading from ${replica.node}`);
       const machineBytes = nodes.items.find(({ name }) => name === replica.node)?.memoryBytes ?? 0;
-      return rowOf(replica, usage, machineBytes, flags.trunc);
+      return statsRow(replica, usage, machineBytes, flags.trunc);
     });
   if (flags.format === 'json') for (const row of rows) print(JSON.stringify(row));
   else {
@@ -75,7 +75,7 @@ async function printReading(client: ApiClient, tasks: readonly ServiceView[], fl
   printWarnings(warnings);
 }
 
-function rowOf(
+function statsRow(
   { handle, name, node }: Replica,
   usage: StatsView | undefined,
   machineBytes: number,

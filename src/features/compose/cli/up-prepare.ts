@@ -4,7 +4,7 @@ import type { AdoptionChoices } from '../../../core/state/adoptions.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { Listing } from '../../../terminal/output.ts';
-import { deployedTasksOf, type PreparedMounts, prepareMounts } from '../../mounts/client.ts';
+import { deployedTasksOf, type PreparedMounts, prepareMounts, ignoreUnavailable } from '../../mounts/client.ts';
 import type { DeployedTask } from '../../mounts/document.ts';
 import type { DockerNetworksView } from '../../network/schemas.ts';
 import { isKeepable, type ProjectView, TOO_LARGE } from '../files-schemas.ts';
@@ -33,14 +33,12 @@ export const readBytes = (path: string): Uint8Array | undefined =>
   existsSync(path) && !statSync(path).isDirectory() ? readFileSync(path) : undefined;
 
 async function settleNetworks(client: ApiClient, project: Project): Promise<void> {
-  const skip = (error: unknown): undefined => {
-    // A dry run works without a peer, a limited token cannot list networks, and an older peer knows none of Docker's.
-    if (!hasCode(error, 'unreachable', 'forbidden', 'not_found')) throw error;
-  };
   const networks = networksToSettle(project);
   const hasExternal = networks.some(({ external }) => external);
-  const listing = hasExternal ? await client.get<Listing<ClusterNetwork>>('/v1/networks').catch(skip) : undefined;
-  const docker = listing && (await client.get<DockerNetworksView>('/v1/network/docker').catch(skip));
+  const listing = hasExternal
+    ? await client.get<Listing<ClusterNetwork>>('/v1/networks').catch(ignoreUnavailable)
+    : undefined;
+  const docker = listing && (await client.get<DockerNetworksView>('/v1/network/docker').catch(ignoreUnavailable));
   if (listing !== undefined) resolveExternalNetworks(project, listing.items, docker);
   for (const network of networks) {
     const route = `${stackRoute(project.name)}/networks/${encodeURIComponent(network.name ?? '')}`;

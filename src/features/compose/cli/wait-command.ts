@@ -7,7 +7,7 @@ import { findProjectName } from '../loader/load-project.ts';
 import { fetchServices, loadOptions } from './project.ts';
 import { type Replica, replicasOf } from './replicas.ts';
 
-const POLL_MS = 200;
+const WAIT_POLL_MS = 200;
 
 /** A replica that is restarted or moved has not ended. */
 const hasEnded = ({ state }: Replica): boolean => ['finished', 'failed', 'stopped'].includes(state);
@@ -20,7 +20,7 @@ export function waitCommand(compose: Command): void {
   clientAction(command, async (client, names: string[], flags: { downProject?: boolean }) => {
     const options = await loadOptions(compose);
     const ended = new Map<string, number | null>();
-    for (const poll = new Poll(POLL_MS); ; await poll.pause()) {
+    for (const poll = new Poll(WAIT_POLL_MS); ; await poll.pause()) {
       const replicas = replicasOf(await fetchServices(client, findProjectName(options), names));
       for (const { name, exitCode } of replicas.filter((one) => hasEnded(one) && !ended.has(one.name))) {
         ended.set(name, exitCode);

@@ -1,8 +1,6 @@
 import { resolve } from 'node:path';
 import type { AdoptionChoices } from '../../../core/state/adoptions.ts';
 import { isWithin } from '../../../model/host-access.ts';
-import type { MountKind } from '../../../model/mount-kinds.ts';
-import type { Mount } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { declaredKind } from '../loader/mount-kinds.ts';
 
@@ -44,10 +42,4 @@ export function choiceFor({ choices, directory }: Project, source: string) {
     .map((choice) => ({ ...choice, root: resolve(directory, choice.path) }))
     .filter(({ root, as }) => (as === 'replicated' ? isWithin(source, root) : source === root))
     .sort((a, b) => b.root.length - a.root.length)[0];
-}
-
-/** The kind that the files, or else `adopt`, chose for a mount. Undefined: it gets the default for its source. */
-export function chosenKind(project: Project, mount: Mount): MountKind | undefined {
-  const stored = mount.type === 'bind' ? choiceFor(project, resolve(mount.source ?? ''))?.as : undefined;
-  return declaredKind(project, mount) ?? (stored === 'host' ? undefined : stored);
 }

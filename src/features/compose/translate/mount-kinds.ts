@@ -1,7 +1,8 @@
-import { resolve } from 'node:path';
+import { resolve, dirname, relative } from 'node:path';
 import { isWithin } from '../../../model/host-access.ts';
 import { isDataPath } from '../../../model/host-paths.ts';
 import { asksForBackup } from '../../../model/task-document-backup.ts';
+import { bindVolume } from '../../mounts/document.ts';
 import type { Project } from '../loader/load-project.ts';
 import { declaredBindKind, kindLines } from '../loader/mount-kinds.ts';
 import { choiceFor } from './adoption.ts';
@@ -84,3 +85,9 @@ export function pathsToImport(project: Project, services: Iterable<string> = pro
     ['replicated', 'live'].includes(declaredBindKind(project, source) ?? ''),
   );
 }
+
+const withParents = (path: string): string[] => (path === '/' ? [] : [path, ...withParents(dirname(path))]);
+
+/** Names the volumes that would have the data at `source` if it, or a directory above it, was a copied bind. */
+export const enclosingBindVolumes = ({ name, directory, relativePaths }: Project, source: string): string[] =>
+  withParents(source).map((path) => bindVolume(name, relativePaths.has(source) ? relative(directory, path) : path));

@@ -5,7 +5,9 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { clientAction, examples, formatOption, whole } from '../../../terminal/command.ts';
 import { bytes, note, print } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
+import { formatRecoveryKey } from '../recovery-key.ts';
 import { exportsCommand } from './exports.ts';
+import { readKeyFile, writeKeyFile } from './recovery-key-file.ts';
 
 // The export code is imported on demand, so that it does not slow the start of other commands.
 
@@ -57,8 +59,6 @@ async function exportTasks(
       hint: 'task-org backup export --all --to DIR',
     });
   const { exportToDirectory } = await import('../export-to-directory.ts');
-  const { readKeyFile, writeKeyFile } = await import('./recovery-key-file.ts');
-  const { formatRecoveryKey } = await import('../recovery-key.ts');
   const { to, keep, keyFile, withoutImages, format } = options;
   const given = keyFile === undefined ? undefined : await readKeyFile(keyFile);
   const progress = showProgress(format === 'json');

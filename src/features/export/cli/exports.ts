@@ -2,19 +2,10 @@ import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
-import { age, bytes, type ListOptions, printList } from '../../../terminal/output.ts';
+import { type ListOptions, printList } from '../../../terminal/output.ts';
+import { listSnapshots, SNAPSHOT_COLUMNS, type SnapshotRow, snapshotRow, throwIfDamaged } from './verify.ts';
 
-type Options = ListOptions & { readonly verify?: boolean; readonly keyFile?: string };
-
-interface ExportRow {
-  readonly at: number;
-  readonly tasks: number;
-  readonly images: number;
-  readonly sizeBytes: number;
-  readonly clusterId: string | null;
-  /** Empty unless `--verify` has read the export. */
-  readonly state: string;
-}
+type ExportsOptions = ListOptions & { readonly verify?: boolean; readonly keyFile?: string };
 
 export function exportsCommand(backup: Command): void {
   const command = listOptions(
@@ -28,13 +19,11 @@ export function exportsCommand(backup: Command): void {
     'after',
     examples('task-org backup exports /mnt/usb/cluster', 'task-org backup exports /mnt/usb/cluster --verify'),
   );
-  clientAction(command, (_client, dir: string, options: Options) => listExports(dir, options));
+  clientAction(command, (_client, dir: string, options: ExportsOptions) => listExports(dir, options));
 }
 
-async function listExports(dir: string, options: Options): Promise<void> {
-  const { clusterOf, directoryStore, ignoreDamaged, listSnapshots, openRepository, throwIfDamaged } = await import(
-    '../client.ts'
-  );
+async function listExports(dir: string, options: ExportsOptions): Promise<void> {
+  const { clusterOf, directoryStore, ignoreDamaged, openRepository } = await import('../client.ts');
   const key = await (await import('../source.ts')).keyOf(options);
   const repository = openRepository(directoryStore(resolve(dir)), new AbortController().signal);
   const header = await repository.header().catch(ignoreDamaged);
@@ -45,20 +34,15 @@ async function listExports(dir: string, options: Options): Promise<void> {
     const lacking = listed.lacking?.get(name);
     return lacking === undefined ? (options.verify ? 'sound' : '') : `DAMAGED: ${lacking} not whole`;
   };
-  const items = sound.map((snapshot): ExportRow => {
-    const { at, tasks, images, sizeBytes } = snapshot.about;
-    const clusterId = clusterOf(snapshot, header, key) ?? null;
-    return { at, tasks, images, sizeBytes, clusterId, state: stateOf(snapshot.name) };
-  });
-  printList(
+  const items = sound.map((one) => ({
+    ...snapshotRow(one.about, clusterOf(one, header, key)),
+    state: stateOf(one.name),
+  }));
+  printList<SnapshotRow & { readonly state: string }>(
     { items },
     [
       { title: 'EXPORT', value: (row) => new Date(row.at).toISOString() },
-      { title: 'AGE', value: (row) => age(row.at) },
-      { title: 'TASKS', value: (row) => String(row.tasks) },
-      { title: 'IMAGES', priority: 'low', value: (row) => String(row.images) },
-      { title: 'SIZE', value: (row) => bytes(row.sizeBytes) },
-      { title: 'CLUSTER', value: (row) => row.clusterId ?? '', width: 13 },
+      ...SNAPSHOT_COLUMNS,
       { title: 'STATE', width: Infinity, priority: 'high', value: (row) => row.state },
     ],
     (row) => new Date(row.at).toISOString(),

@@ -1,6 +1,7 @@
 import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
-import type { ListOptions } from '../../../terminal/output.ts';
+import { type ListOptions, age, bytes, type Column } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
+import type { About } from '../manifest.ts';
 import type { Damage, Repository, Snapshots, Verified } from '../repository/types.ts';
 
 // What `backup exports` and `offsite snapshots` share.
@@ -20,6 +21,20 @@ export async function listSnapshots(
     .verify({ sampleBytes: Number.POSITIVE_INFINITY, key, onRead: progress.moved })
     .finally(progress.end);
 }
+
+export type SnapshotRow = Pick<About, 'at' | 'tasks' | 'images' | 'sizeBytes'> & { readonly clusterId: string | null };
+
+export function snapshotRow({ at, tasks, images, sizeBytes }: About, clusterId: string | undefined): SnapshotRow {
+  return { at, tasks, images, sizeBytes, clusterId: clusterId ?? null };
+}
+
+export const SNAPSHOT_COLUMNS: readonly Column<SnapshotRow>[] = [
+  { title: 'AGE', value: (row) => age(row.at) },
+  { title: 'TASKS', value: (row) => String(row.tasks) },
+  { title: 'IMAGES', priority: 'low', value: (row) => String(row.images) },
+  { title: 'SIZE', value: (row) => bytes(row.sizeBytes) },
+  { title: 'CLUSTER', value: (row) => row.clusterId ?? '', width: 13 },
+];
 
 export function describeDamage({ object, contents, snapshots }: Damage): FieldIssue {
   const [newest] = snapshots.map((at) => new Date(at).toISOString());

@@ -22,9 +22,9 @@ const REMOVE_TIMEOUT_MS = 50_000;
 /** The containers of a removed task are deleted in the background. */
 const LEFTOVER_WAIT_MS = 15_000;
 const POLL_MS = 100;
-const MAX_REFERENCES = 1024;
+const MAX_REMOVALS = 1024;
 
-export const References = Type.Array(Type.String({ minLength: 1, maxLength: 512 }), { maxItems: MAX_REFERENCES });
+export const References = Type.Array(Type.String({ minLength: 1, maxLength: 512 }), { maxItems: MAX_REMOVALS });
 export const Removal = Type.Object({
   image: Type.String(),
   outcome: Type.Enum(['removed', 'in-use', 'failed']),
@@ -32,7 +32,7 @@ export const Removal = Type.Object({
 });
 export type Removal = Static<typeof Removal>;
 const checkReferences = checker(References);
-const checkRemovals = checker(Type.Array(Removal, { maxItems: MAX_REFERENCES }));
+const checkRemovals = checker(Type.Array(Removal, { maxItems: MAX_REMOVALS }));
 
 export interface ImageRemoval {
   /** References that the machine does not have are left out of the result. */

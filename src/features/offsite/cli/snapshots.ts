@@ -2,7 +2,14 @@ import { type Command, Option } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import { age, bytes, type Column, type ListOptions, note, printList, printWarnings } from '../../../terminal/output.ts';
-import { addSourceOptions, type SourceFlags } from '../../export/cli.ts';
+import {
+  addSourceOptions,
+  type SourceFlags,
+  listSnapshots,
+  SNAPSHOT_COLUMNS,
+  snapshotRow,
+  throwIfDamaged,
+} from '../../export/cli.ts';
 import type { Listed, Manifest } from '../../export/client.ts';
 import { chooseTarget } from './targets.ts';
 
@@ -35,8 +42,9 @@ export function snapshotsCommand(offsite: Command): void {
         { hint: 'add --contents' },
       );
     const from = await chooseTarget(client, target);
-    const { clusterOf, ignoreDamaged, listSnapshots, openLocation, openRepository, openSource, throwIfDamaged } =
-      await import('../../export/client.ts');
+    const { clusterOf, ignoreDamaged, openLocation, openRepository, openSource } = await import(
+      '../../export/client.ts'
+    );
     const { openTarget } = await import('../client.ts');
     if (options.contents) {
       const source = await openSource(client, from, options, openTarget);
@@ -72,24 +80,13 @@ function printSnapshots(
   options: ListOptions,
 ): void {
   const items = sound.map((snapshot) => {
-    const { at, tasks, images, sizeBytes, isIncomplete = false } = snapshot.about;
-    const row = {
-      id: new Date(at).toISOString(),
-      at,
-      tasks,
-      images,
-      sizeBytes,
-      clusterId: clusterOf(snapshot) ?? null,
-    };
+    const { at, isIncomplete = false } = snapshot.about;
+    const row = { id: new Date(at).toISOString(), ...snapshotRow(snapshot.about, clusterOf(snapshot)) };
     return { ...row, isIncomplete, ...(lacking && { isDamaged: lacking.has(snapshot.name) }) };
   });
   const columns: Column<(typeof items)[number]>[] = [
     { title: 'SNAPSHOT', value: ({ id }) => id },
-    { title: 'AGE', value: ({ at }) => age(at) },
-    { title: 'TASKS', value: ({ tasks }) => String(tasks) },
-    { title: 'IMAGES', priority: 'low', value: ({ images }) => String(images) },
-    { title: 'SIZE', value: ({ sizeBytes }) => bytes(sizeBytes) },
-    { title: 'CLUSTER', value: ({ clusterId }) => clusterId ?? '', width: 13 },
+    ...SNAPSHOT_COLUMNS,
     {
       title: 'NOTE',
       priority: 'high',

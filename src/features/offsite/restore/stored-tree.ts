@@ -1,6 +1,7 @@
 import type { ChunkId } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isBelow } from '../../../model/data-paths.ts';
+import { setNewest } from '../../../model/set-newest.ts';
 import type { StoredBytes } from '../../../ports/chunk-store.ts';
 import type { ChunkLoader } from '../../../ports/chunks.ts';
 import type { TreeEntry } from '../../../ports/data-trees.ts';
@@ -61,7 +62,7 @@ export async function openStoredTree(
     for (const item of walkIndex(index, root, path)) {
       if ('path' in item || item.chunk === undefined) continue;
       if (!recent.has(item.chunk)) yield item.chunk;
-      remember(recent, item.chunk, true);
+      setNewest(recent, item.chunk, true, RECENT_CHUNKS);
     }
   }
 
@@ -81,7 +82,12 @@ export async function openStoredTree(
             continue;
           }
           if (item.chunk !== undefined)
-            remember(recent, item.chunk, recent.get(item.chunk) ?? (await arriving.next()).value.stored);
+            setNewest(
+              recent,
+              item.chunk,
+              recent.get(item.chunk) ?? (await arriving.next()).value.stored,
+              RECENT_CHUNKS,
+            );
           yield* bytesOf(item, loaded);
         }
       } finally {
@@ -89,11 +95,4 @@ export async function openStoredTree(
       }
     },
   };
-}
-
-function remember<T>(recent: Map<ChunkId, T>, id: ChunkId, value: T): void {
-  recent.delete(id);
-  recent.set(id, value);
-  const [oldest] = recent.keys();
-  if (recent.size > RECENT_CHUNKS && oldest !== undefined) recent.delete(oldest);
 }

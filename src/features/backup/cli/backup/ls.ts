@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../../client/api-client.ts';
 import { describeCopies } from '../../../../services/api/copies-text.ts';
-import type { BackupView } from '../../../../services/api/schemas-data.ts';
+import type { BackupView, VolumeView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
 import {
   age,
@@ -41,6 +41,9 @@ export function backupColumns(options: ListOptions): Column<BackupView>[] {
     { title: 'REASON', value: reasonOf, width: 48 },
   ];
 }
+
+export const listVolumes = (client: ApiClient, task: string | undefined): Promise<Listing<VolumeView>> =>
+  client.get(`/v1/volumes${queryString({ task })}`);
 
 export async function listBackups(client: ApiClient, task: string | undefined): Promise<Listing<BackupView>> {
   const listing = await client.get<Listing<BackupView>>(`/v1/backups${queryString({ task })}`);

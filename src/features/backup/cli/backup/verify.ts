@@ -1,8 +1,9 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../../model/errors.ts';
-import type { TrialView, VolumeView } from '../../../../services/api/schemas-data.ts';
+import type { TrialView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples } from '../../../../terminal/command.ts';
-import { bytes, type Listing, print } from '../../../../terminal/output.ts';
+import { bytes, print } from '../../../../terminal/output.ts';
+import { listVolumes } from './ls.ts';
 
 export function verifyCommand(backup: Command): void {
   const command = backup
@@ -10,8 +11,7 @@ export function verifyCommand(backup: Command): void {
     .description('test-restore the newest backups and compare them with the live volumes')
     .addHelpText('after', examples('task-org backup verify db', 'task-org backup verify    # all, one after another'));
   clientAction(command, async (client, task: string | undefined) => {
-    const query = task === undefined ? '' : `?task=${encodeURIComponent(task)}`;
-    const { items } = await client.get<Listing<VolumeView>>(`/v1/volumes${query}`);
+    const { items } = await listVolumes(client, task);
     const kept = items.filter((v) => v.backups > 0);
     if (task !== undefined && kept.length === 0)
       throw new TaskOrgError('not_found', `${task} has no backup yet`, { hint: `task-org backup now ${task}` });

@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
-import { upload } from './cp.ts';
+import { upload, filesOf } from './cp.ts';
 import { download } from './download.ts';
 
 /** `volume export` and `volume import`: all of a task's data as one tar archive. */
@@ -19,11 +19,10 @@ export function archiveCommands(volume: Command): void {
       throw new TaskOrgError('invalid_input', 'an archive is not for a terminal', {
         hint: `task-org volume export ${task} > ${task}.tar`,
       });
-    const query = backup === undefined ? '' : `?backup=${encodeURIComponent(backup)}`;
     const before = fstatSync(process.stdout.fd);
     try {
       // `pipeline` would emit a download error on standard output, which would end the program.
-      for await (const bytes of download(client, `/v1/volumes/${encodeURIComponent(task)}/files${query}`))
+      for await (const bytes of download(client, filesOf(task, { backup })))
         if (!process.stdout.write(bytes)) await once(process.stdout, 'drain');
     } catch (error) {
       // tar accepts an archive that is cut off between two entries, so remove the partial output.

@@ -3,6 +3,7 @@ import { basename, dirname, resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../../client/api-client.ts';
+import { queryString } from '../../../../client/query-string.ts';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import { packFiles, readFiles } from '../../../../services/archive/pack.ts';
 import { readTar } from '../../../../services/archive/tar-reader.ts';
@@ -28,18 +29,15 @@ function inTask(text: string): { readonly task: string; readonly path: string } 
   return { task: text.slice(0, colon), path: text.slice(colon + 1) };
 }
 
-const filesOf = (task: string, query: Readonly<Record<string, string>>): string =>
-  `/v1/volumes/${encodeURIComponent(task)}/files?${new URLSearchParams(query)}`;
+type Query = Readonly<Record<string, string | undefined>>;
+
+export const filesOf = (task: string, query: Query): string =>
+  `/v1/volumes/${encodeURIComponent(task)}/files${queryString(query)}`;
 
 const loadXattrCalls = async () =>
   process.platform === 'linux' ? await import('../../../../storage/snapshots/tree.ts') : undefined;
 
-async function copyOut(
-  client: ApiClient,
-  query: Readonly<Record<string, string>>,
-  task: string,
-  to: string,
-): Promise<void> {
+async function copyOut(client: ApiClient, query: Query, task: string, to: string): Promise<void> {
   const isDirectory = (await stat(resolve(to)).catch(() => undefined))?.isDirectory() === true;
   const target = isDirectory ? await realpath(resolve(to)) : resolve(to);
   const source = (): AsyncIterable<Uint8Array> => download(client, filesOf(task, query));
@@ -60,7 +58,7 @@ async function copyOut(
 export async function upload(
   client: ApiClient,
   task: string,
-  query: Readonly<Record<string, string>>,
+  query: Query,
   archive: AsyncIterable<Uint8Array>,
 ): Promise<void> {
   const response = await client.stream('PUT', filesOf(task, query), { 'content-type': TAR_TYPE }, archive);
@@ -93,13 +91,7 @@ export function cpCommand(volume: Command): void {
       throw new TaskOrgError('invalid_input', 'expected one TASK:PATH and one path of this machine', {
         hint: 'task-org volume cp --help',
       });
-    if (source !== undefined)
-      await copyOut(
-        client,
-        { path: source.path, ...kept, ...(backup === undefined ? {} : { backup }) },
-        source.task,
-        to,
-      );
+    if (source !== undefined) await copyOut(client, { path: source.path, ...kept, backup }, source.task, to);
     if (target === undefined) return;
     if (backup !== undefined)
       throw new TaskOrgError('invalid_input', '--backup applies only when copying out of a task', {

@@ -1,16 +1,8 @@
 import type { Command } from 'commander';
 import type { VolumeView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
-import {
-  age,
-  bytes,
-  type Column,
-  type Listing,
-  type ListOptions,
-  print,
-  printList,
-} from '../../../../terminal/output.ts';
-import { copiesOf } from '../backup/ls.ts';
+import { age, bytes, type Column, type ListOptions, print, printList } from '../../../../terminal/output.ts';
+import { copiesOf, listVolumes } from '../backup/ls.ts';
 import { SEED_PATTERN } from '../../../../model/task-spec.ts';
 
 const trial = (at: number | null, error: string): string => (error === '' ? age(at) : `FAILED ${age(at)}`);
@@ -31,8 +23,7 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
     examples('task-org volume ls', 'task-org volume ls --filter removed=true', 'task-org volume ls -q'),
   );
   clientAction(ls, async (client, task: string | undefined, options: ListOptions) => {
-    const query = task === undefined ? '' : `?task=${encodeURIComponent(task)}`;
-    const listing = await client.get<Listing<VolumeView>>(`/v1/volumes${query}`);
+    const listing = await listVolumes(client, task);
     printList(
       listing,
       [

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
-import type { VolumeView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
-import { type Listing, print } from '../../../../terminal/output.ts';
+import { print } from '../../../../terminal/output.ts';
+import { listVolumes } from '../backup/ls.ts';
 
 export function rmCommand(volume: Command): void {
   const command = volume
@@ -13,7 +13,7 @@ export function rmCommand(volume: Command): void {
   clientAction(command, async (client, tasks: string[], options: { yes?: boolean }) => {
     await confirm(`Remove all data of ${tasks.join(', ')} permanently?`, options.yes);
     for (const task of tasks) {
-      const { items } = await client.get<Listing<VolumeView>>(`/v1/volumes?task=${encodeURIComponent(task)}`);
+      const { items } = await listVolumes(client, task);
       for (const { id } of items) {
         await client.json('DELETE', `/v1/volumes/${encodeURIComponent(id)}`);
         print(id);
