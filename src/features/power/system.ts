@@ -1,5 +1,6 @@
 import { execFile } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { uptime } from 'node:os';
 import { promisify } from 'node:util';
 import { findCommand } from '../../adapters/process/command-path.ts';
 import { bootId } from '../../adapters/process/proc-fs.ts';
@@ -22,6 +23,34 @@ export interface System {
 
 const run = (program: string, ...args: string[]) => promisify(execFile)(program, args, { timeout: COMMAND_TIMEOUT_MS });
 
+/**
+ * Returns whether a kernel was installed after the machine booted. Debian writes no reboot file without an optional package.
+ * Comparing versions instead would reboot a machine every night if its boot loader chooses an older kernel.
+ */
+export function hasNewKernel(directory: string, uptimeMs: number): boolean {
+  const kernels = existsSync(directory) ? readdirSync(directory).filter((name) => /^vmlinu[xz]-/.test(name)) : [];
+  return kernels.some((name) => {
+    // The mtime is the time of the package's build.
+    const installedAt = statSync(`${directory}/${name}`, { throwIfNoEntry: false })?.ctimeMs ?? 0;
+    return installedAt > Date.now() - uptimeMs && installedAt < Date.now();
+  });
+}
+
+/**
+ * Since systemd 257, an inhibitor lock also blocks root, and polkit may refuse `--ignore-inhibitors`. A reboot respects the lock.
+ * A shutdown cannot wait, because a UPS may be running out, so it then starts the target without asking logind.
+ */
+export async function orderSystemd(action: 'reboot' | 'poweroff'): Promise<void> {
+  await run('systemctl', action)
+    .catch((error: unknown) => {
+      if (action === 'reboot') throw error;
+      return run('systemctl', 'start', 'poweroff.target', '--job-mode=replace-irreversibly', '--no-block');
+    })
+    .catch((cause: Error & { stderr?: string }) => {
+      throw new Error(`systemctl ${action} failed: ${cause.stderr?.trim() || cause.message}`, { cause });
+    });
+}
+
 export function localSystem({ settings, dataDir }: Pick<FeatureContext, 'settings' | 'dataDir'>): System {
   function obstacle(): string | undefined {
     if (!settings.remoteUpgrade) return 'it has opted out with the setting remoteUpgrade';
@@ -35,6 +64,7 @@ export function localSystem({ settings, dataDir }: Pick<FeatureContext, 'setting
     obstacle,
     needsReboot: async () =>
       REBOOT_FILES.some((file) => existsSync(file)) ||
+      hasNewKernel('/boot', uptime() * 1000) ||
       // Of Fedora and RHEL.
       (await run('needs-restarting', '-r').then(
         () => false,
@@ -42,9 +72,7 @@ export function localSystem({ settings, dataDir }: Pick<FeatureContext, 'setting
       )),
     order: async (action) => {
       if (obstacle() !== undefined) throw new Error(obstacle());
-      await run('systemctl', action).catch((cause: Error & { stderr?: string }) => {
-        throw new Error(`systemctl ${action} failed: ${cause.stderr?.trim() || cause.message}`, { cause });
-      });
+      await orderSystemd(action);
     },
   };
 }
