@@ -84,7 +84,7 @@ export async function shutdown(client: ApiClient, { cancel, yes, timeout, format
   });
   printMachines(items, format);
   const warnings = items.flatMap(({ name, state, unsaved }) => [
-    ...(state === 'skipped' || state === 'failed' ? [`${name} may stay on`] : []),
+    ...(state === 'stopping' ? [] : [`${name} may stay on`]),
     ...(unsaved.length > 0 ? [`the last writes of ${unsaved.join(', ')} may be only on ${name}`] : []),
   ]);
   printWarnings(warnings);

@@ -15,6 +15,8 @@ const OFF = 'power.off';
 /** This machine goes last, once the client has its answer. */
 const ANSWER_FIRST_MS = 2000;
 const OFF_TIMEOUT_MS = 5000;
+const DIAL_TIMEOUT_MS = 3000;
+const UNCONFIRMED = 'it stopped its tasks, but did not confirm that it switches off';
 const NO_PEER = 'its peer does not answer; if the machine is on, it stays on';
 const isPlan = checker(ShutdownPlan);
 const isStopped = checker(
@@ -41,7 +43,10 @@ export async function shutDownCluster(
   const stops = members.map(async ({ nodeId: node, name }) => {
     const before = { node, name, data: dataOn(state(), node), wasOn: isOn(node) };
     if (node === self) return { ...before, answer: await machine.shutDown(timeoutMs) };
-    return { ...before, answer: before.wasOn ? await tryAsk(transport, node, STOP, isStopped, options) : undefined };
+    if (!before.wasOn) return { ...before, answer: undefined };
+    // In a large cluster, only the voters are connected to every member.
+    await transport.dial(node, AbortSignal.timeout(DIAL_TIMEOUT_MS)).catch(() => {});
+    return { ...before, answer: await tryAsk(transport, node, STOP, isStopped, options) };
   });
   // The last backups need a majority and their holders, so no machine goes off before all have stopped their tasks.
   const items = (await Promise.all(stops)).map(
@@ -57,8 +62,9 @@ export async function shutDownCluster(
         return { name, state: 'skipped', detail: answer.obstacle, unsaved: dataOn(state(), node) };
       const off =
         node === self ? { error: '' } : await tryAsk(transport, node, OFF, isOff, { timeoutMs: OFF_TIMEOUT_MS });
-      // A machine that goes off at once may not answer, and one that missed the order follows by itself.
-      return { name, state: off?.error ? 'failed' : 'stopping', detail: off?.error ?? '', unsaved: answer.unsaved };
+      // A peer that missed the order switches its machine off later, but a peer that has crashed does not.
+      const detail = off?.error ?? UNCONFIRMED;
+      return { name, state: detail ? 'failed' : 'stopping', detail, unsaved: answer.unsaved };
     },
   );
   const view = { items: await Promise.all(items) };

@@ -60,7 +60,10 @@ test('a shutdown stops every machine before any goes off, its own last, and name
     }) as never;
   const clusterView = () => ({ condition: (node: string) => ({ kind: node === N1 ? 'lost' : 'ok' }) });
   const request = (node: string, method: string, payload: Uint8Array) => answerShutdown(machine(node), method, payload);
-  const ctx = { driver: { peer: { self: N4, state: () => state }, clusterView }, transport: { request } };
+  const ctx = {
+    driver: { peer: { self: N4, state: () => state }, clusterView },
+    transport: { request, dial: async () => {} },
+  };
   const view = shutDownCluster(ctx as never, machine(N4), 60_000);
   await vi.runAllTimersAsync();
   expect(calls).toEqual(['stopped n2', 'stopped n3', 'stopped n4', 'off n2', 'off n4']);
@@ -70,4 +73,20 @@ test('a shutdown stops every machine before any goes off, its own last, and name
     ['skipped'],
     ['stopping'],
   ]);
+});
+
+test('a shutdown dials each machine, and reports one whose peer crashes before the last order', async () => {
+  const { state } = replicatedCluster();
+  const machine = { shutDown: async () => ({ unsaved: [] }), switchOff: async () => undefined } as never;
+  const dialled = new Set<string>();
+  const transport = {
+    dial: async (node: string) => void dialled.add(node),
+    request: async (node: string, method: string, payload: Uint8Array) => {
+      if (!dialled.has(node) || (node === N2 && method === 'power.off')) throw new Error('no connection');
+      return await answerShutdown(machine, method, payload);
+    },
+  };
+  const driver = { peer: { self: N4, state: () => state }, clusterView: () => ({ condition: () => ({ kind: 'ok' }) }) };
+  const { items } = await shutDownCluster({ driver, transport } as never, machine, 60_000);
+  expect(items.map((one) => one.state)).toEqual(['stopping', 'failed', 'stopping', 'stopping']);
 });

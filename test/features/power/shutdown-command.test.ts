@@ -15,3 +15,19 @@ test.each([
   onTestFinished(() => stderr.mockRestore());
   await expect(shutdown(client as never, { yes: true, timeout: 60, format: 'table' })).rejects.toThrow(message);
 });
+
+test.each([
+  ['stopping', 0],
+  ['offline', 1],
+  ['skipped', 1],
+  ['failed', 1],
+])('a machine that is %s gives the exit code %i', async (state, code) => {
+  for (const stream of [process.stdout, process.stderr]) vi.spyOn(stream, 'write').mockReturnValue(true);
+  onTestFinished(() => {
+    vi.restoreAllMocks();
+    process.exitCode = 0;
+  });
+  const json = async () => ({ items: [{ name: 'nas', state, detail: '', unsaved: [] }] });
+  await shutdown({ get: answers, json } as never, { yes: true, timeout: 60, format: 'json' });
+  expect(process.exitCode ?? 0).toBe(code);
+});
