@@ -22,6 +22,14 @@ export const NEEDRESTART_RULE = `# needrestart must not restart the task-org pee
 $nrconf{override_rc}{qr(^task-org-peer\\.service$)} = 0;
 `;
 
+/**
+ * Every wg-quick@ tunnel stops after wg-quick.target, but only if that target is active. With `Wants=`, the peer would wait for
+ * the tunnels at boot, and a tunnel waits without limit for DNS, which one of the peer's tasks may serve.
+ */
+const ORDER_WIREGUARD = `# Makes WireGuard tunnels stop after the peer. It starts no tunnel.
+ExecStartPost=-/bin/sh -c "systemctl start --no-block --job-mode=ignore-dependencies wg-quick.target 2>/dev/null"
+`;
+
 /** Quoting as in systemd.syntax(7); `%` starts a specifier. */
 const quote = (word: string): string =>
   /^[\w/.=:,+-]+$/.test(word) ? word : JSON.stringify(word).replaceAll('%', '%%');
@@ -38,14 +46,14 @@ export function renderUnit({ command, dataDir, env }: InstalledService, system: 
 [Unit]
 Description=task-org peer
 # At shutdown the peer stops before these, and so can still back its tasks up.
-After=network.target docker.service
+After=network.target docker.service tailscaled.service wg-quick.target
 # On the bare mount point, the peer would found a new cluster.
 RequiresMountsFor=${quote(dataDir)}
 StartLimitIntervalSec=0
 
 [Service]
 ExecStart=${commandLine(command)}
-# Kills a hung agent, and replaces the guard if it died.
+${system ? ORDER_WIREGUARD : ''}# Kills a hung agent, and replaces the guard if it died.
 ExecStopPost=${commandLine([...command.slice(0, 2), '--data-dir', dataDir, '--after-stop'])}
 ${environment.join('')}Restart=on-failure
 RestartSec=1

@@ -24,6 +24,12 @@ const unit = renderUnit(
   true,
 );
 
+it('the unit stops before a VPN, and pulls none in at boot', () => {
+  expect(unit).toMatch(/^After=.* tailscaled.service wg-quick.target$/m);
+  expect(unit).toMatch(/^ExecStartPost=-.*--no-block.*ignore-dependencies wg-quick.target/m);
+  expect(unit).not.toMatch(/^(Wants|Requires)=/m);
+});
+
 it('the unit keeps arguments literal and stops only the supervisor', () => {
   expect(unit).toContain('/peer.js --label "a=\\"$$B\\"\\n%%h"\n');
   expect(unit).toContain('\nKillMode=process\n');
