@@ -1,4 +1,6 @@
+import { hostname as ownHostname } from 'node:os';
 import { unescape as decodePercent } from 'node:querystring';
+import { domainToASCII } from 'node:url';
 import { createTransport, type NodemailerError } from 'nodemailer';
 import { DeliveryError, quoteReceiver } from './delivery-error.ts';
 import { type Notification, withoutControls } from './formats.ts';
@@ -71,6 +73,15 @@ function describeFailure(error: NodemailerError, password: string | undefined): 
   return `the connection failed (${answer || originalCode || code})`;
 }
 
+/**
+ * Returns the name for EHLO: the host's name if it may be a public one, and otherwise the sender's domain. For a host without
+ * a domain, Nodemailer would send `[127.0.0.1]`, which Google's relay rejects.
+ */
+function greetingName(from: string): string | undefined {
+  const names = [ownHostname(), from.slice(from.lastIndexOf('@') + 1)].map((name) => domainToASCII(name));
+  return names.find((name) => /\.(?!local$|localdomain$)[a-z][^.]*$/.test(name));
+}
+
 /** Throws DeliveryError unless a recipient was accepted. Returns the problem if others were refused. */
 export async function sendMail(
   hook: Webhook,
@@ -82,6 +93,7 @@ export async function sendMail(
   const transport = createTransport({
     host: hostname.replace(/^\[|\]$/g, ''),
     port: port || (secure ? 465 : password ? 587 : 25),
+    name: greetingName(from),
     secure,
     requireTLS: Boolean(password ?? ca),
     ignoreTLS: searchParams.has('tls'),

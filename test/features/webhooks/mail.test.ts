@@ -1,5 +1,6 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
+import { hostname } from 'node:os';
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import type { Alert, NewWebhook, Webhook } from '../../../src/features/webhooks/model.ts';
 import { Outbox } from '../../../src/features/webhooks/outbox.ts';
@@ -7,6 +8,8 @@ import { deliver } from '../../../src/features/webhooks/send.ts';
 import { startMailServer } from '../../fixtures/mail-server.ts';
 import { selfSigned } from '../domains/certificate-fixtures.ts';
 import { added, api, failing, time } from './sender.ts';
+
+vi.mock('node:os', { spy: true });
 
 beforeEach(() => {
   time.nowMs = 0;
@@ -159,4 +162,21 @@ it('is refused by a cluster with an older peer, which still takes a plain webhoo
   ];
   for (const hook of newer) expect(() => added(hook, 10)).toThrow('not supported at cluster version 10; upgrade');
   expect(Object.keys(added({ url }, 10)).sort()).toEqual(['events', 'name', 'origin', 'sealed', 'sinceIndex']);
+});
+
+it.each([
+  ['nas', 'example.org'],
+  ['localhost.localdomain', 'example.org'],
+  ['nas.example.net', 'nas.example.net'],
+])('the host %s greets as %s', async (host, name) => {
+  vi.mocked(hostname).mockReturnValueOnce(host);
+  const greetings: string[] = [];
+  const { url } = await serve({
+    onMailFrom: (_address, { hostNameAppearsAs }, done) => {
+      greetings.push(hostNameAppearsAs);
+      done();
+    },
+  });
+  await send(mailTo(url));
+  expect(greetings).toEqual([name]);
 });
