@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 import { existsSync } from 'node:fs';
 import { CommanderError } from 'commander';
+import { allowSlowConnections } from '../adapters/host/connect-attempts.ts';
 import { COMPOSE_FILE_NAMES } from '../model/compose-file-names.ts';
 import { endWithReader } from '../terminal/help.ts';
 import { createProgram } from './program.ts';
@@ -8,6 +9,7 @@ import { shortHelp } from './short-help.ts';
 import { VERBS } from './verbs.ts';
 
 endWithReader();
+allowSlowConnections();
 
 const program = createProgram();
 

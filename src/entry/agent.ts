@@ -1,5 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { setFlagsFromString } from 'node:v8';
+import { allowSlowConnections } from '../adapters/host/connect-attempts.ts';
 import { answerInterfacesAtOnce } from '../adapters/host/interfaces.ts';
 import { protectFromOomKiller } from '../adapters/host/oom.ts';
 import { raisePriority } from '../adapters/host/priority.ts';
@@ -53,6 +54,7 @@ setFlagsFromString('--external-memory-accounted-in-global-limit');
 // For the worker threads, which would otherwise get the main thread's small young generation.
 setFlagsFromString('--max-semi-space-size=16');
 withholdDescriptors();
+allowSlowConnections();
 raisePriority();
 protectFromOomKiller();
 await answerInterfacesAtOnce();

@@ -2,6 +2,7 @@ import { createHmac } from 'node:crypto';
 import { lookup } from 'node:dns/promises';
 import { realpath } from 'node:fs/promises';
 import { posix } from 'node:path';
+import { allowSlowConnections } from '../../../adapters/host/connect-attempts.ts';
 import { readMounts } from '../../../adapters/host/mounts.ts';
 import { answerRequests } from '../../../adapters/process/request-process.ts';
 import type { StoreReply } from '../../../model/tie-breaker.ts';
@@ -58,4 +59,5 @@ const describe = ({ message, code = 'it has failed' }: NodeJS.ErrnoException): S
   error: (message.replace(/, \w+ '.*/s, '') || code).slice(0, RECORD_BYTES),
 });
 
+allowSlowConnections();
 answerRequests((call: StoreCall) => perform(call).then((value) => ({ value }), describe));
