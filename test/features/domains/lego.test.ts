@@ -6,6 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { decode, encode } from 'dns-packet';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { propagationMs } from '../../../src/features/domains/certificates/dns.ts';
 import { type LegoJob, startLego } from '../../../src/features/domains/certificates/lego.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { scratch, selfSigned } from './certificate-fixtures.ts';
@@ -66,6 +67,18 @@ describe.skipIf(lacks('program:lego', 'program:openssl'))('lego', () => {
     },
   );
 
+  it('gives a provider its file, and holds the record for its propagation time', async () => {
+    const variables = Object.entries({
+      EXEC_PATH: './provider',
+      EXEC_POLLING_INTERVAL: '0',
+      EXEC_PROPAGATION_TIMEOUT: '3600',
+      KEY_PATH_CONTENT: `first line\n${SECRET}`,
+    });
+    const { calls, commandLine } = await lego('cat "$KEY_PATH" >calls', { variables });
+    expect(calls()).toEqual(['first line', SECRET]);
+    expect(commandLine().replaceAll('\0', ' ')).toContain('--http-timeout 3900 ');
+  });
+
   it('reports an unknown provider', async () => {
     expect((await lego('', { provider: 'nobody' })).problem).toContain('unrecognized DNS provider: nobody');
   });
@@ -76,4 +89,13 @@ describe.skipIf(lacks('program:lego', 'program:openssl'))('lego', () => {
     expect(problem).toMatch(/\$HTTPREQ_ENDPOINT.*connection refused/);
     expect(problem).not.toContain('the-token');
   });
+});
+
+it.each([
+  ['cloudflare', '120', 15],
+  ['namecheap', 'soon', 60],
+  ['netcup', '1800', 30],
+  ['netcup', '999999', 120],
+])('%s with a propagation timeout of %s gets %i minutes', (provider, value, minutes) => {
+  expect(propagationMs(provider, [['ANY_PROPAGATION_TIMEOUT', value]])).toBe(minutes * 60_000);
 });

@@ -86,3 +86,14 @@ export async function findTxt(start: string, value: string, open: OpenResolver, 
     return { name, outcome, isPublicView: direct.some(({ server = '' }) => isGlobal(server)) };
   }
 }
+
+const PROPAGATION_SECONDS = { usual: 900, namecheap: 3600, max: 7200 } as const;
+
+/** Returns how long a zone's name servers may take to serve a new record. lego's `*_PROPAGATION_TIMEOUT` can extend that time. */
+export function propagationMs(provider: string | undefined, variables: readonly (readonly [string, string])[]): number {
+  const given = variables.map(
+    ([name, value]) => (name.endsWith('_PROPAGATION_TIMEOUT') && Number.parseInt(value, 10)) || 0,
+  );
+  const least = PROPAGATION_SECONDS[provider === 'namecheap' ? provider : 'usual'];
+  return 1000 * Math.min(PROPAGATION_SECONDS.max, Math.max(least, ...given));
+}

@@ -35,7 +35,7 @@ import { DNS_VALIDATION_VERSION, type DomainSettings, settingsOf } from '../mode
 import type { AskProxies } from '../service/reports.ts';
 import { OrderFailure, type Problem, refusal, txtFailure, unreachable, validationFailure } from './causes.ts';
 import { bindingOf, providerVariables, UnusableSecret } from './credentials.ts';
-import { addressesOf, findTxt, type OpenResolver, openResolver } from './dns.ts';
+import { addressesOf, findTxt, type OpenResolver, openResolver, propagationMs } from './dns.ts';
 import { readKeyPair } from './key-pair.ts';
 import { privateKeyOf, sealKey } from './keys.ts';
 import type { Publish } from './provider.ts';
@@ -43,8 +43,8 @@ import type { Publish } from './provider.ts';
 const MAX_RUNNING = { acme: 4, cluster: 16 } as const;
 const PROXY_WAIT_MS = 30_000;
 const HOOK_WAIT_MS = { name: 30_000, challenge: 300_000 } as const;
-/** For a TXT record to appear, by whether the master sees what the CA sees. The CA is then asked anyway. */
-const TXT_WAIT_MS = { publicView: 900_000, otherView: 120_000 } as const;
+/** A master that cannot see public DNS waits this long for a TXT record, and then asks the CA anyway. */
+const UNSEEN_TXT_WAIT_MS = 120_000;
 const TXT_POLL_MS = 2000;
 const RELEASED_KINDS = ['no-address', 'points-elsewhere', 'port-closed', 'needs-hook', 'ca-refused', 'ca-unreachable'];
 /** After an error that could not be recorded. */
@@ -221,8 +221,8 @@ export class CertificateIssuer {
     let withdraw: Awaited<ReturnType<Publish>> | undefined;
     const current = (): Order => ({ rejections: 0, ...attempt.basis.order, at: clock.wall() });
     try {
-      if (isDns && hasProvider) providerVariables(this.#state(), dataKeys, basis.settings);
-      else if (isDns && hookOutcome(this.#state()) === 'none') throw new OrderFailure('needs-hook', NO_HOOK);
+      const variables = isDns && hasProvider ? providerVariables(this.#state(), dataKeys, basis.settings) : [];
+      if (isDns && !hasProvider && hookOutcome(this.#state()) === 'none') throw new OrderFailure('needs-hook', NO_HOOK);
       const client = await this.#client(basis.settings);
       if (name === ACCOUNT) return await this.#record(attempt, {});
       // The hook may be about to create the name's address records, and a failed validation costs a minute.
@@ -251,7 +251,7 @@ export class CertificateIssuer {
               // An earlier master may have left the record, and providers refuse a duplicate.
               withdraw ??= await this.#publish({ name, token });
             }
-            await this.#awaitTxt(attempt, txt);
+            await this.#awaitTxt(attempt, txt, propagationMs(basis.settings.dnsProvider, variables));
           },
           explain: async (problem, txt) =>
             isDns ? txtFailure(problem, await this.#findTxt(attempt, txt)) : await this.#httpFailure(attempt, problem),
@@ -286,17 +286,17 @@ export class CertificateIssuer {
     return findTxt(challengeName(name), txt, this.#openResolver, basis.settings.dnsResolver);
   }
 
-  async #awaitTxt(attempt: Attempt, txt: string): Promise<void> {
+  async #awaitTxt(attempt: Attempt, txt: string, timeoutMs: number): Promise<void> {
     const { clock } = this.#api;
     const since = clock.mono();
-    let limitMs: number = TXT_WAIT_MS.otherView;
+    let limitMs = UNSEEN_TXT_WAIT_MS;
     const isOver = async () => {
       const { outcome, isPublicView } = await this.#findTxt(attempt, txt);
       this.#check(attempt);
-      if (isPublicView) limitMs = TXT_WAIT_MS.publicView;
+      if (isPublicView) limitMs = timeoutMs;
       return outcome === 'present' || clock.mono() - since >= limitMs;
     };
-    await pollUntil(isOver, { everyMs: TXT_POLL_MS, timeoutMs: TXT_WAIT_MS.publicView, clock });
+    await pollUntil(isOver, { everyMs: TXT_POLL_MS, timeoutMs, clock });
   }
 
   /** Whether the hook has applied the current names and challenges. */

@@ -1,12 +1,13 @@
 import { createPrivateKey } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
+import { propagationMs } from './dns.ts';
 import { plainText } from './key-pair.ts';
 import { type DnsChallenge, serveChallenge } from './lego-server.ts';
 
 /** For the provider to accept the record. */
 const PUBLISH_LIMIT_MS = 300_000;
-/** For the record to stay: longer than the wait for the name servers and the CA. */
-const HOLD_LIMIT_MS = 1_200_000;
+/** lego keeps the record this much longer than the master waits for the name servers, so that the CA can validate it. */
+const VALIDATION_MS = 300_000;
 const CLEANUP_LIMIT_MS = 60_000;
 const MAX_OUTPUT = 256 * 1024;
 const MAX_REASON = 600;
@@ -37,13 +38,20 @@ export interface LegoRun {
 
 const quote = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 
+/** Some providers read a file. For `NAME_PATH_CONTENT` or `NAME_FILE_CONTENT`, lego gets a file with the value, and its path. */
+function exportOf([name, value]: LegoJob['variables'][number]): string {
+  const file = /^(.+_(?:PATH|FILE))_CONTENT$/.exec(name)?.[1];
+  return file ? `printf %s ${quote(value)} >${file}; export ${file}="$PWD/${file}"` : `export ${name}=${quote(value)}`;
+}
+
 /** For lego 4. Secrets are arguments of the shell's builtins only, so no process list has them. */
 function scriptOf({ name, provider, resolver, variables, accountKey, tls }: LegoJob, port: number): string {
   const keys = `accounts/127.0.0.1_${port}/${EMAIL}/keys`;
   const sec1 = createPrivateKey(accountKey).export({ type: 'sec1', format: 'pem' }).toString();
+  const holdMs = propagationMs(provider, variables) + VALIDATION_MS;
   const flags = [
     ...['--path', '.', '--server', `https://127.0.0.1:${port}/directory`, '--accept-tos', '--email', EMAIL],
-    ...['--http-timeout', `${HOLD_LIMIT_MS / 1000}`, '--domains', name, '--dns', provider, '--dns.disable-cp'],
+    ...['--http-timeout', `${holdMs / 1000}`, '--domains', name, '--dns', provider, '--dns.disable-cp'],
     ...(resolver === undefined ? [] : ['--dns.resolvers', resolver]),
   ];
   return [
@@ -51,7 +59,7 @@ function scriptOf({ name, provider, resolver, variables, accountKey, tls }: Lego
     `mkdir -p ${keys}`,
     `printf %s ${quote(sec1)} >${keys}/${EMAIL}.key`,
     `printf %s ${quote(tls.ca)} >ca.pem`,
-    ...variables.map(([key, value]) => `export ${key}=${quote(value)}`),
+    ...variables.map(exportOf),
     // The official image has it at /lego.
     'export LEGO_CA_CERTIFICATES=ca.pem PATH="$PATH:/"',
     `exec lego ${flags.map(quote).join(' ')} run </dev/null\n`,
