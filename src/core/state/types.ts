@@ -115,6 +115,8 @@ export interface ApplyHook {
   neverYields?(task: TaskRecord): boolean;
   /** The shipped files that this feature's records name, whether or not a task mounts them now. */
   seedsInUse?(state: ClusterState): readonly string[];
+  /** Lists this feature's records that need secrets or configs even while they have no task, such as `job backup`. */
+  secretUsers?(state: ClusterState): { name: string; specs: Pick<TaskSpec, 'secrets' | 'configs' | 'shares'>[] }[];
   /** While a machine tries a new release: how long the tasks that would lose data by moving wait for its peer. */
   trialMs?(state: ClusterState, node: NodeId): number | undefined;
   /** Why the slot stays with a machine that is down on purpose, instead of starting elsewhere without its newest data. */

@@ -14,6 +14,7 @@ import {
   managedSpecs,
   PROXY_PORTS,
   publishedPage,
+  settingsOf,
 } from './model.ts';
 
 export { replaceCertificates } from './core/certificate-rotation.ts';
@@ -38,6 +39,11 @@ export const domainsCore: FeatureCore = {
     since: DOMAINS_VERSION,
     run: indexDomains,
     checkTask,
+    secretUsers: (state) =>
+      (['dns', 'eab'] as const).flatMap((use) => {
+        const source = settingsOf(state)[`${use}Secret`];
+        return source ? { name: `domain configure --${use}-secret`, specs: [{ secrets: [{ source }] }] } : [];
+      }),
     portOwner: (state, port) =>
       PROXY_PORTS.includes(port) && hasDomains(state) ? 'the proxy of the domains' : undefined,
   },

@@ -74,7 +74,8 @@ export function addValueCommands(parent: Command, kind: SecretKind): void {
         { title: 'CREATED', value: (s) => age(s.createdAt) },
         {
           title: 'USED BY',
-          value: (s) => [...s.tasks, ...(s.registry ? [`pulls from ${s.registry}`] : [])].join(', '),
+          value: (s) =>
+            [...s.tasks, ...(s.otherUsers ?? []), ...(s.registry ? [`pulls from ${s.registry}`] : [])].join(', '),
           width: 60,
         },
       ],

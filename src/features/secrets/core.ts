@@ -4,10 +4,13 @@ import { addEvent } from '../../core/state/change.ts';
 import type { Change } from '../../core/state/types.ts';
 import { defineCommand } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { Closed } from '../../model/record-schemas.ts';
 import { SECRET_KINDS, type SecretKind, SecretName } from '../../model/task-secrets.ts';
-import { registrySecret, SECRET_LIMITS, SECRET_TABLES, SecretRecord, usersOf } from './model.ts';
+import { registrySecret, SECRET_LIMITS, SECRET_TABLES, SecretRecord, usersOf, otherUsersOf } from './model.ts';
 
+/** Before this records version, only tasks keep a secret from being removed. */
+const OTHER_USERS_VERSION = 12;
 const Kind = Type.Union([Type.Literal('secret'), Type.Literal('config')]);
 
 /** Encryption is deterministic, so equal ciphertext means an equal value. */
@@ -50,6 +53,9 @@ export const removeSecret = defineCommand({
     const users = [...(usersOf(change.state, kind).get(name) ?? [])].sort();
     if (users.length > 0)
       return refused('refused', `it is used by ${users.slice(0, 10).join(', ')}; update or remove those tasks first`);
+    const others = [...(otherUsersOf(change.state, kind).get(name) ?? [])].sort();
+    if (others.length > 0 && clusterSupports(change.state, OTHER_USERS_VERSION))
+      return refused('refused', `it is used by ${others.slice(0, 10).join(', ')}; change or remove that use first`);
     SECRET_TABLES[kind].delete(change, name);
     addEvent(change, `${kind}.removed`, name, `${kind} ${name} removed`);
     return OK;

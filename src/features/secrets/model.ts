@@ -38,6 +38,9 @@ export const SecretView = Type.Object({
   ...SECRET_METADATA,
   createdAt: Type.Number(),
   tasks: Type.Array(Type.String()),
+  otherUsers: Type.Optional(
+    Type.Array(Type.String(), { description: 'the jobs, schedules, chains, instances and settings that need it' }),
+  ),
 });
 export type SecretView = Static<typeof SecretView>;
 
@@ -62,6 +65,15 @@ export function usersOf(state: ClusterState, kind: SecretKind, { withHistory = f
   for (const spec of specs)
     for (const { source } of referencesOf(spec).filter((reference) => reference.kind === kind))
       users.set(source, (users.get(source) ?? new Set<string>()).add(spec.name));
+  return users;
+}
+
+/** Returns the users that are not tasks, by the name of the secret or config that they need. */
+export function otherUsersOf(state: ClusterState, kind: SecretKind): Map<string, Set<string>> {
+  const users = new Map<string, Set<string>>();
+  for (const { name, specs } of state.catalog.hooks.flatMap((hook) => hook.secretUsers?.(state) ?? []))
+    for (const { source } of specs.flatMap(referencesOf).filter((reference) => reference.kind === kind))
+      users.set(source, (users.get(source) ?? new Set<string>()).add(name));
   return users;
 }
 

@@ -7,7 +7,15 @@ import { listOf } from '../../services/api/schemas.ts';
 import { listing } from '../../services/api/views.ts';
 import { encrypt, fingerprint, keyHistory } from './cipher.ts';
 import { createSecret, isSameSecret, removeSecret } from './core.ts';
-import { SECRET_LIMITS, SECRET_METADATA, SECRET_TABLES, type SecretRecord, SecretView, usersOf } from './model.ts';
+import {
+  SECRET_LIMITS,
+  SECRET_METADATA,
+  SECRET_TABLES,
+  type SecretRecord,
+  SecretView,
+  usersOf,
+  otherUsersOf,
+} from './model.ts';
 import { parseLogin } from './values.ts';
 
 const CreateBody = fields({
@@ -83,11 +91,13 @@ export function secretRoutes(app: Routes, ctx: ApiContext): void {
   for (const kind of SECRET_KINDS) {
     app.get(`/${kind}s`, route('viewer', `List ${kind}s, without their values`, listOf(SecretView)), () => {
       const users = usersOf(peer.state(), kind);
+      const others = otherUsersOf(peer.state(), kind);
       const items = [...SECRET_TABLES[kind].all(peer.state()).values()]
         .map(
           ({ sealed: _sealed, versionOf: _versionOf, ...shown }): SecretView => ({
             ...shown,
             tasks: [...(users.get(shown.name) ?? [])].sort(),
+            ...(others.has(shown.name) && { otherUsers: [...(others.get(shown.name) ?? [])].sort() }),
           }),
         )
         .sort((a, b) => (a.name < b.name ? -1 : 1));

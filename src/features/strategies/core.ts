@@ -5,6 +5,7 @@ import type { MonoMs } from '../../model/ids.ts';
 import { architectureCommands } from './core/architecture-commands.ts';
 import { instanceCommands } from './core/instance-commands.ts';
 import { instanceStep } from './core/instance-controller.ts';
+import { taskSpecsOf } from './core/lifecycle.ts';
 import { checkTask, controlStrategy, defineStrategy, portOwner } from './core/strategy-commands.ts';
 import { advanceStrategy } from './core/switch-commands.ts';
 import { createTimers } from './core/timers.ts';
@@ -67,6 +68,8 @@ export const strategiesCore: FeatureCore = {
     run: () => {},
     checkTask: (state, _id, spec) => checkTask(state, spec),
     portOwner,
+    secretUsers: (state) =>
+      Array.from(configurations.all(state), ([name, one]) => ({ name: `instance ${name}`, specs: taskSpecsOf(one) })),
     seedsInUse: (state) => [
       ...[...architectures.all(state).values()].flatMap(({ seeds = [] }) => seeds),
       ...[...configurations.all(state).values()].flatMap(seedsOf),

@@ -29,7 +29,7 @@ const Value = () => (
   </>
 );
 
-const Actions = ({ kind, item: { name, stack, tasks } }: { kind: Kind; item: SecretView }) => (
+const Actions = ({ kind, item: { name, stack, tasks, otherUsers } }: { kind: Kind; item: SecretView }) => (
   <div class="chips">
     {/* A stack's own value is named after its content, so only a deployment changes it. */}
     {stack === undefined && (
@@ -38,7 +38,7 @@ const Actions = ({ kind, item: { name, stack, tasks } }: { kind: Kind; item: Sec
         <Value />
       </Action>
     )}
-    {tasks.length === 0 && (
+    {tasks.length === 0 && !otherUsers && (
       <Action label="Remove" done={`${name} removed`} run={() => call('DELETE', v1`/${kind}s/${name}`)}>
         <p>Remove {name}? Its value cannot be recovered.</p>
       </Action>
@@ -75,7 +75,10 @@ function List({ kind, title, search }: { kind: Kind; title: string; search: stri
             </>
           ),
           Stack: (one) => <Link to="stacks" name={one.stack} />,
-          'Used by': (one) => (one.registry ? 'image pulls' : <TaskLinks names={one.tasks} />),
+          'Used by': (one) =>
+            one.registry
+              ? 'image pulls'
+              : (one.tasks.length === 0 && one.otherUsers?.join(', ')) || <TaskLinks names={one.tasks} />,
           Stored: (one) => ago(one.createdAt),
           ...(can('operator') && { Actions: (one: SecretView) => <Actions kind={kind} item={one} /> }),
         }}

@@ -22,8 +22,8 @@ const SETTINGS: DomainSettings = {
 const configure = ({ call }: CertificateCluster, set: DomainSettings) =>
   call('POST', '/v1/domains/settings', { set, reset: [] });
 
-async function withSecrets() {
-  const cluster = await certificateCluster(1, 11);
+async function withSecrets(version = 11) {
+  const cluster = await certificateCluster(1, version);
   await cluster.secret('dns', '# a comment\nAPI_TOKEN="hidden one"\rTTL=60\n');
   await cluster.secret('eab', 'hidden_key\n');
   return cluster;
@@ -63,6 +63,15 @@ it('names the lines of the credentials that have another syntax, without quoting
 it('refuses the settings while a member has an earlier release', async () => {
   const cluster = await certificateCluster(1, 10);
   await expect(configure(cluster, { challenge: 'dns' })).rejects.toThrow('upgrade');
+});
+
+it.each(['dns', 'eab'])('keeps the secret of --%s-secret until the setting is reset', async (name) => {
+  const cluster = await withSecrets(12);
+  await configure(cluster, SETTINGS);
+  const remove = () => cluster.call('DELETE', `/v1/secrets/${name}`);
+  await expect(remove()).rejects.toThrow(`used by domain configure --${name}-secret`);
+  await cluster.call('POST', '/v1/domains/settings', { set: {}, reset: ['dnsSecret', 'eabKeyId', 'eabSecret'] });
+  expect(await remove()).toMatchObject({ changed: true });
 });
 
 async function restore(old: CertificateCluster, isPartial: boolean) {

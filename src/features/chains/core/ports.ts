@@ -28,6 +28,11 @@ export const chainPorts: ApplyHook = {
   run: () => {},
   portOwner,
   seedsInUse: (state) => [...chains.all(state).values()].flatMap(({ spec }) => seedsOfChain(spec)),
+  secretUsers: (state) =>
+    Array.from(chains.all(state).values(), ({ spec }) => ({
+      name: ownerName(spec.name),
+      specs: spec.handlers.flatMap(({ variants }) => variants.map(({ task }) => task)),
+    })),
   // A stage is tied to its machine by the chain's plan, and would only be missed after its start timeout.
   neverYields: ({ spec }) => spec.labels[CHAIN_LABEL] !== undefined,
   checkTask: (state, _id, spec) => {

@@ -4,9 +4,10 @@ import type { Command, RunReport } from '../../../model/commands.ts';
 import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { JobRecord, TaskRun } from '../model.ts';
+import { isFinished, type JobSpec } from '../model.ts';
 import { endAttempt } from './attempts.ts';
 import { freeCores, pinnedCores, shortage, tasksOn } from './cores.ts';
-import { indexOf, jobs, putJob, specOf } from './records.ts';
+import { indexOf, jobs, putJob, specOf, schedules } from './records.ts';
 import { refused } from '../../../core/state/results.ts';
 
 /** Keeps running jobs in step with their tasks, in the log entry that changes the task. */
@@ -21,6 +22,17 @@ export const followTasks: ApplyHook = {
     if (job === undefined) return undefined;
     const requeuedTasks = outlivesEviction(state, job) ? undefined : job.runs.map((run) => run.id);
     return { name: job.name, priority: specOf(state, job).priority, requeuedTasks };
+  },
+  secretUsers(state) {
+    const user = (kind: string, { name, tasks }: JobSpec) => ({
+      name: `${kind} ${name}`,
+      specs: tasks.map(({ spec }) => spec),
+    });
+    const unfinished = [...jobs.all(state).values()].flatMap((job) => (isFinished(job) ? [] : specOf(state, job)));
+    return [
+      ...Array.from(new Set(unfinished), (spec) => user('job', spec)),
+      ...Array.from(schedules.all(state).values(), ({ spec }) => user('schedule', spec)),
+    ];
   },
   run(c, command) {
     if (jobs.all(c.state).size === 0) return;

@@ -85,10 +85,14 @@ export function forget(change: Change, name: string): void {
 const seedOf = (state: ClusterState, architecture: string, data: string | null, phase: Phase): string | undefined =>
   dataSets.get(state, `${architecture}.${data}`)?.[phase];
 
-function missingSecret(state: ClusterState, { entities, chain }: Configuration): string | undefined {
+export function taskSpecsOf({ entities, chain }: Configuration): TaskSpec[] {
   const variants = chain?.spec.handlers.flatMap((handler) => handler.variants.map(({ task }) => task)) ?? [];
+  return [...entities.map(({ spec }) => spec), ...variants];
+}
+
+function missingSecret(state: ClusterState, configuration: Configuration): string | undefined {
   const { kind, source } =
-    [...entities.map(({ spec }) => spec), ...variants]
+    taskSpecsOf(configuration)
       .flatMap(referencesOf)
       .find((one) => SECRET_TABLES[one.kind].get(state, one.source) === undefined) ?? {};
   return kind && `there is no ${kind} ${source}; add it with task-org ${kind} create`;
