@@ -57,7 +57,7 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
         const path = transport.pathOf(id);
         driver.post({ type: 'path', peer: id, relay: path?.kind === 'relayed' ? path.relay : undefined });
       },
-      onDisconnected: (id) => driver.post({ type: 'disconnected', peer: id }),
+      onDisconnected: (id, isSuspended) => driver.post({ type: isSuspended ? 'suspended' : 'disconnected', peer: id }),
       onDialFailed: (id, refused) => driver.post({ type: 'dial-failed', peer: id, refused }),
       memberList: () => {
         const { cluster, applied, peers } = peer.state();

@@ -32,6 +32,7 @@ export interface Transport {
   setPeers(peers: readonly KnownPeer[]): void;
   /** Sets the peers to stay connected to. They are redialled with back-off. */
   setWanted(peers: readonly NodeId[]): void;
+  /** Includes the peers whose idle link is suspended: a request or a stream resumes it, and `hangUp` forgets it. */
   connected(): readonly NodeId[];
   /** The IP address over which a peer is connected directly. Undefined if it is relayed. */
   hostOf(peer: NodeId): string | undefined;
@@ -92,7 +93,8 @@ export interface TransportHandlers {
   /** The committed members. Undefined until they include this peer. */
   memberList?(): MemberList | undefined;
   onConnected(peer: NodeId): void;
-  onDisconnected(peer: NodeId): void;
+  /** With `isSuspended`, both ends agreed to close an idle connection, which is no sign of a failure. */
+  onDisconnected(peer: NodeId, isSuspended?: boolean): void;
   onDialFailed(peer: NodeId, refused: boolean): void;
   /** A member reports that this peer is not in its allow-list, because it was removed from the cluster. */
   onStruck?(by: NodeId): void;

@@ -90,6 +90,10 @@ export class FramedStream {
     return this.#closed;
   }
 
+  get awaitsAnswer(): boolean {
+    return this.#pending.size + this.#pings.size > 0;
+  }
+
   hello(addresses: readonly string[], observed: string): void {
     this.#enqueue(RPC_KIND.hello, 0, '', encode({ v: WIRE_VERSION, a: [...addresses], o: observed }), true);
   }

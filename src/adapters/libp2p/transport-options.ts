@@ -21,6 +21,8 @@ export interface TransportLimits extends GateLimits, FramedStreamLimits {
   readonly gossipFrameBytes: number;
   /** Transfers in progress with one peer, per direction. */
   readonly bulkStreams: number;
+  /** A link that neither end wants is suspended after this long without a request. */
+  readonly idleMs: number;
 }
 
 export const TRANSPORT_LIMITS: TransportLimits = {
@@ -34,6 +36,7 @@ export const TRANSPORT_LIMITS: TransportLimits = {
   rpcInFlight: LIMITS.rpcInFlight,
   gossipFrameBytes: LIMITS.gossipFrameBytes,
   bulkStreams: STREAMS_PER_PROTOCOL / 2,
+  idleMs: 300_000,
 };
 
 export interface Libp2pTransportOptions {

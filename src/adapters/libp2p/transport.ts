@@ -16,6 +16,7 @@ import type {
 } from '../../ports/transport.ts';
 import { AddressBook } from './address-book.ts';
 import type { AdmissionKey } from './admission.ts';
+import { IdleLinks, SUSPEND_METHOD } from './idle-links.ts';
 import { PreAuthLimits } from './pre-auth-limits.ts';
 import { BulkServer, bulkProtocol, openBulk } from './bulk-server.ts';
 import { RateLimiter } from './rate-limiter.ts';
@@ -35,7 +36,7 @@ import {
   type TransportLimits,
 } from './transport-options.ts';
 import { MemberChecks } from './member-checks.ts';
-import { isDirect, remoteHostOf } from './connection-path.ts';
+import { isDirect } from './connection-path.ts';
 import type { AddressDialer } from './dialer.ts';
 import { MemberPaths } from './member-paths.ts';
 import { resolvingNames } from './resolve-names.ts';
@@ -77,6 +78,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
   readonly #paths: MemberPaths;
   readonly #finder: PeerFinder;
   readonly #bulk: BulkServer;
+  readonly #idle: IdleLinks;
   #keys: readonly AdmissionKey[];
   #node: BuiltNode | null = null;
   #gossip: GossipService | null = null;
@@ -128,6 +130,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
         onMessage: (from, channel, payload) => this.#guard(() => this.#handlers?.onMessage(from, channel, payload)),
         onRequest: async (from, method, payload, signal) => {
           const handlers = this.#started();
+          if (method === SUSPEND_METHOD) return this.#idle.answer(from);
           return this.#paths.answer(from, method, payload) ?? handlers.onRequest(from, method, payload, signal);
         },
         ownAddresses: () => this.#listening(),
@@ -155,6 +158,10 @@ class Libp2pTransportImpl implements Libp2pTransport {
       this.#counters,
       this.#log,
     );
+    this.#idle = new IdleLinks(this.self, this.#links, this.#limits.idleMs, {
+      pathOf: (peer) => this.#paths.pathOf(peer),
+      dial: (peer, signal) => this.dial(peer, signal),
+    });
   }
 
   async start(handlers: TransportHandlers, signal: AbortSignal): Promise<void> {
@@ -215,6 +222,8 @@ class Libp2pTransportImpl implements Libp2pTransport {
     payload: Uint8Array,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
   ): Promise<Uint8Array> {
+    const resuming = this.#idle.use(to, options.timeoutMs, options.signal);
+    if (resuming) await resuming;
     const link = this.#links.get(to);
     if (!link) throw new TaskOrgError('unreachable', `no connection to ${to}`, { retryable: true });
     return link.request(method, payload, options);
@@ -224,6 +233,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
     signal.throwIfAborted();
     if (payload.length > this.#limits.rpcFrameBytes)
       throw new TaskOrgError('too_large', `the opening of ${method} is over ${this.#limits.rpcFrameBytes} bytes`);
+    await this.#idle.use(to, undefined, signal);
     const connection = await this.#paths.bulk.forTransfer(to);
     if (!connection) throw new TaskOrgError('unreachable', `no connection to ${to}`, { retryable: true });
     return openBulk(
@@ -244,6 +254,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
 
   hangUp(peer: NodeId): void {
     this.#links.cut(peer);
+    this.#idle.suspended.delete(peer);
   }
 
   setPeers(peers: readonly KnownPeer[]): void {
@@ -252,12 +263,13 @@ class Libp2pTransportImpl implements Libp2pTransport {
     for (const peer of others) struck.delete(peer.id);
     this.#finder.setKnown(others);
     this.#gate.reviewAll();
-    for (const peer of struck) this.#links.cut(peer);
+    for (const peer of struck) this.hangUp(peer);
     this.#conduct.keep((peer) => this.#book.isKnown(peer));
   }
 
   setWanted(peers: readonly NodeId[]): void {
     this.#finder.setWanted(peers);
+    this.#idle.wanted = peers;
   }
 
   setSecrets(secrets: ClusterSecrets): void {
@@ -290,19 +302,20 @@ class Libp2pTransportImpl implements Libp2pTransport {
   }
 
   connected(): readonly NodeId[] {
-    return this.#links.up();
+    return [...this.#links.up(), ...this.#idle.suspended.keys()];
   }
 
   hostOf(peer: NodeId): string | undefined {
-    const connection = this.#links.connection(peer);
-    return connection && remoteHostOf(connection);
+    const path = this.pathOf(peer);
+    return (path?.kind === 'direct' && path.remoteHost) || undefined;
   }
 
   pathOf(peer: NodeId): PeerPath | undefined {
-    return this.#paths.pathOf(peer);
+    return this.#paths.pathOf(peer) ?? this.#idle.suspended.get(peer)?.path;
   }
 
-  roundTripMs(peer: NodeId): Promise<number | undefined> {
+  async roundTripMs(peer: NodeId): Promise<number | undefined> {
+    await this.#idle.use(peer);
     return this.#paths.roundTripMs(peer);
   }
 
@@ -315,6 +328,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
     this.#stopping = true;
     await this.#finder.stop();
     this.#links.stop();
+    this.#idle.stop();
     this.#gate.close();
     await this.#gossip?.stop();
     await this.#node?.libp2p.stop();
@@ -344,6 +358,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
     const remote = isDirect(connection) ? connection.remoteAddr.toString() : '';
     this.#book.prove(peer, remote, connection.direction === 'outbound', addresses);
     this.#book.learn(peer, addresses);
+    this.#idle.onUp(peer);
     this.#finder.found(peer, connection);
     this.#guard(() => this.#paths.onUp(peer, connection, this.#listening()));
     this.#guard(() => this.#gossip?.peerUp(peer, connection));
@@ -354,10 +369,11 @@ class Libp2pTransportImpl implements Libp2pTransport {
   #onDown(peer: NodeId): void {
     this.#guard(() => this.#gossip?.peerDown(peer));
     this.#paths.onDown(peer);
+    this.#idle.onDown(peer);
     if (this.#stopping) return;
     this.#log.debug({ peer }, 'peer disconnected');
     this.#finder.lost(peer);
-    this.#guard(() => this.#handlers?.onDisconnected(peer));
+    this.#guard(() => this.#handlers?.onDisconnected(peer, this.#idle.suspended.has(peer)));
   }
 
   #onHeldOff(peer: NodeId, misconduct: Misconduct): void {

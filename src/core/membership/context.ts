@@ -49,6 +49,8 @@ export interface Member {
   /** The member was heard from or reported at least once. An admitted peer may not have started yet. */
   known: boolean;
   monitored: boolean;
+  /** The last connection to the member was closed by agreement. */
+  isSuspended: boolean;
   /** Of a pair, the higher id pings a little later, so that one ping serves both. */
   readonly slackMs: number;
   nextProbeAt: number;
@@ -168,6 +170,7 @@ export function newMember(ctx: Context, id: NodeId, graceMs: number): Member {
     },
     known: false,
     monitored: false,
+    isSuspended: false,
     slackMs: ctx.self < id ? 0 : Math.ceil(ctx.config.probeIntervalMs / 10),
     nextProbeAt: ctx.now + graceMs + ctx.rng.int(0, ctx.config.probeIntervalMs),
     isPinged: false,

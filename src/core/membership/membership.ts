@@ -15,6 +15,7 @@ import {
   setHealth,
   isGone,
   windowMs,
+  RETURN_GRACE_MS,
 } from './context.ts';
 import {
   advance,
@@ -170,7 +171,8 @@ class SwimMembership implements Membership {
         this.#connected(event.peer);
         return;
       case 'disconnected':
-        this.#disconnected(event.peer);
+      case 'suspended':
+        this.#disconnected(event.peer, event.type === 'suspended');
         return;
       case 'dial-failed':
         this.#dialFailed(event.peer, event.refused);
@@ -217,6 +219,7 @@ class SwimMembership implements Membership {
     if (member === undefined || !ctx.connected.has(id)) return;
     const members = this.isInTouch(id) ? [member] : ctx.members.values();
     member.view.connected = true;
+    member.isSuspended = false;
     // It may have moved to another network.
     member.bootTest = FIRST_BOOT_TEST;
     // An admitted connection is a sign of life. A member considered dead learns that from the list, and refutes.
@@ -224,19 +227,21 @@ class SwimMembership implements Membership {
     pushPull(ctx, id, false, members);
   }
 
-  #disconnected(id: NodeId): void {
+  #disconnected(id: NodeId, isSuspended: boolean): void {
     const ctx = this.#ctx;
     ctx.connected.delete(id);
     const member = ctx.members.get(id);
     if (member === undefined || !member.view.connected) return;
     member.view.connected = false;
-    member.view.hint = 'closed';
+    member.isSuspended = isSuspended;
+    if (!isSuspended) member.view.hint = 'closed';
     member.expectedAt = undefined;
     member.pingDeadline = undefined;
     if (isGone(member.view.status)) return;
     if (member.check !== undefined) {
       onClosedDuringCheck(ctx, member, member.check);
-    } else if (member.monitored) inquire(ctx, member);
+    } else if (isSuspended) member.nextProbeAt = ctx.now + RETURN_GRACE_MS;
+    else if (member.monitored) inquire(ctx, member);
   }
 
   #dialFailed(id: NodeId, refused: boolean): void {

@@ -63,6 +63,8 @@ export type MembershipEvent =
   | { readonly type: 'peers'; readonly peers: readonly NodeId[]; readonly voters: readonly NodeId[] }
   | { readonly type: 'connected'; readonly peer: NodeId }
   | { readonly type: 'disconnected'; readonly peer: NodeId }
+  /** Both ends agreed to close their idle connection. */
+  | { readonly type: 'suspended'; readonly peer: NodeId }
   /** Outcome of a dial asked for by the `dial` effect (or of the redial loop). */
   | { readonly type: 'dial-failed'; readonly peer: NodeId; readonly refused: boolean }
   | { readonly type: 'message'; readonly from: NodeId; readonly message: MembershipMessage }

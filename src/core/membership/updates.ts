@@ -155,7 +155,8 @@ function markGone(
   ctx.accused.delete(member);
   answerWaiters(ctx, member, false);
   // TCP would retransmit at ever longer intervals, delaying traffic for seconds after a partition heals.
-  if (status === 'dead' && member.view.connected) ctx.out.push({ type: 'hang-up', peer: member.id });
+  if ((status === 'dead' && member.view.connected) || member.isSuspended)
+    ctx.out.push({ type: 'hang-up', peer: member.id });
   member.view.accusers = accusers;
   setStatus(ctx, member, status, evidence);
   if (status === 'dead') relayDeath(ctx, member);

@@ -178,6 +178,8 @@ export function createEventRouter(
         memberStep({ type: 'disconnected', peer: event.peer });
         if (event.peer === ctx.leader()) ctx.stepConsensus({ type: 'leader-lost' });
         return;
+      case 'suspended':
+        return memberStep(event);
       case 'dial-failed':
         return memberStep({ type: 'dial-failed', peer: event.peer, refused: event.refused });
       case 'boot-ack':

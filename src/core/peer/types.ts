@@ -63,6 +63,8 @@ export type PeerEvent =
   /** How a connected peer is reached; `relay` is undefined for a direct connection. Repeating it changes nothing. */
   | { readonly type: 'path'; readonly peer: NodeId; readonly relay: NodeId | undefined }
   | { readonly type: 'disconnected'; readonly peer: NodeId }
+  /** Both ends agreed to close their idle connection. */
+  | { readonly type: 'suspended'; readonly peer: NodeId }
   | { readonly type: 'dial-failed'; readonly peer: NodeId; readonly refused: boolean }
   | { readonly type: 'boot-ack'; readonly peer: NodeId; readonly attempt: number }
   | { readonly type: 'persisted'; readonly persistId: number }

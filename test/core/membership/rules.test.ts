@@ -151,6 +151,13 @@ describe('accusation', () => {
     ).toEqual([C, D]);
     expect(bench.status(B)).toBe('alive');
   });
+  it('a suspended connection is no evidence, and is forgotten when its member dies', () => {
+    const bench = new Bench();
+    const effects = [...bench.step({ type: 'suspended', peer: B }), ...bench.pass(600, [C, D])];
+    expect(sends(effects, 'ping-req')).toEqual([]);
+    expect(bench.core.view(B)).toMatchObject({ status: 'alive', connected: false, hint: 'none' });
+    expect(bench.said(D, of(B, 'dead', 0, C, D))).toContainEqual({ type: 'hang-up', peer: B });
+  });
   it('one accuser makes a suspect, never a death, while others could accuse and do not', () => {
     const bench = new Bench();
     bench.pass(1500, [C, D]);
