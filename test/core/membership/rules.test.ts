@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { RETURN_GRACE_MS } from '../../../src/core/membership/context.ts';
 import { createMembership, type Membership } from '../../../src/core/membership/membership.ts';
 import { neighboursOf, ringOf } from '../../../src/core/membership/monitors.ts';
 import { suspicionTimeoutMs } from '../../../src/core/membership/suspicion.ts';
@@ -153,7 +154,7 @@ describe('accusation', () => {
   });
   it('a suspended connection is no evidence, and is forgotten when its member dies', () => {
     const bench = new Bench();
-    const effects = [...bench.step({ type: 'suspended', peer: B }), ...bench.pass(600, [C, D])];
+    const effects = [...bench.step({ type: 'suspended', peer: B }), ...bench.pass(RETURN_GRACE_MS - 1, [C, D])];
     expect(sends(effects, 'ping-req')).toEqual([]);
     expect(bench.core.view(B)).toMatchObject({ status: 'alive', connected: false, hint: 'none' });
     expect(bench.said(D, of(B, 'dead', 0, C, D))).toContainEqual({ type: 'hang-up', peer: B });
