@@ -10,6 +10,7 @@ import {
   absences,
   beginAbsence,
   fitted,
+  isUnderWay,
   latestReboot,
   rebootMachines,
   setMachine,
@@ -57,6 +58,13 @@ export class Machine {
     this.#ctx = ctx;
     this.#system = system;
     this.#storage = storage;
+  }
+
+  /** Returns whether this peer's records, which may be old, give `step` anything to do. */
+  hasWork(): boolean {
+    const { self, state } = this.#ctx.driver.peer;
+    const isAsked = ['checking', 'rebooting'].includes(rebootMachines.get(state(), self)?.state ?? '');
+    return absences.get(state(), self) !== undefined || (isAsked && isUnderWay(state()));
   }
 
   /** Does what the records ask of this machine now. */

@@ -2,15 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { peerName } from '../../core/state/peer-name.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import {
-  absences,
-  isUnderWay,
-  latestReboot,
-  machinesIn,
-  pausesSchedule,
-  rebootMachines,
-  rebootSchedule,
-} from './core/records.ts';
+import { latestReboot, machinesIn, pausesSchedule, rebootSchedule } from './core/records.ts';
 import { Machine, type Storage } from './machine.ts';
 import { powerRoutes } from './routes.ts';
 import { answerShutdown, shutDownCluster } from './shutdown.ts';
@@ -19,17 +11,13 @@ import { localSystem } from './system.ts';
 const POLL_MS = 500;
 
 export function createPowerService(ctx: FeatureContext, storage: Storage): FeatureService {
-  const { self, state } = ctx.driver.peer;
+  const { state } = ctx.driver.peer;
   const machine = new Machine(ctx, localSystem(ctx), storage);
   let activity: 'idle' | 'following' | 'closed' = 'idle';
 
-  const hasWork = (): boolean =>
-    absences.get(state(), self) !== undefined ||
-    (isUnderWay(state()) && ['checking', 'rebooting'].includes(rebootMachines.get(state(), self)?.state ?? ''));
-
   async function follow(): Promise<void> {
     if (activity !== 'idle') return;
-    for (activity = 'following'; activity === 'following' && hasWork(); await delay(POLL_MS))
+    for (activity = 'following'; activity === 'following' && machine.hasWork(); await delay(POLL_MS))
       await machine.step().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'reboot postponed'));
     if (activity === 'following') activity = 'idle';
   }

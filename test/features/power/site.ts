@@ -52,7 +52,7 @@ export class Host implements System {
   step(): void {
     if (!this.machine.up) return;
     const [agent, current] = [this.agent, this.#current];
-    if (current === undefined || current.isBusy) return;
+    if (current === undefined || current.isBusy || !agent.hasWork()) return;
     current.isBusy = true;
     void Promise.allSettled([agent.step()]).then(() => (current.isBusy = false));
   }
@@ -94,7 +94,7 @@ export class Site {
   readonly orders: { host: Host; action: string; othersUp: number }[] = [];
 
   constructor(machines: number, seed = 'power') {
-    this.world = makeWorld(`${seed}-${machines}`, machines);
+    this.world = makeWorld(`${seed}-${machines}`, machines, { traced: false });
     formCluster(this.world);
     this.hosts = this.world.machines.map((machine) => new Host(this, machine));
     // Until the best ranked machine has become master.
