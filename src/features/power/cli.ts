@@ -72,7 +72,7 @@ export async function shutdown(client: ApiClient, { cancel, yes, timeout, format
   }
   await confirm('Stop all tasks and switch every machine off?', yes);
   note(`stopping and backing up all tasks, for up to ${timeout} s`);
-  // Tells a peer that is not there from one that goes silent afterwards.
+  // This request distinguishes a peer that is not running from a peer that goes silent during the shutdown.
   await client.get('/v1/version');
   const answer = client.json<ShutdownView>('POST', '/v1/cluster/shutdown', { timeoutMs: timeout * 1000 });
   const { items } = await answer.catch((cause: unknown) => {

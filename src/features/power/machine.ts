@@ -19,18 +19,18 @@ import {
 import type { MachineState } from './model.ts';
 import type { System } from './system.ts';
 
-// This machine's part in a reboot or a shutdown. Only a turn in current records, or a live request, takes it down.
+// This machine goes down only when the current records give it the turn to reboot, or when a peer requests a shutdown.
 
-/** A shutdown goes on without a master. */
+/** The machine waits this long for a record to be committed, because a shutdown must also work without a master. */
 const RECORD_MS = 3000;
-/** As for any shutdown. */
+/** Before a reboot, the tasks get as long to stop as in any shutdown of the machine. */
 const REBOOT_STOP_MS = 600_000;
-/** After the time limit of a shutdown, for the peer that leads it to give the last order. */
+/** After a shutdown's time limit, a machine waits this long for the order to switch off, and then does so by itself. */
 export const ORDER_MS = 15_000;
 /** A machine that still runs this long after its system took the order resumes its work. */
 const GOING_DOWN_MS = 180_000;
 
-/** The backed-up data of the slots that are assigned to a machine. */
+/** Returns the backed-up data of the slots that are assigned to a machine. */
 export const dataOn = (state: ClusterState, node: NodeId): DataSetId[] =>
   [...(state.assignments.get(node)?.values() ?? [])].flatMap(({ taskId, slot }) => {
     const spec = state.tasks.get(taskId)?.spec;
@@ -48,7 +48,7 @@ export class Machine {
   readonly #ctx: Context;
   readonly #system: System;
   readonly #storage: Storage;
-  /** The reboot for which it has passed up a turn to copy images. */
+  /** Holds the id of the reboot in which this machine gave up a turn to copy images. */
   #copiesFor: number | undefined;
   #stopped: Promise<DataSetId[]> | undefined;
   #ordered: Promise<string | undefined> | undefined;
@@ -97,7 +97,7 @@ export class Machine {
     }
   }
 
-  /** Stops the tasks, and returns the data that lacks its last backup. The machine then switches off, at the latest by itself. */
+  /** Stops the tasks, and returns the data that lacks its last backup. The machine later switches off even without an order. */
   async shutDown(timeoutMs: number): Promise<{ obstacle: string } | { unsaved: DataSetId[] }> {
     const obstacle = this.#system.obstacle();
     if (obstacle !== undefined) return { obstacle };
@@ -107,7 +107,7 @@ export class Machine {
     return { unsaved: await this.#stopTasks(timeoutMs) };
   }
 
-  /** Returns why it failed. */
+  /** Switches the machine off after `shutDown`. Returns the reason if the machine stays on. */
   async switchOff(): Promise<string | undefined> {
     return this.#isShuttingDown ? await this.#order('poweroff') : 'its peer has restarted meanwhile';
   }
@@ -121,7 +121,7 @@ export class Machine {
     await this.#report(skip === undefined ? 'waiting' : 'skipped', skip ?? '', id);
   }
 
-  /** A failure only costs time: the successor then fetches the image itself. */
+  /** A failed copy only costs time, because the task's next machine then fetches the image itself. */
   async #copyImages(limitMs: number): Promise<void> {
     const { driver, log } = this.#ctx;
     const signal = AbortSignal.timeout(Math.floor(limitMs));

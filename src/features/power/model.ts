@@ -19,7 +19,7 @@ export const RebootSchedule = Closed({ ...RebootPlan.properties, cron: Str(128),
 export const StoredSchedule = Closed({ ...RebootSchedule.properties, nextAt: Null(Whole()) });
 
 export const RebootState = Type.Enum(['running', 'stopped', 'cancelled', 'done']);
-/** `checking`: it has yet to say whether it takes part. `rebooting`: it has the turn. */
+/** A machine is `checking` until it has reported whether it takes part, and `rebooting` while it has the turn. */
 export const MachineState = Type.Enum(['checking', 'waiting', 'rebooting', 'rebooted', 'skipped', 'failed']);
 export type MachineState = Static<typeof MachineState>;
 

@@ -8,11 +8,11 @@ import type { FeatureContext } from '../context.ts';
 import { dataOn, type Machine, ORDER_MS } from './machine.ts';
 import { ShutdownPlan, type ShutdownView } from './model.ts';
 
-// A shutdown is two requests to every machine, and no record: it needs no majority, and cannot outlive the peers that got it.
+// A shutdown consists of two requests to every machine. It is not stored, so it needs no majority and cannot repeat after a boot.
 
 const STOP = 'power.stop';
 const OFF = 'power.off';
-/** This machine goes last, once the client has its answer. */
+/** This machine switches off last, after a delay in which the client receives the answer. */
 const ANSWER_FIRST_MS = 2000;
 const OFF_TIMEOUT_MS = 5000;
 const DIAL_TIMEOUT_MS = 3000;

@@ -7,14 +7,14 @@ import { bootId } from '../../adapters/process/proc-fs.ts';
 import { installedService, isRoot } from '../../client/local-peer.ts';
 import type { FeatureContext } from '../context.ts';
 
-/** Of Debian and Ubuntu, and of SUSE. */
+/** Debian and Ubuntu request a reboot with the first file, and SUSE with the second. */
 const REBOOT_FILES = ['/run/reboot-required', '/run/reboot-needed'];
 const COMMAND_TIMEOUT_MS = 60_000;
 
-/** This machine's operating system. */
+/** Gives access to this machine's operating system. */
 export interface System {
   bootId(): string;
-  /** Why the cluster may not reboot it or switch it off. */
+  /** Returns the reason why the cluster may not reboot this machine or switch it off, if there is one. */
   obstacle(): string | undefined;
   needsReboot(): Promise<boolean>;
   /** Resolves once the system has accepted the order. */
@@ -65,7 +65,7 @@ export function localSystem({ settings, dataDir }: Pick<FeatureContext, 'setting
     needsReboot: async () =>
       REBOOT_FILES.some((file) => existsSync(file)) ||
       hasNewKernel('/boot', uptime() * 1000) ||
-      // Of Fedora and RHEL.
+      // On Fedora and RHEL, this program exits with 1 if a reboot is needed.
       (await run('needs-restarting', '-r').then(
         () => false,
         ({ code }) => code === 1,

@@ -21,14 +21,14 @@ import {
   setMachine,
 } from './records.ts';
 
-/** No event tells that a peer has caught up, and `rebootCost` is too slow for every change of a fact. */
+/** The controllers poll, because no event reports that a peer has caught up, and `rebootCost` is too slow to run on every change. */
 const POLL_MS = 500;
-/** Before each turn, so that the tasks that waited for the previous machine have been assigned. */
+/** The master waits this long before each turn, so that the tasks that waited for the previous machine are assigned. */
 const SETTLE_MS = 2000;
-/** After the last machine, for the tasks that waited for it. */
+/** After the last machine is back, the tasks that waited for it get this long to start. */
 const LAST_STARTS_MS = 60_000;
 
-/** `elapsedMs`: since a machine last changed its state, or this peer became master. */
+/** Returns the reboot's next command. `elapsedMs` counts from the last change of a machine's state, or from this master's election. */
 function decide(ctx: ControllerContext, { id, timeoutMs }: Reboot, elapsedMs: number): Command | undefined {
   const { state } = ctx;
   const stamp = { by: ctx.self, at: ctx.wall };
@@ -78,7 +78,7 @@ function createSequence(): ControllerStep {
   };
 }
 
-/** The master's facts of a machine must be current before its tasks are placed, so the machine does not end its absence itself. */
+/** The master ends an absence, because it must have the machine's current facts before it places the machine's tasks. */
 const endAbsences: ControllerStep = (ctx, now) => {
   const reported = [...absences.all(ctx.state)].flatMap(([id, { backAs }]) => (backAs ? (id as NodeId) : []));
   const commands = reported

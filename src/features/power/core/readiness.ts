@@ -17,20 +17,20 @@ import { shortfallOf } from '../../capacity/core.ts';
 import { conflictOf } from '../../../core/state/operations.ts';
 import { absences } from './records.ts';
 
-// When a machine may go down, which tasks wait for it, and when it counts as back.
+// These functions decide when a machine may go down, which tasks wait for it, and when it counts as back.
 
 /** A member this close to the commit index counts as caught up. */
 const MAX_LAG = 100;
 const SHUTDOWN_HINT = 'to go on without that data: task-org cluster shutdown --cancel';
 
-/** What must work again after a boot. */
+/** Lists the abilities that a machine must have again after it boots. */
 export const abilitiesOf = (facts: NodeFacts | undefined): string[] => [
   ...(facts?.runtimes.map((runtime) => `${runtime} runtime`) ?? []),
   ...(facts?.canFence ? ['fencing'] : []),
   ...(facts?.resources.canReplicate ? ['replication'] : []),
 ];
 
-/** Completes a sentence about the machine. Undefined if it works as it did before its absence. */
+/** Returns a phrase such as "does not answer", or undefined if the machine works as it did before its absence. */
 export function whyNotUp({ state, facts, isAlive }: ClusterView, node: NodeId): string | undefined {
   if (!isAlive(node)) return 'does not answer';
   if (state.peers.get(node)?.maintenance !== undefined) return 'is stopping';
@@ -44,7 +44,7 @@ export function whyNotBack(ctx: ControllerContext, node: NodeId): string | undef
   return whyNotUp(ctx, node) ?? (isCaughtUp && !ctx.consensus.logLost?.has(node) ? undefined : 'has not caught up');
 }
 
-/** Whether the task, or another of its group, has volumes that exist on one machine only. */
+/** Returns whether the task, or another task of its group, has volumes that exist on one machine only. */
 function hasLocalData(state: ClusterState, task: TaskRecord): boolean {
   const owner = groupOwner(state, task.spec) ?? task;
   const group = [owner, ...membersOf(state, owner.spec.name)];
@@ -83,7 +83,7 @@ function awaitedCopy(ctx: ControllerContext, node: NodeId, { task, slot }: TaskS
   return runsOn === node && !hasCopy ? `a backup of ${name} on another machine` : undefined;
 }
 
-/** The names of the services of which some replica should run and does not. */
+/** Returns the names of the services that have a replica which should be running and is not. */
 export function notRunning({ state, facts, isAlive }: ClusterView): string[] {
   return [...state.tasks.values()].flatMap((task) => {
     const isMissing = (slot: SlotRecord): boolean =>
@@ -100,7 +100,7 @@ export interface MissingImage {
   readonly on: NodeId;
 }
 
-/** The images that the successors of this machine's tasks would have to fetch while the tasks are down. */
+/** Returns the images that other machines would have to fetch before they could take this machine's tasks. */
 export function imagesMissingElsewhere(
   view: Pick<ClusterView, 'state' | 'facts' | 'isAlive'>,
   node: NodeId,
@@ -114,7 +114,7 @@ export function imagesMissingElsewhere(
   return [...new Map(missing.map((one) => [`${one.on} ${one.image}`, one])).values()];
 }
 
-/** `awaited`: what must happen before the machine may reboot. `down`: the tasks that are interrupted until it is back. */
+/** Returns what must happen before the machine may reboot (`awaited`), or else the tasks that its reboot interrupts (`down`). */
 export function rebootCost(ctx: ControllerContext, node: NodeId): { awaited: string } | { down: string[] } {
   const { state, facts, consensus, isAlive } = ctx;
   const { voters, outgoing } = consensus.membership;
@@ -126,7 +126,7 @@ export function rebootCost(ctx: ControllerContext, node: NodeId): { awaited: str
     const why = whyNotBack(ctx, id) ?? (absences.get(state, id) && 'is starting');
     if (why) return { awaited: `${peerName(state, id)}, which ${why}` };
   }
-  // One of fewer than three voters hands its vote over before it stops.
+  // With fewer than three voters, a voter hands its vote over before it stops.
   const { losses, yields, hasMajority } = whatIf(
     { ...ctx, voters, ...(voters.length < 3 && { hasMajorityWithout: () => true }) },
     node,

@@ -10,7 +10,7 @@ import { turnTaking } from '../../upgrade/core.ts';
 import { Detail, MAX_DETAIL_LENGTH } from '../../upgrade/model.ts';
 import { MachineState, POWER_VERSION as since, Reboot, RebootPlan, StoredSchedule } from '../model.ts';
 
-// The records and commands of reboots and shutdowns. README.md has the rules.
+// This file defines the records and commands of reboots and shutdowns. README.md has the rules.
 
 const KEY = 'latest';
 const BootId = Str(64);
@@ -18,7 +18,7 @@ const Reason = Type.Enum(['reboot', 'shutdown']);
 
 const reboots = defineRecord({ prefix: 'reboot', since, schema: Reboot });
 export const schedules = defineRecord({ prefix: 'reboot-schedule', since, schema: StoredSchedule });
-/** `bootId`: of the one boot that this reboot may end. */
+/** A machine reboots only while its boot id equals `bootId`, so no record can reboot it twice. */
 export const rebootMachines = defineRecord({
   prefix: 'reboot-machine',
   since,
@@ -26,7 +26,7 @@ export const rebootMachines = defineRecord({
 });
 
 const Departure = { reason: Reason, bootId: BootId, abilities: Type.Array(Str(64), { maxItems: 16 }) };
-/** A machine that goes down on purpose, until it is back. `isSaved`: the last backups that its tasks need were taken. */
+/** An absence lasts from a machine's planned stop until its return. `isSaved` means that its tasks' last backups were taken. */
 export const absences = defineRecord({
   prefix: 'absence',
   since,
@@ -37,7 +37,7 @@ export const latestReboot = (state: ClusterState): Reboot | undefined => reboots
 export const rebootSchedule = (state: ClusterState) => schedules.get(state, KEY);
 export const fitted = (text: string): string => text.slice(0, MAX_DETAIL_LENGTH).toWellFormed();
 
-/** Members only: a machine that was removed holds nothing up. */
+/** Returns the members that are in the given state. A removed machine does not delay the reboot. */
 export const machinesIn = (state: ClusterState, wanted: MachineState): NodeId[] =>
   [...rebootMachines.all(state)]
     .flatMap(([id, one]) => (one.state === wanted && state.peers.has(id as NodeId) ? (id as NodeId) : []))
@@ -64,7 +64,7 @@ function cancel(change: Change, reason: string): void {
 export const isUnderWay = (state: ClusterState): boolean =>
   latestReboot(state)?.state === 'running' || machinesIn(state, 'rebooting').length > 0;
 
-/** A faulty kernel must not take one more machine every night. */
+/** A failed machine pauses the schedule. Otherwise a faulty kernel would disable one more machine every night. */
 export const pausesSchedule = (state: ClusterState): boolean =>
   latestReboot(state)?.state === 'stopped' && machinesIn(state, 'failed').length > 0;
 
@@ -144,7 +144,7 @@ export const setSchedule = defineCommand({
   },
 });
 
-/** A time that the cluster missed by more than this is left out: the reboot would come during working hours. */
+/** A scheduled reboot that is later than this is skipped, because it could fall into working hours. */
 const MAX_LATE_MS = 3_600_000;
 
 export const fireSchedule = defineCommand({
@@ -163,7 +163,7 @@ export const fireSchedule = defineCommand({
   },
 });
 
-/** A machine reboots only once this is committed, which happens once per turn. */
+/** A machine reboots only after this command is committed, which happens once per turn. */
 export const beginAbsence = defineCommand({
   name: 'absence.begin',
   since,
