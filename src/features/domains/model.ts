@@ -14,17 +14,17 @@ import { ADDRESS_TASK } from './core/names.ts';
 export { ADDRESS_TASK };
 
 export const DOMAINS_VERSION = 10;
-/** The records version of `holdAddress`. */
+/** This records version added `holdAddress`. */
 export const CLUSTER_ADDRESS_VERSION = 11;
-/** The records version of the settings for DNS validation and account binding, and of the kinds of failure that came with them. */
+/** This records version added the settings for DNS validation and account binding, and their kinds of failure. */
 export const DNS_VALIDATION_VERSION = 11;
-/** The records version of `trustedProxies`, and of the release that pinned the image. */
+/** This records version added `trustedProxies`, and its release pinned the image. */
 export const PROXY_SETTINGS_VERSION = 11;
 export const MAX_DOMAINS = 500;
 export const PROXY_TASK = 'task-org-proxy';
-/** The version that the tests run. Patch releases of Caddy change behaviour: 2.11.4 drops request headers with `_` in their name. */
+/** The tests run this version. Patch releases of Caddy change behaviour: 2.11.4 drops request headers with `_` in their name. */
 export const DEFAULT_IMAGE = 'caddy:2.11.2';
-/** The default of release 0.4.0. */
+/** Release 0.4.0 used this image by default. */
 export const UNPINNED_IMAGE = 'caddy:2.11';
 export const DEFAULT_LEGO_IMAGE = 'goacme/lego:v4.35.2';
 export const DEFAULT_ACME_URL = 'https://acme-v02.api.letsencrypt.org/directory';
@@ -83,7 +83,7 @@ export const domainSettings = defineRecord({
 });
 export const settingsOf = (state: ClusterState): DomainSettings => domainSettings.get(state, SETTINGS_ID) ?? {};
 
-/** The image without a setting. An upgrade keeps the one that runs: a change interrupts clients, and may need a registry. */
+/** An upgraded cluster keeps its running image as the default, because a change interrupts clients and may need a registry. */
 export function defaultImageOf(state: ClusterState): string {
   const isUnpinned = (name: string): boolean => taskNamed(state, name)?.spec.image === UNPINNED_IMAGE;
   const keeps = !clusterSupports(state, PROXY_SETTINGS_VERSION) || [PROXY_TASK, ADDRESS_TASK].some(isUnpinned);
@@ -127,7 +127,7 @@ export const domainTasks = defineRecord({ prefix: 'domain-owner', schema: Type.L
 export const hasDomains = (state: ClusterState): boolean =>
   domainTasks.all(state).size > 0 || pageDomain(state) !== undefined;
 
-/** The floating address that a machine should hold now. */
+/** Returns the floating address that a machine should hold now. */
 export const wantedAddress = (state: ClusterState): string | undefined =>
   hasDomains(state) || settingsOf(state).holdAddress ? settingsOf(state).address : undefined;
 

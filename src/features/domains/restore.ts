@@ -123,7 +123,7 @@ async function stillServed(clusterId: string, names: readonly string[]): Promise
   return (await Promise.all(asked.map((name) => ask(name).catch(() => [])))).flat();
 }
 
-/** Settings that only make sense together. A cluster that has chosen the first of a group keeps all of its own. */
+/** The settings of a group are restored together. A cluster that has set a group's first setting keeps its own group. */
 const SETTING_GROUPS = [
   ['image'],
   ['email'],

@@ -138,7 +138,7 @@ export const tieBreakerAlerts = (view: TieBreakerView | undefined): Alert[] =>
 export const rebootAlerts = (problem: string | undefined): Alert[] =>
   problem === undefined ? [] : [alert('reboot.stopped', 'cluster', problem)];
 
-/** One alert for each image and digest. Its records exist only from version 11, as does its type. */
+/** Returns one alert for each newer image and digest. Both the records and the alert's type exist only from version 11. */
 export const newerImageAlerts = (state: ClusterState, sinceIndex: number): Alert[] =>
   newerImages(state, sinceIndex).map(({ image, digest, tasks }) => {
     const subject = image.slice(-WEBHOOK_LIMITS.subjectLength);

@@ -2,7 +2,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { withoutControls } from './formats.ts';
 import type { Webhook } from './model.ts';
 
-/** `retryAfterMs`: how long the receiver asked to be left alone; 0 if it did not. */
+/** `retryAfterMs` is the delay that the receiver requested before the next attempt, or 0. */
 export class DeliveryError extends TaskOrgError {
   readonly retryAfterMs: number;
 
@@ -12,7 +12,7 @@ export class DeliveryError extends TaskOrgError {
   }
 }
 
-/** A receiver's own words, fit for an error that every viewer sees. */
+/** Shortens a receiver's answer and hides the password in it, because every viewer sees the error. */
 export const quoteReceiver = (text: string, password: string | undefined): string =>
   withoutControls(password ? text.replaceAll(password, '(hidden)') : text)
     .slice(0, 200)

@@ -6,7 +6,7 @@ import { DeliveryError, quoteReceiver } from './delivery-error.ts';
 import { type Notification, withoutControls } from './formats.ts';
 import type { Target, Webhook } from './model.ts';
 
-/** For the whole exchange. Some servers delay their greeting by several seconds. */
+/** This limit covers the whole exchange. Some servers delay their greeting by several seconds. */
 const TIMEOUT_MS = 20_000;
 const SUBJECT_LENGTH = 120;
 
@@ -82,7 +82,7 @@ function greetingName(from: string): string | undefined {
   return names.find((name) => /\.(?!local$|localdomain$)[a-z][^.]*$/.test(name));
 }
 
-/** Throws DeliveryError unless a recipient was accepted. Returns the problem if others were refused. */
+/** Throws DeliveryError unless a recipient was accepted. Returns the problem if other recipients were refused. */
 export async function sendMail(
   hook: Webhook,
   { url, from = '', password, ca }: Target,
@@ -106,7 +106,7 @@ export async function sendMail(
       ...mail,
       from: { name: 'task-org', address: from },
       to: hook.to,
-      // RFC 3834: no out-of-office replies.
+      // This header suppresses out-of-office replies (RFC 3834).
       headers: { 'Auto-Submitted': 'auto-generated' },
       signal: AbortSignal.timeout(TIMEOUT_MS),
     })

@@ -4,7 +4,7 @@ import { Name } from '../access/model.ts';
 import { ALERT_TYPES, FIRST_ALERT_TYPES } from './core-alert-types.ts';
 
 export { ALERT_TYPES, FIRST_ALERT_TYPES };
-/** These report an event, so no message follows when they are resolved. */
+/** These alerts report an event, so no message follows when they are resolved. */
 export const EVENT_ALERT_TYPES: readonly string[] = [
   'branch.created',
   'update.available',
@@ -41,7 +41,7 @@ export const WebhookView = Type.Object({
 });
 export type WebhookView = Static<typeof WebhookView>;
 
-/** `sealed`: the encrypted `Target`. Branches up to `sinceIndex` are not new. */
+/** `sealed` is the encrypted `Target`. Branches up to `sinceIndex` are not new. */
 export const Webhook = Closed({
   ...WebhookView.properties,
   sealed: Type.String({ maxLength: 32_768 }),

@@ -11,11 +11,11 @@ import { deliver } from './send.ts';
 const DELIVERIES_PER_ROUND = 10;
 /** Rounds are 2 s apart, and Slack allows one message a second. */
 const CHAT_DELIVERIES_PER_ROUND = 2;
-/** A token bucket: `burst` e-mails at once, then one per `everyMs`. Each takes the alerts that are due. */
+/** A token bucket allows `burst` e-mails at once, and then one per `everyMs`. Each e-mail carries up to `alerts` alerts. */
 const MAIL = { burst: 10, everyMs: 60_000, alerts: 100 };
 const MAX_BACKOFF_MS = 300_000;
 
-/** A lost machine does not wait behind hundreds of failing tasks, and a new problem not behind a resolved one. */
+/** Alerts about machines are sent before other alerts, and new problems before resolved ones. */
 const urgency = ({ alert, status }: Delivery): number =>
   2 * Number(alert.type.startsWith('machine.')) + Number(status === 'firing');
 const isSilent = ({ alert, status }: Delivery): boolean =>
@@ -32,7 +32,7 @@ export class Outbox {
   #failures = 0;
   #retryAt = 0;
   #mailBucketFullAt = 0;
-  /** Of the last message, if it reached only some of its recipients. */
+  /** Describes the problem if the last message reached only some of its recipients. */
   #partialFailure: string | undefined;
   /** Of the last attempt; empty if it succeeded. */
   error = '';
@@ -80,7 +80,7 @@ export class Outbox {
     }
   }
 
-  /** What may be sent in this round. */
+  /** Returns the messages that may be sent in this round. */
   #messagesOf(due: readonly Delivery[]): Delivery[][] {
     const { format } = this.hook;
     if (format !== 'email')

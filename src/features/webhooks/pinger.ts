@@ -4,7 +4,7 @@ import type { Webhook } from './model.ts';
 import { deliver } from './send.ts';
 
 const EVERY_MS = 60_000;
-/** Longer than a request's timeout, so that pings never overlap. */
+/** This delay is longer than a request's timeout, so that pings never overlap. */
 const RETRY_MS = 15_000;
 
 /** Calls the URL of an outside monitor, which raises the alarm when the calls stop. */
@@ -19,7 +19,7 @@ export class Pinger {
     this.hook = hook;
   }
 
-  /** `isSender`: this peer is the master, and has a majority. Never rejects. */
+  /** `isSender` means that this peer is the master, and has a majority. Never rejects. */
   async update(isSender: boolean): Promise<void> {
     const { clock, log } = this.#api;
     if (!isSender) this.problem = undefined;

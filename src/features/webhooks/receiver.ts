@@ -80,7 +80,7 @@ export function checkReceiver(hook: NewWebhook, state: ClusterState): Omit<Webho
     'url: expected the URL of a topic, such as https://ntfy.sh/TOPIC',
   );
   check(ca === undefined || isCertificate(ca), 'ca: expected a certificate in PEM');
-  // The check of proposals cannot see the encrypted CA.
+  // The general version check of proposals cannot see the CA, which is encrypted.
   if ((hasRecipient || isPing || ca) && !clusterSupports(state, 11))
     throw new TaskOrgError(
       'refused',

@@ -25,7 +25,7 @@ function retryAfterMs(header: string | undefined, nowMs: number): number {
   return ms > 0 ? Math.min(ms, MAX_RETRY_AFTER_MS) : 0;
 }
 
-/** The part of an error of Telegram's Bot API that we use. */
+/** Describes the fields that we read from an error of Telegram's Bot API. */
 const TelegramError = Type.Object({
   description: Type.String(),
   parameters: Type.Optional(
@@ -42,7 +42,7 @@ async function telegramError(response: IncomingMessage): Promise<Partial<Static<
   return checkTelegramError(answer).ok ? answer : {};
 }
 
-/** A GET without a payload. Throws DeliveryError unless the answer is 2xx; redirects are not followed. */
+/** Sends a POST, or a GET if there is no payload. Throws DeliveryError unless the answer is 2xx; redirects are not followed. */
 async function call(api: ApiContext, hook: Webhook, target: Target, payload?: Payload): Promise<void> {
   const { url, secret, password, ca } = target;
   const { body = '', query = {} } = payload ?? {};
@@ -84,8 +84,8 @@ async function call(api: ApiContext, hook: Webhook, target: Target, payload?: Pa
 }
 
 /**
- * One attempt, which throws DeliveryError if it fails. Only an e-mail takes several alerts, and a ping takes none.
- * Returns a problem that a retry must not follow, because some recipients have the message.
+ * Makes one attempt, and throws DeliveryError if it fails. Only an e-mail takes several alerts, and a ping takes none.
+ * If only some recipients got the message, it returns the problem instead, so that the message is not repeated.
  */
 export async function deliver(
   api: ApiContext,

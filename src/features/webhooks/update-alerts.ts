@@ -22,7 +22,7 @@ function updateAlert(type: Alert['type'], stack: string, update: Update): Alert 
   return alert(type, stack, advice ? `${summary}. ${advice}` : summary, `${stack}/${update.id}/${update.changedAt}`);
 }
 
-/** One for each outcome of a stack's update that began after `sinceIndex`, and one while an update is paused. */
+/** Returns an alert for each outcome of a stack's update that began after `sinceIndex`, and one while an update is paused. */
 export const updateAlerts = (state: ClusterState, sinceIndex: number, now: number): Alert[] =>
   [...stackUpdates.all(state)].flatMap(([stack, { history }]) => {
     const paused = pausedUpdate(state, stack);
@@ -33,6 +33,6 @@ export const updateAlerts = (state: ClusterState, sinceIndex: number, now: numbe
     });
   });
 
-/** Its outcome is reported instead of each failing task. */
+/** While a stack is being updated, the update's outcome is reported instead of each failing task. */
 export const isBeingUpdated = (state: ClusterState, stack = ''): boolean =>
   activeUpdates.get(state, stack)?.applied !== undefined;

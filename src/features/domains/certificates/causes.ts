@@ -18,13 +18,13 @@ export const isProblem = (problem: Problem | undefined, type: string): boolean =
   problem?.type === `urn:ietf:params:acme:error:${type}`;
 const detailOf = ({ detail, type }: Problem): string => plainText(detail ?? type ?? 'no reason given', 8192);
 
-/** Adds the CA's words. Their last link stays whole and comes last, since Let's Encrypt unpauses a name only through it. */
+/** Appends the CA's message. Its last link is kept whole, because Let's Encrypt unpauses a name only through that link. */
 function withDetail(text: string, detail: string): string {
   const link = detail.match(/https:\/\/\S+/g)?.at(-1) ?? '';
   const start = `${text}. The CA said: `;
   if (detail.length <= MAX_DETAIL && start.length + detail.length <= MAX_MESSAGE) return start + detail;
   if (link === '' || link.length >= MAX_MESSAGE) return start + detail.slice(0, MAX_DETAIL);
-  // An alert is shorter than such a link.
+  // An alert truncates such a link, so the text says where to find all of it.
   const words = `${text}. task-org domain ls has the CA's whole link. The CA said: ${detail.replace(link, '').trim().slice(0, MAX_DETAIL)}`;
   return `${words.slice(0, MAX_MESSAGE - link.length - 1)} ${link}`;
 }
@@ -35,7 +35,7 @@ export class OrderFailure extends Error {
   endsOrder = false;
   /** Of the CA's answer. */
   status: number | undefined;
-  /** From the answer's Retry-After. */
+  /** The CA requested this delay with Retry-After. */
   retryAfterMs = 0;
 
   constructor(kind: Failure['kind'], message: string) {
@@ -79,7 +79,7 @@ const DNS_FAULTS: Record<DnsFault, string> = {
 const dnsFailure = (kind: DnsFault, name: string, detail: string): OrderFailure =>
   new OrderFailure(kind, withDetail(`the DNS lookup of ${name} ${DNS_FAULTS[kind]}, ${RETRY}`, detail));
 
-/** Why the CA could not validate a DNS challenge. ACME has one type for all failed lookups, so the master's own tells them apart. */
+/** Explains a failed DNS challenge. ACME has one error type for all failed lookups, so the master's own lookup finds the cause. */
 export function txtFailure(problem: Problem, { name, outcome }: TxtStatus): OrderFailure {
   if (!['dns', 'unauthorized', 'incorrectResponse'].some((type) => isProblem(problem, type))) return refusal(problem);
   if (outcome !== 'present' && outcome !== 'no-txt') return dnsFailure(outcome, name, detailOf(problem));
@@ -96,7 +96,7 @@ export const clusterAddresses = ({ state, facts }: Cluster): (string | undefined
   ...[...state.peers].flatMap(([id, peer]) => (facts.get(id) ?? peer).addresses.map((one) => one.split('/')[2])),
 ];
 
-/** Why the CA could not validate an HTTP challenge. `addresses` are those that the name has here. */
+/** Explains a failed HTTP challenge. `addresses` is the result of the master's own lookup of the name. */
 export function validationFailure(
   cluster: Cluster,
   name: string,

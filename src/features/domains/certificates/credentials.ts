@@ -6,7 +6,7 @@ import { hasSecret } from '../../secrets/model.ts';
 import { secretValue } from '../../secrets/service.ts';
 import type { DomainSettings } from '../model.ts';
 
-// The secrets that the settings name. No error quotes a value.
+// These functions read the secrets that the settings name. No error quotes a value.
 
 export class UnusableSecret extends Error {}
 
@@ -16,7 +16,7 @@ function textOf(state: ClusterState, dataKeys: readonly Uint8Array[], name: stri
   return decodeText(secretValue(state, dataKeys, 'secret', name)).replace(/\r\n?/g, '\n');
 }
 
-/** lego's environment variables. */
+/** Returns lego's environment variables. */
 export function providerVariables(
   state: ClusterState,
   dataKeys: readonly Uint8Array[],
@@ -51,7 +51,7 @@ export function providerWarnings(
     .map((line) => `line ${line} of secret ${dnsSecret} may be skipped or misread; write it as NAME='VALUE'`);
 }
 
-/** External account binding (RFC 8555, section 7.3.4). */
+/** Holds the credentials of an external account binding (RFC 8555, section 7.3.4). */
 export interface Binding {
   readonly kid: string;
   readonly hmacKey: string;

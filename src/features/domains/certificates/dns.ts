@@ -4,7 +4,7 @@ import { isGlobal } from '../core/public-addresses.ts';
 const MAX_ALIASES = 8;
 const MAX_SERVERS = 8;
 
-/** For the server `IP` or `IP:PORT`, or else for the machine's resolver. */
+/** Opens a resolver that asks the server at `IP` or `IP:PORT`, or by default the machine's DNS servers. */
 export type OpenResolver = (server?: string) => Resolver;
 
 export const openResolver: OpenResolver = (server) => {
@@ -15,7 +15,7 @@ export const openResolver: OpenResolver = (server) => {
 
 export type DnsFault = 'dns-servfail' | 'dns-timeout' | 'dns-error';
 
-/** No values and no fault: there is no such record. */
+/** An answer without values and without a fault means that there is no such record. */
 export interface Answer {
   readonly values: readonly string[];
   readonly fault?: DnsFault;
@@ -39,7 +39,7 @@ export async function addressesOf(name: string, resolver: Resolver): Promise<Ans
   return values.length > 0 ? { values } : (answers.find(({ fault }) => fault) ?? { values });
 }
 
-/** One address of each name server of the zone that has `name`, IPv4 if there is one. */
+/** Returns one address, preferably IPv4, of each name server of the zone that contains `name`. */
 async function nameServersOf(name: string, resolver: Resolver): Promise<string[]> {
   for (let zone = name; zone.includes('.'); zone = zone.slice(zone.indexOf('.') + 1)) {
     const { values: hosts, fault } = await answerOf(resolver.resolveNs(zone));
@@ -53,14 +53,14 @@ async function nameServersOf(name: string, resolver: Resolver): Promise<string[]
 }
 
 export interface TxtStatus {
-  /** Where the record belongs, after any CNAMEs. */
+  /** The record belongs at this name, to which any CNAMEs lead. */
   readonly name: string;
   readonly outcome: 'present' | 'no-txt' | DnsFault;
   /** Public authoritative servers have answered, so the CA sees the same. A cache or a LAN's own copy of the zone may differ. */
   readonly isPublicView: boolean;
 }
 
-/** `present` once all of the zone's name servers that answer have the value. If none answers, the resolver is asked instead. */
+/** A record is `present` once every name server of the zone that answers has the value. If none answers, the resolver is asked. */
 export async function findTxt(start: string, value: string, open: OpenResolver, resolver?: string): Promise<TxtStatus> {
   const ask = async (name: string, server: string | undefined) => {
     const [txt, alias] = await Promise.all([

@@ -4,14 +4,14 @@ import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 
 export interface DnsChallenge {
-  /** Of the domain, which may be a wildcard. */
+  /** The domain's name may be a wildcard. */
   readonly name: string;
   readonly token: string;
 }
 
 export interface LegoServer {
   readonly port: number;
-  /** lego has asked for validation, so the provider has accepted the record. */
+  /** Resolves when lego has asked for validation, so the provider has accepted the record. */
   readonly published: Promise<void>;
   /** Fails the validation, upon which lego removes the record and exits. */
   release(): void;
@@ -19,8 +19,8 @@ export interface LegoServer {
 }
 
 /**
- * An ACME server on loopback that offers lego one challenge of the real CA. lego has no command that only publishes a record, and an order
- * of its own could not be finished by the next master.
+ * Starts an ACME server on loopback that offers lego one challenge of the real CA. lego has no command that only publishes
+ * a record, and the next master could not finish an order that lego had placed.
  */
 export async function serveChallenge(
   { name, token }: DnsChallenge,

@@ -4,7 +4,7 @@ import { propagationMs } from './dns.ts';
 import { plainText } from './key-pair.ts';
 import { type DnsChallenge, serveChallenge } from './lego-server.ts';
 
-/** For the provider to accept the record. */
+/** The provider gets this long to accept the record. */
 const PUBLISH_LIMIT_MS = 300_000;
 /** lego keeps the record this much longer than the master waits for the name servers, so that the CA can validate it. */
 const VALIDATION_MS = 300_000;
@@ -20,9 +20,9 @@ export interface LegoJob extends DnsChallenge {
   readonly provider: string;
   readonly resolver: string | undefined;
   readonly variables: readonly (readonly [name: string, value: string])[];
-  /** In PEM. The record's value is a hash of the token and this key's thumbprint. */
+  /** The key is in PEM. The record's value is a hash of the token and this key's thumbprint. */
   readonly accountKey: string;
-  /** For 127.0.0.1, with the certificate of its CA. */
+  /** The server on 127.0.0.1 uses this certificate, and lego trusts its CA. */
   readonly tls: { readonly cert: string; readonly key: string; readonly ca: string };
 }
 
@@ -30,7 +30,7 @@ export interface LegoJob extends DnsChallenge {
 export type Shell = (script: string, signal: AbortSignal) => AsyncIterable<Uint8Array>;
 
 export interface LegoRun {
-  /** Why the record was not published. */
+  /** Says why the record was not published. */
   readonly problem: string | undefined;
   /** Lets lego remove the record. Never throws. */
   end(): Promise<void>;
@@ -44,7 +44,7 @@ function exportOf([name, value]: LegoJob['variables'][number]): string {
   return file ? `printf %s ${quote(value)} >${file}; export ${file}="$PWD/${file}"` : `export ${name}=${quote(value)}`;
 }
 
-/** For lego 4. Secrets are arguments of the shell's builtins only, so no process list has them. */
+/** Returns the script that runs lego 4. Secrets are arguments of the shell's builtins only, so no process list has them. */
 function scriptOf({ name, provider, resolver, variables, accountKey, tls }: LegoJob, port: number): string {
   const keys = `accounts/127.0.0.1_${port}/${EMAIL}/keys`;
   const sec1 = createPrivateKey(accountKey).export({ type: 'sec1', format: 'pem' }).toString();
@@ -60,13 +60,13 @@ function scriptOf({ name, provider, resolver, variables, accountKey, tls }: Lego
     `printf %s ${quote(sec1)} >${keys}/${EMAIL}.key`,
     `printf %s ${quote(tls.ca)} >ca.pem`,
     ...variables.map(exportOf),
-    // The official image has it at /lego.
+    // The official image has the program at /lego.
     'export LEGO_CA_CERTIFICATES=ca.pem PATH="$PATH:/"',
     `exec lego ${flags.map(quote).join(' ')} run </dev/null\n`,
   ].join('\n');
 }
 
-/** lego's last message, with each variable's name in place of its value: some providers' errors quote a URL with the token. */
+/** Returns lego's last message with the variables' values hidden, because some providers' errors quote a URL with the token. */
 function reasonOf(output: string, { variables }: LegoJob): string {
   let text = output;
   for (const [name, value] of variables.toSorted(([, a], [, b]) => b.length - a.length))

@@ -67,7 +67,7 @@ const containerShell = ({ clusterId, log, transport }: FeatureContext, image: st
     }
   };
 
-/** Runs lego on this machine, or on another if this one cannot, as on a witness. A machine runs one at a time. */
+/** Runs lego on this machine, or on another machine if this one has no engine. A machine runs one lego at a time. */
 export function createDnsProvider(ctx: FeatureContext, images: Pick<ImageService, 'fetch'>): DnsProvider {
   const { peer } = ctx.driver;
   const inTurn = serialQueue();

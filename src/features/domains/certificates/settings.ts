@@ -33,7 +33,7 @@ export function checkIssuerSettings(
   ] as const) {
     const name = set[key];
     if (name === undefined) continue;
-    // A token that is limited to the stack could replace it.
+    // A token that is limited to the stack could replace the secret.
     const stack = SECRET_TABLES.secret.get(state, name)?.stack;
     if (stack !== undefined)
       throw invalid(`${key}: secret ${name} belongs to the stack ${stack}; create one outside it`);

@@ -8,7 +8,7 @@ import type { AddressReport } from '../../network/model.ts';
 import { CLUSTER_ADDRESS_VERSION, namesOf, wantedAddress } from '../model.ts';
 import type { AddressView } from '../schemas.ts';
 
-// What the cluster's floating address serves, and whether an address can become it.
+// These functions say what the cluster's floating address serves, and whether an address can become it.
 
 type Port = TaskSpec['ports'][number];
 
@@ -35,7 +35,7 @@ export function addressUse(state: ClusterState): Omit<AddressView, 'node' | 'pro
   };
 }
 
-/** Why a machine cannot take the address. */
+/** Says why a machine cannot take the address. */
 export function objectionOf(machine: string, report: AddressReport | undefined): string {
   if (report === undefined) return `${machine} does not answer`;
   if (report.kind === 'unable') return `${machine} cannot hold it: ${report.reason}`;
@@ -44,7 +44,7 @@ export function objectionOf(machine: string, report: AddressReport | undefined):
   return report.kind === 'free' ? `${machine} has not taken it yet` : `it belongs to the machine ${machine}`;
 }
 
-/** From the members' reports, by name. One machine that can take the address is enough, unless another finds it in use. */
+/** Returns why the address is refused. One machine that can take it is enough, unless another machine finds it in use. */
 export function lanRefusal(reports: ReadonlyMap<string, AddressReport | undefined>): string | undefined {
   const all = [...reports].sort(([a], [b]) => (a < b ? -1 : 1));
   const find = (...kinds: AddressReport['kind'][]) => all.find(([, report]) => report && kinds.includes(report.kind));

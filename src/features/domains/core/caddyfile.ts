@@ -7,7 +7,7 @@ import { CONTROL_DIRECTORY, HEALTH_PATH } from '../model.ts';
 
 export const ADMIN_ADDRESS = `unix/${CONTROL_DIRECTORY}/admin.sock`;
 
-/** The name of the certificate for handshakes that no other fits. */
+/** Caddy uses the certificate with this name when no other certificate fits a handshake. */
 export const FALLBACK_NAME = 'task-org.invalid';
 
 export interface Site extends Pick<TaskDomain, 'name' | 'port' | 'path' | 'directives'> {
@@ -75,7 +75,7 @@ function siteBlock(name: string, sites: readonly Site[], input: ProxyInput): str
 }
 
 /**
- * Routes in Caddy's JSON form that go before all others, on both ports. A Caddyfile has no such place: it sorts a site's directives
+ * Returns JSON routes that go before all others, on both ports. A Caddyfile has no such place: it sorts a site's directives
  * by their kind, so a user's `redir` or `basic_auth` would come first.
  */
 export function firstRoutes({ thumbprint, trustedProxies }: ProxyInput): object[] {

@@ -42,7 +42,7 @@ export const recordAttempt = defineCommand({
   },
 });
 
-/** The first key stays. One from before a rotation is ignored. */
+/** An issuer keeps its first key. A key that was created before the latest rotation is ignored. */
 export const setIssuerKey = defineCommand({
   name: 'certificate.set-key',
   since,

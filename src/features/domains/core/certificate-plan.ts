@@ -20,11 +20,11 @@ import {
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 /**
- * After each rejection, and then a day. Let's Encrypt allows five failed validations of a name in an hour, and in the long run pauses
- * a name that fails more than once a day.
+ * The master pauses this long after each rejection, and later for a day. Let's Encrypt allows five failed validations of a name
+ * in an hour, and eventually pauses a name that fails more than once a day.
  */
 const PAUSE_MINUTES = [1, 5, 15, 30, 60, 120, 240, 480, 960];
-/** The longest of Let's Encrypt's limits. A faulty header must not stop renewals for good. */
+/** A week is the longest of Let's Encrypt's limits. A faulty header must not stop renewals for good. */
 const MAX_RETRY_AFTER_MS = 7 * 24 * HOUR_MS;
 const MAX_UNUSED = 2 * MAX_DOMAINS;
 const PRIVATE_NAME = /^[^.]+$|\.(internal|local|localhost|home\.arpa|lan|home|corp)$/;
@@ -39,7 +39,7 @@ export const contactOf = (settings: DomainSettings): string => `${acmeUrlOf(sett
 export const usesDns = ({ challenge, dnsProvider }: DomainSettings, name: string): boolean =>
   name.startsWith('*') || (challenge === undefined ? dnsProvider !== undefined : challenge === 'dns');
 
-/** The names that no valid certificate of the user's covers, sorted. None is ordered for a name that a restore left out. */
+/** Returns the sorted names that no valid certificate of the user's covers. A name that a restore left out gets no ACME order. */
 function wantedNames(state: ClusterState, now: number): Map<string, Issuer> {
   const wanted = new Map<string, Issuer>();
   for (const [name, routes] of Map.groupBy(routesOf(state), (route) => route.name))
@@ -120,6 +120,6 @@ export const basisOf = (state: ClusterState, name: string): Basis => ({
   rotations: keyRotations.all(state).size,
 });
 
-/** Without a rotation, it is the digest that release 0.4.0 computes. */
+/** Without a rotation, the result is the digest that release 0.4.0 computes. */
 export const basisDigest = ({ settings, chain, order, rotations }: Basis): string =>
   digestOf([settings, chain, order?.at, order?.placed?.url, order?.failure, ...(rotations > 0 ? [rotations] : [])]);

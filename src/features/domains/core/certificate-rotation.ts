@@ -2,15 +2,15 @@ import type { Change } from '../../../core/state/types.ts';
 import { namesOf } from '../model.ts';
 import { type Certificate, certificateFor, certificates, issuerKeys, orders } from './certificates.ts';
 
-/** The `renewAt` of a certificate whose key is from before a rotation. */
+/** A certificate gets this `renewAt` if its key is from before a rotation. */
 const AT_ONCE = 0;
 
 export const rotationWarning = (certificate: Certificate | undefined): string | undefined =>
   certificate?.renewAt === AT_ONCE ? 'it still has its certificate and key from before the rotation' : undefined;
 
 /**
- * For a rotation of the cluster's keys. The certificates in use are served until their successors are there. The ACME account goes too,
- * since the proxies answer every challenge of whoever has its key.
+ * Renews all certificates after a rotation of the cluster's keys. Those in use are served until they are replaced.
+ * The ACME account is deleted too, because the proxies answer every challenge for anybody who has its key.
  */
 export function replaceCertificates(change: Change): void {
   const { state, at } = change;

@@ -10,17 +10,17 @@ export const CertificateSource = Type.Union([Type.Literal('acme'), Type.Literal(
 export const Certificate = Closed({
   names: Type.Array(DomainName, { minItems: 1, maxItems: 100 }),
   source: CertificateSource,
-  /** The common name of its issuer. */
+  /** The issuer is given by its common name. */
   issuer: Str(256),
-  /** PEM, the leaf first. */
+  /** The chain is in PEM, and begins with the leaf. */
   chain: Str(32_768),
-  /** PEM, encrypted with the data key. */
+  /** The key is in PEM, encrypted with the data key. */
   sealedKey: Bytes,
   notBefore: Whole(),
   notAfter: Whole(),
-  /** Absent for a user's own. */
+  /** A user's own certificate has no renewal time. */
   renewAt: Type.Optional(Whole()),
-  /** The ACME CA that issued it. */
+  /** Names the ACME CA that issued the certificate. */
   acmeUrl: Type.Optional(Str(1024)),
 });
 export type Certificate = Static<typeof Certificate>;
@@ -33,9 +33,9 @@ export const ownCertificates = defineRecord({ prefix: 'own-certificate', schema:
 
 export const IssuerKey = Closed({
   sealedKey: Bytes,
-  /** The account's thumbprint, or the CA's certificate in PEM. */
+  /** Holds the account's thumbprint, or the CA's certificate in PEM. */
   public: Str(4096),
-  /** The account's `contactOf` when a CA last accepted it. */
+  /** Holds the `contactOf` that a CA last accepted for the account. */
   contact: Type.Optional(Str(1024)),
 });
 export type IssuerKey = Static<typeof IssuerKey>;
@@ -50,7 +50,7 @@ export const FailureKind = Type.Union([
   Type.Literal('needs-hook'),
   Type.Literal('ca-refused'),
   Type.Literal('ca-unreachable'),
-  // Since DNS_VALIDATION_VERSION.
+  // The following kinds exist since DNS_VALIDATION_VERSION.
   Type.Literal('no-txt'),
   Type.Literal('dns-servfail'),
   Type.Literal('dns-timeout'),
@@ -65,9 +65,9 @@ export type Failure = Static<typeof Failure>;
 
 export const Order = Closed({
   at: Whole(),
-  /** Committed before the CA may issue, so that any master can finish it. `txt` answers its DNS challenge. */
+  /** The order is committed before the CA may issue, so that any master can finish it. `txt` answers its DNS challenge. */
   placed: Type.Optional(Closed({ acmeUrl: Str(1024), url: Str(2048), sealedKey: Bytes, txt: Type.Optional(Str(64)) })),
-  /** How many attempts the CA has rejected. */
+  /** Counts the attempts that the CA has rejected. */
   rejections: Whole(),
   failure: Type.Optional(Failure),
 });
@@ -96,7 +96,7 @@ export const accountThumbprint = (state: ClusterState): string | undefined => is
 
 export const challengeName = (name: string): string => `_acme-challenge.${name.replace('*.', '')}`;
 
-/** The TXT records that pending orders need from the hook, sorted. */
+/** Returns the TXT records that pending orders need from the hook, sorted. */
 export const dnsChallenges = (state: ClusterState): { name: string; value: string }[] =>
   [...orders.all(state)]
     .flatMap(([name, { placed }]) => (placed?.txt ? { name: challengeName(name), value: placed.txt } : []))

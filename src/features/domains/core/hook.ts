@@ -35,7 +35,7 @@ const HookInput = Closed({
   challenges: Words,
   after: GenerationSchema,
   at: WallSchema,
-  /** Of runs with this input. */
+  /** Counts the failed runs with this input. */
   failures: Whole(),
   failure: Type.Optional(Str(512)),
 });

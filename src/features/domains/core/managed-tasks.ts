@@ -26,7 +26,7 @@ import {
   wantedAddress,
 } from '../model.ts';
 
-// The tasks that the cluster runs while it has a domain or a floating address.
+// The cluster runs these tasks while it has a domain or a floating address.
 
 const RETRY_MS = 5000;
 

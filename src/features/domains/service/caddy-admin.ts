@@ -15,7 +15,7 @@ interface Adapted {
   readonly apps: { tls?: object; readonly http: { readonly servers: Record<string, { routes: object[] }> } };
 }
 
-/** The message in an error that Caddy printed or answered: JSON from its API and its logger, or plain text. */
+/** Extracts the message from an error that Caddy printed or answered: JSON from its API and its logger, or plain text. */
 export function caddyError(output: string): string {
   try {
     const { error, msg } = JSON.parse(output) as { error?: unknown; msg?: unknown };

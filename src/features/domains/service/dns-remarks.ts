@@ -7,7 +7,7 @@ import type { DomainView } from '../schemas.ts';
 
 /** The web page lists the domains every 3 s. */
 const CACHE_MS = 20_000;
-/** A listing does not wait for a slow resolver. The next one finds the answer. */
+/** A listing does not wait for a slow resolver. The next listing finds the answer. */
 const WAIT_MS = 1000;
 const MAX_SHOWN = 4;
 

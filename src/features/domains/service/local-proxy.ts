@@ -47,7 +47,7 @@ export class LocalProxy {
   #loaded: { readonly digest: string; readonly routes: readonly Route[]; readonly report: ProxyReport } | undefined;
   #process: string | undefined;
   #problem: string | undefined;
-  /** Why the last start was refused. */
+  /** Says why the last start was refused. */
   #conflict: string | undefined;
   /** The running Caddy is known to have no listener yet. */
   #isNew = false;

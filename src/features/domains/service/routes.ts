@@ -27,7 +27,7 @@ import {
 import { DomainView } from '../schemas.ts';
 import { checkReach } from './reach.ts';
 
-/** As strict as Caddy, which would refuse its whole configuration. With `/0` no address would be a client's. */
+/** This check is as strict as Caddy, which would refuse its whole configuration. A range of `/0` would make every client a proxy. */
 function isRange(text: string): boolean {
   const [, address = '', prefix = '1'] = /^([\da-f:.]+)(?:\/([1-9]\d*))?$/i.exec(text) ?? [];
   const version = isIP(address);

@@ -10,7 +10,7 @@ const LISTEN = '0A';
 /** During a reload, the old and the new configuration each have a socket. */
 const RELOAD_OVERLAP_MS = 1000;
 
-/** The TCP sockets of this network namespace that listen, on any address, as a port by inode. */
+/** Returns the port of each listening TCP socket in this network namespace, by inode. */
 async function listeners(): Promise<Map<string, number>> {
   const found = new Map<string, number>();
   for (const table of ['/proc/net/tcp', '/proc/net/tcp6']) {
