@@ -4,16 +4,14 @@ import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
 import type { ByteStream, TransportHandlers } from '../../ports/transport.ts';
 import { BulkStream } from './bulk.ts';
 import type { Counters } from './counters.ts';
+import type { TransportLimits } from './transport-options.ts';
 
 export const bulkProtocol = (cluster: ClusterId): string => `/task-org/${cluster}/bulk/1`;
 
 /** Time for the other end to say what a transfer is for, and for a stream to be negotiated. */
 export const OPENING_MS = 3_000;
 
-export interface BulkLimits {
-  readonly rpcFrameBytes: number;
-  readonly bulkStreams: number;
-}
+type BulkLimits = Pick<TransportLimits, 'rpcFrameBytes' | 'bulkStreams'>;
 
 /** Opens a transfer on an admitted connection. Throws aborted | busy | unreachable. */
 export async function openBulk(

@@ -2,6 +2,7 @@ import type { Connection } from '@libp2p/interface';
 import { FIRST_RELEASED_VERSION } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { setNewest } from '../../model/set-newest.ts';
 import type { Log } from '../../ports/log.ts';
 import type { RejectedPeer } from '../../ports/transport.ts';
 import { abortConnection } from './abort-connection.ts';
@@ -98,8 +99,7 @@ export class MemberChecks {
     const key = `${peer} ${error.code}`;
     const entry = { peer, address: addressOf(connection), reason: error.message };
     if (!this.#rejected.delete(key)) this.#log.warn(entry, 'peer rejected');
-    this.#rejected.set(key, { ...entry, until: performance.now() + REJECTED_SHOWN_MS });
-    for (const oldest of [...this.#rejected.keys()].slice(0, -MAX_REJECTED)) this.#rejected.delete(oldest);
+    setNewest(this.#rejected, key, { ...entry, until: performance.now() + REJECTED_SHOWN_MS }, MAX_REJECTED);
     return error;
   }
 }

@@ -46,8 +46,7 @@ export interface FinderHooks {
 }
 
 export class PeerFinder {
-  readonly #self: NodeId;
-  readonly #clusterId: ClusterId;
+  readonly #identity: { self: NodeId; clusterId: ClusterId };
   readonly #hooks: FinderHooks;
   readonly #book: AddressBook;
   readonly #links: PeerLinks;
@@ -69,8 +68,7 @@ export class PeerFinder {
     counters: Counters,
     log: Log,
   ) {
-    this.#self = options.self;
-    this.#clusterId = options.clusterId;
+    this.#identity = options;
     this.#hooks = hooks;
     this.#book = book;
     this.#links = links;
@@ -87,8 +85,7 @@ export class PeerFinder {
   startMdns(port?: number): void {
     this.#mdns = new Mdns(
       {
-        clusterId: this.#clusterId,
-        self: this.#self,
+        ...this.#identity,
         addresses: () => this.#hooks.ownAddresses(),
         announce: true,
         isSearching: () =>

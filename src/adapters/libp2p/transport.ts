@@ -44,26 +44,14 @@ import { resolvingNames } from './resolve-names.ts';
 /** How long a connected peer has to answer when another process connects with its identity. */
 const DUPLICATE_PROBE_MS = 2_000;
 
-export interface Libp2pTransport extends Transport {
-  /** Peers that do not support this records version are disconnected and refused. */
-  setClusterVersion(version: number): void;
-  /** So are these, whose facts report a records version from before the first release. */
-  setOutdated(versions: ReadonlyMap<NodeId, number>): void;
-  /** Peers refused within the last hour as too old or as duplicates. */
-  rejected(): readonly RejectedPeer[];
-  setSecrets(secrets: ClusterSecrets): void;
-  /** The committed invitations; a peer that holds one of their keys may ask to join. */
-  setInvitations(invitations: readonly Invitation[]): void;
-}
-
 export function createLibp2pTransport(
   options: Libp2pTransportOptions,
   deps: Libp2pTransportDeps = {},
 ): Libp2pTransport {
-  return new Libp2pTransportImpl(options, deps);
+  return new Libp2pTransport(options, deps);
 }
 
-class Libp2pTransportImpl implements Libp2pTransport {
+export class Libp2pTransport implements Transport {
   readonly self: NodeId;
   readonly #options: Libp2pTransportOptions;
   readonly #limits: TransportLimits;
@@ -277,18 +265,22 @@ class Libp2pTransportImpl implements Libp2pTransport {
     this.#gate.reviewAll();
   }
 
+  /** Sets the committed invitations. A peer that holds one of their keys may ask to join. */
   setInvitations(invitations: readonly Invitation[]): void {
     this.#gate.setInvitations(invitations);
   }
 
+  /** Peers that do not support this records version are disconnected and refused. */
   setClusterVersion(version: number): void {
     this.#checks.setClusterVersion(version);
   }
 
+  /** Refuses the peers whose facts report a records version from before the first release. */
   setOutdated(versions: ReadonlyMap<NodeId, number>): void {
     this.#checks.setOutdated(versions);
   }
 
+  /** Lists the peers that were refused within the last hour as too old or as duplicates. */
   rejected(): readonly RejectedPeer[] {
     return this.#checks.rejected();
   }

@@ -99,10 +99,7 @@ export function createDomainService(ctx: FeatureContext, { images, directory, dn
       addressRoutes(app, api, ctx);
       domainRoutes(app, api, list, verifyImage);
     },
-    views: certificateViews(
-      () => peer.state(),
-      () => ctx.clock.wall(),
-    ),
+    views: certificateViews(peer.state, () => ctx.clock.wall()),
     verifySpec: ({ domains = [] }, before) =>
       verify(
         imageOf(peer.state()),

@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import type { NodeId } from '../../model/ids.ts';
-import { type ApiContext, expectVersion } from '../../services/api/context.ts';
+import { type ApiContext, expectVersion, metaOf } from '../../services/api/context.ts';
 import { route, type Routes } from '../../services/api/openapi.ts';
 import { commit } from '../../services/commit.ts';
 import { firstFiring } from '../jobs/core.ts';
@@ -22,8 +22,7 @@ export function powerRoutes(
   shutDown: (timeoutMs: number) => Promise<ShutdownView>,
 ): void {
   const { driver, clock } = api;
-  const { state, self } = driver.peer;
-  const stamp = () => ({ by: self, at: clock.wall() });
+  const { state } = driver.peer;
 
   function view(): RebootView {
     const [latest, schedule] = [latestReboot(state()), rebootSchedule(state())];
@@ -46,13 +45,13 @@ export function powerRoutes(
   app.post(
     '/cluster/reboot',
     route('admin', 'Reboot the machines one at a time', RebootView, { body: RebootPlan }),
-    ({ body }) => change('the reboot', startReboot.create(stamp(), body)),
+    ({ body }) => change('the reboot', startReboot.create(metaOf(api), body)),
   );
 
   app.delete('/cluster/reboot', route('admin', 'Reboot no further machine, and give up a failed one', RebootView), () =>
     change(
       'cancelling',
-      endReboot.create(stamp(), { id: latestReboot(state())?.id ?? 0, state: 'cancelled', reason: '' }),
+      endReboot.create(metaOf(api), { id: latestReboot(state())?.id ?? 0, state: 'cancelled', reason: '' }),
     ),
   );
 
@@ -61,12 +60,12 @@ export function powerRoutes(
     route('admin', 'Reboot the machines on a schedule', RebootView, { body: RebootSchedule }),
     ({ body }) => {
       const schedule = { ...body, nextAt: firstFiring(body, clock.wall()) };
-      return change('the schedule', setSchedule.create(stamp(), { schedule }));
+      return change('the schedule', setSchedule.create(metaOf(api), { schedule }));
     },
   );
 
   app.delete('/cluster/reboot/schedule', route('admin', 'Remove the schedule of reboots', RebootView), () =>
-    change('the schedule', setSchedule.create(stamp(), { schedule: null })),
+    change('the schedule', setSchedule.create(metaOf(api), { schedule: null })),
   );
 
   app.post(
@@ -89,7 +88,7 @@ export function powerRoutes(
       const nodes = [...absences.all(state())].flatMap(([id, { reason }]) =>
         reason === 'shutdown' ? (id as NodeId) : [],
       );
-      for (const node of nodes) await commit(driver, 'cancelling', endAbsence.create(stamp(), { node }));
+      for (const node of nodes) await commit(driver, 'cancelling', endAbsence.create(metaOf(api), { node }));
       return { nodes: nodes.flatMap((node) => state().peers.get(node)?.name ?? []) };
     },
   );

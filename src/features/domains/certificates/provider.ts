@@ -3,7 +3,7 @@ import { openDockerSandbox } from '../../../adapters/docker/docker-sandbox.ts';
 import { serialQueue } from '../../../driver/serial-queue.ts';
 import { encodeCbor, readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import { type NodeId, nodeId, taskId } from '../../../model/ids.ts';
+import { type NodeId, nodeId } from '../../../model/ids.ts';
 import { checker, Null, Str } from '../../../model/record-schemas.ts';
 import { DomainName } from '../../../model/task-domains.ts';
 import { nodeName } from '../../../services/api/views.ts';
@@ -11,13 +11,13 @@ import { loadClusterCa } from '../../access/service.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { ImageService } from '../../images/service.ts';
 import { issuerKeys } from '../core/certificates.ts';
-import { managedSpec } from '../core/managed-tasks.ts';
+import { temporaryReplica } from '../core/managed-tasks.ts';
 import { DEFAULT_LEGO_IMAGE, METHOD_PUBLISH, settingsOf } from '../model.ts';
 import { OrderFailure } from './causes.ts';
 import { providerVariables } from './credentials.ts';
 import { privateKeyOf } from './keys.ts';
-import { type LegoRun, type Shell, startLego } from './lego.ts';
 import type { DnsChallenge } from './lego-server.ts';
+import { type LegoRun, type Shell, startLego } from './lego.ts';
 
 const FETCH_LIMIT_MS = 300_000;
 const REQUEST_LIMIT_MS = 720_000;
@@ -38,7 +38,7 @@ export interface DnsProvider {
 /** The script goes to standard input and the output to no log, since the engine stores a container's environment and logs on disk. */
 const containerShell = ({ clusterId, log, transport }: FeatureContext, image: string): Shell =>
   async function* (script, signal) {
-    const spec = managedSpec({
+    const replica = temporaryReplica('lego', {
       name: 'lego',
       image,
       command: ['sh', '-s'],
@@ -51,8 +51,6 @@ const containerShell = ({ clusterId, log, transport }: FeatureContext, image: st
       capDrop: ['ALL'],
       securityOpt: ['no-new-privileges'],
     });
-    const generation = { epoch: 0, g: 0 };
-    const replica = { taskId: taskId('lego'), slot: 0, generation, specVersion: 1, spec, exclusive: false };
     const owner = { clusterId, nodeId: nodeId(`${transport.self}.lego`), hasHostNetwork: true };
     const { runtime, clear, close } = openDockerSandbox({ ...owner, log });
     try {

@@ -1,6 +1,7 @@
 import { Type } from 'typebox';
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { LeaderController } from '../../../core/peer/controllers.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { taskRemove, taskSubmit, taskUpdate } from '../../../core/state/apply-tasks.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK } from '../../../core/state/results.ts';
@@ -8,18 +9,18 @@ import { digestOf } from '../../../core/state/stable.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeFacts } from '../../../model/facts.ts';
-import { monoMs, wallMs } from '../../../model/ids.ts';
+import { monoMs, type TaskId, wallMs } from '../../../model/ids.ts';
 import { Closed, Str } from '../../../model/record-schemas.ts';
 import { submissionId } from '../../../model/submission-id.ts';
-import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskDocument } from '../../../model/task-document-schema.ts';
+import { parseTaskDocument } from '../../../model/task-document.ts';
 import { TaskSpec } from '../../../model/task-spec.ts';
 import {
   ADDRESS_TASK,
   CONTROL_DIRECTORY,
   DOMAINS_VERSION,
-  HEALTH_PATH,
   hasDomains,
+  HEALTH_PATH,
   imageOf,
   managedSpecs,
   PROXY_TASK,
@@ -149,3 +150,9 @@ export const managedTaskController: LeaderController = {
     };
   },
 };
+
+/** Returns a replica for a temporary container, which is in no record. */
+export function temporaryReplica(id: string, document: TaskDocument): DesiredReplica {
+  const generation = { epoch: 0, g: 0 };
+  return { taskId: id as TaskId, slot: 0, generation, specVersion: 1, spec: managedSpec(document), exclusive: false };
+}

@@ -4,12 +4,12 @@ import { openDockerSandbox } from '../../../adapters/docker/docker-sandbox.ts';
 import { pollUntil } from '../../../driver/retry.ts';
 import { serialQueue } from '../../../driver/serial-queue.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { nodeId, taskId } from '../../../model/ids.ts';
+import { nodeId } from '../../../model/ids.ts';
 import type { TaskDomain } from '../../../model/task-domains.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { ImageService } from '../../images/service.ts';
 import { caddyfile } from '../core/caddyfile.ts';
-import { managedSpec, proxyDocument } from '../core/managed-tasks.ts';
+import { proxyDocument, temporaryReplica } from '../core/managed-tasks.ts';
 import { CONTROL_DIRECTORY, DATA_DIRECTORY } from '../model.ts';
 import { caddyError } from './caddy-admin.ts';
 
@@ -30,20 +30,12 @@ export function createDirectiveCheck(ctx: FeatureContext, images: Pick<ImageServ
     await images.fetch(image, signal);
     await mkdir(source, { recursive: true });
     await writeFile(join(source, 'Caddyfile'), text, { mode: 0o600 });
-    const spec = managedSpec({
+    const plain = temporaryReplica('check', {
       ...proxyDocument(image),
       command: ['caddy', 'validate', '--adapter', 'caddyfile', '--config', `${CONTROL_DIRECTORY}/Caddyfile`],
       binds: [{ source, target: CONTROL_DIRECTORY, readOnly: true }],
     });
-    const replica = {
-      taskId: taskId('check'),
-      slot: 0,
-      generation: { epoch: 0, g: 0 },
-      specVersion: 1,
-      spec,
-      exclusive: false,
-      ownBinds: [source],
-    };
+    const replica = { ...plain, ownBinds: [source] };
     const { runtime, clear, close } = openDockerSandbox({ clusterId, log, nodeId: nodeId(`${transport.self}.caddy`) });
     try {
       await clear(signal);
