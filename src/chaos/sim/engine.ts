@@ -3,7 +3,6 @@ import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { wallMs } from '../../model/ids.ts';
 import type { RunningReplica } from './boot.ts';
-import type { SimCpu } from './cpu.ts';
 import type { RunInterval } from './invariants.ts';
 import type { Machine } from './machine.ts';
 
@@ -21,12 +20,6 @@ export type Started = Pick<RunningReplica, 'desired' | 'startedAt'>;
 export class SimEngine {
   readonly #machine: Machine;
   up = true;
-  /** How long a graceful stop takes; undefined: a random part of a second. */
-  stopMs: number | undefined;
-  /** The same for a start. */
-  startMs: number | undefined;
-  /** Undefined: starts cost no CPU time, and are not paced. Set it before the machine is powered on. */
-  cpu: SimCpu | undefined;
   /** Survive the agent, not the machine. */
   readonly replicas = new Map<ReplicaId, RunningReplica>();
 
@@ -59,7 +52,6 @@ export class SimEngine {
   /** Tells the agent what is there. */
   list(): void {
     const replicas = [...this.replicas.values()].map((c) => this.observed(c));
-    if (this.cpu) this.#report(this.cpu.load());
     this.#report({ type: 'listing', runtime: 'process', replicas });
   }
 
@@ -72,37 +64,36 @@ export class SimEngine {
       });
     if (effect.type === 'start') {
       if (effect.replica.generation.provisional !== undefined) world.watch.provisional(this.#machine, effect.replica);
-      this.begin(
-        effect.replicaId,
-        effect.replica,
-        this.startMs ?? START_MS[0] + this.#machine.rng.next() * (START_MS[1] - START_MS[0]),
-      );
+      this.begin(effect.replicaId, effect.replica, this.startTakesMs());
     } else if (effect.type === 'stop') {
       this.#awaitingLease.get(effect.replicaId)?.();
-      soon(
-        effect.graceful
-          ? (this.stopMs ?? 20 + this.#machine.rng.next() * Math.min(effect.graceMs, 500))
-          : this.#killMs(),
-        () => {
-          const replica = this.replicas.get(effect.replicaId);
-          if (replica) this.stop(replica);
-          world.backups.handOver(this.#machine, effect.replicaId, () =>
-            this.#report({ type: 'stopped', replicaId: effect.replicaId }),
-          );
-        },
-      );
+      soon(effect.graceful ? this.stopTakesMs(effect.graceMs) : this.#killMs(), () => {
+        const replica = this.replicas.get(effect.replicaId);
+        if (replica) this.stop(replica);
+        world.backups.handOver(this.#machine, effect.replicaId, () =>
+          this.#report({ type: 'stopped', replicaId: effect.replicaId }),
+        );
+      });
     } else if (effect.type === 'back-up') {
       const answer = (result: 'recorded' | 'failed'): void =>
         soon(5, () => this.#report({ type: 'backed-up', replicaId: effect.replicaId, result, error: '' }));
       if (effect.hasSucceeded) world.backups.completes(this.#machine, effect.replica, answer);
       else answer('recorded');
-    } else if (effect.type === 'measure-load') this.cpu?.measure((load) => soon(0, () => this.#report(load)));
-    else {
-      const ok = this.cpu?.isWarm(effect.replicaId) ?? true;
+    } else if (effect.type !== 'measure-load') {
+      const ok = this.isHealthy(effect.replicaId);
       soon(5, () => this.#report({ type: 'health', replicaId: effect.replicaId, ok, output: '' }));
     }
   }
 
+  protected isHealthy(_replicaId: ReplicaId): boolean {
+    return true;
+  }
+  protected startTakesMs(): number {
+    return START_MS[0] + this.#machine.rng.next() * (START_MS[1] - START_MS[0]);
+  }
+  protected stopTakesMs(graceMs: number): number {
+    return 20 + this.#machine.rng.next() * Math.min(graceMs, 500);
+  }
   /** Now and then it takes its time: boot's word must do then. */
   #killMs(): number {
     const { rng } = this.#machine;
@@ -132,8 +123,10 @@ export class SimEngine {
       const replica = this.observed(this.launchOnce(replicaId, desired));
       this.#report({ type: 'started', replica });
     };
-    if (this.cpu) this.cpu.start(finish);
-    else machine.after(takesMs, finish);
+    this.afterStart(takesMs, finish);
+  }
+  protected afterStart(takesMs: number, finish: () => void): void {
+    this.#machine.after(takesMs, finish);
   }
   protected launchOnce(replicaId: ReplicaId, desired: DesiredReplica): Started {
     return this.replicas.get(replicaId) ?? this.launch(replicaId, desired);
@@ -165,7 +158,6 @@ export class SimEngine {
       leaseName: replicaId.slice(0, replicaId.lastIndexOf('.')),
     };
     this.replicas.set(replicaId, replica);
-    this.cpu?.launched(replicaId);
     if (interval) world.invariants.replicaStarted(interval);
     world.replicaRuns(this.#machine, desired);
     return replica;

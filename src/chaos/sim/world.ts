@@ -9,7 +9,7 @@ import { createRng, type Rng } from '../../model/random.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import { SimBackups } from './backups.ts';
-import { createEventHeap } from './event-heap.ts';
+import { EventHeap } from './event-heap.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import { Invariants } from './invariants.ts';
 import { Machine } from './machine.ts';
@@ -56,7 +56,7 @@ export class World {
   faultsOn = true;
   disturbedAt = 0;
   readonly #options: WorldOptions;
-  readonly #heap = createEventHeap();
+  readonly #heap = new EventHeap();
   readonly #byId = new Map<NodeId, Machine>();
   readonly #replies = new Map<number, (result: ClientResult) => void>();
   readonly #appliedUpTo = new Map<NodeId, number>();
@@ -86,22 +86,22 @@ export class World {
     return 1_700_000_000_000 + Math.floor(this.now);
   }
   at(at: number, run: () => void): void {
-    this.#heap.push(Math.max(at, this.now), run);
+    this.#heap.add(Math.max(at, this.now), run);
   }
   after(ms: number, run: () => void): void {
-    this.#heap.push(this.now + ms, run);
+    this.#heap.add(this.now + ms, run);
   }
   /** Runs until virtual time `until`, or until `done` holds (looked at after every event). Returns whether it did. */
   run(until: number, done?: () => boolean): boolean {
     for (;;) {
       if (done?.()) return true;
-      const at = this.#heap.nextAt();
-      if (at === undefined || at > until) {
+      const next = this.#heap.first();
+      if (next === undefined || next.at > until) {
         this.now = until;
         return done?.() ?? true;
       }
-      const next = this.#heap.pop() as { readonly at: number; readonly run: () => void };
-      this.now = at;
+      this.#heap.removeFirst();
+      this.now = next.at;
       this.events += 1;
       next.run();
     }

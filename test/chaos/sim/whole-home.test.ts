@@ -1,5 +1,4 @@
 import { expect, test } from 'vitest';
-import { SimCpu } from '../../../src/chaos/sim/cpu.ts';
 import { formCluster } from '../../../src/chaos/sim/setup.ts';
 import { whatIf } from '../../../src/core/master/what-if.ts';
 import { OVERLOAD_LEASE_MS, overloadLeaseMs, restartLeases } from '../../../src/core/state/restart-leases.ts';
@@ -7,6 +6,7 @@ import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { makeSpec, replicated } from '../../simulate/campaign.ts';
 import { keepVolumeRecords } from '../../simulate/replicated-tasks.ts';
 import { unsettled } from '../../simulate/settled.ts';
+import { SimCpu } from '../../simulate/world/cpu.ts';
 import type { Machine } from '../../simulate/world/machine.ts';
 import { makeWorld } from '../../simulate/world/world.ts';
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { makeSpec } from '../../simulate/campaign.ts';
-import { SimCpu } from '../../../src/chaos/sim/cpu.ts';
 import { formCluster } from '../../../src/chaos/sim/setup.ts';
+import { SimCpu } from '../../simulate/world/cpu.ts';
 import { makeWorld } from '../../simulate/world/world.ts';
 import type { Machine } from '../../simulate/world/machine.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';

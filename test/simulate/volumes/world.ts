@@ -2,7 +2,7 @@ import { FIRST_HEADER } from '../../../src/features/replication/core/copy.ts';
 import { PRIMARY_CONFIG, type PrimaryConfig } from '../../../src/features/replication/core/primary-state.ts';
 import type { NodeId } from '../../../src/model/ids.ts';
 import { createRng, type Rng } from '../../../src/model/random.ts';
-import { createEventHeap } from '../../../src/chaos/sim/event-heap.ts';
+import { EventHeap } from '../../../src/chaos/sim/event-heap.ts';
 import { type Counts, NO_COUNTS } from './counts.ts';
 import type { VolumeDefect } from './defects.ts';
 import { GEOMETRY } from './disk.ts';
@@ -38,7 +38,7 @@ export class World {
   lost: readonly NodeId[] = [];
   moveTo: NodeId | undefined;
   pendingProposals = 0;
-  readonly #heap = createEventHeap();
+  readonly #heap = new EventHeap();
   #numbers = 0;
 
   constructor(seed: string, defect?: VolumeDefect, print?: (line: string) => void) {
@@ -64,10 +64,10 @@ export class World {
   }
 
   at(time: number, run: () => void): void {
-    this.#heap.push(time, run);
+    this.#heap.add(time, run);
   }
   after(delayMs: number, run: () => void): void {
-    this.#heap.push(this.now + delayMs, run);
+    this.#heap.add(this.now + delayMs, run);
   }
   nextNumber(): number {
     return ++this.#numbers;
@@ -80,9 +80,10 @@ export class World {
   run(limitMs: number, isDone = (): boolean => false): boolean {
     const end = this.now + limitMs;
     while (!isDone()) {
-      const event = (this.#heap.nextAt() ?? end) < end ? this.#heap.pop() : undefined;
-      this.now = event?.at ?? end;
-      if (event === undefined) return false;
+      const event = this.#heap.first();
+      this.now = Math.min(event?.at ?? end, end);
+      if (event === undefined || event.at >= end) return false;
+      this.#heap.removeFirst();
       event.run();
     }
     return true;

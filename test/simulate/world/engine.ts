@@ -1,13 +1,20 @@
 import type { RunningReplica } from '../../../src/chaos/sim/boot.ts';
 import { SimEngine, type Started } from '../../../src/chaos/sim/engine.ts';
 import type { DesiredReplica, ReplicaId } from '../../../src/core/reconcile/types.ts';
+import type { SimCpu } from './cpu.ts';
 import { EngineFlaws } from './flawed-engine.ts';
 import type { Machine } from './machine.ts';
 
-/** Adds faults during a start, and the runtime's planted defects. */
+/** Adds the CPU time of starts, faults during a start, and the runtime's planted defects. */
 export class Engine extends SimEngine {
   readonly #machine: Machine;
   readonly flaws: EngineFlaws;
+  /** How long a graceful stop takes; undefined: a random part of a second. */
+  stopMs: number | undefined;
+  /** The same for a start. */
+  startMs: number | undefined;
+  /** Undefined: starts cost no CPU time, and are not paced. Set it before the machine is powered on. */
+  cpu: SimCpu | undefined;
 
   constructor(machine: Machine) {
     super(machine);
@@ -16,8 +23,38 @@ export class Engine extends SimEngine {
   }
 
   override list(): void {
-    if (!this.#machine.world.has('blind-listing')) return super.list();
-    this.#machine.post({ type: 'runtime', event: { type: 'listing', runtime: 'process', replicas: [] } });
+    const machine = this.#machine;
+    if (machine.world.has('blind-listing'))
+      return machine.post({ type: 'runtime', event: { type: 'listing', runtime: 'process', replicas: [] } });
+    if (this.cpu) machine.post({ type: 'runtime', event: this.cpu.load() });
+    super.list();
+  }
+  override run(effect: Parameters<SimEngine['run']>[0]): void {
+    if (effect.type !== 'measure-load') return super.run(effect);
+    const machine = this.#machine;
+    const { life } = machine;
+    this.cpu?.measure((event) =>
+      machine.after(0, () => {
+        if (machine.life === life) machine.post({ type: 'runtime', event });
+      }),
+    );
+  }
+  override launch(replicaId: ReplicaId, desired: DesiredReplica): RunningReplica {
+    this.cpu?.launched(replicaId);
+    return super.launch(replicaId, desired);
+  }
+  protected override isHealthy(replicaId: ReplicaId): boolean {
+    return this.cpu?.isWarm(replicaId) ?? true;
+  }
+  protected override startTakesMs(): number {
+    return this.startMs ?? super.startTakesMs();
+  }
+  protected override stopTakesMs(graceMs: number): number {
+    return this.stopMs ?? super.stopTakesMs(graceMs);
+  }
+  protected override afterStart(takesMs: number, finish: () => void): void {
+    if (this.cpu) this.cpu.start(finish);
+    else super.afterStart(takesMs, finish);
   }
   protected override begin(replicaId: ReplicaId, desired: DesiredReplica, takesMs: number): void {
     const machine = this.#machine;
