@@ -29,7 +29,7 @@ export async function openRuntimes(o: {
   const runtimes: Runtime[] = [];
   if (kind === 'docker' || kind === 'auto' || kind === 'both') {
     const docker = createDockerRuntime({ arbiter, clusterId, nodeId, log });
-    const answer = await docker.info(AbortSignal.timeout(ENGINE_ANSWER_MS)).catch(toTaskOrgError);
+    const answer = await docker.connect(AbortSignal.timeout(ENGINE_ANSWER_MS)).catch(toTaskOrgError);
     if (answer instanceof TaskOrgError && o.fresh && kind !== 'auto' && !isEngineSlow(answer)) {
       await docker.close();
       throw new TaskOrgError('no_runtime', `no Docker Engine answers here: ${answer.message}`, {

@@ -9,8 +9,8 @@ import type { OutputReader, OutputStart } from './output-reader.ts';
 /** Runs replicas as containers or processes. Every adapter passes test/contract/runtime-contract.ts. */
 export interface Runtime {
   readonly kind: 'docker' | 'process';
-  /** Details for display, such as the engine's version. Throws no_runtime if the engine does not answer. */
-  info(signal: AbortSignal): Promise<RuntimeInfo>;
+  /** Reads the engine's settings again. Throws no_runtime if the engine does not answer. */
+  connect(signal: AbortSignal): Promise<void>;
   /** Checks the image or command and creates the volumes. Idempotent. Throws image_missing. */
   prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void>;
   /**
@@ -93,11 +93,6 @@ export interface StopOptions {
   readonly onGraceExpired?: () => void;
   /** Keep the replica's data on this machine as a branch, which no replica uses, instead of removing it. */
   readonly keep?: boolean;
-}
-
-export interface RuntimeInfo {
-  readonly version: string;
-  readonly details: Readonly<Record<string, string>>;
 }
 
 export type RuntimeEvent =

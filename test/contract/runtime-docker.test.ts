@@ -132,7 +132,7 @@ else {
 
     test('no engine: no_runtime', async () => {
       const runtime = createDockerRuntime({ ...owner, socketPath: '/nonexistent/docker.sock', log: SILENT_LOG });
-      await expect(runtime.info(SIGNAL())).rejects.toMatchObject({ code: 'no_runtime', retryable: true });
+      await expect(runtime.connect(SIGNAL())).rejects.toMatchObject({ code: 'no_runtime', retryable: true });
       await runtime.close();
     });
 

@@ -108,7 +108,7 @@ export function subPathContract({ socketPath, owner, spec }: Bed): void {
       const { runtime, replica, files, sourceIn } = setUp();
       const source = await sourceIn((await run(runtime, replica)).observed.handle);
       execFileSync('mount', ['-t', 'tmpfs', 'left', dirname(source)]);
-      await runtime.info(SIGNAL());
+      await runtime.connect(SIGNAL());
       expect(leftMounts()).toEqual([]);
       expect(readdirSync(`/proc/${await (await files()).pid(SIGNAL())}/root/conf`)).toEqual(['file']);
     });

@@ -20,7 +20,6 @@ import type {
   ReplicaStats,
   Runtime,
   RuntimeEvent,
-  RuntimeInfo,
   StopOptions,
 } from '../../ports/runtime.ts';
 import type { CpuSample } from '../process/process-stats.ts';
@@ -139,10 +138,9 @@ class DockerRuntime implements Runtime {
     });
   }
 
-  async info(signal: AbortSignal): Promise<RuntimeInfo> {
+  async connect(signal: AbortSignal): Promise<void> {
     this.#engine = undefined;
-    const { version, details } = await this.#opened(signal);
-    return { version, details };
+    await this.#opened(signal);
   }
 
   #opened(signal: AbortSignal): ReturnType<typeof openEngine> {

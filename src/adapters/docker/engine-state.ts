@@ -21,8 +21,6 @@ export interface ContainerRuntimeState {
 }
 
 export interface Engine {
-  readonly version: string;
-  readonly details: Readonly<Record<string, string>>;
   readonly memoryBytes: number;
   readonly usesSelinux: boolean;
   readonly rootDir: string;
@@ -35,13 +33,10 @@ export interface Engine {
 /** Asks the engine once who it is. */
 export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<Engine> {
   const docker = dockerClient(api, { signal, timeoutMs: OPEN_TIMEOUT_MS });
-  const [version, info, startedAt] = await Promise.all([
-    docker.version(),
+  const [info, startedAt] = await Promise.all([
     docker.info() as Promise<{
-      Driver?: string;
       DockerRootDir?: string;
       CgroupDriver?: string;
-      CgroupVersion?: string;
       NCPU?: number;
       MemTotal?: number;
       SecurityOptions?: readonly string[] | null;
@@ -51,12 +46,6 @@ export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<E
   const cores = usableCores();
   const count = info.NCPU ?? cores.length;
   return {
-    version: version.Version ?? 'unknown',
-    details: {
-      api: version.ApiVersion ?? '',
-      storage: info.Driver ?? '',
-      cgroup: `v${info.CgroupVersion ?? '1'} (${info.CgroupDriver ?? 'cgroupfs'})`,
-    },
     startedAt,
     rootDir: info.DockerRootDir ?? '/var/lib/docker',
     memoryBytes: info.MemTotal ?? 0,

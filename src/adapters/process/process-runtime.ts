@@ -20,11 +20,9 @@ import type {
   ReplicaStats,
   Runtime,
   RuntimeEvent,
-  RuntimeInfo,
   StopOptions,
 } from '../../ports/runtime.ts';
 import { BackupPauses } from './backup-pauses.ts';
-import { cgroupMounts } from './cgroup-fs.ts';
 import { findCommand } from './command-path.ts';
 import { changeLimits, parentCgroupName, replicaCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
 import { readReplicaLogs } from './replica-logs.ts';
@@ -114,11 +112,8 @@ class ProcessRuntime implements Runtime {
     );
   }
 
-  async info(): Promise<RuntimeInfo> {
+  async connect(): Promise<void> {
     await this.#ready;
-    const mounts = cgroupMounts();
-    const cgroup = mounts.some((m) => !m.v2) ? 'v1' : mounts.length > 0 ? 'v2' : 'none';
-    return { version: `node ${process.versions.node}`, details: { cgroup, copies: this.#replicasDir } };
   }
 
   async prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void> {

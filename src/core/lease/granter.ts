@@ -74,8 +74,6 @@ export interface GranterDeps {
   readonly shortLeaseMs?: (key: LeaseKey) => number | undefined;
   /** Called for each newly released key, so that the master can reconsider the task. */
   readonly onReleased?: (key: LeaseKey, from: NodeId) => void;
-  /** First read id; defaults to 1. Lets a composition share one id space with other readers. */
-  readonly firstReadId?: number;
 }
 
 interface Pending {
@@ -114,7 +112,7 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
   let term: Term | undefined;
   /** The latest time at which an earlier master may have received a renewal that it acknowledged. */
   let inheritedAt = 0;
-  let nextReadId = deps.firstReadId ?? 1;
+  let nextReadId = 1;
   let inFlight: Round | undefined;
   let queue: Pending[] = [];
   let sweptAt = 0;
