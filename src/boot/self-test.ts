@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { accessSync, existsSync, mkdirSync, readdirSync, rmdirSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, rmdirSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { cgroupMounts } from '../adapters/process/cgroup-fs.ts';
@@ -23,12 +23,8 @@ const LONGEST_RETRY_MS = 60_000;
  */
 export async function selfTest(kill: Kill, earlier?: SelfTestResult): Promise<SelfTestResult> {
   const problems: string[] = [];
-  try {
-    accessSync('/proc/uptime');
-  } catch {
-    problems.push('there is no clock here that counts suspend (/proc/uptime)');
-  }
-  const hasClock = problems.length === 0;
+  const hasClock = existsSync('/proc/uptime');
+  if (!hasClock) problems.push('there is no clock here that counts suspend (/proc/uptime)');
   const processGroup =
     earlier?.processGroup || (hasClock && (await attempt(problems, 'a process group', () => testGroup(kill))));
   const cgroup = earlier?.cgroup || (await attempt(problems, 'a cgroup', () => testCgroup(kill)));

@@ -4,6 +4,7 @@ import { backoffMs } from '../../model/backoff.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ExecOptions, ExecSession } from '../../ports/runtime.ts';
 import { cgroupsOf } from '../process/cgroup-fs.ts';
+import { writeInput } from '../process/process-exec.ts';
 import { outputOf } from './demux.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, ignoreEngineError } from './engine-api.ts';
@@ -62,15 +63,7 @@ export async function execInContainer(
   if (options.tty && options.size) await resize(options.size.columns, options.size.rows);
   return {
     output: outputOf(quietly(socket), options.tty),
-    write: (data) =>
-      new Promise((resolve, reject) => {
-        if (!options.interactive)
-          reject(new TaskOrgError('invalid_input', 'this command takes no input (not interactive)'));
-        else
-          socket.write(data, (error) =>
-            error ? reject(new TaskOrgError('aborted', 'the command has ended', { cause: error })) : resolve(),
-          );
-      }),
+    write: (data) => writeInput(options.interactive ? socket : null, data),
     closeInput: () => socket.end(),
     resize,
     exitCode,

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
 import { readlinkSync } from 'node:fs';
 import { resolve as resolvePath } from 'node:path';
-import { PassThrough, type Readable, Transform, type TransformCallback } from 'node:stream';
+import { PassThrough, type Readable, Transform, type TransformCallback, type Writable } from 'node:stream';
 import { TaskOrgError } from '../../model/errors.ts';
 import { OOM_SCORE } from '../../model/oom-score.ts';
 import type { ExecOptions, ExecSession, LogChunk } from '../../ports/runtime.ts';
@@ -73,19 +73,19 @@ export async function execInReplica(
   open();
   const session: ExecSession = {
     output: mergeOutput(child.stdout as Readable, child.stderr as Readable),
-    write: (data) =>
-      new Promise((resolve, reject) => {
-        if (!child.stdin) reject(new TaskOrgError('invalid_input', 'this command takes no input (not interactive)'));
-        else
-          child.stdin.write(data, (error) =>
-            error ? reject(new TaskOrgError('aborted', 'the command has ended', { cause: error })) : resolve(),
-          );
-      }),
+    write: (data) => writeInput(child.stdin, data),
     closeInput: () => child.stdin?.end(),
     resize: async (columns, rows) => resizeTerminal(pid, columns, rows),
     exitCode,
   };
   return { session, pid, startTicks };
+}
+
+/** `input` is null for a command that is not interactive. */
+export async function writeInput(input: Writable | null, data: Uint8Array): Promise<void> {
+  if (!input) throw new TaskOrgError('invalid_input', 'this command takes no input (not interactive)');
+  const cause = await new Promise((resolve) => input.write(data, resolve));
+  if (cause) throw new TaskOrgError('aborted', 'the command has ended', { cause });
 }
 
 const quote = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`;

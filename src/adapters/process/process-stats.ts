@@ -1,5 +1,5 @@
 import type { ReplicaStats } from '../../ports/runtime.ts';
-import { readText } from '../host/sysfs.ts';
+import { readCounters } from '../host/cpu-memory.ts';
 import { cgroupPids } from './cgroup-fs.ts';
 import { cgroupUsage } from './replica-cgroup.ts';
 import type { ReplicaRecord } from './replica-record.ts';
@@ -34,9 +34,9 @@ export function processStats(
     ticks += p.cpuTicks;
     rss += statusBytes(p.pid, 'VmRSS');
     anonymous += statusBytes(p.pid, 'RssAnon');
-    const bytes = ioOf(p.pid);
-    io.read += bytes.read;
-    io.written += bytes.written;
+    const counters = readCounters(`/proc/${p.pid}/io`);
+    io.read += counters.read_bytes ?? 0;
+    io.written += counters.write_bytes ?? 0;
   }
   const sample: CpuSample = { atMs: Date.now(), cpuMs: usage.cpuMs ?? (ticks * 1000) / TICKS_PER_SECOND };
   const from = last ?? { atMs: record.startedAt, cpuMs: 0 };
@@ -60,11 +60,3 @@ export function processStats(
 
 /** From `status`, which counts in KiB. `stat` counts in pages, whose size differs between kernels. */
 const statusBytes = (pid: number, field: string): number => Number.parseInt(readStatus(pid, field) ?? '0', 10) * 1024;
-
-function ioOf(pid: number): { read: number; written: number } {
-  const text = readText(`/proc/${pid}/io`) ?? '';
-  return {
-    read: Number(/^read_bytes: (\d+)$/m.exec(text)?.[1] ?? 0),
-    written: Number(/^write_bytes: (\d+)$/m.exec(text)?.[1] ?? 0),
-  };
-}

@@ -104,7 +104,7 @@ export async function enterCgroup(dirs: readonly string[], pid: number): Promise
 export async function removeCgroup(dirs: readonly string[]): Promise<void> {
   for (const dir of dirs) {
     for (let i = 0; i < REMOVE_TRIES; i++) {
-      if (rmdirQuietly(dir) || cgroupTree(dir).reverse().every(rmdirQuietly)) break;
+      if (rmdirQuietly(dir) || removeCgroupTree(dir)) break;
       await delay(REMOVE_PAUSE_MS);
     }
   }
@@ -180,12 +180,15 @@ function delegate(dir: string): void {
 }
 
 /** v1 cpusets start empty, and a process cannot enter an empty one. */
-function inheritCpuset(dir: string): void {
+export function inheritCpuset(dir: string): void {
   for (const file of ['cpuset.cpus', 'cpuset.mems'])
     if ((read(dir, file) ?? '') === '') writeText(join(dir, file), read(dirname(dir), file) ?? '');
 }
 
 const read = (dir: string, file: string): string | undefined => readText(join(dir, file));
+
+/** False if a group is still in use. */
+export const removeCgroupTree = (dir: string): boolean => cgroupTree(dir).reverse().every(rmdirQuietly);
 
 function rmdirQuietly(dir: string): boolean {
   try {

@@ -6,6 +6,7 @@ import { Badge, Card, Empty, Facts, Heading, Link, Loaded, Notice, PrimaryLink }
 import { Pager, Table } from '../components/table.tsx';
 import { ago, bytes, dateTime, duration, NONE } from '../format.ts';
 import { call, request, v1 } from '../state/api.ts';
+import { saveFile } from '../state/download.ts';
 import { useQuery } from '../state/query.ts';
 import { useParam } from '../state/router.ts';
 import { can } from '../state/session.ts';
@@ -105,11 +106,8 @@ async function loadPreview(path: string, signal: AbortSignal): Promise<string> {
 
 async function download(path: string): Promise<void> {
   const response = await request('GET', path);
-  const link = document.createElement('a');
-  link.download = /filename="(.+)"/.exec(response.headers.get('content-disposition') ?? '')?.[1] ?? 'download';
-  link.href = URL.createObjectURL(await response.blob());
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+  const name = /filename="(.+)"/.exec(response.headers.get('content-disposition') ?? '')?.[1] ?? 'download';
+  saveFile([await response.blob()], name);
 }
 
 function Download({ url, label }: { url: string; label: string }) {

@@ -1,8 +1,9 @@
-import { existsSync, mkdirSync, readFileSync, realpathSync, rmdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, realpathSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { subdirectories } from '../../../adapters/host/sysfs.ts';
 import { cgroupPids } from '../../../adapters/process/cgroup-fs.ts';
+import { inheritCpuset, removeCgroupTree } from '../../../adapters/process/replica-cgroup.ts';
 import { commandLine } from './processes.ts';
 import { HostLabError } from './types.ts';
 
@@ -182,7 +183,7 @@ export class LabCgroups {
   async #removeTree(relative: string): Promise<void> {
     const deadline = Date.now() + REMOVE_TIMEOUT_MS;
     for (const root of this.#removalRoots) {
-      while (!removeDepthFirst(join(root, relative))) {
+      while (!removeCgroupTree(join(root, relative))) {
         if (Date.now() > deadline) {
           const pids = pidsBelow(join(root, relative));
           throw new HostLabError(
@@ -202,27 +203,8 @@ function delegate(path: string): void {
   for (const controller of V2_CONTROLLERS) if (available.includes(controller)) writeFileSync(file, `+${controller}`);
 }
 
-/** v1 cpusets start empty, and a process cannot enter an empty one. */
-function inheritCpuset(path: string): void {
-  for (const name of ['cpuset.cpus', 'cpuset.mems']) {
-    if (readFileSync(join(path, name), 'utf8').trim() === '')
-      writeFileSync(join(path, name), readFileSync(join(path, '..', name), 'utf8'));
-  }
-}
-
 /** Without processes of other pid namespaces, which cannot be named here. */
 const pidsBelow = (path: string): number[] => cgroupPids(path).filter((pid) => pid > 0);
-
-function removeDepthFirst(path: string): boolean {
-  const children = subdirectories(path).map((name) => removeDepthFirst(join(path, name)));
-  if (children.includes(false)) return false;
-  try {
-    rmdirSync(path);
-    return true;
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code === 'ENOENT';
-  }
-}
 
 function describePid(pid: number): string {
   return `${pid} ${commandLine(pid).join(' ').slice(0, 80)}`.trim();

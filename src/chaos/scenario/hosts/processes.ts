@@ -1,4 +1,4 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import { readText } from '../../../adapters/host/sysfs.ts';
 import { pollUntil } from '../../../driver/retry.ts';
 import { HostLabError } from './types.ts';
@@ -10,13 +10,8 @@ export function allPids(): number[] {
     .map(Number);
 }
 
-export function commandLine(pid: number): readonly string[] {
-  try {
-    return readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0');
-  } catch {
-    return [];
-  }
-}
+export const commandLine = (pid: number): readonly string[] =>
+  readText(`/proc/${pid}/cmdline`, 'utf8')?.split('\0') ?? [];
 
 export const commandName = (pid: number): string => readText(`/proc/${pid}/comm`, 'utf8') ?? '';
 
