@@ -33,8 +33,9 @@ interface Usage {
 
 export class IdleLinks {
   wanted: readonly NodeId[] = [];
-  /** Holds the last path of each suspended link, and the dial that resumes it. */
-  readonly suspended = new Map<NodeId, { readonly path: PeerPath; dial?: Promise<unknown> }>();
+  /** Holds the last path of each suspended link. */
+  readonly suspended = new Map<NodeId, PeerPath>();
+  readonly #dials = new Map<NodeId, Promise<unknown>>();
   readonly #open = new Map<NodeId, Usage>();
   readonly #links: PeerLinks;
   readonly #hooks: Hooks;
@@ -60,14 +61,14 @@ export class IdleLinks {
   onDown(peer: NodeId): void {
     const { hold, agreedPath } = this.#open.get(peer) ?? {};
     this.#open.delete(peer);
-    if (agreedPath) this.suspended.set(peer, { path: agreedPath });
+    if (agreedPath) this.suspended.set(peer, agreedPath);
     hold?.resolve();
   }
 
-  /** Records a use of the link. If the link is closing or suspended, returns a promise to await first, which never rejects. */
+  /** Records a use of the link. If the link is closing or must be dialled, returns a promise to await first, which never rejects. */
   use(peer: NodeId, timeoutMs = DIAL_MS, signal?: AbortSignal): Promise<void> | undefined {
     const usage = this.#open.get(peer);
-    if (usage?.hold || this.suspended.has(peer)) {
+    if (usage?.hold || this.#needsDial(peer)) {
       const limit = AbortSignal.any([AbortSignal.timeout(Math.ceil(timeoutMs)), ...(signal ? [signal] : [])]);
       return unlessAborted(this.#resume(peer), limit).catch(() => {});
     }
@@ -101,10 +102,17 @@ export class IdleLinks {
 
   async #resume(peer: NodeId): Promise<void> {
     await this.#open.get(peer)?.hold?.promise;
-    const entry = this.suspended.get(peer);
-    if (entry === undefined) return;
-    entry.dial ??= this.#hooks.dial(peer, AbortSignal.timeout(DIAL_MS)).catch(() => this.suspended.delete(peer));
-    await entry.dial;
+    if (this.#needsDial(peer) && !this.#dials.has(peer)) {
+      const dial = this.#hooks.dial(peer, AbortSignal.timeout(DIAL_MS)).catch(() => this.suspended.delete(peer));
+      this.#dials.set(peer, dial);
+      void dial.then(() => this.#dials.delete(peer));
+    }
+    await this.#dials.get(peer);
+  }
+
+  /** A wanted peer is redialled in the background, so a request for it fails at once. Nothing else dials the other members. */
+  #needsDial(peer: NodeId): boolean {
+    return this.suspended.has(peer) || (!this.#open.has(peer) && this.wanted.length > 0 && !this.wanted.includes(peer));
   }
 
   #isIdle(peer: NodeId): boolean {

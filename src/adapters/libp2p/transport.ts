@@ -303,7 +303,7 @@ export class Libp2pTransport implements Transport {
   }
 
   pathOf(peer: NodeId): PeerPath | undefined {
-    return this.#paths.pathOf(peer) ?? this.#idle.suspended.get(peer)?.path;
+    return this.#paths.pathOf(peer) ?? this.#idle.suspended.get(peer);
   }
 
   async roundTripMs(peer: NodeId): Promise<number | undefined> {

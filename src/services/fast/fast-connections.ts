@@ -159,6 +159,8 @@ export class FastConnections implements FeatureService {
 
   async #check(member: NodeId): Promise<TcpAddress | Duplex | undefined> {
     const { transport } = this.#deps;
+    // Beyond the full mesh, the first use of a link opens it.
+    if (!transport.connected().includes(member)) await transport.roundTripMs(member);
     const host = transport.hostOf(member);
     if (host === undefined) {
       if (!transport.connected().includes(member))

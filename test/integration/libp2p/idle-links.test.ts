@@ -48,6 +48,14 @@ it('closes an unwanted connection, which requests and streams open again', async
   expect((await source[Symbol.asyncIterator]().next()).value[0]).toBe(7);
 });
 
+it('dials a member beyond its neighbours for the first request', async () => {
+  const [a, neighbour, far] = [await rig.peer(), await rig.peer(), await rig.peer()];
+  introduce(a, neighbour, far);
+  a.transport.setWanted([idOf(neighbour)]);
+  await soon(() => expect(a.transport.connected()).toEqual([idOf(neighbour)]));
+  expect(await Promise.all([echo(a, far), echo(a, far)])).toEqual([7, 7]);
+});
+
 it('answers the requests that start during the closing', async () => {
   const { a, b, closes, dial } = await pair();
   const { answer } = IdleLinks.prototype;
