@@ -15,6 +15,7 @@ const OFF = 'power.off';
 /** This machine switches off last, after a delay in which the client receives the answer. */
 const ANSWER_FIRST_MS = 2000;
 const OFF_TIMEOUT_MS = 5000;
+const DIAL_TIMEOUT_MS = 3000;
 const UNCONFIRMED = 'it stopped its tasks, but did not confirm that it switches off';
 const NO_PEER = 'its peer does not answer; if the machine is on, it stays on';
 const isPlan = checker(ShutdownPlan);
@@ -42,7 +43,10 @@ export async function shutDownCluster(
   const stops = members.map(async ({ nodeId: node, name }) => {
     const before = { node, name, data: dataOn(state(), node), wasOn: isOn(node) };
     if (node === self) return { ...before, answer: await machine.shutDown(timeoutMs) };
-    return { ...before, answer: before.wasOn ? await tryAsk(transport, node, STOP, isStopped, options) : undefined };
+    if (!before.wasOn) return { ...before, answer: undefined };
+    // A request would fail at once if the connection to a neighbour has just broken.
+    await transport.dial(node, AbortSignal.timeout(DIAL_TIMEOUT_MS)).catch(() => {});
+    return { ...before, answer: await tryAsk(transport, node, STOP, isStopped, options) };
   });
   // The last backups need a majority and their holders, so no machine goes off before all have stopped their tasks.
   const items = (await Promise.all(stops)).map(
