@@ -123,6 +123,14 @@ describe('an image that was chosen by its id', () => {
     expect(await m.next()).toEqual(['amd64-v4']);
   });
 
+  it.each([
+    [2, DIGEST],
+    [3, undefined],
+  ])('is from a registry only if the same image was pulled: build %i', async (build, digest) => {
+    const { spec } = await chosen({ ...built(build, 'n2'), id: 'elsewhere', repoDigest: DIGEST });
+    expect(spec.imagePins?.[0]?.repoDigest).toBe(digest);
+  });
+
   it('follows the tag after a pull that finds it up to date', async () => {
     const m = await chosen(built(3, 'n1'));
     m.peer.state().tables.set(pullTimes.prefix, new Map([[pullKey('app'), 5]]));

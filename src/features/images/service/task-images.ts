@@ -88,7 +88,10 @@ export class TaskImages {
     // A survey leaves out an engine that is slow to answer, and this one's tag matters most.
     const here = await tags.resolveHere(spec.image, signal);
     const found = [...(here ? [{ ...here, node }] : []), ...(await tags.survey(spec.image))];
-    const pin = pinOf(version, node);
+    // An engine forgets the registry of an image that it got from another machine, as in an eject.
+    const { repoDigest } =
+      [version, ...found].find((one) => one.repoDigest && one.fingerprint === version.fingerprint) ?? {};
+    const pin = pinOf({ ...version, ...(repoDigest && { repoDigest }) }, node);
     const held = { builtAt: newestFirst(found)[0]?.builtAt ?? 0, pulledAt: this.#pulledAt(spec) };
     const pins = [choosePins([pin], found).includes(pin) ? pin : { ...pin, held }];
     return { ...spec, imagePins: await this.#withRegistryPlatforms(pins, pins) };
