@@ -94,6 +94,9 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS, ...DOMAIN_NEEDS, 'program:arping', 'prog
       await app.dockerCompose(1, 'up', '--wait');
       client = new Uploader(lab, 1);
       await client.more(5);
+      await expect(app.script(1, 'sudo task-org adopt --address 10.0.0.1:80 --dry-run')).rejects.toThrow(
+        '--address: expected',
+      );
       const lines = readmeCommands('Move an application in', 0).join('\n');
       report(await app.script(1, lines.replace('192.168.1.60', `${CLUSTER_ADDRESS} --yes`)));
       expect(await dockerHosts()).toEqual([]);

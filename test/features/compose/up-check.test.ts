@@ -6,6 +6,7 @@ import { TaskOrgError } from '../../../src/model/errors.ts';
 import { web } from './project.ts';
 
 const PLAN = { name: 'shop', changed: false, steps: [], warnings: [] };
+const NO_IMAGE = { service: 'web', task: 'shop-web', action: 'create', fields: [], hasImage: false };
 const WITH_SECRET = `${web('secrets: [a]')}\nsecrets: {a: {file: ./missing}}`;
 
 afterEach(() => {
@@ -33,6 +34,7 @@ it('passes a sound plan', () => expect(dryRun(web(), PLAN, true)).resolves.toBeU
 it.each([
   ['refused', web(), { ...PLAN, blocked: 'no machine allows it' }],
   ['unreachable', web(), new TaskOrgError('unreachable', 'no peer')],
+  ['image_missing', web('pull_policy: never'), { ...PLAN, steps: [NO_IMAGE] }],
   ['invalid_input', WITH_SECRET, PLAN],
 ])('fails with %s where a plain dry run succeeds', async (code, text, answer) => {
   await dryRun(text, answer, false);

@@ -17,11 +17,16 @@ import { moveIn } from './move-in.ts';
 import { printPlan, printScripts } from './print-plan.ts';
 import { programForScripts } from '../plan/host-scripts.ts';
 import type { ClusterView } from '../../../services/api/schemas.ts';
+import { isUnicastIpv4 } from '../../../model/task-network.ts';
 
 export async function adopt(client: ApiClient, wanted: string | undefined, flags: AdoptFlags): Promise<void> {
   if (flags.all && wanted !== undefined)
     throw new TaskOrgError('invalid_input', `--all takes every project; leave out ${wanted}, or --all`);
   const peer = await requireLocalPeer(client, 'adopt');
+  if (flags.address !== undefined && !isUnicastIpv4(flags.address))
+    throw new TaskOrgError('invalid_input', `--address: expected an IPv4 address, found '${flags.address}'`, {
+      hint: 'choose an unused address of the LAN, such as 192.168.1.60, without a port',
+    });
   const plans = await planAll(client, peer, wanted, flags);
   const stray = flags.priority?.find(
     ({ project }) => project !== undefined && !plans.some(({ name }) => name === project),

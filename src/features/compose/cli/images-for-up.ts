@@ -34,6 +34,15 @@ export function planImages({ services }: Pick<Project, 'services'>, needs: reado
   return plan;
 }
 
+export function expectAvailable(project: Project, [service]: ImagePlan['unavailable']): void {
+  if (service !== undefined)
+    throw new TaskOrgError(
+      'image_missing',
+      `no machine has the image ${imageOf(project, service)} of ${service}, and its pull policy is never`,
+      { hint: 'docker load it on any machine, or add --pull missing; nothing was deployed' },
+    );
+}
+
 /** Returns the services whose images it built, and whether any tag may have moved. */
 export async function provideImages(
   client: ApiClient,
@@ -42,12 +51,7 @@ export async function provideImages(
   flags: Flags,
 ): Promise<{ built: readonly string[]; mayHaveChanged: boolean }> {
   const { pulls, builds, unavailable } = planImages(project, needs, flags);
-  if (unavailable[0] !== undefined)
-    throw new TaskOrgError(
-      'image_missing',
-      `no machine has the image ${imageOf(project, unavailable[0])} of ${unavailable[0]}, and its pull policy is never`,
-      { hint: 'docker load it on any machine, or add --pull missing; nothing was deployed' },
-    );
+  expectAvailable(project, unavailable);
   const built = [...builds];
   for (const [service, error] of await pullServices(client, project, pulls, flags.quietPull)) {
     if (!project.services.get(service)?.build || flags.build === false)

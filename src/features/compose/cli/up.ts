@@ -7,7 +7,7 @@ import { abandonedBinds, deliverMounts, projectVolumes } from '../../mounts/clie
 import type { LoadOptions } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import { planBinds } from './bind-plan.ts';
-import { planImages, provideImages } from './images-for-up.ts';
+import { expectAvailable, planImages, provideImages } from './images-for-up.ts';
 import { describeImports, importAndDeploy } from './import-binds.ts';
 import { editCheck } from './kept-files.ts';
 import { planLiveBinds } from './live-binds.ts';
@@ -74,7 +74,9 @@ export async function up(
   const expectDeployable = async (plan: Preview): Promise<void> => {
     if (plan.abandoned) await confirmUp('Deploy without that data?', flags);
     const own = ownSteps(plan);
-    const [unbuilt] = options.stored ? planImages(project, own, flags).builds : [];
+    const { builds, unavailable } = planImages(project, own, flags);
+    expectAvailable(project, unavailable);
+    const [unbuilt] = options.stored ? builds : [];
     if (unbuilt !== undefined)
       throw new TaskOrgError('refused', `${unbuilt} cannot be built, since the cluster does not keep build contexts`, {
         hint: own.some(({ service, hasImage }) => service === unbuilt && hasImage)
