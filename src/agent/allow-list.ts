@@ -54,7 +54,7 @@ export function watchAllowList(
     } catch (error) {
       const { message, details } = toTaskOrgError(error);
       const [issue] = details ?? [];
-      const cause = issue === undefined ? message : `${issue.path}: ${issue.message}`;
+      const cause = issue === undefined ? message : [issue.path, issue.message].filter(Boolean).join(': ');
       problem = `${configFile} is invalid, so the previous allow-list stays in force: ${cause}`.slice(0, 500);
       log.error({ file: configFile, error: cause }, 'the configuration file is invalid; the allow-list is unchanged');
     }

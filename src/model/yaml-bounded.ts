@@ -44,6 +44,7 @@ export function parseBounded(text: string, lines: LineCounter): Iterable<Documen
 /** The library's message without the source text that it quotes, which may be a password. */
 export function syntaxMessage({ code, message }: YAMLError): string {
   if (code === 'TAG_RESOLVE_FAILED') return 'text that starts with ! must be quoted';
+  if (code === 'MULTILINE_IMPLICIT_KEY') return 'expected NAME: VALUE on one line, with a space after the colon';
   if (code === 'BAD_DQ_ESCAPE') return 'Invalid escape sequence; put text with a backslash in single quotes';
   return message.replace(/(?<=\w): .*/s, '');
 }

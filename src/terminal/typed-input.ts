@@ -27,8 +27,9 @@ function readFlag(name: string, kind: string, typed: string): string {
   return kind === 'zone' ? typedZone(text) : text;
 }
 
-/** A second line, quotes, or a name before the value, as in the credentials files of other programs. */
-const MORE_THAN_A_SECRET = /\n|^(["']).*\1$|^(export )?[\w.-]{0,64}(pass|secret|token|key)\w{0,64} *[=:] *[^=]/i;
+/** A second line, quotes, JSON, netrc, or a name before the value, as in the credentials files of other programs. */
+const MORE_THAN_A_SECRET =
+  /\n|^(["']).*\1$|^\{ *"|^machine |^(export )?[\w.-]{0,64}(pass|secret|token|key)\w{0,64} *[=:] *[^=]/i;
 
 /** The one password or token in a file (`-`: standard input), without the line breaks after it. */
 export async function readSecret(flag: string, file: string): Promise<string> {

@@ -54,6 +54,8 @@ it.each([
   ['akeyb==\n', 'akeyb==', false],
   ['password = hunter2\n', 'password = hunter2', true],
   ['"hunter2"', '"hunter2"', true],
+  ['{"a":"hunter2"}', '{"a":"hunter2"}', true],
+  ['machine a password hunter2', 'machine a password hunter2', true],
   ['me\nhunter2', 'me\nhunter2', true],
 ])('reads the secret of file %#', async (content, secret, warns) => {
   writeFileSync(join(dir, 'secret'), content);

@@ -47,6 +47,7 @@ it.each([
   [[], 'needs a SOURCE'],
   [['a', 'b'], 'more than one SOURCE'],
   [['--join'], '--join needs a value'],
+  [['--join', 'torg1_a', 'rest'], 'paste the token as one line'],
   [['--join', 'TOKEN'], 'not a join token'],
   [['--join=torg1_a', '--', '--join', 'torg1_b'], 'more than one join token'],
   [['--witness'], 'options of the peer follow --'],

@@ -209,6 +209,10 @@ while [ $left -gt 0 ]; do
   esac
 done
 
+[ -z "$exposed" ] || [ -z "$source" ] || [ -e "$source" ] || case $source in
+  */*) ;;
+  *) fail 'the word beside the join token is not a SOURCE' 'paste the token as one line, without spaces' ;;
+esac
 # When the script is piped, $0 is the shell.
 self=$0
 [ -f "$self" ] && grep -qs '^# Installs task-org' "$self" || self=''

@@ -26,6 +26,6 @@ export function ownEvidence(ctx: Context, member: Member): string[] {
 
 export function agreement(verdict: Verdict): string {
   const { agree, couldAccuse } = verdict;
-  if (couldAccuse === 1) return `no other peer to ask: ${agree.join(', ')}`;
+  if (couldAccuse === 1) return `${agree.join(', ')} had no other peer to ask`;
   return `${agree.length} of ${count(couldAccuse, 'peer', 'peers')} agree: ${agree.join(', ')}`;
 }

@@ -53,7 +53,10 @@ export function describeNotices(project: Project, draft: StackDraft, tasks: read
       servicesWhere((service, policy) => hasNoPolicy(service) && policy !== 'no'),
       'restarted after a failure, unless you set restart: "no"',
     ],
-    [servicesWhere((_, __, hasCheck) => hasCheck), 'stopped when a health check that has passed starts to fail'],
+    [
+      servicesWhere((_, __, hasCheck) => hasCheck),
+      'stopped when a health check that has passed starts to fail; the restart policy then applies',
+    ],
     [
       attachedWith(({ address }) => address),
       "the fixed address answers only for tasks in its network, and is not on the container's interface; connections come from the cluster's range (task-org network status), so allow that wherever the subnet is allowed",

@@ -70,7 +70,7 @@ export class Diagnostics {
 
   unsetVariable(where: Location, name: string): void {
     if (this.unsetVariables.has(name) || this.unsetVariables.size >= MAX_WARNINGS) return;
-    this.warn(where, `the variable ${name} is not set; using an empty value`);
+    this.warn(where, `the variable ${name} is not set; using an empty value (write $$ for a literal $)`);
     this.unsetVariables.set(name, where());
   }
 
