@@ -23,6 +23,7 @@ import { stacksIn } from './restore-selection.ts';
 
 /** Concurrent backup requests, across all machines. */
 const BACKUPS_AT_ONCE = 4;
+const BACKUP_ATTEMPTS = 3;
 
 interface HeldRoot {
   readonly root: ChunkId;
@@ -144,24 +145,32 @@ export async function writeExport(
   }
 }
 
-/** Backs up running slots and the last writes of stopped ones. Returns each failure's reason by data set; the older backup is then used. */
-async function backUpNow(client: ApiClient, tasks: readonly TaskView[], { progress, signal }: ExportOptions) {
-  const slots = tasks.flatMap(({ id, name, desired, data }) =>
+const slotsOf = (tasks: readonly TaskView[]) =>
+  tasks.flatMap(({ id, name, desired, data }) =>
     data.map((one) => ({ ...one, id, set: `${name}.${one.slot}`, isStopped: desired === 'stopped' && !one.isBehind })),
   );
+
+/** Backs up running slots and the last writes of stopped ones. Returns each failure's reason by data set; the older backup is then used. */
+async function backUpNow(client: ApiClient, tasks: readonly TaskView[], { progress, signal }: ExportOptions) {
+  const slots = slotsOf(tasks);
   const running = slots.filter(({ runs }) => runs);
   if (running.length > 0) progress.step(`backing up ${running.length} running`);
   const failed = new Map<string, string>();
-  await inParallel(slots, BACKUPS_AT_ONCE, async ({ id, set, slot, runs, isStopped }) => {
+  async function backUp({ id, set, slot, runs, isStopped }: (typeof slots)[number], attempt: number): Promise<void> {
     try {
       if (runs) await client.json('POST', `/v1/tasks/${id}/backup?slot=${slot}`, undefined, signal);
       // An earlier release has no such route.
       else if (isStopped) await client.json('POST', `/v1/export/save/${set}`, undefined, signal).catch(ignoreNotFound);
     } catch (error) {
+      // The task may have stopped or started since it was listed, as the task of a scheduled job does.
+      const view = await client.get<ExportView>(exportPath({ task: id }), signal).catch(() => undefined);
       signal?.throwIfAborted();
+      const now = slotsOf(view?.tasks ?? []).find((one) => one.set === set && one.runs !== runs);
+      if ((now?.runs || now?.isStopped) && attempt < BACKUP_ATTEMPTS) return await backUp(now, attempt + 1);
       failed.set(set, toTaskOrgError(error).message);
     }
-  });
+  }
+  await inParallel(slots, BACKUPS_AT_ONCE, (slot) => backUp(slot, 1));
   return failed;
 }
 

@@ -264,3 +264,21 @@ it('keeps the newest exports of a directory whatever the clock says, and only un
   await run(key);
   expect(readdirSync(dir)).toContain('export.json');
 });
+
+it.each([
+  ['stopped', true, []],
+  ['stopped', false, ['db.0: as of its last backup: not saved']],
+  ['running', true, ['db.0: as of its last backup: it does not run']],
+])('a task that ends just before its backup and should be %s (saved: %s)', async (desired, isSaved, problems) => {
+  const { addTask, client, view, run } = await begin();
+  const slot = addTask('db');
+  const { json } = client;
+  client.json = async (method, path) => {
+    if (path.includes('/save/') && !isSaved) throw new TaskOrgError('refused', 'not saved');
+    if (!path.includes('/backup?')) return await json(method, path);
+    slot.runs = false;
+    for (const task of view.tasks) task.desired = desired;
+    throw new TaskOrgError('refused', 'it does not run');
+  };
+  expect((await run()).problems).toEqual(problems);
+});
