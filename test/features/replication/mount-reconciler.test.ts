@@ -1,6 +1,7 @@
 import { expect, test, vi } from 'vitest';
 import { createState } from '../../../src/core/state/snapshot.ts';
 import { MountReconciler } from '../../../src/features/replication/service/mount-reconciler.ts';
+import { init, story, submit } from '../../core/state/fixtures.ts';
 
 /** A mounted volume with one other copy, which is in sync. */
 function bed() {
@@ -57,4 +58,29 @@ test.each([
   const { world, plansIn } = bed();
   world.plan = plan;
   expect(plansIn(5)).toBe(5);
+});
+
+test('the replica on a stalled volume is killed after its stop grace, and only then is the volume aborted', () => {
+  const { state } = story(init, submit('db', { stopGraceMs: 3000 }));
+  const actions: string[] = [];
+  let now = 0;
+  const reconciler = new MountReconciler({
+    driver: { peer: { self: 'a', state: () => state } },
+    clock: { mono: () => now },
+    log: { warn: () => {} },
+    link: {
+      isSettled: true,
+      mounts: [{ set: 'db.0', mountId: 'm', term: 1, phase: 'mounted', status: { stalledMs: 5000 } }],
+      send: (call: string) => actions.push(`${now} ${call}`),
+    },
+    supervisor: {
+      registered: () => new Set(['db.0.1.1.1', 'db.1.1.1.1', 'web.0.1.1.1']),
+      deadline: (replicaId: string) => actions.push(`${now} kill ${replicaId}`),
+    },
+    mounter: { recordOf: () => undefined },
+    prepared: new Map(),
+    starting: new Set(['db.0']),
+  } as never);
+  for (; now <= 6000; now += 1000) reconciler.run();
+  expect(actions).toEqual(['5000 kill db.0.1.1.1', '6000 close']);
 });

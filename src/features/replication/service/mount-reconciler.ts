@@ -10,11 +10,15 @@ import type { MountView } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
 import { createDamageReporter } from './damage-reports.ts';
 import { Restarts } from './restarts.ts';
+import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
 
 // Brings this machine's mounts in line with the records. Level-triggered, and only ever run on records that have been current.
 
-/** A stalled volume that is no longer wanted here is aborted this long after its task's stop grace. */
-const ABORT_AFTER_GRACE_MS = 2000;
+const STALLED_MS = 2000;
+/** The users of a stalled volume that is no longer wanted here are killed this long after their stop grace. */
+const KILL_AFTER_GRACE_MS = 1000;
+/** The supervisor gets this long to send the signal before the volume is aborted. */
+const ABORT_AFTER_KILL_MS = 900;
 /** A task leaves a machine whose disk has taken no writes for this long, if another copy is in sync. */
 const DISK_ERROR_MS = 3000;
 const RETRY_MS = 500;
@@ -29,6 +33,7 @@ class Tracked {
   readonly runtimes = new Set<'docker' | 'process'>();
   graceMs = DEFAULT_GRACE_MS;
   unwantedSince: number | undefined;
+  killedAt: number | undefined;
   diskErrorSince: number | undefined;
   sent = '';
   /** Set if the last plan asked for no change: the records that it was made from, and when it expires. */
@@ -103,9 +108,13 @@ export class MountReconciler {
       volume?.active !== undefined || ownerOf(state, set)?.task.spec.replication !== undefined || prepared.has(set);
     const isWanted = holder !== undefined && (starting.has(set) || (volume !== undefined && isUsed));
     tracked.unwantedSince = isWanted ? undefined : (tracked.unwantedSince ?? clock.mono());
-    // A process that waits for a flush cannot be killed.
     const unwantedMs = clock.mono() - (tracked.unwantedSince ?? Number.POSITIVE_INFINITY);
-    if (mount.status.stalledMs > ABORT_AFTER_GRACE_MS && unwantedMs > tracked.graceMs + ABORT_AFTER_GRACE_MS)
+    const isStuck = mount.status.stalledMs > STALLED_MS && unwantedMs > tracked.graceMs + KILL_AFTER_GRACE_MS;
+    // The stop may still wait for a backup that hangs on this volume. Without the kill, the task would see the abort's I/O errors.
+    if (isStuck && tracked.killedAt === undefined) this.#killUsers(mount, tracked);
+    tracked.killedAt = isStuck ? (tracked.killedAt ?? clock.mono()) : undefined;
+    // A killed process that waits for a flush ends only when the flush does.
+    if (tracked.killedAt !== undefined && clock.mono() - tracked.killedAt > ABORT_AFTER_KILL_MS)
       return abort('its task has stopped, and its last writes cannot be completed');
     if (volume?.term === term) {
       this.#update(mount, volume, tracked);
@@ -117,6 +126,16 @@ export class MountReconciler {
     else if (!isWanted && !this.#isInUse(mount, volume, tracked))
       this.#act(mount, tracked, 'unmount', this.#unmount(mount));
     else if (isWanted && volume !== undefined) this.#leaveFailingDisk(mount, volume, tracked);
+  }
+
+  #killUsers({ set }: MountView, { users }: Tracked): void {
+    const { driver, supervisor } = this.#ctx;
+    for (const replicaId of supervisor.registered().keys()) {
+      const replica = parseReplicaId(replicaId);
+      if (replica === undefined || !users.has(replica.taskId)) continue;
+      const isMember = driver.peer.state().tasks.get(replica.taskId)?.spec.group !== undefined;
+      if (isMember || replica.slot === partsOfDataSet(set).slot) supervisor.deadline(replicaId, undefined);
+    }
   }
 
   #update(mount: MountView, volume: VolumeRecord, tracked: Tracked): void {
