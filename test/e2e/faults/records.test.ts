@@ -149,7 +149,10 @@ describe('a peer that is removed', () => {
     const alive = await cluster.cli(1, ['node', 'rm', 'node4']);
     expect(alive.stderr).toMatch(/Error: node4 is alive\nHint: .*task-org node rm --force node4/);
     const removed = await cluster.cli(1, ['node', 'rm', '--force', 'node4']);
-    expect([removed.stderr, removed.code]).toEqual(['', 0]);
+    expect([removed.stderr, removed.code]).toEqual([
+      expect.stringMatching(/^A removed machine keeps .* rotate-keys\n$/),
+      0,
+    ]);
     const end = await cluster.peer(4).ended;
     expect(end.stderr).toMatch(/this peer was removed from the cluster/);
     expect(end.code).toBe(78);
