@@ -7,14 +7,7 @@ import { gzipSync } from 'node:zlib';
 import { PACKAGE_DIR } from '../../src/adapters/host/own-release.ts';
 import { PACKAGED_SERVICE } from '../../src/client/local-peer.ts';
 import { type Architecture, artifactName } from '../../src/features/install/artifacts.ts';
-import {
-  NEEDRESTART_FILE,
-  NEEDRESTART_RULE,
-  renderUnit,
-  SLICE_DROP_IN,
-  SLICE_SETTINGS,
-  UNIT,
-} from '../../src/features/install/unit.ts';
+import { NEEDRESTART_FILE, NEEDRESTART_RULE, renderUnit, DROP_INS, UNIT } from '../../src/features/install/unit.ts';
 import { PACKAGES } from '../../src/features/provision/packages.ts';
 import { put, readJson, sourceDate } from './release-inputs.ts';
 
@@ -72,7 +65,7 @@ export async function buildDeb(releaseDir: string, arch: Architecture, outDir: s
   const unit = renderUnit(PACKAGED_SERVICE, true);
   const header = '# To give the peer options, run: task-org service install -- OPTIONS';
   put(join(root, 'usr/lib/systemd/system', UNIT), unit.replace(/^#.*/, header));
-  put(join(root, 'usr/lib/systemd/system', SLICE_DROP_IN), SLICE_SETTINGS);
+  for (const [path, text] of Object.entries(DROP_INS)) put(join(root, 'usr/lib/systemd/system', path), text);
   put(join(root, NEEDRESTART_FILE), NEEDRESTART_RULE);
   put(join(root, 'DEBIAN/conffiles'), `${NEEDRESTART_FILE}\n`);
 

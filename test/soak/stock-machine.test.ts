@@ -184,6 +184,12 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { t
     expect(before).toContain('/usr/local/etc/peer.yaml');
   });
 
+  it("stops before Debian's WireGuard tunnels", async () => {
+    expect(await machine.sh('systemctl is-active wg-quick.target')).toBe('active');
+    expect(await machine.sh('systemctl show -p Before wg-quick@wg0.service')).toContain('wg-quick.target');
+    expect(await unitProperty('After')).toContain('wg-quick.target');
+  });
+
   it('has the kernel kill a container before the peer when memory runs out', async () => {
     await start(webServer('web'), 'stock');
     const scores = await machine.sh(`for pid in ${SUPERVISOR} ${AGENT} ${WEB}; do cat /proc/$pid/oom_score_adj; done`);

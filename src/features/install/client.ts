@@ -26,7 +26,7 @@ import { Poll } from '../../terminal/poll.ts';
 import type { PairingView } from '../pairing/schemas.ts';
 import { addNeedrestartExemption, removeNeedrestartExemption, removeUneditedConfigFile } from './config-file.ts';
 import { linkRelease } from './release-links.ts';
-import { renderOverride, renderUnit, SLICE_DROP_IN, SLICE_SETTINGS, UNIT } from './unit.ts';
+import { DROP_INS, renderOverride, renderUnit, UNIT } from './unit.ts';
 
 export * from './artifacts.ts';
 export * from './release-links.ts';
@@ -55,7 +55,7 @@ export interface ServiceStatus {
 
 const run = promisify(execFile);
 const unitFile = (): string => join(configDir(), 'systemd', isRoot() ? 'system' : 'user', UNIT);
-const sliceFile = (): string => join(dirname(unitFile()), SLICE_DROP_IN);
+const besideUnit = (path: string): string => join(dirname(unitFile()), path);
 const logFile = (dataDir: string): string => join(dataDir, 'peer.log');
 export const clientOf = (dataDir: string): ApiClient => new ApiClient({ host: `unix:${join(dataDir, 'api.sock')}` });
 const isInitialized = (dataDir: string): boolean => existsSync(join(dataDir, 'cluster.json')) && !hasLeft(dataDir);
@@ -212,7 +212,7 @@ export async function runningRelease(dataDir: string): Promise<string | undefine
 
 async function writeUnit(service: InstalledService): Promise<void> {
   replaceFile(unitFile(), renderUnit(service, isRoot()));
-  if (isRoot()) replaceFile(sliceFile(), SLICE_SETTINGS);
+  if (isRoot()) for (const [path, text] of Object.entries(DROP_INS)) replaceFile(besideUnit(path), text);
   await systemctl('daemon-reload');
 }
 
@@ -288,7 +288,7 @@ export async function uninstallService(service: InstalledService): Promise<void>
   if (manager === 'systemd' && (existsSync(unitFile()) || !existsSync(serviceFile()))) {
     await systemctl('disable', '--now', UNIT);
     await systemctl('reset-failed', UNIT).catch(() => {});
-    for (const file of [unitFile(), sliceFile()]) rmSync(file, { force: true });
+    for (const file of [unitFile(), ...Object.keys(DROP_INS).map(besideUnit)]) rmSync(file, { force: true });
     await systemctl('daemon-reload');
   }
   // The sidecar exits when its socket is gone.

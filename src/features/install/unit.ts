@@ -15,6 +15,15 @@ export const SLICE_SETTINGS = `# The memory protection of ${UNIT} has no effect 
 ${MEMORY_PROTECTION}
 `;
 
+/** The settings that the system service needs in other units, by their path in a directory of units. */
+export const DROP_INS: Readonly<Record<string, string>> = {
+  [SLICE_DROP_IN]: SLICE_SETTINGS,
+  'wg-quick@.service.d/10-task-org.conf': `# Makes tunnels stop after ${UNIT}. Debian's unit lacks this order.
+[Unit]
+Before=wg-quick.target
+`,
+};
+
 export const NEEDRESTART_FILE = '/etc/needrestart/conf.d/task-org.conf';
 /** Perl, which needrestart evaluates after its own list of exemptions. The .deb has it as a conffile. */
 export const NEEDRESTART_RULE = `# needrestart must not restart the task-org peer. Some processes of the unit outlive a restart and keep

@@ -8,7 +8,7 @@ import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { namedDataDir } from '../../../src/cli/peer-data-dir.ts';
 import { checkDisk, checkPorts, checkTools } from '../../../src/features/install/service.ts';
 import { judgeEngine, judgeRclone, judgeReplication } from '../../../src/features/install/model.ts';
-import { NEEDRESTART_RULE, renderUnit, SLICE_SETTINGS, UNIT } from '../../../src/features/install/unit.ts';
+import { DROP_INS, NEEDRESTART_RULE, renderUnit, SLICE_SETTINGS, UNIT } from '../../../src/features/install/unit.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 const dir = mkdtempSync(join(tmpdir(), 'task-org-install-'));
@@ -27,6 +27,7 @@ const unit = renderUnit(
 it('the unit stops before a VPN, and pulls none in at boot', () => {
   expect(unit).toMatch(/^After=.* tailscaled.service wg-quick.target$/m);
   expect(unit).toMatch(/^ExecStartPost=-.*--no-block.*ignore-dependencies wg-quick.target/m);
+  expect(DROP_INS['wg-quick@.service.d/10-task-org.conf']).toContain('[Unit]\nBefore=wg-quick.target\n');
   expect(unit).not.toMatch(/^(Wants|Requires)=/m);
 });
 
