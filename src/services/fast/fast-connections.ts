@@ -159,8 +159,9 @@ export class FastConnections implements FeatureService {
 
   async #check(member: NodeId): Promise<TcpAddress | Duplex | undefined> {
     const { transport } = this.#deps;
-    // Beyond the full mesh, the first use of a link opens it.
-    if (!transport.connected().includes(member)) await transport.roundTripMs(member);
+    // Beyond the full mesh, a member's address is known only once a request has dialled it.
+    if (!transport.connected().includes(member))
+      await transport.request(member, METHOD_INVITE, EMPTY, { timeoutMs: ASK_MS });
     const host = transport.hostOf(member);
     if (host === undefined) {
       if (!transport.connected().includes(member))
