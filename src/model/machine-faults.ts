@@ -24,6 +24,8 @@ export const ORIGINAL_FAULTS = { containers: 'original-containers', files: 'orig
 export const isAboutOriginals = ({ kind }: { readonly kind: string }): boolean =>
   kind === ORIGINAL_FAULTS.containers || kind === ORIGINAL_FAULTS.files;
 
+export const VOLUME_SERVER_FAULT = 'volume-server';
+
 export interface MachineFault {
   /** The check that found it, such as `tunnel`. Unique on a machine. */
   readonly kind: string;

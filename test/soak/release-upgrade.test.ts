@@ -1,6 +1,6 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { artifactName } from '../../src/features/install/model.ts';
 import { EXAMPLE_NEEDS } from '../fixtures/example-app.ts';
 import { loadExampleImages } from '../fixtures/example-images.ts';
@@ -11,6 +11,18 @@ import { lacks } from '../fixtures/prerequisites.ts';
 
 const EXAMPLE = resolve(import.meta.dirname, '../../examples/uploads');
 const DEB_HOSTS = [2, 3];
+/** Each version, with its defect and the program that has it. */
+const RELEASES: [string, string?, string?][] = [
+  ['1.0.0'],
+  ['1.0.1'],
+  ['1.0.2', DEFECTS.always],
+  ['1.1.0'],
+  ['1.1.1', DEFECTS.hang],
+  ['1.1.2', DEFECTS.always, 'volume-server'],
+  ['1.1.3', DEFECTS.crash],
+  ['1.2.0'],
+  ['1.3.0'],
+];
 
 describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arping', 'program:wg'))(
   'upgrades of an application with a database',
@@ -19,6 +31,13 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
     const cluster = useInstalledCluster('torels', '10.172.0.0/24', { docker: true, deb: true });
     const { lab } = cluster;
     let containers: string[];
+    const dirs = new Map<string, string>();
+    const dirOf = (version: string): string => dirs.get(version) ?? expect.unreachable(`${version} was not built`);
+
+    // Beside the writing client, a build takes several times as long.
+    beforeAll(async () => {
+      for (const release of RELEASES) dirs.set(release[0], await cluster.release(...release));
+    }, 900_000);
 
     const upgrade = (release: string, ...flags: string[]) => cluster.exec(1, ['cluster', 'upgrade', release, ...flags]);
     const states = async (host = 1): Promise<string[]> => {
@@ -68,7 +87,7 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
     }
 
     it('installs', async () => {
-      const dir = await cluster.release('1.0.0');
+      const dir = dirOf('1.0.0');
       const format = (host: number) => (DEB_HOSTS.includes(host) ? 'deb' : 'tar');
       await cluster.install(HOSTS.map((host) => join(dir, artifactName('1.0.0', process.arch, format(host)))));
       await loadExampleImages(lab, 1);
@@ -84,7 +103,7 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
     });
 
     it('refuses a damaged download, and a release without the file that a machine needs', async () => {
-      const dir = await cluster.release('1.0.1');
+      const dir = dirOf('1.0.1');
       const tarball = join(dir, artifactName('1.0.1', process.arch, 'tar'));
       expect((await upgrade(tarball)).stderr).toMatch(/node2 needs task-org_1\.0\.1_\w+\.deb/);
       writeFileSync(tarball, 'truncated');
@@ -94,7 +113,7 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
     });
 
     it('restarts no peer for a release that cannot start', async () => {
-      const { code, stdout } = await upgrade(await cluster.release('1.0.2', DEFECTS.always));
+      const { code, stdout } = await upgrade(dirOf('1.0.2'));
       expect(stdout).toContain('does not start on this machine: Error: planted defect');
       expect(code).toBe(1);
       expect(await cluster.taskOrg(1, 'events')).not.toContain('peer.restart');
@@ -102,19 +121,19 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
     });
 
     it('upgrades tarballs and packages', async () => {
-      expect(await upgrade(await cluster.release('1.1.0'))).toMatchObject({ code: 0 });
+      expect(await upgrade(dirOf('1.1.0'))).toMatchObject({ code: 0 });
       await expectUndisturbed('1.1.0');
     });
 
     it('rolls back a peer that crashes', async () => {
-      expect((await upgrade(await cluster.release('1.1.3', DEFECTS.crash))).stdout).toContain('the new peer exited');
+      expect((await upgrade(dirOf('1.1.3'))).stdout).toContain('the new peer exited');
       await expectUndisturbed('1.1.0');
     });
 
     it('rolls back a peer that hangs for longer than a restart may take, and keeps the tasks that would lose data', async () => {
       const backedUp = await startedContainers('backed-up');
       expect(backedUp).not.toContain('');
-      const { stdout } = await upgrade(await cluster.release('1.1.1', DEFECTS.hang), '--timeout', '65s');
+      const { stdout } = await upgrade(dirOf('1.1.1'), '--timeout', '65s');
       expect(stdout).toMatch(/did not come up in 65 s: its peer does not answer; it runs 1\.1\.0/);
       expect(await cluster.taskOrg(1, 'events')).not.toMatch(/backed-up.*(lost|revived)/);
       await expectInstalled('1.1.0');
@@ -124,18 +143,15 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
     });
 
     it('rolls back a release whose volume server does not start', async () => {
-      const { stdout } = await upgrade(
-        await cluster.release('1.1.2', DEFECTS.always, 'volume-server'),
-        '--timeout',
-        '25s',
-      );
+      const { stdout } = await upgrade(dirOf('1.1.2'), '--timeout', '25s');
       expect(stdout).toMatch(/failed .* no longer works here; it runs 1\.1\.0/);
+      await expectInstalled('1.1.0');
       await cluster.moreWrites();
       await expectStored();
     });
 
     it('returns to the previous release after a power cut during the trial', async () => {
-      const done = upgrade(await cluster.release('1.2.0'), '--timeout', '30s');
+      const done = upgrade(dirOf('1.2.0'), '--timeout', '30s');
       const isOnTrial = async (host: number) => (await cluster.versions([host]))[0]?.endsWith('but 1.2.0 runs');
       let victim = 0;
       await expect
@@ -158,7 +174,7 @@ describe.skipIf(lacks('soak', ...EXAMPLE_NEEDS, 'program:dpkg-deb', 'program:arp
       const [before = ''] = await cluster.versions([2]);
       await lab.run(3, ['sync']);
       await lab.kill(3);
-      const { code, stdout } = await upgrade(await cluster.release('1.3.0'));
+      const { code, stdout } = await upgrade(dirOf('1.3.0'));
       expect(stdout).toMatch(/node1 +upgraded.*\nnode2 +skipped +it has opted out.*\nnode3 +waiting +it is off/);
       expect(code).toBe(0);
       await powerOn(3);

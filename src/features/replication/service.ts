@@ -4,6 +4,7 @@ import { promisify } from 'node:util';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
 import { type DataSetId, dataSetOf } from '../../model/backups.ts';
+import { VOLUME_SERVER_FAULT } from '../../model/machine-faults.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { ApiContext } from '../../services/api/context.ts';
@@ -127,6 +128,19 @@ export function createReplicationService(
       return method.startsWith('volumes.') ? running().then(({ answer }) => answer(method, ...rest)) : undefined;
     },
     problems: () => loaded?.problems() ?? [],
+    checks: [
+      {
+        kind: VOLUME_SERVER_FAULT,
+        // The trial of a release watches the new peer for only ten seconds.
+        everyMs: 3000,
+        raiseAfterMs: 0,
+        run: () =>
+          volumes.link?.hasFailed
+            ? { affects: [], cause: 'its volume server does not start', remedy: "see the peer's log" }
+            : 'healthy',
+        repair: async () => void (await volumes.link?.call('hello', {})),
+      },
+    ],
     start: async () => {
       const { peer } = ctx.driver;
       const isMember = [...replicatedVolumes.all(peer.state()).values()].some(({ inSync }) =>

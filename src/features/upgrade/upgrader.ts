@@ -13,7 +13,7 @@ import {
 import { sendSignal } from '../../adapters/process/send-signal.ts';
 import { type InstalledService, installedService, supervisorPid } from '../../client/local-peer.ts';
 import { pollUntil } from '../../driver/retry.ts';
-import type { ClusterView, NodeView, SlotView, TaskList } from '../../services/api/schemas.ts';
+import type { ClusterView, NodeView, TaskList } from '../../services/api/schemas.ts';
 import {
   clientOf,
   launch,
@@ -28,6 +28,7 @@ import {
 import type { Outcome } from './model.ts';
 import { aptInstall, isInstalled, run, serviceDir, watchPeer } from './prepare.ts';
 import { readTrial, type Trial, upgraderFile, writeTrial } from './trial-file.ts';
+import { partsOf } from './trial-parts.ts';
 
 // The upgrader's program: `upgrader.js DATA-DIR [--successor]`. It outlives the peer that starts it. See README.md.
 // It must load nothing on demand, because installing a package replaces its files.
@@ -42,8 +43,6 @@ const STOP_MS = 30_000;
 const STOP_BROKEN_MS = 6000;
 /** Long enough for a peer that works to start another upgrader, or to finish stopping. */
 const SUCCESSOR_DELAY_S = 10;
-/** A replica may also end by itself meanwhile. */
-const ENDED_STATES = ['stopping', 'stopped', 'finished', 'failed'];
 
 const dataDir = process.argv[2] ?? '';
 const client = clientOf(dataDir);
@@ -66,26 +65,12 @@ async function stopPeer(timeoutMs: number): Promise<void> {
   await hasStopped();
 }
 
-function isWorking({ state, cause, replication }: SlotView): boolean {
-  const isStalled = replication && (replication.error || replication.stalledMs || replication.state === 'starting');
-  return (state === 'running' || ENDED_STATES.includes(state)) && cause?.kind !== 'frozen' && !isStalled;
-}
-
-/** `parts`: whether each runtime and each replica works on this machine. One that has ended elsewhere is left out. */
 async function readPeer(): Promise<{ cluster: ClusterView | null; parts: ReadonlyMap<string, boolean> }> {
   const cluster = await ask<ClusterView>('/v1/cluster');
   const nodes = cluster && (await ask<{ items: NodeView[] }>('/v1/nodes'));
   const tasks = nodes && (await ask<TaskList>('/v1/tasks?all=false'));
-  const runtimes = nodes?.items.find(({ id }) => id === cluster?.self)?.runtimes ?? [];
-  const parts = new Map(['docker', 'process'].map((kind) => [`the runtime ${kind}`, runtimes.includes(kind)]));
-  for (const { name, slots } of tasks?.items ?? [])
-    for (const slot of slots) {
-      // A replica that cannot start here any more is moved within seconds.
-      const hasMoved = slot.nodeId !== cluster?.self && !ENDED_STATES.includes(slot.state);
-      if (hasMoved || slot.nodeId === cluster?.self)
-        parts.set(`task ${name}.${slot.slot}`, !hasMoved && isWorking(slot));
-    }
-  return { cluster: tasks && cluster, parts };
+  const self = nodes?.items.find(({ id }) => id === cluster?.self);
+  return tasks && self ? { cluster, parts: partsOf(self, tasks.items) } : { cluster: null, parts: new Map() };
 }
 
 /** Throws unless the peer becomes a member in time, with the parts that worked before, and does not exit for a while. */
@@ -113,7 +98,9 @@ async function tryRelease(service: InstalledService, trial: Trial): Promise<void
     if ((await awaitRelease(trial)) === trial.release) return await observe(service, trial, watchPeer(dataDir));
     throw new Error('the machine or its peer was restarted during the trial');
   }
-  const worked = [...(await readPeer()).parts].flatMap(([part, works]) => (works ? part : []));
+  const before = await readPeer();
+  if (before.cluster === null) throw new Error('the peer did not answer before the trial');
+  const worked = [...before.parts].flatMap(([part, works]) => (works ? part : []));
   writeTrial(dataDir, { ...trial, worked });
   const next = onTrialRelease(service, trial);
   await overrideUnit(service, next.command);

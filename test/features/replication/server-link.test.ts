@@ -42,11 +42,13 @@ test('an outdated server is replaced only after the agent is ready, and its moun
   await vi.advanceTimersByTimeAsync(5000);
   expect(spawn).not.toHaveBeenCalled();
   expect([link.isSettled, link.statuses(), link.mounts]).toMatchObject([false, [], [{ phase: 'orphaned' }]]);
+  expect(link.hasFailed).toBe(false);
   link.agentIsReady();
   await vi.advanceTimersByTimeAsync(1000);
   expect(spawn).toHaveBeenCalledOnce();
   vi.useRealTimers();
   await expect.poll(() => [link.isSettled, link.mounts]).toEqual([true, []]);
+  expect(link.hasFailed).toBe(true);
 });
 
 test('an agent that does not reach the cluster replaces it all the same', async () => {

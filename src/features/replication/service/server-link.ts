@@ -31,6 +31,8 @@ const PROGRAM = fileURLToPath(
 export class ServerLink {
   /** As last reported. */
   mounts: readonly MountView[] = [];
+  /** The last attempt to start the server has failed. */
+  hasFailed = false;
   /** Answers the server's calls. */
   handlers: Pick<AgentCalls, 'propose' | 'offer'> & { onChange(): void; explain(status: VolumeStatus): VolumeStatus } =
     {
@@ -114,6 +116,7 @@ export class ServerLink {
     this.#starting ??= this.#start().finally(() => {
       if (this.#replacement !== undefined && this.#connected === undefined) this.mounts = [];
       this.#starting = this.#replacement = undefined;
+      this.hasFailed = this.#connected === undefined && !this.#isClosed;
       this.handlers.onChange();
     });
     return this.#starting;
