@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# Builds every earlier release from git history into DIRECTORY/VERSION, for the upgrade tests. Usage: build-release.sh DIRECTORY
+# Builds every earlier release from git history into DIRECTORY/VERSION, for the upgrade tests. Usage: build-release.sh DIRECTORY [VERSION]
+# With a version, the other releases get only their source and their packages.
 set -euo pipefail
 RELEASES=(0.1.0=f248ecd 0.2.0=1043f57 0.3.0=1e26381e 0.4.0=213d2829 0.5.0=d39e64c7)
 root=$(cd "$(dirname "$0")/../.." && pwd)
+only=${2:-}
 
 # True if this checkout has installed every package of the release's lockfile, in the same version.
 has_packages() {
@@ -26,7 +28,7 @@ build() {
   else
     npm ci --ignore-scripts --prefer-offline --no-audit --no-fund
   fi
-  node config/tooling/build.mjs
+  if [[ -z $only || $dir == */"$only" ]]; then node config/tooling/build.mjs; fi
 }
 
 builds=()

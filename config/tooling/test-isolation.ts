@@ -3,10 +3,12 @@ import { dirname, join } from 'node:path';
 
 /** Code that changes a module or the process for later files, observes the whole process, or that only Vite can load. */
 const NEEDS_ISOLATION = [
-  /\bvi\s*\.(mock|doMock|hoisted|resetModules|importActual|spyOn|stubEnv|stubGlobal|useFakeTimers|setSystemTime)\b/,
+  /\bvi\s*\.(mock|doMock|hoisted|resetModules|importActual|stubEnv|stubGlobal|useFakeTimers|setSystemTime)\b/,
   /\bprocess\.(env(\.\w+|\[\w+\]) \??=[^=]|exitCode|chdir|umask|on\(|once\()/,
   /\bObject\.(assign|defineProperty)\((process|globalThis)\b/,
-  /\.prototype\b/,
+  // Other spies are restored after each file, but only Vite can spy on a module's exports.
+  /^import \* as (\w+) .*spyOn\(\1\b/ms,
+  /(?<!spyOn\([\w.]+)\.prototype\b/,
   /\/proc\/self\/|\bonce\(process\b/,
   /\.tsx'/,
 ];

@@ -195,7 +195,7 @@ const unitProjects = (name: string, groupOrder: number, files: string[]): TestPr
 ];
 
 /** The group whose files run one at a time. */
-export const ALONE_GROUP = 5;
+export const ALONE_GROUP = 3;
 
 export const PROJECTS = [
   ...unitProjects('quick', 0, quickUnits),
@@ -203,18 +203,18 @@ export const PROJECTS = [
     include: ['test/contract/**/*.test.ts', ...QUICK_CLUSTERS],
     exclude: SERVER_CONTRACTS,
   }),
-  project('e2e hosts', 2, { include: HOSTS, exclude: [HOME], ...WITHOUT_VITE }),
-  project('e2e long', 2, { include: LONG, ...WITHOUT_VITE }),
-  project('e2e mocks', 2, { include: WITH_SPIES }),
-  project('e2e peers', 2, {
+  project('e2e timed', 2, { include: TIMED, exclude: ALONE }),
+  project('e2e alone', ALONE_GROUP, { include: [...ALONE, ...inSoak(SOAK_ALONE)], maxWorkers: 1 }),
+  project('e2e hosts', 4, { include: HOSTS, exclude: [HOME], ...WITHOUT_VITE }),
+  project('e2e long', 4, { include: LONG, ...WITHOUT_VITE }),
+  project('e2e mocks', 4, { include: WITH_SPIES }),
+  project('e2e peers', 4, {
     include: ['test/e2e/**/*.test.ts'],
     exclude: [...HOSTS, ...LONG, ...QUICK_CLUSTERS, ...WITH_SPIES],
     ...WITHOUT_VITE,
   }),
-  ...unitProjects('e2e units', 2, slowUnits),
-  project('soak', 3, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
-  project('e2e timed', 4, { include: TIMED, exclude: ALONE }),
-  project('e2e alone', ALONE_GROUP, { include: [...ALONE, ...inSoak(SOAK_ALONE)], maxWorkers: 1 }),
+  ...unitProjects('e2e units', 4, slowUnits),
+  project('soak', 5, { include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2 }),
 ];
 
 // Workers, peers and commands share compiled code; otherwise each new peer compiles the whole agent again.

@@ -1,7 +1,7 @@
 import { flushCompileCache, syncBuiltinESMExports } from 'node:module';
 import threads, { type WorkerOptions } from 'node:worker_threads';
 import fc from 'fast-check';
-import { afterAll, expect } from 'vitest';
+import { afterAll, expect, vi } from 'vitest';
 import '../../src/entry/keep-timeouts.ts';
 
 // Every peer that a test starts inherits this, so that no engine contacts a public registry. Tests of pulling turn it on for
@@ -18,6 +18,9 @@ expect.addEqualityTesters([
       ? Buffer.compare(a, b) === 0
       : undefined,
 ]);
+
+// The next file may share this process.
+afterAll(() => void vi.restoreAllMocks());
 
 // Node writes compiled code when a process exits, but Vitest kills its workers.
 afterAll(() => flushCompileCache());

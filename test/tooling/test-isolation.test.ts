@@ -10,6 +10,9 @@ afterAll(() => rmSync(dir, { recursive: true }));
 test.each([
   ["vi.mock('./disk.ts')", true],
   ['vi.useFakeTimers()', true],
+  ["vi.spyOn(Disk.prototype, 'read')", false],
+  ['Disk.prototype.read = read', true],
+  ["import * as fs from 'node:fs';\nvi.spyOn(fs, 'read')", true],
   ["process.env.TZ = 'UTC'", true],
   ["const isUtc = process.env.TZ === 'UTC'", false],
   ['const write = vi.fn()', false],

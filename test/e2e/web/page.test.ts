@@ -263,32 +263,35 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
     await checkView('logs');
     await page.getByLabel('Runs').selectOption('previous');
     await page.locator('pre', { hasText: 'note=first', hasNotText: 'note=second' }).waitFor();
+    await cluster.restart(victim);
   });
 
-  it('charts a task across its move, and a machine without a line across its outage', async () => {
-    const { node } = await cluster.untilRunning(1, 'notes');
-    await cluster.restart(victim);
-    await go('tasks/notes/usage');
-    await legend('Memory')
-      .getByText(new RegExp(`On ${node} [\\d.]+ [KM]iB`))
-      .waitFor();
-    // The limit comes with a request of its own.
-    await expect
-      .poll(() => legend('Memory').textContent(), { timeout: WAIT_MS })
-      .toMatch(new RegExp(`On node${victim} .*Limit 64 MiB`));
-    expect(await legend('CPU').textContent()).toContain('No limit');
-    await checkView('usage');
-    await until('the machine has a new sample', WAIT_MS, async () => {
-      const path = `/v1/telemetry/sys_info?node=node${victim}&since=${Date.now() - 1000}`;
-      return (await cluster.call<{ items: unknown[] }>(1, 'GET', path)).items.length > 0;
-    });
-    await go(`machines/node${victim}`);
-    await legend('Disk')
-      .getByText(/Disk [\d.]+%/)
-      .waitFor();
-    await expect.poll(() => stretchesOf('Disk')).toBeGreaterThanOrEqual(2);
-    await checkView('outage');
-  });
+  it.skipIf(lacks('soak'))(
+    'charts a task across its move, and a machine without a line across its outage',
+    async () => {
+      const { node } = await cluster.untilRunning(1, 'notes');
+      await go('tasks/notes/usage');
+      await legend('Memory')
+        .getByText(new RegExp(`On ${node} [\\d.]+ [KM]iB`))
+        .waitFor();
+      // The limit comes with a request of its own.
+      await expect
+        .poll(() => legend('Memory').textContent(), { timeout: WAIT_MS })
+        .toMatch(new RegExp(`On node${victim} .*Limit 64 MiB`));
+      expect(await legend('CPU').textContent()).toContain('No limit');
+      await checkView('usage');
+      await until('the machine has a new sample', WAIT_MS, async () => {
+        const path = `/v1/telemetry/sys_info?node=node${victim}&since=${Date.now() - 1000}`;
+        return (await cluster.call<{ items: unknown[] }>(1, 'GET', path)).items.length > 0;
+      });
+      await go(`machines/node${victim}`);
+      await legend('Disk')
+        .getByText(/Disk [\d.]+%/)
+        .waitFor();
+      await expect.poll(() => stretchesOf('Disk')).toBeGreaterThanOrEqual(2);
+      await checkView('outage');
+    },
+  );
 
   it('restores a backup on a phone, in the dark theme', async () => {
     await page.getByLabel('Theme').selectOption('dark');
