@@ -131,7 +131,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
     Type.String({
       pattern: GRANT_PATTERN,
       maxLength: HOST_ACCESS_LIMITS.pathLength,
-      expected: `one of ${GRANT_FORMS}`,
+      expected: `one of ${GRANT_FORMS} (a path is absolute, without ~ or ..)`,
     }),
     {
       default: [],

@@ -191,6 +191,10 @@ function lineOf(doc: Document, lines: LineCounter, path: string): number {
         const pair = node.items.find((p) => isScalar(p.key) && isKey(p.key.source));
         if (pair) step = { at: pair.key, next: pair.value, used: n };
       }
+      // A section may be written only as the start of dotted keys.
+      const start = `${segments.join('.')}.`;
+      const dotted = step ? undefined : node.items.find((p) => isScalar(p.key) && p.key.source?.startsWith(start));
+      if (dotted) step = { at: dotted.key, next: undefined, used: segments.length };
     } else if (isSeq(node)) {
       const item = node.items[Number(segments[0])];
       if (item !== undefined) step = { at: item, next: item, used: 1 };

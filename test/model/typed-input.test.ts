@@ -115,7 +115,7 @@ describe('dotted keys, and keys without entries', () => {
       configOf('allow:\n# - /a\ndns:\nimages.keepUnused: 1h\nimages: {registry: never}\nlabels.a.b: 1.10'),
     ).toMatchObject({
       config: { allow: [], images: { keepUnusedMs: 3_600_000, registry: 'never' }, labels: { 'a.b': '1.10' } },
-      origins: { 'images.keepUnused': 'peer.yaml:4' },
+      origins: { 'images.keepUnused': 'peer.yaml:4', labels: 'peer.yaml:6' },
     }));
 
   it.each([
