@@ -235,3 +235,13 @@ describe('a new task gets a warning', () => {
     expect([0, 512, 2 ** 20].map(count)).toEqual([0, 1, 0]);
   });
 });
+
+it("a machine's condition names its broken disk before the records that it therefore misses", () => {
+  const faults = [
+    { kind: 'clock', affects: [], cause: 'its clock is wrong', remedy: 'set it' },
+    { kind: 'disk-read-only', affects: ['storage'], cause: 'its disk is read-only', remedy: 'repair it' },
+  ];
+  expect(nodeCondition({ faults, problems: [], copies: [] } as never, 'alive', 'no records')).toBe(
+    'its disk is read-only; repair it; no records; its clock is wrong; set it',
+  );
+});

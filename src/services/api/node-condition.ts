@@ -5,9 +5,14 @@ import { replicaCauseOf } from '../../model/released/causes.ts';
 /** A machine's condition in one line: `ok`, or what keeps it from running tasks. Empty when its facts are missing or stale. */
 export function nodeCondition(facts: NodeFacts | undefined, status: string, cutOff?: string): string {
   if (facts === undefined || status !== 'alive') return '';
+  const { storage = [], other = [] } = Object.groupBy(facts.faults ?? [], ({ affects }) =>
+    affects.includes('storage') ? 'storage' : 'other',
+  );
   const faults = [
+    // A table may show only the beginning, and a broken disk is the reason why its machine takes no records.
+    ...storage.map(describeFault),
     ...(cutOff === undefined ? [] : [cutOff]),
-    ...(facts.faults ?? []).map(describeFault),
+    ...other.map(describeFault),
     ...facts.problems,
   ];
   // Any other failed start may be a mistake in the task, such as its image, command or user, and is reported with the task.
