@@ -298,3 +298,11 @@ describe('no decision reads a message', () => {
     expect(matchesIn(code)).toHaveLength(1);
   });
 });
+
+it('no two test files share the prefix of a lab, because one would remove the hosts of the other', () => {
+  const prefixes = files('test').flatMap((file) => [
+    ...new Set(read(file).match(/(?<=(?:prefix(?::| =) |PREFIX = |tmpdir\(\), |(?:Cluster|Lab)\()')to[a-z\d]+(?=')/g)),
+  ]);
+  expect(prefixes.length).toBeGreaterThan(50);
+  expect(prefixes.filter((prefix, i) => prefixes.indexOf(prefix) < i)).toEqual([]);
+});

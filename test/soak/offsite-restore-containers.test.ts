@@ -33,7 +33,7 @@ const PROJECT = {
 };
 
 describe.skipIf(lacks('lab', 'volumes'))('a stack restored into a living cluster', { timeout: 180_000 }, () => {
-  const prefix = 'tolive';
+  const prefix = 'toofrc';
   const lab = createHostLab({ hosts: 2, dir: join(tmpdir(), prefix), prefix, subnet: '10.197.0.0/24', docker: true });
   const fleet = fleetOnHosts(lab);
   let cwd: string;

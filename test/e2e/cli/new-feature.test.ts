@@ -11,7 +11,7 @@ const run = promisify(execFile);
 
 /** Builds a copy of the product with one more feature folder and an entry in each of the three lists. */
 async function buildWithReminders(dir: string): Promise<string> {
-  for (const name of ['src', 'config', 'package.json', 'tsconfig.json'])
+  for (const name of ['src', 'config', 'package.json', 'package-lock.json', 'tsconfig.json'])
     cpSync(join(root, name), join(dir, name), { recursive: true });
   for (const name of ['node_modules', 'test']) symlinkSync(join(root, name), join(dir, name));
   cpSync(join(root, 'test/fixtures/reminders'), join(dir, 'src/features/reminders'), { recursive: true });
