@@ -7,12 +7,16 @@ import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // One exclusive task, from a single machine to a shutdown. It logs each start with what it finds in its volume.
+// Each tick is the number of the start that wrote it.
 
 const SCRIPT = `echo "start $(cat data/last 2>/dev/null)" >>"$OUT/starts"
+start=$(wc -l <"$OUT/starts")
 trap 'sleep 1; echo saved >data/last; exit 0' TERM
-while :; do echo tick >>"$OUT/ticks"; sleep 0.1; done`;
+while :; do echo $start >>"$OUT/ticks"; sleep 0.1; done`;
 /** More ticks than fit into a lease. */
 const LEASE_TICKS = 42;
+/** How long the other machine waits for a peer that has announced a restart. */
+const RESTART_WAIT_MS = 45_000;
 
 let cluster: TestCluster;
 const lines = (file: string): string[] =>
@@ -47,21 +51,32 @@ test('the only machine runs its task without its peer, and through a join', asyn
   expect(lines('starts')).toHaveLength(1);
 });
 
-test.skipIf(lacks('soak'))('a peer restart of 20 s keeps the same process', async () => {
+test.skipIf(lacks('soak'))('a peer restart of 20 s keeps the same process running', async () => {
   await cluster.stop(1);
-  await sleep(10_000);
-  const fenced = lines('ticks').length;
-  await sleep(10_000);
-  expect(lines('ticks')).toHaveLength(fenced);
+  await sleep(20_000);
+  await ticks(10);
   expect(await cluster.cli(2, ['token'])).toMatchObject({ code: 0 });
   await cluster.restart(1);
   await ticks(10);
   expect(lines('starts')).toHaveLength(1);
 });
 
+test.skipIf(lacks('soak'))('if the peer stays away, its task is fenced before the other machine runs it', async () => {
+  await expect.poll(async () => (await cluster.cli(2, ['backup', 'ls', 'db'])).stdout).toContain('node2');
+  await cluster.stop(1);
+  await until('node2 starts it', RESTART_WAIT_MS + WAIT_MS, () => lines('starts').length > 1);
+  await ticks(10);
+  await cluster.restart(1);
+  await until('node1 is alive', WAIT_MS, async () => (await cluster.node(2, 1))?.status === 'alive');
+  await ticks(10);
+  expect(lines('ticks').join('')).toMatch(/^1+2+$/);
+});
+
 test('a shutdown passes on the vote, and what the task wrote while it stopped', async () => {
-  expect(await cluster.attempt(cluster.dataDir(1), ['--shutdown'])).toMatchObject({ code: 0 });
-  await until('it starts again', WAIT_MS, () => lines('starts').length > 1);
-  expect(lines('starts').slice(1)).toEqual(['start saved']);
-  expect(await cluster.attempt(cluster.dataDir(1), ['--shutdown'])).toMatchObject({ code: 1 });
+  const starts = lines('starts').length;
+  const dataDir = cluster.dataDir(lacks('soak') ? 1 : 2);
+  expect(await cluster.attempt(dataDir, ['--shutdown'])).toMatchObject({ code: 0 });
+  await until('it starts again', WAIT_MS, () => lines('starts').length > starts);
+  expect(lines('starts').slice(starts)).toEqual(['start saved']);
+  expect(await cluster.attempt(dataDir, ['--shutdown'])).toMatchObject({ code: 1 });
 });
