@@ -9,27 +9,37 @@ const TIMING = { everyMs: 3000, raiseAfterMs: 10_000 } as const;
 
 // The causes are short enough for the CONDITION column of `node ls`.
 
-/** Rounded down to a power of two, because every change of the text is sent to all peers. */
-const atLeast = (ms: number): string => `${2 ** Math.floor(Math.log2(ms / 1000))} s or more`;
+/** Describes the last minute's longest delay as a power of two, because every change of the text is logged and sent to all peers. */
+function longestDelay(): (latestMs: number) => string {
+  let recentMs: number[] = [];
+  return (latestMs) => {
+    recentMs = [...recentMs, latestMs].slice(-60_000 / TIMING.everyMs);
+    return `${2 ** Math.floor(Math.log2(Math.max(...recentMs) / 1000))} s or more`;
+  };
+}
 
 export function delayChecks(driver: Pick<PeerDriver, 'delays' | 'storeStall'>): MachineCheck[] {
+  const [longestWrite, longestTimer] = [longestDelay(), longestDelay()];
+
   function checkDisk(): CheckResult {
     const { writeMs, timerMs } = driver.delays();
+    const longest = longestWrite(writeMs - timerMs);
     // A disk that refuses writes has a fault of its own, and a starved peer is late to see that a write has ended.
     if (driver.storeStall() !== undefined || writeMs - timerMs < SLOW_WRITE_MS) return 'healthy';
     return {
       affects: [],
-      cause: `slow disk: writes take ${atLeast(writeMs - timerMs)}`,
+      cause: `slow disk: writes take ${longest}`,
       remedy: 'look for disk errors in dmesg and for busy writers with iotop, or use a faster disk',
     };
   }
 
   function checkTimers(): CheckResult {
     const { timerMs } = driver.delays();
+    const longest = longestTimer(timerMs);
     if (timerMs < LATE_TIMER_MS) return 'healthy';
     return {
       affects: [],
-      cause: `starved peer: delays of ${atLeast(timerMs)}`,
+      cause: `starved peer: delays of ${longest}`,
       remedy: 'look for busy CPUs and swapping with vmstat, and limit the CPUs and memory of its tasks',
     };
   }

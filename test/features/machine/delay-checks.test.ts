@@ -65,3 +65,20 @@ it('does not call a full disk slow', async () => {
   await m.write(30);
   expect(m.raised()).toEqual([]);
 });
+
+it('keeps one text while the delays vary, and lowers the figure a minute after the long ones have ended', async () => {
+  const m = machine();
+  const lateBy = (ms: number) => () => m.meter.timerWasLate(ms);
+  for (const ms of [4500, 700, 2100, 4200, 1200, 700, 4100, 1500]) await m.pass(12, lateBy(ms));
+  expect(m.raised()).toEqual(['peer-starved: starved peer: delays of 4 s or more']);
+  await m.pass(66, lateBy(700));
+  expect(m.raised().at(-1)).toContain('0.5 s or more');
+});
+
+it('does not show a long delay of the past for a later fault', async () => {
+  const m = machine();
+  m.meter.timerWasLate(9000);
+  await m.pass(70);
+  await m.pass(20, () => m.meter.timerWasLate(700));
+  expect(m.raised()).toEqual(['peer-starved: starved peer: delays of 0.5 s or more']);
+});
