@@ -4,7 +4,8 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createServer, getCACertificates, setDefaultCACertificates } from 'node:tls';
+// The oldest supported Node lacks setDefaultCACertificates, so a named import would fail the whole file there.
+import tls, { createServer, getCACertificates } from 'node:tls';
 import { expect, it, onTestFinished } from 'vitest';
 import { chunkIdOf } from '../../../src/model/chunk-id.ts';
 import { DirectClient } from '../../../src/storage/transfer/direct-client.ts';
@@ -31,10 +32,10 @@ it.skipIf(lacks('program:openssl'))(
     );
     onTestFinished(() => {
       server.close();
-      setDefaultCACertificates(trusted);
+      tls.setDefaultCACertificates(trusted);
       rmSync(dir, { recursive: true });
     });
-    setDefaultCACertificates([cert]);
+    tls.setDefaultCACertificates([cert]);
     await once(server.listen(0, '127.0.0.1'), 'listening');
 
     const offer = { port: (server.address() as AddressInfo).port, identity: 'one', key: new Uint8Array(32) };
