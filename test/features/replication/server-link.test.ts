@@ -14,7 +14,7 @@ vi.mock('node:child_process', async (original) => ({
   ...(await original<object>()),
   spawn: vi.fn(() => {
     const stderr = Object.assign(new EventEmitter(), { unref: () => stderr });
-    return Object.assign(new EventEmitter(), { stderr, unref() {}, pid: 0, exitCode: 1 });
+    return Object.assign(new EventEmitter(), { stderr, unref() {}, kill: vi.fn(), pid: 0, exitCode: 1 });
   }),
 }));
 
@@ -55,4 +55,19 @@ test('an agent that does not reach the cluster replaces it all the same', async 
   await besideOutdatedServer();
   await vi.advanceTimersByTimeAsync(10_000);
   expect(spawn).toHaveBeenCalledOnce();
+});
+
+test('a server that takes too long to start is killed before the next one starts', async () => {
+  const link = await besideOutdatedServer();
+  const slow = Object.assign(spawn(''), { exitCode: null, signalCode: null, kill: vi.fn() });
+  vi.mocked(spawn).mockClear().mockReturnValueOnce(slow);
+  await vi.advanceTimersByTimeAsync(10_000);
+  vi.useRealTimers();
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 31_000);
+  onTestFinished(() => clock.mockRestore());
+  await expect(link.call('hello', {})).rejects.toThrow('did not start');
+  expect(slow.kill).not.toHaveBeenCalled();
+  await expect(link.call('hello', {})).rejects.toThrow('did not start');
+  expect(slow.kill).toHaveBeenCalledExactlyOnceWith('SIGKILL');
+  expect(slow.kill.mock.invocationCallOrder[0]).toBeLessThan(vi.mocked(spawn).mock.invocationCallOrder[1] ?? 0);
 });

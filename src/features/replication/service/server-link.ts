@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { statSync } from 'node:fs';
 import { readdir } from 'node:fs/promises';
@@ -46,6 +46,8 @@ export class ServerLink {
   #build: string | undefined;
   #connected: { readonly socket: Socket; readonly channel: Channel<ServerCalls> } | undefined;
   #starting: Promise<Channel<ServerCalls>> | undefined;
+  /** The last server that did not start in time. It may still be loading. */
+  #overdue: ChildProcess | undefined;
   /** When the watchdog asked the question that is still open. */
   #askedAt: number | undefined;
   #isClosed = false;
@@ -134,6 +136,8 @@ export class ServerLink {
     if (this.#isClosed) throw new TaskOrgError('busy', 'the peer is shutting down', { retryable: true });
     const args = ['--max-semi-space-size=4', '--expose-gc', PROGRAM, this.#dataDir, this.#ownBuild()];
     const env = { ...process.env, UV_THREADPOOL_SIZE: '64' };
+    // The new server cannot find one that has not written its pid file yet, and both would run.
+    this.#overdue?.kill('SIGKILL');
     const child = spawn(process.execPath, args, { detached: true, stdio: ['ignore', 'ignore', 'pipe'], env });
     let errors = '';
     (child.stderr as Socket).unref().on('data', (data) => (errors = `${errors}${data}`.slice(0, 2000)));
@@ -144,6 +148,7 @@ export class ServerLink {
       if (this.#connected !== undefined) return this.#connected.channel;
       if (child.exitCode !== null || child.signalCode !== null || performance.now() > until) break;
     }
+    this.#overdue = child;
     throw new TaskOrgError('runtime_failed', 'the volume server did not start', {
       retryable: true,
       hint: "see the peer's log",
