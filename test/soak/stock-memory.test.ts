@@ -75,6 +75,12 @@ function startNode1(): void {
   client = new PeerClient(apiSocket(join(dir, 'node1')));
 }
 
+/** `unshare` must leave the mount namespace last. If the volume server did, it would wait for its own unmount for ever. */
+async function killNode1(): Promise<void> {
+  if (node1?.exitCode !== null || node1.signalCode !== null) return;
+  await Promise.all([once(node1, 'exit'), run('pkill', '-KILL', '-P', String(node1.pid))]);
+}
+
 describe.skipIf(lacks('soak', 'volumes', ...PROGRAMS))(
   'a machine that runs out of memory',
   { timeout: TIMEOUT_MS },
@@ -129,7 +135,7 @@ describe.skipIf(lacks('soak', 'volumes', ...PROGRAMS))(
       client?.close();
       recorder?.close();
       await machine?.destroy();
-      if (node1?.kill('SIGKILL')) await once(node1, 'exit');
+      await killNode1();
       if (clusterId !== undefined) await removeClusterCgroups(clusterId);
       await run('ip', 'netns', 'delete', SWITCH).catch(() => undefined);
       rmSync(dir, { recursive: true, force: true });
