@@ -58,6 +58,8 @@ export interface LeaseGranter {
   extendedUntil(key: LeaseKey, node: NodeId): MonoMs;
   /** Earliest time at which the slot of a closed key may be granted again; undefined when the key is not closed here. */
   mayGrantAt(key: LeaseKey): MonoMs | undefined;
+  /** Takes releases that `from` reported to an earlier master. Idempotent. */
+  noteReleased(from: NodeId, keys: readonly LeaseKey[]): void;
   /** Whether the holder reported the replica proven dead, never to start again under this generation. */
   isReleased(key: LeaseKey, node: NodeId): boolean;
 }
@@ -289,6 +291,7 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
       const extendedUntil = deps.extensions?.until(closed.extensionIds) ?? 0;
       return monoMs(Math.max(closed.notBefore, deps.heldHereUntil?.(key) ?? 0, extendedUntil));
     },
+    noteReleased,
     isReleased: (key, node) => released.has(releaseText(key, node)),
   };
   return granter;

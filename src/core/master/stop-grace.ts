@@ -22,9 +22,10 @@ export function closeLeaseUnlessStopping({ master, ctx, now }: Pass, task: TaskR
   const node = lastHolder(task, slot);
   if (node === undefined) return false;
   const key = { taskId: task.id, slot: slot.slot, generation };
-  const canStop =
-    master.conditionFor(ctx, { task, slot }, node, now).kind !== 'lost' &&
-    generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
+  const isOfEpoch = generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
+  // A holder does not repeat a release once the slot is closed, so a new master takes it from the record.
+  if (isOfEpoch && state.cause?.kind === 'lease-released') ctx.granter.noteReleased(node, [key]);
+  const canStop = isOfEpoch && master.conditionFor(ctx, { task, slot }, node, now).kind !== 'lost';
   // The members of its group stop first.
   const membersMs = Math.max(0, ...membersOf(ctx.state, task.spec.name).map(longestGraceMs));
   const until = canStop

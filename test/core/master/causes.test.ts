@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { replicatedVolumes } from '../../../src/core/state/replicated-volumes.ts';
-import { clusterId, monoMs, taskId } from '../../../src/model/ids.ts';
+import { clusterId, monoMs, taskId, wallMs } from '../../../src/model/ids.ts';
 import { A, B, C } from '../lease/fixtures.ts';
 import { POLICY } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
@@ -58,5 +58,33 @@ describe.each([9, 10])('at cluster version %i', (version) => {
     h.replica(C, 0, 2, {});
     // B renews no lease either, so more follows.
     expect(pass(30).slice(0, 2)).toEqual(['close t.0 g2', 'assign t.0 g3 B']);
+  });
+});
+
+describe('a new master that finds an exclusive slot closed', () => {
+  function closedBecause(kind: 'lease-released' | 'lost', epoch = 0) {
+    const h = harness([A, B, C]);
+    h.state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version: 10 };
+    for (const id of [A, B, C]) h.fact(id, { wireVersion: 10, runtimes: id === C ? ['process'] : [] });
+    h.submit({ onPartition: 'stop', backup: POLICY });
+    h.settle();
+    h.lead(null);
+    h.apply([{ type: 'slot.close', by: B, at: wallMs(h.now), ...KEY, reason: 'any', cause: { kind }, evidence: [] }]);
+    h.state.cluster = { ...h.state.cluster, epoch };
+    h.lead(2);
+    return h;
+  }
+
+  test('assigns it at once if its holder had released the lease', () => {
+    expect(closedBecause('lease-released').settle()).toEqual(['assign t.0 g3 C']);
+  });
+
+  test.each([
+    ['for another cause', 'lost', 0],
+    ['before a forced recovery', 'lease-released', 1],
+  ] as const)('waits for the lease if it was closed %s', (_, kind, epoch) => {
+    const h = closedBecause(kind, epoch);
+    expect([h.settle(), h.at(h.now + h.granter.waitMs - 1)]).toEqual([[], []]);
+    expect(h.at(h.now + 1)).toEqual([expect.stringMatching(/^assign t.0 /)]);
   });
 });
