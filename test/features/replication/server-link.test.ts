@@ -1,9 +1,10 @@
 import { spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { Channel } from '../../../src/features/replication/server/channel.ts';
 import { controlSocket } from '../../../src/features/replication/server/control.ts';
@@ -70,4 +71,37 @@ test('a server that takes too long to start is killed before the next one starts
   await expect(link.call('hello', {})).rejects.toThrow('did not start');
   expect(slow.kill).toHaveBeenCalledExactlyOnceWith('SIGKILL');
   expect(slow.kill.mock.invocationCallOrder[0]).toBeLessThan(vi.mocked(spawn).mock.invocationCallOrder[1] ?? 0);
+});
+
+test('each server that starts too late doubles the time of the next, up to four minutes', async () => {
+  const link = new ServerLink(join(tmpdir(), 'no-such-data-dir'), { error() {}, warn() {} } as never);
+  const slow = Object.assign(spawn(''), { exitCode: null, signalCode: null });
+  const clock = vi.spyOn(performance, 'now');
+  onTestFinished(() => clock.mockRestore());
+  for (const seconds of [30, 60, 120, 240, 240]) {
+    vi.mocked(spawn).mockReturnValueOnce(slow);
+    clock.mockReturnValue(0);
+    const outcome = link.call('hello', {}).catch(String);
+    clock.mockClear().mockReturnValue(seconds * 1000);
+    await vi.waitFor(() => expect(clock.mock.calls.length).toBeGreaterThan(4), 10_000);
+    expect(link.isSettled).toBe(false);
+    clock.mockReturnValue(seconds * 1000 + 1);
+    expect(await outcome).toContain('did not start');
+  }
+});
+
+test('a new server that is slow to answer is accepted', async () => {
+  const dataDir = mkdtempSync(join(tmpdir(), 'server-link-'));
+  mkdirSync(dirname(controlSocket(dataDir)), { recursive: true });
+  const hello = () => delay(300, { build: vi.mocked(spawn).mock.lastCall?.[1].at(-1), pid: 0, mounts: [] });
+  const serve = (socket: Socket) => new Channel(socket.on('error', vi.fn()), { hello });
+  const server = createServer(serve).listen(controlSocket(dataDir));
+  const link = new ServerLink(dataDir, { error() {}, warn() {} } as never);
+  onTestFinished(() => {
+    link.close();
+    server.close();
+    rmSync(dataDir, { recursive: true });
+  });
+  vi.mocked(spawn).mockReturnValueOnce(Object.assign(spawn(''), { exitCode: null, signalCode: null }));
+  expect(await link.call('hello', {})).toMatchObject({ pid: 0 });
 });

@@ -18,6 +18,8 @@ import { type AgentCalls, controlSocket, type MountView, mountsDir, type ServerC
 const POLL_MS = 10;
 /** A server that does not answer for this long is replaced. Its thread may wait for a slow disk. */
 const ANSWER_MS = 15_000;
+/** The timeout of a start doubles whenever it is missed, so that a slow machine gets a server in the end. */
+const START_MS = { first: 30_000, longest: 240_000 };
 const WATCHDOG_MS = 3000;
 const STALL_MS = 1000;
 const RESTART_PAUSE_MS = 500;
@@ -48,6 +50,7 @@ export class ServerLink {
   #starting: Promise<Channel<ServerCalls>> | undefined;
   /** The last server that did not start in time. It may still be loading. */
   #overdue: ChildProcess | undefined;
+  #startMs = START_MS.first;
   /** When the watchdog asked the question that is still open. */
   #askedAt: number | undefined;
   #isClosed = false;
@@ -75,7 +78,7 @@ export class ServerLink {
   /** Takes over a running server, or starts one if an earlier one may have left mounts. */
   async adopt(): Promise<void> {
     const hasMounts = (await readdir(mountsDir(this.#dataDir)).catch(() => [])).length > 0;
-    const found = await this.#connect();
+    const found = await this.#connect(2000);
     if (typeof found === 'object') {
       // Writes pause from the replacement until the new server has terms and connections, which it gets from this agent.
       this.mounts = found.mounts.map((mount) => ({ ...mount, phase: 'orphaned' }));
@@ -143,11 +146,15 @@ export class ServerLink {
     (child.stderr as Socket).unref().on('data', (data) => (errors = `${errors}${data}`.slice(0, 2000)));
     child.on('error', () => {}).unref();
     child.on('close', (code) => code && this.#log.error({ code, errors }, 'the volume server has failed'));
-    for (const until = performance.now() + 2 * ANSWER_MS; !this.#isClosed; await delay(POLL_MS)) {
-      await this.#connect(child.pid);
+    const began = performance.now();
+    const isLate = (): boolean => performance.now() - began > this.#startMs;
+    for (; !this.#isClosed; await delay(POLL_MS)) {
+      // At first, the socket may be that of a hanging predecessor. A server that is slow to start is also slow to answer.
+      await this.#connect(200 + Math.round((performance.now() - began) / 4), child.pid);
       if (this.#connected !== undefined) return this.#connected.channel;
-      if (child.exitCode !== null || child.signalCode !== null || performance.now() > until) break;
+      if (child.exitCode !== null || child.signalCode !== null || isLate()) break;
     }
+    if (isLate()) this.#startMs = Math.min(2 * this.#startMs, START_MS.longest);
     this.#overdue = child;
     throw new TaskOrgError('runtime_failed', 'the volume server did not start', {
       retryable: true,
@@ -156,7 +163,10 @@ export class ServerLink {
   }
 
   /** Returns the answer of a server that is not the wanted one. */
-  async #connect(pid?: number): Promise<'connected' | 'silent' | 'absent' | { mounts: readonly MountView[] }> {
+  async #connect(
+    timeoutMs: number,
+    pid?: number,
+  ): Promise<'connected' | 'silent' | 'absent' | { mounts: readonly MountView[] }> {
     const socket = connect(controlSocket(this.#dataDir)).on('error', () => {});
     if (!(await once(socket, 'connect').catch(() => false))) return 'absent';
     let isOwn = false;
@@ -173,7 +183,7 @@ export class ServerLink {
     const channel = new Channel<ServerCalls>(socket, calls);
     const hello = (ms: number) =>
       unlessAborted(channel.call('hello', {}), AbortSignal.timeout(ms)).catch(() => undefined);
-    const first = await hello(pid === undefined ? 2000 : 200);
+    const first = await hello(timeoutMs);
     isOwn = first?.build === this.#ownBuild() && (pid ?? first.pid) === first.pid;
     // Asked again, because a report may have followed the first answer.
     const answer = isOwn ? await hello(ANSWER_MS) : undefined;
