@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { readdirSync, rmSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -81,15 +81,26 @@ test.skipIf(lacks('soak'))(
 
     await cluster.kill(master);
     await heard(`machine.lost/node${master} firing`);
-    for (const pack of readdirSync(join(path, 'packs'))) rmSync(join(path, 'packs', pack), { recursive: true });
+    const packDirs = [...'0123456789abcdef'].map((digit) => join(path, 'packs', digit));
+    const removePacks = () => packDirs.forEach((dir) => rmSync(dir, { recursive: true, force: true }));
+    removePacks();
+    // Files in place of the directories keep the next backup from repairing the damage.
+    for (const dir of packDirs) writeFileSync(dir, '');
     await run('verify', { sample: 'all' });
     await heard('offsite.damaged/vault firing');
     expect((await cli('ps')).stdout).toMatch(/ db .* ago \(damaged\)/);
 
+    removePacks();
     await api('PATCH', '/offsite/vault', { staleAfter: '1h' });
     await run('backup');
     await run('verify', { sample: 'all' });
     await Promise.all([heard('offsite.stale/vault resolved'), heard('offsite.damaged/vault resolved')]);
     expect(alerts.filter((alert) => alert.startsWith('offsite.'))).toHaveLength(4);
+
+    // This time the repair takes less than the interval between two checks for alerts.
+    alerts.length = 0;
+    removePacks();
+    await run('verify', { sample: 'all' });
+    await heard('offsite.damaged/vault firing');
   },
 );

@@ -17,7 +17,7 @@ import { pins, targets } from './model.ts';
 
 export { accessDigest, ReplacedAccess, replaceAccess } from './core/commands.ts';
 export { coverageOf } from './core/coverage.ts';
-export { offsiteProblems } from './core/problems.ts';
+export { offsiteProblems, repairedDamage } from './core/problems.ts';
 
 export const offsiteCore: FeatureCore = {
   records: [targets, pins],

@@ -8,6 +8,7 @@ import { look, viewNode, viewTask } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { CapacityView, Shortfall } from '../capacity/model.ts';
 import type { FeatureContext } from '../context.ts';
+import { repairedDamage } from '../offsite/core.ts';
 import {
   backupAlerts,
   branchAlerts,
@@ -65,7 +66,7 @@ export function createWebhookService(
       ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
       ...nodes.flatMap(machineAlerts),
       ...nodes.flatMap(faultAlerts),
-      ...offsiteProblems.flatMap(offsiteAlerts),
+      ...[...offsiteProblems, ...repairedDamage(peer.state(), clock.wall())].flatMap(offsiteAlerts),
       ...certificateProblems.map(certificateAlert),
       ...rebootAlerts(rebootProblem),
       ...tieBreakerAlerts(tieBreaker),

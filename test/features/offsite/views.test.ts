@@ -11,6 +11,7 @@ import type { JobSpec } from '../../../src/features/jobs/model.ts';
 import * as commands from '../../../src/features/offsite/core/commands.ts';
 import { attemptOf, type Check, type Snapshot, targets } from '../../../src/features/offsite/model.ts';
 import { offsiteViews } from '../../../src/features/offsite/service/views.ts';
+import { repairedDamage } from '../../../src/features/offsite/core.ts';
 import { offsiteAlerts } from '../../../src/features/webhooks/conditions.ts';
 import { whatIfSite } from '../../../src/features/what-if/core.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
@@ -101,6 +102,7 @@ function site(version = 9) {
       run(name, kind, () => {}, { kind: 'failed', error }),
     loss: (name: string) => whatIfSite(state, clock.now).items.find((one) => one.name === name),
     problems: () => (views.problemFields?.().offsiteProblems ?? []).map(({ target, kind }) => `${target} ${kind}`),
+    repaired: () => repairedDamage(state, clock.now).flatMap(offsiteAlerts),
     alerts: () => (views.problemFields?.().offsiteProblems ?? []).flatMap(offsiteAlerts),
   };
 }
@@ -167,6 +169,22 @@ describe('the off-site copy', () => {
     s.check('b', ['a pack is missing']);
     expect(s.loss('db')).toMatchObject({ state: 'stale', target: 'a', dataAt: oldest });
     expect(s.problems()).toEqual(['a stale', 'b damaged', 'c incomplete', 'd stale']);
+  });
+
+  it('alerts for 30 seconds about damage that has been repaired, under the key of the damage', () => {
+    const s = site();
+    s.target('a');
+    s.backUp('a');
+    s.check('a', []);
+    expect(s.repaired()).toEqual([]);
+    s.check('a', ['a pack is missing']);
+    const key = 'offsite.damaged/a';
+    expect([s.alerts(), s.repaired()]).toMatchObject([[{ key }], []]);
+    s.check('a', []);
+    const message = expect.stringContaining('is intact again: a pack is missing');
+    expect([s.problems(), s.repaired()]).toMatchObject([[], [{ key, message }]]);
+    s.clock.now += 30_000;
+    expect(s.repaired()).toEqual([]);
   });
 
   it('is in doubt from a run that finds the target empty until one succeeds', () => {

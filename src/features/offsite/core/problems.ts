@@ -7,6 +7,8 @@ import { staleAfterMs } from './schedule.ts';
 import { isStale } from './status.ts';
 
 const MINUTE_MS = 60_000;
+/** This is long enough for a new master to send the alert. */
+const REPAIRED_MS = 30_000;
 const roughly = (ms: number): string => formatDuration(ms - (ms % (ms < 2 * MINUTE_MS ? 1000 : MINUTE_MS)));
 
 /** Fresh snapshots do not help a task whose data in them stays old. */
@@ -51,3 +53,12 @@ export const offsiteProblems = (state: ClusterState, wall: number): OffsiteProbl
     .sort((a, b) => (a.name < b.name ? -1 : 1))
     .flatMap((target) => problemsOfTarget(target, wall))
     .map((problem) => ({ ...problem, cause: withNames(state, problem.cause) }));
+
+/** Damage that a check has just found and that is gone. A backup can repair it before anybody has been alerted. */
+export const repairedDamage = (state: ClusterState, wall: number): OffsiteProblemView[] =>
+  [...targets.all(state).values()].flatMap(({ name, check, results }) => {
+    const [problem] = results.flatMap((run) => (Math.abs(wall - run.at) < REPAIRED_MS && run.check?.problems) || []);
+    if (problem === undefined || check?.problems.length !== 0) return [];
+    const cause = `off-site target ${name} was damaged, and is intact again: ${problem}`;
+    return { target: name, kind: 'damaged', cause, remedy: 'check its disk, and what else writes there' };
+  });
