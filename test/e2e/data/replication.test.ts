@@ -17,7 +17,8 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
   const dataOn = (node: number) => join(cluster.dataDir(node), 'mounts/db.0/data/volumes/db.0/data');
 
   beforeAll(async () => {
-    cluster = await TestCluster.start(3);
+    // Beside other tests, a killed agent can need more than the default 5 s, after which its task must fail over.
+    cluster = await TestCluster.start(3, 0, { TASKORG_MEMBERSHIP_AGENT_DOWN: '15s' });
     db = await new Counter(cluster, 'db').run();
   });
   afterAll(() => cluster.dispose());
@@ -28,8 +29,10 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     await db.inSync();
     await db.survives(() => kill(volumeServerPid(cluster, replica)));
     await db.inSync();
-    await db.survives(() => cluster.killAgent(primary));
-    await cluster.fleet.untilAlive(3);
+    await db.survives(async () => {
+      cluster.killAgent(primary);
+      await cluster.fleet.untilAlive(3);
+    });
   });
 
   test('says so while the volume server of the primary hangs', async () => {
