@@ -24,10 +24,17 @@ export interface DataTrees {
     options?: RestoreOptions,
   ): Promise<RestoreResult>;
   /**
-   * Turns a restore of `from` into one of `root`, in place and durably, at a cost that follows their difference. If it throws,
-   * the directories hold neither. An abort counts only until the first change, and is then reported as `refused`.
+   * Turns directories that equal `from` into `root`, in place and durably, at a cost that follows their difference. If it throws,
+   * they may hold neither until an update with `isResumed` succeeds. Without `isOnlyWay` or `isResumed`, an abort counts only until
+   * the first change, and is then reported as `refused`. A part that only `root` has is filled, and one that only `from` has is emptied.
    */
   update(request: UpdateRequest, signal: AbortSignal): Promise<UpdateResult>;
+  /** What an update of all parts costs. Reads only index chunks, and of the leaves only those of the entries that differ. */
+  measureUpdate(from: ChunkId, root: ChunkId, signal: AbortSignal): Promise<UpdateSize>;
+  /** The content chunks that an update needs, also those of moved files, which a resumed one writes. An id may occur twice. */
+  updateChunks(from: ChunkId, root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
+  /** Like `chunksOf`, without the content chunks. */
+  indexChunksOf(root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
   /**
    * Yields the root and the ids below it level by level, so a fetching peer can store one batch before it needs the next. Throws
    * not_found with the first missing index chunk. Chunks shared with the earlier snapshot `than` are omitted; only the indexes
@@ -65,6 +72,29 @@ export interface UpdateRequest extends Pick<RestoreOptions, 'set' | 'background'
   readonly from: ChunkId;
   readonly root: ChunkId;
   readonly parts: readonly DataPart[];
+  /**
+   * No restore can take its place, so the amount of difference is no reason to refuse; a missing chunk or an entry that is not as
+   * `from` says still is. Throws disk_full before any change if the net growth does not fit. An abort throws at the next step.
+   */
+  readonly isOnlyWay?: boolean | undefined;
+  /**
+   * An update between the same snapshots was interrupted, also by a power cut. Implies `isOnlyWay`, but checks neither the entries
+   * nor the free space, and writes moved files again. `refused` then means that this attempt changed nothing.
+   */
+  readonly isResumed?: boolean | undefined;
+  /** Called about once a second, and at the end. The total is 0 until the update is planned. */
+  readonly onProgress?: ((writtenBytes: number, totalBytes: number) => void) | undefined;
+}
+
+export interface UpdateSize {
+  /** The entries that differ. */
+  readonly entries: number;
+  /** The content to write, without that of files which are moved. */
+  readonly writeBytes: number;
+  /** The net change of disk use with blocks of 4 KiB. Can be negative. */
+  readonly growthBytes: number;
+  /** Net. Can be negative. */
+  readonly addedInodes: number;
 }
 
 export interface UpdateResult {

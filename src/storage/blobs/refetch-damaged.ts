@@ -48,7 +48,7 @@ export async function withRefetch<T>(
 
 /**
  * Wraps `deps.trees` so that a read fetches a damaged or missing chunk and continues, or throws not_found if no machine has it.
- * `chunksOf` and `parts` do not fetch, because their callers want to know what is stored locally.
+ * `parts`, the lists of chunks and `measureUpdate` do not fetch, because their callers want to know what is stored locally.
  */
 export function refetchingTrees(deps: Deps): DataTrees {
   const { trees } = deps;

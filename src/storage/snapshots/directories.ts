@@ -4,7 +4,9 @@ import { byteString, close, openDirectory } from './system-calls.ts';
 /** Opens directories below a part by path. Each is opened from its parent, never through a symbolic link. */
 export class Directories {
   readonly #open: { readonly path: string; readonly fd: number }[] = [];
-  constructor(path: string) {
+  readonly #beforeOpen: ((parent: number, name: string) => void) | undefined;
+  constructor(path: string, beforeOpen?: (parent: number, name: string) => void) {
+    this.#beforeOpen = beforeOpen;
     const fd = openDirectory(undefined, byteString(path));
     if (fd === undefined) throw new TaskOrgError('not_found', `${path} is no directory`);
     this.#open.push({ path: '', fd });
@@ -27,6 +29,7 @@ export class Directories {
     }
     let { path: at, fd } = this.#open.at(-1) as { path: string; fd: number };
     for (const name of path.slice(at === '' ? 0 : at.length + 1).split('/')) {
+      this.#beforeOpen?.(fd, name);
       const next = openDirectory(fd, name);
       if (next === undefined) return undefined;
       at = at === '' ? name : `${at}/${name}`;

@@ -28,6 +28,9 @@ export interface DirectoryTreesOptions {
 const PREWARMED_THREADS = 2;
 /** The refresh of one large standby and one small, the comparison of a test restore, and the updates that failovers wait for. */
 const STANDBY_THREADS = 6;
+/** The tasks of a stack are updated together. Further ones wait. */
+const LONG_UPDATE_THREADS = 4;
+const PROGRESS_MS = 1000;
 /** Below this size, one thread finishes before a second one has started. */
 const SMALL = { files: 256, bytes: 8 * 1024 * 1024 } as const;
 /** The check of many files waits for the CPUs, and that of much content for the disk. With both, they run side by side. */
@@ -42,6 +45,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
   const largeChecks = new Threads(chunks, restorers);
   /** For standbys, which must neither delay a backup or a restore, nor wait for one when a failover needs them. */
   const standbys = new Threads(chunks, STANDBY_THREADS);
+  /** For updates of a task's own data, which can take hours and must not delay a failover. */
+  const longUpdates = new Threads(chunks, LONG_UPDATE_THREADS);
   /** For comparisons with live volumes, which must not delay captures: one in the background and one on request. */
   const comparisons = new Threads(chunks, 2);
   /** For listing and reading at the consumer's pace, which must not hold up the other pools. */
@@ -171,16 +176,30 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
     };
   };
 
+  const update: DataTrees['update'] = async ({ set, onProgress, ...job }, signal) => {
+    const cachePath = set === undefined ? undefined : cachePathOf(set);
+    const progress = new Float64Array(new SharedArrayBuffer(16));
+    const report = (): void => onProgress?.(progress[0] as number, progress[1] as number);
+    const timer = onProgress && setInterval(report, PROGRESS_MS);
+    const [threads, until] = job.isOnlyWay || job.isResumed ? [longUpdates, signal] : [standbys, NEVER];
+    const result = await flagged(signal, (flag) =>
+      threads.run(until, (thread) => thread.call('update', { job, cachePath, flag, progress }, NEVER)),
+    ).finally(() => clearInterval(timer));
+    if (result.refused === undefined) report();
+    return result;
+  };
+
   return {
     capture,
     restore,
     repair,
-    update: ({ set, ...job }, signal) => {
-      const cachePath = set === undefined ? undefined : cachePathOf(set);
-      return flagged(signal, (flag) =>
-        standbys.run(NEVER, (thread) => thread.call('update', { job, cachePath, flag }, NEVER)),
-      );
-    },
+    update,
+    measureUpdate: (from, root, signal) =>
+      flagged(signal, (flag) =>
+        standbys.run(signal, (thread) => thread.call('measureUpdate', { from, root, flag }, NEVER)),
+      ),
+    updateChunks: (from, root, signal) => reader.stream('updateChunks', { from, root }, signal),
+    indexChunksOf: (root, signal) => reader.stream('indexChunksOf', root, signal),
     prewarm: async () => {
       const all = Array.from({ length: Math.min(restorers, PREWARMED_THREADS) }, () =>
         restores.run(NEVER, (thread) => thread.call('ready', undefined, NEVER)),
@@ -203,7 +222,9 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       ),
     close: async () => {
       await Promise.all(
-        [captures, restores, downloadRestores, largeChecks, standbys, comparisons, reader].map((one) => one.close()),
+        [captures, restores, downloadRestores, largeChecks, standbys, longUpdates, comparisons, reader].map((one) =>
+          one.close(),
+        ),
       );
     },
   };

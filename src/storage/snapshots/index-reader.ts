@@ -209,12 +209,14 @@ class OrderCheck {
     if (parent === undefined) throw broken(id, 'an entry without a parent directory');
     if (name <= parent.last) throw broken(id, 'names that are not in order');
     parent.last = name;
-    if (kind === 'same' && !staysInside(firstPathOf(entry))) throw broken(id, 'a hard link to a path outside the part');
     if (kind === 'directory') this.#open.push({ path, last: '' });
   }
 }
 
-function checkPath({ path, name, leaf }: Entry): void {
+function checkPath(entry: Entry): void {
+  const { kind, path, name, leaf } = entry;
+  if (kind === 'same' && !staysInside(firstPathOf(entry)))
+    throw broken(leaf.id, 'a hard link to a path outside the part');
   if (!staysInside(path)) throw broken(leaf.id, 'an invalid path');
   if (name.length > NAME_BYTES || path.length > PATH_BYTES) throw broken(leaf.id, 'a name that is too long');
 }

@@ -40,12 +40,26 @@ export function* chunksOf(
   id: ChunkId,
   than?: ChunkId,
 ): Generator<readonly ChunkId[], void, undefined> {
+  const seen = new Set<ChunkId>([id]);
+  const [leaves, formerLeaves] = yield* indexChunksOf(chunks, id, than, seen);
+  const known = new Set(formerLeaves.flatMap((leaf) => unlessMissing(() => contentsOf(chunks, leaf)) ?? []));
+  for (const leaf of leaves)
+    yield* batches(contentsOf(chunks, leaf).filter((below) => !known.has(below) && isNew(below, seen)));
+}
+
+const isNew = (id: ChunkId, seen: Set<ChunkId>): boolean => !seen.has(id) && seen.add(id) !== undefined;
+
+/** `chunksOf` without the content. Returns the leaves that only one of the two snapshots has. */
+export function* indexChunksOf(
+  chunks: ChunkLoader,
+  id: ChunkId,
+  than?: ChunkId,
+  seen = new Set<ChunkId>([id]),
+): Generator<readonly ChunkId[], [leaves: readonly ChunkId[], formerLeaves: readonly ChunkId[]], undefined> {
   yield [id];
-  if (id === than) return;
+  if (id === than) return [[], []];
   const root = readRoot(chunks, id);
   const former = than === undefined ? undefined : unlessMissing(() => readRoot(chunks, than));
-  const seen = new Set<ChunkId>([id]);
-  const isNew = (below: ChunkId): boolean => !seen.has(below) && seen.add(below) !== undefined;
   let above: readonly ChunkId[] = [];
   let formerAbove: readonly ChunkId[] = [];
   for (
@@ -55,13 +69,11 @@ export function* chunksOf(
   ) {
     const here = new Set(indexAt(chunks, root, level, above));
     const there = new Set(former && indexAt(chunks, former, level, formerAbove));
-    above = [...here].filter((below) => !there.has(below) && isNew(below));
+    above = [...here].filter((below) => !there.has(below) && isNew(below, seen));
     formerAbove = [...there].filter((below) => !here.has(below));
     yield* batches(above);
   }
-  const known = new Set(formerAbove.flatMap((leaf) => unlessMissing(() => contentsOf(chunks, leaf)) ?? []));
-  for (const leaf of above)
-    yield* batches(contentsOf(chunks, leaf).filter((below) => !known.has(below) && isNew(below)));
+  return [above, formerAbove];
 }
 
 const contentsOf = (chunks: ChunkLoader, leaf: ChunkId): ChunkId[] =>
@@ -83,8 +95,14 @@ function unlessMissing<T>(work: () => T): T | undefined {
   }
 }
 
-function* batches(ids: readonly ChunkId[]): Generator<readonly ChunkId[], void, undefined> {
-  for (let i = 0; i < ids.length; i += IDS_PER_BATCH) yield ids.slice(i, i + IDS_PER_BATCH);
+export function* batches(ids: Iterable<ChunkId>): Generator<readonly ChunkId[], void, undefined> {
+  let batch: ChunkId[] = [];
+  for (const id of ids) {
+    if (batch.push(id) < IDS_PER_BATCH) continue;
+    yield batch;
+    batch = [];
+  }
+  if (batch.length > 0) yield batch;
 }
 
 export function* list(chunks: ChunkLoader, id: ChunkId): Generator<readonly TreeFile[], void, undefined> {

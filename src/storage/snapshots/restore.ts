@@ -247,7 +247,7 @@ function* entries(chunks: ChunkLoader, part: Part): Generator<Entry, void, undef
   for (const leaf of cachedEntriesOf(chunks, part)) yield* leaf;
 }
 
-function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
+export function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
   return readRoot(chunks, job.root).parts.flatMap((part) => {
     const target = job.parts.find((p) => p.name === part.name);
     // The task may be configured to start without its saved layer.
@@ -371,17 +371,18 @@ class LargeFile {
   }
 }
 
-/** Sets owner, mode, extended attributes and times, in an order in which no step undoes an earlier one. */
+/** Sets owner, extended attributes, mode and times, in an order in which no step undoes an earlier one. */
 export function applyMetadata(entry: Entry, directory: number, name: string): void {
   const { mode, uid, gid, mtime, mtimeNs, xattrs } = entry;
   if (isRoot) setOwner(directory, name, uid, gid);
   if (entry.kind !== 'link') {
-    // Drops setuid and setgid if the owner cannot be set, or the program would run as this user instead of the recorded one.
-    setMode(directory, name, isRoot ? mode : mode & 0o1777);
-    for (let i = 0; i + 1 < xattrs.length; i += 2) {
+    // A user other than root can set `user.*` attributes only while the entry is writable, so the ACLs and the mode follow them.
+    for (let i = xattrs.length - (xattrs.length % 2) - 2; i >= 0; i -= 2) {
       const xattr = textOf(xattrs[i] as Uint8Array);
       if (isKeptXattr(xattr)) setXattr(directory, name, { name: xattr, value: xattrs[i + 1] as Uint8Array });
     }
+    // Drops setuid and setgid if the owner cannot be set, or the program would run as this user instead of the recorded one.
+    setMode(directory, name, isRoot ? mode : mode & 0o1777);
   }
   setTime(directory, name, mtime, mtimeNs);
 }

@@ -1,8 +1,17 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { LiveFindings } from '../../model/backup-checks.ts';
 import type { ChunkId } from '../../model/backups.ts';
+import { toTaskOrgError } from '../../model/errors.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { LiveRequest, TreeChange, TreeEntry, TreeFile, UpdateResult, WalkedPath } from '../../ports/data-trees.ts';
+import type {
+  LiveRequest,
+  TreeChange,
+  TreeEntry,
+  TreeFile,
+  UpdateResult,
+  UpdateSize,
+  WalkedPath,
+} from '../../ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
 import { type Chunker, chunkerFor } from '../chunks/chunker.ts';
 import { Moved, serve } from '../../adapters/worker/serve.ts';
@@ -18,9 +27,10 @@ import { withHighPriority } from './priority.ts';
 import { fill, finish, type RestoredTree, type RestoreJob, prepare, restoreCost } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
 import { recordRestored } from './restore-cache.ts';
-import { chunksOf, list, partsOf, read, walk } from './reading.ts';
+import { chunksOf, indexChunksOf, list, partsOf, read, walk } from './reading.ts';
 import { trimHeap } from './system-calls.ts';
-import { applyUpdate, planUpdate, type UpdateJob, type UpdatePlan } from './update.ts';
+import { applyUpdate } from './update.ts';
+import { measureUpdate, planUpdate, type UpdateJob, type UpdatePlan, updateChunks } from './update-plan.ts';
 
 /** Even a background update of up to this size gets a high priority: it cannot be cancelled, so a failover may wait for it. */
 const QUICK_UPDATE_BYTES = 256 * 1024 * 1024;
@@ -80,24 +90,46 @@ export class TreeWorkerMethods {
     if (cachePath !== undefined) recordRestored(cachePath, job, touchedAt);
   }
 
-  update({ job, cachePath, flag }: UpdateCall): UpdateResult {
+  update({ job, cachePath, flag, progress }: UpdateCall): UpdateResult {
+    const guard = guardOf(flag);
+    const mustFinish = job.isOnlyWay || job.isResumed;
     let plan: UpdatePlan;
     try {
       const size = this.sizeOf(job.root);
       const exceeds = (bytes: number, share: number): boolean =>
-        bytes > Math.max(QUICK_UPDATE_BYTES, share * restoreCost(size));
+        !mustFinish && bytes > Math.max(QUICK_UPDATE_BYTES, share * restoreCost(size));
       if (exceeds(size.sizeBytes - this.sizeOf(job.from).sizeBytes, REUSE_SHARE))
         return { refused: 'the data has grown too much', isMostlyNew: true };
-      plan = prioritized(job.background, () => planUpdate(job, this.#chunks, guardOf(flag)));
+      plan = prioritized(job.background, () => planUpdate(job, this.#chunks, guard));
       if (exceeds(plan.bytes, UPDATE_SHARE))
         return { refused: 'too much content differs', isMostlyNew: exceeds(plan.bytes, REUSE_SHARE) };
     } catch (error) {
+      if (mustFinish && ['aborted', 'disk_full'].includes(toTaskOrgError(error).code)) throw error;
       return { refused: String(error) };
     }
     const isSlow = job.background && plan.bytes > QUICK_UPDATE_BYTES;
-    const touchedAt = prioritized(isSlow, () => applyUpdate(plan, this.#chunks));
+    let written = 0;
+    const step = (bytes: number): void => {
+      if (mustFinish) guard();
+      written += bytes;
+      progress[0] = written;
+      progress[1] = Math.max(written, plan.bytes);
+    };
+    const touchedAt = prioritized(isSlow, () => applyUpdate(plan, this.#chunks, step));
     if (cachePath !== undefined) recordRestored(cachePath, job, touchedAt);
     return {};
+  }
+
+  measureUpdate({ from, root, flag }: Between & Pick<Share, 'flag'>): UpdateSize {
+    return measureUpdate(this.#chunks, from, root, guardOf(flag));
+  }
+
+  updateChunks({ from, root }: Between): Generator<readonly ChunkId[], void, undefined> {
+    return updateChunks(this.#chunks, from, root);
+  }
+
+  *indexChunksOf(root: ChunkId): Generator<readonly ChunkId[], void, undefined> {
+    yield* indexChunksOf(this.#chunks, root);
   }
 
   chunksOf({ root, than }: Compared): Generator<readonly ChunkId[], void, undefined> {
@@ -158,7 +190,11 @@ interface UpdateCall {
   readonly job: UpdateJob;
   readonly cachePath: string | undefined;
   readonly flag: Flag;
+  /** Shared memory that receives the bytes written, and their total. */
+  readonly progress: Float64Array;
 }
+
+type Between = Pick<UpdateJob, 'from' | 'root'>;
 
 interface Compared {
   readonly root: ChunkId;

@@ -1,206 +1,280 @@
-import { ftruncateSync, rmdirSync, unlinkSync } from 'node:fs';
-import type { ChunkId } from '../../model/backups.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { fsyncSync, ftruncateSync, mkdirSync, rmdirSync, unlinkSync } from 'node:fs';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import { type ChangedEntry, changedEntries, hasSameContent } from './changed-entries.ts';
-import { closing } from './closing.ts';
-import { compareNames, type FileRows } from './comparing.ts';
+import { type ChangedEntry, mayHaveUnchangedLinks } from './changed-entries.ts';
+import { closing, closingFd } from './closing.ts';
 import { Directories } from './directories.ts';
-import { LoadedChunks, partNamed, type Piece, piecesOf, readRoot, splitPath, targetOf } from './index-reader.ts';
-import { applyMetadata, cachingHashes, checkFreeSpace, type Load, type RestoreJob, writeAll } from './restore.ts';
+import { type Entry, firstPathOf, LoadedChunks, splitPath, targetOf } from './index-reader.ts';
+import { readerOf } from './read-at.ts';
+import { applyMetadata, cachingHashes, type Load, writeAll } from './restore.ts';
 import {
-  close,
   createFile,
+  dataAfter,
   type FileStat,
   flushFilesystem,
   makeDirectory,
   makeFifo,
+  makeHardLink,
   makeLink,
   makeWhiteout,
+  moveFile,
+  namesIn,
+  openFile,
   openForWriting,
   punchHole,
   removeXattr,
+  SystemError,
   setMode,
   setTime,
   statAt,
   xattrsOf,
 } from './system-calls.ts';
+import { childPath } from './tree-node.ts';
 import { isKeptXattr } from './tree.ts';
+import { claimMove, isInside, moveKeyOf, type PartPlan, type UpdatePlan, wholeBlocks } from './update-plan.ts';
 
-// Turns a restore of one snapshot into a restore of another, in place, touching only the entries that differ. As in restore.ts,
-// every directory is opened from its parent, nothing is written through a link, and a new name never replaces an existing one.
+// Turns directories that equal one snapshot into another, in passes over the entries that differ. Each pass gives the same result
+// from whatever an interrupted update has left; README.md has the argument. As in restore.ts, every directory is opened from its
+// parent, and nothing is written through a symbolic link.
 
-/** Limit on the changed entries of a part, which are kept in memory at about 1 KB each. */
-const MAX_CHANGES = 100_000;
 const OWNER_BITS = 0o700;
+const COPY_BYTES = 1024 * 1024;
 
-export interface UpdateJob extends Pick<RestoreJob, 'root' | 'parts' | 'background' | 'skipsOtherParts'> {
-  /** The snapshot that the directories hold now. */
-  readonly from: ChunkId;
-}
-
-/** A changed entry, or (without `was` and `is`) an unchanged directory that gains or loses a name. */
-interface Step extends ChangedEntry {
-  /** Before the update. Undefined for an added entry. */
-  readonly stat: FileStat | undefined;
-  /** The pieces to write, by offset. Undefined if the content stays. */
-  readonly writes: ReadonlyMap<number, Piece> | undefined;
-}
-
-export interface UpdatePlan {
-  readonly parts: readonly { readonly path: string; readonly steps: readonly Step[] }[];
-  readonly bytes: number;
-}
-
-const refused = (why: string): TaskOrgError => new TaskOrgError('refused', why);
-/** Whether the entry keeps its inode. */
-const isKept = ({ was, is }: ChangedEntry): boolean => was?.entry.kind === is?.entry.kind && is?.entry.kind !== 'link';
-
-/** Changes nothing. Throws if the update cannot be made in place. */
-export function planUpdate(job: UpdateJob, chunks: ChunkFiles, guard: () => void): UpdatePlan {
-  const partsOf = (root: ChunkId) =>
-    readRoot(chunks, root).parts.filter(
-      (part) => !job.skipsOtherParts || job.parts.some(({ name }) => name === part.name),
-    );
-  const [older, newer] = [partsOf(job.from), partsOf(job.root)];
-  if (new Set(newer.map(({ name }) => name)).size !== older.length) throw refused('the parts differ');
-  let bytes = 0;
-  const parts = newer.map((part) => {
-    const former = partNamed(older, part.name);
-    const path = job.parts.find(({ name }) => name === part.name)?.path;
-    if (former === undefined || path === undefined) throw refused('the parts differ');
-    const steps = stepsOf(changedEntries(chunks, former, part), path, guard);
-    const pieces = steps.flatMap(({ writes }) => [...(writes?.values() ?? [])]);
-    for (const chunk of new Set(pieces.map((piece) => piece.chunk)))
-      if (chunk !== undefined && !chunks.has(chunk)) throw refused('a chunk is missing');
-    for (const { chunk, length } of pieces) if (chunk !== undefined) bytes += length;
-    checkFreeSpace(path, bytes, steps.length);
-    return { path, steps };
-  });
-  return { parts, bytes };
-}
-
-/** In tree order. */
-function stepsOf(changes: Iterable<ChangedEntry>, partPath: string, guard: () => void): Step[] {
-  const steps = new Map<string, Step>();
-  closing(new Directories(partPath), (at) => {
-    for (const change of changes) {
-      guard();
-      const { path, was, is } = change;
-      if (steps.size >= MAX_CHANGES) throw refused('too many entries differ');
-      if (path === '' && !isKept(change)) throw refused('the root is no directory');
-      const stat = was && statOf(at, path);
-      if (was?.entry.kind === 'same' || is?.entry.kind === 'same' || (stat?.kind === 'file' && stat.links > 1))
-        throw refused('a hard link differs');
-      if (was !== undefined && !isAsRestored(was, stat)) throw refused('an entry has changed since its restore');
-      const [parent] = splitPath(path);
-      if (!isKept(change) && !steps.has(parent)) {
-        const unchanged = { was: undefined, is: undefined, writes: undefined };
-        steps.set(parent, { ...unchanged, path: parent, stat: statAt(at.fd(parent), '') });
-      }
-      steps.set(path, { ...change, stat, writes: writesOf(change) });
-    }
-  });
-  return [...steps.values()].sort((a, b) => compareNames(a.path, b.path));
-}
-
-function statOf(at: Directories, path: string): FileStat | undefined {
-  const [directory, name] = splitPath(path);
-  return statAt(at.fd(directory), name);
-}
-
-const isAsRestored = ({ entry }: FileRows, stat: FileStat | undefined): boolean =>
-  stat?.kind === entry.kind &&
-  (stat.kind !== 'file' || (stat.size === entry.size && stat.mtime === entry.mtime && stat.mtimeNs === entry.mtimeNs));
-
-function writesOf({ was, is }: ChangedEntry): Step['writes'] {
-  if (is?.entry.kind !== 'file' || (was !== undefined && hasSameContent(was.entry, is.entry))) return undefined;
-  const before = was?.entry.kind === 'file' ? piecesByOffset(was) : undefined;
-  const writes = piecesByOffset(is);
-  for (const [offset, { chunk, from, length }] of writes) {
-    const old = before?.get(offset);
-    // A new file starts as one hole.
-    const isOnDisk = before ? old?.length === length && old.chunk === chunk && old.from === from : chunk === undefined;
-    if (isOnDisk) writes.delete(offset);
-  }
-  return writes;
-}
-
-function piecesByOffset({ entry, rows }: FileRows): Map<number, Piece> {
-  const pieces = new Map<number, Piece>();
-  let offset = 0;
-  for (const piece of rows.flatMap((row) => [...piecesOf(row)])) {
-    pieces.set(offset, piece);
-    offset += piece.length;
-  }
-  if (offset !== entry.size) throw refused('some pieces of a changed file are in a shared leaf');
-  return pieces;
-}
-
-/** Durable when it returns. Returns `touchedAt`, as `finish` does. */
-export function applyUpdate(plan: UpdatePlan, chunks: ChunkFiles): number {
+/** `step` is called between steps with the bytes just written, and throws to stop. Returns `touchedAt`, as `finish` does. */
+export function applyUpdate({ job, parts }: UpdatePlan, chunks: ChunkFiles, step: (bytes: number) => void): number {
   const load = cachingHashes(new LoadedChunks(chunks), chunks);
-  let touchedAt = Date.now();
-  for (const { path, steps } of plan.parts) {
-    if (steps.length === 0) continue;
+  // No snapshot can contain a name that is made of its own id.
+  const staging = `.task-org-update-${job.from.slice(-16)}-${job.root.slice(-16)}`;
+  // All parts release their space before any takes more.
+  for (const pass of ['release', 'fill'] as const)
+    for (const part of parts) {
+      mkdirSync(part.path, { recursive: true, mode: OWNER_BITS });
+      closing(new PartUpdate(part, staging, load, step), (update) => update[pass]());
+    }
+  const touchedAt = Date.now();
+  const flushed = new Set<number | undefined>();
+  for (const { path } of parts)
     closing(new Directories(path), (at) => {
-      const each = (ordered: readonly Step[], work: (step: Step, directory: number, name: string) => void): void => {
-        for (const step of ordered) {
-          const [directory, name] = splitPath(step.path);
-          work(step, at.fd(directory), name);
-        }
-      };
-      const existing = steps.filter(({ stat }) => stat !== undefined);
-      each(existing, ({ stat }, directory, name) => {
-        if (stat?.kind !== 'link') setMode(directory, name || '.', (stat as FileStat).mode | OWNER_BITS);
-      });
-      each(existing.filter((step) => !isKept(step)).reverse(), remove);
-      const remaining = steps.filter(({ was, is }) => was === undefined || is !== undefined);
-      each(remaining, (step, directory, name) => write(step, directory, name, load));
-      // Children first, because a directory's mode may forbid access to them.
-      each(remaining.reverse(), (step, directory, name) => setMetadata(step, directory, name || '.'));
-      touchedAt = Date.now();
-      flushFilesystem(at.fd(''));
+      const device = statAt(at.fd(''), '')?.device;
+      if (!flushed.has(device)) flushFilesystem(at.fd(''));
+      flushed.add(device);
     });
-  }
   return touchedAt;
 }
 
-function remove({ stat }: Step, directory: number, name: string): void {
-  const path = Buffer.from(`/proc/self/fd/${directory}/${name}`, 'latin1');
-  if (stat?.kind === 'directory') rmdirSync(path);
-  else unlinkSync(path);
+/** Lets a user other than root change the entry. The last pass over it sets its mode again. */
+function unlock(directory: number, name: string, stat: FileStat | undefined = statAt(directory, name)): void {
+  if ((stat?.kind === 'file' || stat?.kind === 'directory') && (stat.mode & OWNER_BITS) !== OWNER_BITS)
+    setMode(directory, name, stat.mode | OWNER_BITS);
 }
 
-function write(step: Step, directory: number, name: string, load: Load): void {
-  const entry = step.is?.entry;
-  if (entry === undefined) return;
-  if (!isKept(step)) {
-    if (entry.kind === 'directory') makeDirectory(directory, name);
-    else if (entry.kind === 'link') makeLink(directory, name, targetOf(entry));
-    else if (entry.kind === 'fifo') makeFifo(directory, name);
-    else if (entry.kind === 'whiteout') makeWhiteout(directory, name);
+const stagedName = ({ digestOrTarget, size }: Entry, count: number): string =>
+  `${Buffer.from(digestOrTarget).toString('hex')}-${size}-${count}`;
+
+class PartUpdate {
+  readonly #plan: PartPlan;
+  /** A directory at the top of the part, for files that are being moved. */
+  readonly #staging: string;
+  readonly #load: Load;
+  readonly #step: (bytes: number) => void;
+  readonly #at: Directories;
+  /** For the second path of a move or a hard link. */
+  readonly #other: Directories;
+
+  constructor(plan: PartPlan, staging: string, load: Load, step: (bytes: number) => void) {
+    this.#plan = plan;
+    this.#staging = staging;
+    this.#load = load;
+    this.#step = step;
+    this.#at = new Directories(plan.path, (directory, name) => {
+      const stat = statAt(directory, name);
+      if (stat?.kind === 'directory') unlock(directory, name, stat);
+    });
+    this.#other = new Directories(plan.path);
   }
-  if (step.writes === undefined) return;
-  const fd = isKept(step) ? openForWriting(directory, name) : createFile(directory, name);
-  try {
-    ftruncateSync(fd, entry.size);
-    for (const [offset, { chunk, from, length }] of step.writes)
-      if (chunk === undefined) punchHole(fd, offset, length);
-      else writeAll(fd, load(chunk, from, length), offset);
-  } finally {
-    close(fd);
+
+  release(): void {
+    unlock(this.#at.fd(''), '.');
+    this.#remove(this.#staging);
+    if (this.#plan.wanted.size > 0) this.#each((change) => this.#stage(change));
+    this.#each((change) => this.#clear(change));
+    this.#each((change) => this.#shrink(change));
+  }
+
+  fill(): void {
+    this.#each((change) => this.#write(change));
+    this.#remove(this.#staging);
+    /** The directories down to the current entry. Each is finished after its children, as its mode may forbid access to them. */
+    const open: { readonly path: string; readonly is?: Entry }[] = [];
+    const leaveFor = (path: string | undefined): void => {
+      for (let top = open.at(-1); top && (path === undefined || !isInside(path, top.path)); top = open.at(-1)) {
+        this.#finishDirectory(top.path, top.is);
+        open.pop();
+      }
+    };
+    this.#each(({ path, is }) => {
+      leaveFor(path);
+      const depth = open.length;
+      for (let above = path; above !== (open[depth - 1]?.path ?? ''); ) {
+        [above] = splitPath(above);
+        if (above !== open[depth - 1]?.path) open.splice(depth, 0, { path: above });
+      }
+      if (is?.kind === 'directory') open.push({ path, is });
+    });
+    leaveFor(undefined);
+  }
+
+  close(): void {
+    this.#at.close();
+    this.#other.close();
+  }
+
+  #each(work: (change: ChangedEntry) => void): void {
+    for (const change of this.#plan.changes) {
+      this.#step(0);
+      work(change);
+    }
+  }
+
+  #stat(path: string): FileStat | undefined {
+    const [directory, name] = splitPath(path);
+    const fd = this.#at.existing(directory);
+    return fd === undefined ? undefined : statAt(fd, name);
+  }
+
+  #stagingFd(): number {
+    if (this.#other.existing(this.#staging) === undefined) makeDirectory(this.#other.fd(''), this.#staging);
+    return this.#other.fd(this.#staging);
+  }
+
+  /** Sets a file aside if its content is wanted under another name. */
+  #stage(change: ChangedEntry): void {
+    const count = claimMove(change, this.#plan.wanted);
+    if (count === 0) return;
+    const was = change.was as Entry;
+    try {
+      moveFile(this.#at.fd(was.directory), was.name, this.#stagingFd(), stagedName(was, count));
+    } catch (error) {
+      // Without room for the name, the file is removed and written again.
+      if (!(error instanceof SystemError && error.code === 'ENOSPC')) throw error;
+    }
+  }
+
+  /** Moves a staged file with this content into place, if there is one that has no other name. */
+  #unstage(is: Entry): boolean {
+    const [key, { wanted }] = [moveKeyOf(is) ?? -1, this.#plan];
+    const staging = wanted.has(key) ? this.#other.existing(this.#staging) : undefined;
+    if (staging === undefined) return false;
+    const count = (wanted.get(key) as number) + 1;
+    wanted.set(key, count);
+    if (statAt(staging, stagedName(is, count))?.links !== 1) return false;
+    moveFile(staging, stagedName(is, count), this.#at.fd(is.directory), is.name);
+    return true;
+  }
+
+  /** Removes whatever has the name, unless it can become the new entry. */
+  #clear({ path, was, is, isKept }: ChangedEntry): void {
+    const stat = this.#stat(path);
+    if (stat === undefined || (stat.kind === 'directory' && is?.kind === 'directory')) return;
+    const isKeptFile = isKept && is?.kind === 'file' && stat.kind === 'file';
+    if (!isKeptFile || stat.size < Math.min(is.size, (was as Entry).size)) this.#remove(path);
+  }
+
+  /** With everything below it, but never what is mounted there. The part's own directory is only emptied. */
+  #remove(path: string): void {
+    const stat = this.#stat(path);
+    if (stat === undefined) return;
+    const [directory, name] = splitPath(path);
+    if (stat.kind === 'directory' && stat.device === statAt(this.#at.fd(directory), '')?.device)
+      for (const child of namesIn(this.#at.fd(path))) this.#remove(childPath(path, child));
+    if (path === '') return;
+    this.#step(0);
+    const remove = stat.kind === 'directory' ? rmdirSync : unlinkSync;
+    remove(Buffer.from(`/proc/self/fd/${this.#at.fd(directory)}/${name}`, 'latin1'));
+  }
+
+  /** Gives a kept file its new size and holes. By now, it has lost all its names that are in the difference. */
+  #shrink(change: ChangedEntry): void {
+    const { path, was, is, isKept } = change;
+    const stat = isKept ? this.#stat(path) : undefined;
+    if (is?.kind !== 'file' || stat === undefined) return;
+    if (stat.links > 1 && !mayHaveUnchangedLinks(was as Entry, is)) this.#unshare(is, stat.size);
+    const directory = this.#at.fd(is.directory);
+    unlock(directory, is.name);
+    closingFd(openForWriting(directory, is.name), (fd) => {
+      for (const { chunk, offset, length } of this.#plan.changes.piecesToWrite(change)) {
+        // A hole frees only whole blocks, also at the end of the file.
+        const end = offset + length === is.size ? wholeBlocks(is.size) : offset + length;
+        if (chunk === undefined) punchHole(fd, offset, end - offset);
+      }
+      ftruncateSync(fd, is.size);
+    });
+  }
+
+  /** Replaces a file by a copy, because it has a name outside the part. The copy is flushed, as a resumed update relies on it. */
+  #unshare({ directory, name }: Entry, size: number): void {
+    const buffer = Buffer.allocUnsafe(COPY_BYTES);
+    closingFd(openFile(this.#at.fd(directory), name) as number, (source) =>
+      closingFd(createFile(this.#stagingFd(), 'copy'), (copy) => {
+        for (let data = dataAfter(source, 0); data !== undefined && data.start < size; ) {
+          const read = readerOf(source)(buffer.subarray(0, Math.min(COPY_BYTES, data.end - data.start)), data.start);
+          writeAll(copy, buffer.subarray(0, read), data.start);
+          this.#step(0);
+          data = dataAfter(source, data.start + read);
+        }
+        ftruncateSync(copy, size);
+        fsyncSync(copy);
+      }),
+    );
+    moveFile(this.#stagingFd(), 'copy', this.#at.fd(directory), name);
+  }
+
+  #write(change: ChangedEntry): void {
+    const { path, is } = change;
+    if (is === undefined || path === '') return;
+    const exists = this.#stat(path) !== undefined;
+    const [directory, { name }] = [this.#at.fd(is.directory), is];
+    if (is.kind === 'directory') return void (exists || makeDirectory(directory, name));
+    if (is.kind === 'same') {
+      // The file's first name comes earlier in tree order.
+      const [firstDirectory, firstName] = splitPath(firstPathOf(is));
+      return void makeHardLink(this.#other.fd(firstDirectory), firstName, directory, name);
+    }
+    if (is.kind === 'link') makeLink(directory, name, targetOf(is));
+    else if (is.kind === 'fifo') makeFifo(directory, name);
+    else if (is.kind === 'whiteout') makeWhiteout(directory, name);
+    else if (!change.isKept && this.#unstage(is)) unlock(directory, name);
+    else
+      closingFd(exists ? openForWriting(directory, name) : createFile(directory, name), (fd) => {
+        if (!exists) ftruncateSync(fd, is.size);
+        for (const { chunk, from, length, offset } of this.#plan.changes.piecesToWrite({ ...change, isKept: exists })) {
+          if (chunk === undefined) continue;
+          writeAll(fd, this.#load(chunk, from, length), offset);
+          this.#step(length);
+        }
+      });
+    replaceMetadata(is, directory, name);
+  }
+
+  /** Without `is`, the directory is only above a change. Its former mode and time come from the index, not from the disk. */
+  #finishDirectory(path: string, is: Entry | undefined): void {
+    const stat = this.#stat(path);
+    const entry = stat?.kind === 'directory' ? (is ?? this.#plan.changes.newer.directoryAt(path)) : undefined;
+    if (stat === undefined || entry === undefined) return;
+    const [directory, name] = [this.#at.fd(entry.directory), entry.name || '.'];
+    if (is !== undefined) {
+      unlock(directory, name, stat);
+      replaceMetadata(is, directory, name);
+      return;
+    }
+    const { mtime, mtimeNs } = entry;
+    if (stat.mtime !== mtime || stat.mtimeNs !== mtimeNs) setTime(directory, name, mtime, mtimeNs);
+    const mode = (stat.mode & ~OWNER_BITS) | (entry.mode & OWNER_BITS);
+    if (mode !== stat.mode) setMode(directory, name, mode);
   }
 }
 
-function setMetadata({ is, stat }: Step, directory: number, name: string): void {
-  if (is === undefined) {
-    const { mode, mtime, mtimeNs } = stat as FileStat;
-    setMode(directory, name, mode);
-    setTime(directory, name, mtime, mtimeNs);
-    return;
-  }
+function replaceMetadata(entry: Entry, directory: number, name: string): void {
   // The entry may have attributes of the earlier snapshot, or have inherited its directory's default ACL.
   for (const xattr of xattrsOf(directory, name, isKeptXattr)) removeXattr(directory, name, xattr.name);
-  applyMetadata(is.entry, directory, name);
+  applyMetadata(entry, directory, name);
 }

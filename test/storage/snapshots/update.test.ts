@@ -5,7 +5,7 @@ import { afterAll, expect, it } from 'vitest';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
 import { close, openDirectory, removeXattr, setXattr } from '../../../src/storage/snapshots/system-calls.ts';
-import { planUpdate } from '../../../src/storage/snapshots/update.ts';
+import { planUpdate } from '../../../src/storage/snapshots/update-plan.ts';
 import { anyTree, bytesOf, makeTree } from '../../fixtures/random-trees.ts';
 import { rot, unnoticed } from '../../fixtures/rot.ts';
 import { chunksIn, describeTree, never, treesForTest } from '../../fixtures/trees.ts';
@@ -33,13 +33,9 @@ function sample(source: string): void {
   for (const name of ['dir/a', 'dir/b', 'c']) fs.writeFileSync(join(source, name), name);
 }
 
-it('turns any tree without hard links into any other', async () => {
+it('turns any tree into any other', async () => {
   await fc.assert(
-    fc.asyncProperty(anyTree, anyTree, fc.nat(100), async (some, others, share) => {
-      const [before, added] = [some, others].map((tree) => tree.filter(({ kind }) => kind !== 'hard')) as [
-        typeof some,
-        typeof some,
-      ];
+    fc.asyncProperty(anyTree, anyTree, fc.nat(100), async (before, added, share) => {
       const { copy, update } = await restored((source) => makeTree(source, before));
       const next = fs.mkdtempSync(join(dir, 'source-'));
       makeTree(next, [...before.filter((_, i) => (i * 37) % 100 < share), ...added.slice(0, 10)]);
@@ -86,15 +82,22 @@ it('reads and touches only what differs', async () => {
   const counting = { has: (id: ChunkId) => chunks.has(id), load: (id: ChunkId) => ++loads && chunks.load(id) };
   const plan = planUpdate(job, counting as unknown as typeof chunks, () => {});
   chunks.close();
-  expect(plan.parts.flatMap(({ steps }) => steps.map(({ path }) => path))).toEqual(['file1000']);
+  expect(plan.parts.flatMap(({ changes }) => [...changes].map(({ path }) => path))).toEqual(['file1000']);
   // Two roots and two leaves.
   expect(loads).toBe(4);
 });
 
 it.each<[string, (source: string, copy: string) => AbortSignal | undefined]>([
-  ['hard link', (source) => void fs.linkSync(join(source, 'c'), join(source, 'd'))],
-  ['hard link', (_, copy) => void fs.linkSync(join(copy, 'c'), `${copy}-outside`)],
   ['changed since its restore', (_, copy) => void fs.writeFileSync(join(copy, 'c'), 'by hand')],
+  ['changed since its restore', (_, copy) => void fs.writeFileSync(join(copy, 'a'), 'by hand')],
+  [
+    'in no snapshot',
+    (source, copy) => {
+      fs.rmSync(join(source, 'dir'), { recursive: true });
+      fs.writeFileSync(join(copy, 'dir/new'), 'by hand');
+      return undefined;
+    },
+  ],
   ['cancelled', () => AbortSignal.abort()],
 ])('changes nothing if it refuses: %s', async (why, change) => {
   const { source, copy, from, update } = await restored(sample);
