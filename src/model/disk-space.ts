@@ -30,6 +30,9 @@ export const defaultKeepFreeBytes = ({ blocks, bsize }: Pick<DiskSpace, 'blocks'
 /** With less free space, the file system is full. */
 export const lowBytesOf = ({ blocks, bsize }: DiskSpace): number => Math.min(LOW_BYTES, LOW_SHARE * blocks * bsize);
 
+/** The copy of a replicated volume does not grow into this much free space, which the peer's own records need. */
+export const copyReserveOf = ({ blocks, bsize }: DiskSpace): number => Math.min(LOW_BYTES, 0.05 * blocks * bsize);
+
 /** What the file system has run out of. */
 export function shortageOf(disk: DiskSpace, wasFull = false): 'space' | 'inodes' | undefined {
   const factor = wasFull ? RECOVERY_FACTOR : 1;

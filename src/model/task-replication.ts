@@ -15,6 +15,14 @@ export const MAX_VOLUME_BYTES = 8 * 1024 ** 4;
 /** A file system may be this much smaller than was asked: its last block group is left out if it would be too small. */
 export const SIZE_SLACK_BYTES = 16 * 1024 ** 2;
 
+export const BYTES_PER_INODE = 16_384;
+
+/** About what a new file system of this size has left for files, after its inode tables, its journal and the kernel's reserve. */
+export function usableBytesOf(sizeBytes: number): number {
+  const journalBytes = Math.min(128 * 1024 ** 2, Math.max(sizeBytes / 32, sizeBytes < 2 ** 27 ? 2 ** 22 : 2 ** 24));
+  return Math.floor(sizeBytes * 0.983 - journalBytes - Math.min(sizeBytes / 50, 2 ** 24));
+}
+
 export const ReplicationPolicy = Closed({
   /** Machines that hold the volumes, including the one that runs the task. */
   copies: Type.Integer({ minimum: 2, maximum: MAX_COPIES }),

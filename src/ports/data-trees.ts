@@ -30,9 +30,14 @@ export interface DataTrees {
    */
   update(request: UpdateRequest, signal: AbortSignal): Promise<UpdateResult>;
   /** What an update of all parts costs. Reads only index chunks, and of the leaves only those of the entries that differ. */
-  measureUpdate(from: ChunkId, root: ChunkId, signal: AbortSignal): Promise<UpdateSize>;
+  measureUpdate(from: ChunkId | undefined, root: ChunkId, signal: AbortSignal): Promise<UpdateSize>;
   /** The content chunks that an update needs, also those of moved files, which a resumed one writes. An id may occur twice. */
   updateChunks(from: ChunkId, root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
+  /**
+   * Lets the next capture of `set` skip the files that are not changed from now on, as after a restore. The caller knows that the
+   * directories equal `root`, and that nothing writes there yet.
+   */
+  markUnchanged(set: string, root: ChunkId, parts: readonly DataPart[], signal: AbortSignal): Promise<void>;
   /** Like `chunksOf`, without the content chunks. */
   indexChunksOf(root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
   /**

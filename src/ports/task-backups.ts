@@ -1,5 +1,6 @@
 import type { ChunkId, DataSetId } from '../model/backups.ts';
 import type { NodeId, WallMs } from '../model/ids.ts';
+import type { FreeSpace, RestoreNeeds, RestoreQuestion } from '../model/restore-needs.ts';
 
 export interface LastBackup {
   /** Everything written before this time is in the newest backup. Null until the first backup run. */
@@ -24,6 +25,11 @@ export interface TaskBackups {
   saveStopped(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
   /** Whether the holders know that the newest backup was taken after the slot's last replica had stopped on `ranLast`. */
   isFinal(set: DataSetId, ranLast: NodeId): Promise<boolean>;
+  /** Reads and sends a running replica's changes, but records no backup. This and the next two need records version 13. */
+  backUpAhead(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
+  /** What a restore would write on that machine. */
+  measureRestore(question: RestoreQuestion, on: NodeId, signal: AbortSignal): Promise<RestoreNeeds>;
+  freeSpace(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<FreeSpace>;
   /** Restores the newest backup on that machine in advance of a replica's start. Throws if the restore fails. */
   prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
 }

@@ -15,7 +15,10 @@ import { hasMarker, markerOf, needsMarker, renewMarker } from './volume-markers.
 
 // `data/SET.json`: what is known of a slot's data on this disk. `data/aside/ID.json`: data that was moved out of the way.
 
-/** Version 1 has no `version`, `markers`, `markerPlaces`, `sequence` or `unflushed`. Its readers ignore these fields. */
+/**
+ * Version 1 has no `version`, `markers`, `markerPlaces`, `sequence` or `unflushed`. Its readers ignore these fields. Releases before
+ * 0.7.0 ignore `updatingTo`, and take the files for an incomplete restore.
+ */
 const STAMP_VERSION = 2;
 
 const Parts = Type.Array(Type.Object({ name: Type.String(), path: Type.String() }));
@@ -32,6 +35,7 @@ const Stamp = Type.Object({
   recorded: Type.Optional(Type.Literal(true)),
   sequence: Type.Optional(Type.Integer({ minimum: 0 })),
   unflushed: Type.Optional(Type.Literal(true)),
+  updatingTo: Type.Optional(Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 }))),
 });
 const Aside = Type.Object({
   stamp: Stamp,

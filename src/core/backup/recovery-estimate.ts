@@ -97,6 +97,24 @@ function restoreMs(sizeBytes: number, files: number, { verified, drilled }: Meas
   return (sizeBytes / trial.sizeBytes) * trial.ms;
 }
 
+/** The stop, the last backup and the commit of a restore, apart from the files that the backup examines. */
+const STOP = { ms: 2_000, filesPerMs: 50 } as const;
+const UNMEASURED_START_MS = 2_000;
+
+/** How long a task with `files` files is down for a restore that writes that much. A replicated volume sends each write. */
+export function restoreDowntimeMs(
+  { writeBytes, entries }: { readonly writeBytes: number; readonly entries: number },
+  {
+    files,
+    isReplicated,
+    startUp,
+  }: { readonly files: number; readonly isReplicated: boolean } & Pick<Measured, 'startUp'>,
+): number {
+  const writeMs =
+    writeBytes / (isReplicated ? NETWORK_BYTES_PER_MS : RESTORE.bytesPerMs) + entries / RESTORE.filesPerMs;
+  return Math.round(STOP.ms + files / STOP.filesPerMs + writeMs + (startUp?.ms ?? UNMEASURED_START_MS));
+}
+
 /** What the scrub of a standby of `sizeBytes` read, which excludes holes, and how long the disk took for it. */
 export interface Scrub {
   readonly sizeBytes: number;

@@ -46,6 +46,8 @@ export interface LocalStamp extends DataStamp {
   readonly sequence?: number;
   /** The disk failed to store data that a snapshot holds. Only a restore clears it. */
   readonly unflushed?: true;
+  /** With `partial`: the files are being changed from `root` to this backup, and only those that differ between the two can be wrong. */
+  readonly updatingTo?: ChunkId;
 }
 
 type SlotGenerations = Pick<SlotRecord, 'generation' | 'grewFrom'>;

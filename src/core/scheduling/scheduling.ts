@@ -181,7 +181,7 @@ const DATA_WORDS = {
 
 function dataScore({ data }: PlacementRequest, node: NodeId): DataScore {
   if (data === undefined || (data.ranLast === undefined && data.holders.length === 0)) return 'none';
-  if (data.ranLast === node) return 'ready';
+  if (data.ranLast === node || data.inPlace?.includes(node)) return 'ready';
   if (data.ahead === node) return 'ahead';
   return data.holders.includes(node) ? 'held' : 'elsewhere';
 }
@@ -249,7 +249,8 @@ function scoreOf({ request, spec, image, need }: Prepared, { candidate, images, 
     slowDisk: hasSlowDisk(request, candidate) ? 1 : 0,
     ofTask: candidate.replicasOf.get(request.taskId) ?? 0,
     data,
-    isInSync: request.inSync !== undefined,
+    isInSync:
+      request.inSync !== undefined || (spec.replication !== undefined && data === 'ready' && !!request.data?.inPlace),
     leavesFiles: request.data?.replacedOn === candidate.id ? 0 : 1,
     standbyPercent: candidate.standbys ? standbyPercent(candidate, dataSetOf(spec.name, request.slot)) : 0,
     ofStack: candidate.replicasOf.get(stackKey(spec) ?? '') ?? 0,

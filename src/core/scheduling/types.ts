@@ -102,6 +102,8 @@ export interface DataPlaces {
   readonly ahead?: NodeId;
   /** The machine that ran the slot until an operator replaced its data. Most of its files are usually still right. */
   readonly replacedOn?: NodeId | undefined;
+  /** The machines that can restore the backup which an operator chose by changing only what differs. */
+  readonly inPlace?: readonly NodeId[];
   /** Of the newest backup. */
   readonly sizeBytes?: number;
 }

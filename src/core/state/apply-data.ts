@@ -28,6 +28,7 @@ import { seedsOfFeatures } from './descriptors.ts';
 import { epochIdOf } from './epoch-id.ts';
 import { peerName } from './peer-name.ts';
 import { isOpenProvisional } from './provisional.ts';
+import { backupsBeingRestored } from './replacement-record.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import { taskNamed } from './task-named.ts';
 import type { Change, ClusterState, CommandOf, TaskSlot } from './types.ts';
@@ -213,7 +214,10 @@ function addNewest(
   // A `shrunk` hold is dropped: the data has returned to the held state, so it is no longer smaller.
   const kept = { ...(pinned && { pinned }), ...(held?.cause === 'mismatch' && { held }) };
   const all = [...others.backups, { ...backup, ...kept }];
-  putDataSet(change, { ...others, backups: keep === undefined ? all : retained(all, keep) });
+  putDataSet(change, {
+    ...others,
+    backups: keep === undefined ? all : retained(all, keep, backupsBeingRestored(change.state)),
+  });
   return OK;
 }
 

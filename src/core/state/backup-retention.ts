@@ -1,4 +1,4 @@
-import type { BackupRecord, DataSetRecord } from '../../model/backups.ts';
+import type { BackupRecord, ChunkId, DataSetRecord } from '../../model/backups.ts';
 import { TIER_NAMES, type TierName } from '../../model/retention.ts';
 import type { BackupPolicy } from '../../model/task-spec.ts';
 
@@ -17,13 +17,17 @@ export const periodOf =
   (at: number): number =>
     Math.floor((at - FIRST_MONDAY_MS) / PERIOD_MS[name]);
 
-/** The backups that a policy keeps, oldest first like `backups`. Pinned and held ones are kept in addition, and the newest always is. */
-export function retained(backups: readonly BackupRecord[], { keep, tiers }: Retention): BackupRecord[] {
+/** The backups that a policy keeps, oldest first like `backups`. Pinned, held and `needed` ones are kept in addition, and the newest always is. */
+export function retained(
+  backups: readonly BackupRecord[],
+  { keep, tiers }: Retention,
+  needed: readonly ChunkId[] = [],
+): BackupRecord[] {
   const automatic = backups.filter((backup) => !backup.pinned);
   const kept = new Set(automatic.slice(-keep));
   if (tiers !== undefined)
     for (const name of TIER_NAMES) for (const backup of tier(automatic, periodOf(name), tiers[name])) kept.add(backup);
-  return backups.filter((backup) => backup.pinned || backup.held || kept.has(backup));
+  return backups.filter((backup) => backup.pinned || backup.held || kept.has(backup) || needed.includes(backup.root));
 }
 
 /**

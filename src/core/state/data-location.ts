@@ -1,4 +1,5 @@
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { MEMBER_VOLUMES, unprotectedPaths } from '../../model/image-volumes.ts';
@@ -9,7 +10,7 @@ import type { DataPlaces } from '../scheduling/types.ts';
 import { lastHolder } from './apply-slots.ts';
 import { groupOwner } from './groups.ts';
 import { pinningPaths } from './host-pins.ts';
-import { activeVolume, replicatedVolumes } from './replicated-volumes.ts';
+import { activeVolume, IN_PLACE_VERSION, replicatedVolumes, reusableVolume } from './replicated-volumes.ts';
 import type { ClusterState } from './types.ts';
 
 // Finds where a slot's data is, and so where it may start. Reads only the records; the caller checks liveness.
@@ -59,14 +60,15 @@ export function dataLocation(
   const { name, group, backup, volumes } = task.spec;
   if (backup !== undefined) {
     const stored = dataSetLocation(state, dataSetOf(name, slot?.slot ?? 0));
-    return { ...stored, leftBehind: NO_PATHS, places: slot && placesOf(task, slot, stored.newest) };
+    return { ...stored, leftBehind: NO_PATHS, places: slot && placesOf(state, task, slot, stored.newest) };
   }
   if (group !== undefined) {
     const set = dataSetOf(group, 0);
     const stored = dataSetLocation(state, set);
     if (stored.kind === 'replicated') return { ...stored, isShared: true, leftBehind: NO_PATHS, places: undefined };
     // The volume will be filled again from the backup that an operator has chosen.
-    if (replicatedVolumes.get(state, set)?.active !== undefined) return NO_DATA;
+    const { active, base } = replicatedVolumes.get(state, set) ?? {};
+    if (active !== undefined || base !== undefined) return NO_DATA;
     const owner = groupOwner(state, task.spec)?.spec;
     if (owner?.backup !== undefined && owner.volumes.some((volume) => volume.name === MEMBER_VOLUMES)) return NO_DATA;
   }
@@ -85,8 +87,15 @@ export function dataSetLocation(state: ClusterState, set: DataSetId): InBackup |
   return { kind: 'replicated', newest, inSync, intact, isShared: false };
 }
 
-function placesOf(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | undefined): DataPlaces {
+function placesOf(
+  state: ClusterState,
+  task: TaskRecord,
+  slot: SlotRecord,
+  newest: BackupRecord | undefined,
+): DataPlaces {
+  const inPlace = newest?.chosen && restoresInPlaceOn(state, task, slot);
   const places = {
+    ...(inPlace && { inPlace }),
     ranLast: ranLast(task, slot, newest),
     holders: newest?.holders ?? [],
     sizeBytes: newest?.sizeBytes ?? 0,
@@ -95,6 +104,13 @@ function placesOf(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | und
   // The slot moved and has not been backed up since, so its previous machine still has the data restored.
   const hasMoved = newest !== undefined && !newest.chosen && newest.source !== places.ranLast;
   return hasMoved ? { ...places, ahead: newest.source } : places;
+}
+
+/** The machines that have the data which an operator has replaced. */
+function restoresInPlaceOn(state: ClusterState, task: TaskRecord, slot: SlotRecord): readonly NodeId[] | undefined {
+  if (task.spec.replication !== undefined) return reusableVolume(state, dataSetOf(task.spec.name, slot.slot))?.inSync;
+  const last = clusterSupports(state, IN_PLACE_VERSION) ? lastHolder(task, slot) : undefined;
+  return last && [last];
 }
 
 /** The machine whose data is usable as it is: it ran the last generation, and no operator chose other data. */

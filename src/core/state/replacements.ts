@@ -1,10 +1,10 @@
-import { type Static, Type } from 'typebox';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import type { TaskId } from '../../model/ids.ts';
-import { Closed, NodeIdSchema, ReplacementId, Str, TaskIdSchema } from '../../model/record-schemas.ts';
+import { Closed, ReplacementId } from '../../model/record-schemas.ts';
 import { taskDesire } from './apply-tasks.ts';
 import { addEvent } from './change.ts';
-import { defineCommand, defineRecord } from './descriptors.ts';
+import { defineCommand } from './descriptors.ts';
+import { keeps, kind, REPLACEMENT_VERSION, type Replacement, replacements, Tasks, What } from './replacement-record.ts';
 import { OK, refused } from './results.ts';
 import type { Change, ClusterState, Operation } from './types.ts';
 import type { OperationKind } from '../../model/operations.ts';
@@ -13,34 +13,9 @@ import type { OperationKind } from '../../model/operations.ts';
 // master restart the tasks, and refuses a commit that arrives after they have run again. See README.md for the
 // argument.
 
-export const REPLACEMENT_VERSION = 11;
+export { REPLACEMENT_VERSION, type ReplacementKind, replacements } from './replacement-record.ts';
+
 const MAX_REPLACEMENTS = 256;
-const Tasks = Type.Array(TaskIdSchema, { maxItems: 512 });
-const What = Str(256);
-const Kind = Type.Enum(['update', 'rollout', 'restore', 'import', 'eject']);
-export type ReplacementKind = Static<typeof Kind>;
-/** The operation that it is, or is a part of. Since version 12. */
-const kind = Type.Optional(Kind);
-
-const ReplacementSchema = Closed({
-  /** For people, such as `restore of db.0`. */
-  what: What,
-  kind,
-  /** The peer that stages the data. */
-  node: NodeIdSchema,
-  /** `outdated`: one of its tasks has run or got other data since it stopped. */
-  state: Type.Enum(['open', 'outdated', 'committed']),
-  stopped: Tasks,
-  /** The tasks to start when the replacement ends, whatever its outcome. */
-  start: Tasks,
-});
-type Replacement = Static<typeof ReplacementSchema>;
-
-export const replacements = defineRecord({
-  prefix: 'data-replacement',
-  since: REPLACEMENT_VERSION,
-  schema: ReplacementSchema,
-});
 
 /** Sorted, because the order of a table differs between peers. */
 const sorted = (state: ClusterState): [string, Replacement][] =>
@@ -78,7 +53,7 @@ const OUTDATED = refused(
 export const beginReplacement = defineCommand({
   name: 'replacement.begin',
   since: REPLACEMENT_VERSION,
-  schema: Closed({ id: ReplacementId, what: What, kind, tasks: Tasks, keepStopped: Tasks }),
+  schema: Closed({ id: ReplacementId, what: What, kind, keeps, tasks: Tasks, keepStopped: Tasks }),
   // An update has a record of its own, and begins with the entry that changes its images.
   begins: (_state, { id, kind, tasks }, driver) =>
     kind === undefined || kind === 'update' ? undefined : { id: replacementId(kind, id), kind, tasks, driver },

@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { type BackupRecord, type DataSetId, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { ChunkIdSchema, Closed, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
@@ -16,6 +17,8 @@ export const CopyList = Type.Array(NodeIdSchema, { maxItems: MAX_LISTED_COPIES }
 
 /** First records version that has a volume's `damage`. */
 export const DAMAGE_VERSION = 10;
+/** First records version in which a restore keeps a volume and changes only what differs. */
+export const IN_PLACE_VERSION = 13;
 
 /** `nodes`: the members whose damage is being repaired. Without it, no member has a good version of some data. */
 export const VolumeDamage = Closed({ nodes: Type.Optional(CopyList), reason: Str(512) });
@@ -46,6 +49,8 @@ const VolumeRecordSchema = Closed({
   damage: Type.Optional(VolumeDamage),
   /** Absent while the volume is being filled from a backup. `chosen` names the last backup that an operator chose for it. */
   active: Type.Optional(Closed({ chosen: Str(256) })),
+  /** Set in place of `active` while it is restored in place: the backup that had all of its data before. */
+  base: Type.Optional(ChunkIdSchema),
 });
 export type VolumeRecord = Static<typeof VolumeRecordSchema>;
 
@@ -94,6 +99,18 @@ export function activeVolume(state: ClusterState, set: DataSetId): VolumeRecord 
   if (volume?.active === undefined) return undefined;
   const choice = choiceOf(newestBackup(state.dataSets.get(set)));
   return choice === '' || choice === volume.active.chosen ? volume : undefined;
+}
+
+/**
+ * The volume, if an operator has chosen a backup and a member can restore that in place. The backup is the slot's data meanwhile,
+ * so any other machine may still make a new volume from it.
+ */
+export function reusableVolume(state: ClusterState, set: DataSetId): VolumeRecord | undefined {
+  const volume = replicatedVolumes.get(state, set);
+  if (volume === undefined || !clusterSupports(state, IN_PLACE_VERSION)) return undefined;
+  if (volume.damage !== undefined || volume.epochId !== (state.cluster?.epochId ?? '')) return undefined;
+  const isSuperseded = volume.active !== undefined && activeVolume(state, set) === undefined;
+  return isSuperseded || volume.base !== undefined ? volume : undefined;
 }
 
 /** Whether the slot's volume may hold more than its newest backup. */

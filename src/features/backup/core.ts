@@ -4,6 +4,8 @@ import type { ControllerContext, LeaderController, Prefetch } from '../../core/p
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { dataLocation } from '../../core/state/data-location.ts';
 import { beginReplacement, endReplacement, replacements, stopForReplacement } from '../../core/state/replacements.ts';
+import { reusableVolume } from '../../core/state/replicated-volumes.ts';
+import { dataSetOf } from '../../model/backups.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
@@ -42,6 +44,7 @@ function* targets(ctx: ControllerContext, dead: NodeId, handled: ReadonlyMap<str
     .losses) {
     // Its next machine has an in-sync copy, and restores no backup.
     if (dataLocation(ctx.state, task, task.slots[slot]).kind === 'replicated') continue;
+    if (reusableVolume(ctx.state, dataSetOf(task.spec.name, slot)) !== undefined) continue;
     const key = assignmentKey(task, slot);
     if (key !== undefined && !handled.has(key) && to !== null && data !== 'only-there')
       yield { slot: { taskId: task.id, slot }, node: to };

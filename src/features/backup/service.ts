@@ -107,7 +107,7 @@ export async function createBackupService(
   const maintenance = startMaintenance(ctx, scheduler.isBackingUp);
   const liveChecks = startLiveChecks(ctx, scheduler);
   const drills = openDrills(deps, ctx, drillDeps);
-  const remote = createRemoteData({ ctx, scheduler, drills, coverage, transport });
+  const remote = createRemoteData({ ctx, dataDir, scheduler, drills, coverage, transport });
   deps.notices.subscribe(({ type }) => {
     if (type === 'replicas-changed' || type === 'tasks-changed') scheduler.replicasChanged();
   });

@@ -62,6 +62,7 @@ export async function openMountedVolumes({ dataDir, driver, log }: FeatureContex
         mount?.phase === 'mounted' && mount.mountId === replicatedVolumes.get(driver.peer.state(), set)?.mountId;
       return isCurrent && mount.status.stalledMs === 0 ? dataRootOf(dataDir, set) : undefined;
     },
+    sizeBytesOf: (set) => mountOf(set)?.status.sizeBytes,
     close: async (set, signal) => {
       const mountId = mountOf(set)?.mountId;
       if (link !== undefined && mountId !== undefined) await unlessAborted(link.call('handOver', { mountId }), signal);

@@ -116,6 +116,7 @@ export async function rollBack(
     kind: 'rollout',
     stop: [writers],
     sets,
+    targets: target.backups,
     readsData: false,
     stage: () => [command()],
   });

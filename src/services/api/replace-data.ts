@@ -8,14 +8,17 @@ import {
   replacements,
   stopForReplacement,
 } from '../../core/state/replacements.ts';
+import { IN_PLACE_VERSION } from '../../core/state/replicated-volumes.ts';
 import { type DataSetId, newestBackup } from '../../model/backups.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { Command } from '../../model/commands.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { isActive, type TaskRecord } from '../../model/records.ts';
+import type { RestoreTarget } from '../../model/restore-needs.ts';
 import { whySharedVolumesAreBusy } from '../../model/shared-volumes.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, retrying, settleAll } from './context.ts';
 import { saveLastWrites } from './last-writes.ts';
+import { prepareRestore } from './restore-plan.ts';
 import type { ReplacedData } from './schemas-data.ts';
 import { untilGone } from './stop-task.ts';
 import { OPERATIONS_VERSION } from '../../model/operations.ts';
@@ -35,6 +38,8 @@ export interface DataReplacement {
   readonly keepStopped?: readonly TaskRecord[];
   /** The data that is read or replaced. */
   readonly sets: readonly DataSetId[];
+  /** The new data, as far as it is known while the tasks run. It is fetched beforehand, and refused if it does not fit. */
+  readonly targets?: readonly RestoreTarget[];
   /** Whether the new data is built from the present data. Writes that cannot be saved are then an error, and else a warning. */
   readonly readsData: boolean;
   /**
@@ -70,7 +75,7 @@ export function expectStoppable(tasks: readonly TaskRecord[]): void {
  * throws, or this peer dies, they run on with their data as it was, or with all of the new data.
  */
 export async function replaceData(ctx: ApiContext, replacement: DataReplacement): Promise<ReplacedData> {
-  const { what, stop, keepStopped = [], sets, readsData } = replacement;
+  const { what, stop, keepStopped = [], sets, targets = [], readsData } = replacement;
   const { peer } = ctx.driver;
   const propose = (command: Command): Promise<void> => retrying(ctx, () => commitAndApply(ctx, what, command));
   const newestOf = (set: DataSetId): string | undefined => newestBackup(peer.state().dataSets.get(set))?.root;
@@ -80,6 +85,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
   if (isGuarded && kind !== 'update')
     await expectNoConflict(ctx, what, { kind, tasks: idsOf(tasks), driver: ctx.self });
   expectStoppable(tasks);
+  const isPrepared = clusterSupports(peer.state(), IN_PLACE_VERSION) && (readsData || targets.length > 0);
   const id = clusterSupports(peer.state(), REPLACEMENT_VERSION)
     ? Buffer.from(ctx.random.bytes(16)).toString('hex')
     : undefined;
@@ -92,9 +98,16 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
     if (id !== undefined) {
       inProgress.add(id);
       const body = { id, what: what.slice(0, 256), tasks: idsOf(tasks), keepStopped: idsOf(keepStopped) };
-      await propose(beginReplacement.create(metaOf(ctx), { ...body, ...(isGuarded && { kind }) }));
+      const keeps = isPrepared && targets.length > 0 && { keeps: targets.map(({ root }) => root) };
+      await propose(beginReplacement.create(metaOf(ctx), { ...body, ...(isGuarded && { kind }), ...keeps }));
     }
     await replacement.ahead?.();
+    for (const set of isPrepared ? sets : [])
+      await prepareRestore(
+        ctx,
+        set,
+        targets.find((one) => one.set === set),
+      );
     for (const wave of stop) {
       if (id === undefined) await desire(wave, 'stopped');
       else await propose(stopForReplacement.create(metaOf(ctx), { id, tasks: idsOf(wave) }));

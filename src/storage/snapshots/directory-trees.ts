@@ -198,6 +198,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       flagged(signal, (flag) =>
         standbys.run(signal, (thread) => thread.call('measureUpdate', { from, root, flag }, NEVER)),
       ),
+    markUnchanged: (set, root, parts, signal) =>
+      reader.call('markUnchanged', { root, parts, cachePath: cachePathOf(set) }, signal),
     updateChunks: (from, root, signal) => reader.stream('updateChunks', { from, root }, signal),
     indexChunksOf: (root, signal) => reader.stream('indexChunksOf', root, signal),
     prewarm: async () => {

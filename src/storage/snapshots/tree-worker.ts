@@ -120,7 +120,19 @@ export class TreeWorkerMethods {
     return {};
   }
 
-  measureUpdate({ from, root, flag }: Between & Pick<Share, 'flag'>): UpdateSize {
+  markUnchanged({ cachePath, ...job }: Pick<RestoreJob, 'root' | 'parts'> & { readonly cachePath: string }): void {
+    recordRestored(cachePath, job, Date.now());
+  }
+
+  measureUpdate({
+    from,
+    root,
+    flag,
+  }: {
+    readonly from: ChunkId | undefined;
+    readonly root: ChunkId;
+    readonly flag: Flag;
+  }): UpdateSize {
     return measureUpdate(this.#chunks, from, root, guardOf(flag));
   }
 

@@ -75,13 +75,18 @@ export function planUpdate(job: UpdateJob, chunks: ChunkFiles, guard: () => void
   return { job, parts, bytes: parts.reduce((sum, part) => sum + part.writeBytes, 0) };
 }
 
-function* differencesOf(chunks: ChunkLoader, from: ChunkId, root: ChunkId): Generator<PartDifference> {
-  const [older, newer] = [readRoot(chunks, from).parts, readRoot(chunks, root).parts];
+function* differencesOf(chunks: ChunkLoader, from: ChunkId | undefined, root: ChunkId): Generator<PartDifference> {
+  const [older, newer] = [from === undefined ? [] : readRoot(chunks, from).parts, readRoot(chunks, root).parts];
   for (const name of new Set([...older, ...newer].map((part) => part.name)))
     yield new PartDifference(chunks, partNamed(older, name), partNamed(newer, name));
 }
 
-export function measureUpdate(chunks: ChunkLoader, from: ChunkId, root: ChunkId, guard: () => void): UpdateSize {
+export function measureUpdate(
+  chunks: ChunkLoader,
+  from: ChunkId | undefined,
+  root: ChunkId,
+  guard: () => void,
+): UpdateSize {
   const total = { entries: 0, writeBytes: 0, growthBytes: 0, addedInodes: 0 };
   for (const changes of differencesOf(chunks, from, root)) {
     const size = measure(changes, { isOnlyWay: true }, guard);

@@ -42,8 +42,11 @@ const COPY_BYTES = 1024 * 1024;
 /** `step` is called between steps with the bytes just written, and throws to stop. Returns `touchedAt`, as `finish` does. */
 export function applyUpdate({ job, parts }: UpdatePlan, chunks: ChunkFiles, step: (bytes: number) => void): number {
   const load = cachingHashes(new LoadedChunks(chunks), chunks);
-  // No snapshot can contain a name that is made of its own id.
-  const staging = `.task-org-update-${job.from.slice(-16)}-${job.root.slice(-16)}`;
+  // No snapshot can contain a name that is made of its own id. The update in the other direction must find it too.
+  const staging = `.task-org-update-${[job.from, job.root]
+    .map((id) => id.slice(-16))
+    .sort()
+    .join('-')}`;
   // All parts release their space before any takes more.
   for (const pass of ['release', 'fill'] as const)
     for (const part of parts) {

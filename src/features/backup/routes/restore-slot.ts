@@ -20,6 +20,7 @@ export async function restoreSlot(
     kind: 'restore',
     stop: [tasks],
     sets: [id],
+    targets: [{ set: id, root }],
     readsData: false,
     stage: () => [{ type: 'backup.choose', ...metaOf(ctx), set: id, root }],
   });

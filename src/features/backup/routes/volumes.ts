@@ -11,7 +11,15 @@ import { proposeCommand, proposeOrThrow } from '../../../services/api/context.ts
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
-import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '../../../services/api/schemas-data.ts';
+import { restoreCost } from '../../../services/api/restore-plan.ts';
+import {
+  BackupView,
+  RestoreCost,
+  RestoreView,
+  TrialView,
+  VolumeDetail,
+  VolumeView,
+} from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 import { findTask, listing } from '../../../services/api/views.ts';
 import {
@@ -164,6 +172,18 @@ function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpe
 
 function changeRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
+  app.get(
+    '/volumes/:volume/restore-cost',
+    route('operator', 'What restoring a backup or branch would write, and the expected downtime', RestoreCost, {
+      params: VolumeParam,
+      querystring: fields({ backup: Type.Optional(BackupId) }),
+    }),
+    async (request) => {
+      const slot = findSlot(peer, request.params.volume);
+      return await restoreCost(ctx, { set: slot.id, root: findBackup(slot, request.query.backup).root });
+    },
+  );
+
   app.post(
     '/volumes/:volume/restore',
     route('operator', 'Restore a backup or branch; the current data is kept as a branch', RestoreView, {

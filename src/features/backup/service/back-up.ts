@@ -21,12 +21,12 @@ import { groupWriters } from './group-writers.ts';
  *
  * `writer` is the running replica, if any. Its `generation` is the recorded one, which differs from the one in its id
  * after an adoption. `entryOf` builds the command that records the backup, and is not called if nothing has changed.
- * For `onProgress`, see `stopped-data.ts`.
+ * For `onProgress`, see `stopped-data.ts`. With `writer.isUnrecorded`, the snapshot is stored and returned, but not proposed.
  */
 export async function backUp(
   ctx: BackupContext & { readonly isSetAside?: true },
   found: LocalStamp,
-  writer: (Writer & { readonly generation: Generation }) | undefined,
+  writer: (Writer & { readonly generation: Generation; readonly isUnrecorded?: boolean }) | undefined,
   signal: AbortSignal,
   entryOf = (backup: TakenBackup): Command => ordinaryEntry(found, backup),
   onProgress?: () => void,
@@ -89,6 +89,7 @@ export async function backUp(
     : throughLocalStore(signal));
   if (taken.flushError !== undefined)
     log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');
+  if (writer?.isUnrecorded) return recordOf(ctx, written, { ...taken, generation, sequence, holders, at });
   const markRecorded = (): Promise<void> =>
     ctx.local.write({ ...written, parent: taken.root, recorded: true }, settled);
   // The parent must not be chosen from records that lack a backup which was committed late.

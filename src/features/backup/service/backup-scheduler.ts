@@ -56,6 +56,11 @@ export interface BackupScheduler extends DataHooks {
    * throws refused if the memory could not be saved; the data is still backed up.
    */
   backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord>;
+  /**
+   * Does a backup's reading and sending, so that the final backup has little left to do. It records nothing, because a new backup
+   * could make an old one expire. Throws not_found if the replica does not run here.
+   */
+  backUpAhead(set: DataSetId): Promise<void>;
   /** The status of the last backup run of each local replica that has a backup policy. */
   statuses(): ReadonlyMap<DataSetId, LastBackup>;
   /** Undefined if the replica does not run here, or has had no backup since it or the agent started. */
@@ -194,7 +199,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         continue;
       }
       entry.postponedSince = undefined;
-      begin(entry, true).catch((error: unknown) => {
+      begin(entry, 'due').catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
           log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');
       });
@@ -204,7 +209,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
 
   function begin(
     entry: Entry,
-    isDue: boolean,
+    occasion: 'due' | 'asked' | 'ahead',
     memory = entry.of.policy.what?.includes('memory'),
   ): Promise<BackupRecord> {
     const cancel = new AbortController();
@@ -221,16 +226,22 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         const onMemoryMissing = (why: string): void => {
           error = `its memory is not in the backup: ${why}`;
         };
-        const shortcuts = shortcutsFor(of, entry.capture?.backup, isDue && !rescan && entry.status.error === '');
+        const shortcuts = shortcutsFor(
+          of,
+          entry.capture?.backup,
+          occasion === 'due' && !rescan && entry.status.error === '',
+        );
         const writer = {
           ...of,
           ...shortcuts,
           rescan,
+          isUnrecorded: occasion === 'ahead',
           generation: of.replica.generation,
           ...(memory ? { onMemoryMissing } : {}),
         };
         const stamp = await stampOf(of, s);
         const backup = await backUp(dataOf(ctx, of.set), stamp, writer, s);
+        if (occasion === 'ahead') return backup;
         if (stamp.parts.length === 0) {
           error = NOTHING_TO_BACK_UP;
           if (entry.status.error !== error) log.warn({ set: of.set }, error);
@@ -248,7 +259,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       })
       .finally(() => {
         inProgress.delete(entry.of.set);
-        entry.dueAt = (clock.mono() + Math.max(entry.of.policy.everyMs, restMs)) as MonoMs;
+        if (occasion !== 'ahead') entry.dueAt = (clock.mono() + Math.max(entry.of.policy.everyMs, restMs)) as MonoMs;
         arm();
       });
     inProgress.set(entry.of.set, { done, cancel });
@@ -321,13 +332,14 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     }
   }
 
-  async function backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord> {
+  async function backUpNow(set: DataSetId, memory?: boolean, isAhead = false): Promise<BackupRecord> {
     const requested = need(set);
     // A backup in progress may have read the files before the caller's last write.
     while (inProgress.has(set)) await inProgress.get(set)?.done.catch(() => {});
     const entry = entries.get(set) ?? requested;
     log.debug({ set, generation: formatGeneration(entry.of.replica.generation) }, 'a backup was asked for');
-    const backup = await begin(entry, false, memory || undefined).catch((cause: unknown) => {
+    const begun = isAhead ? begin(entry, 'ahead', false) : begin(entry, 'asked', memory || undefined);
+    const backup = await begun.catch((cause: unknown) => {
       if (entries.get(set) === entry && !closing.signal.aborted) throw cause;
       const why = closing.signal.aborted ? 'the peer is shutting down' : 'the task stopped or moved';
       throw new TaskOrgError('busy', `interrupted because ${why}`, { retryable: true, cause });
@@ -397,6 +409,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     afterCompletion,
     replicasChanged,
     backUpNow,
+    backUpAhead: async (set) => void (await backUpNow(set, false, true)),
     wasSavedAtStop: (set) => savedAtStop.has(set),
     statuses: () => new Map([...entries].map(([set, { status }]) => [set, status])),
     lastCapture: (set) => entries.get(set)?.capture,

@@ -20,6 +20,8 @@ import type { UnconfirmedBackups } from './unconfirmed-backups.ts';
 export interface MountedVolumes {
   /** The directory with the set's data. Undefined unless its volume is mounted here and completes flushes. */
   rootOf(set: DataSetId): string | undefined;
+  /** The size of its file system, if it is mounted here. */
+  sizeBytesOf(set: DataSetId): number | undefined;
   /** Whether the set's application has just started on its volume, and may still be replaying its log. */
   isRecovering(set: DataSetId): boolean;
   /** Flushes and unmounts the set's volume, if it is mounted here. */

@@ -1,6 +1,7 @@
 import { recordSaved, SAVED_VERSION } from '../../../core/backup/record-saved.ts';
 import { isSaved, type LocalStamp } from '../../../core/backup/start.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
+import { dataLocation } from '../../../core/state/data-location.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import { type DataSetId, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
@@ -78,8 +79,16 @@ async function reconcile(ctx: BackupContext, stamp: LocalStamp, signal: AbortSig
   if (isNewest && stamp.partial !== true) await reportSaved(ctx, stamp);
   const isWanted = stamp.partial !== true || ownerOf(ctx.peer.state(), stamp.set) !== undefined;
   const isFollowing = stamp.settled && keepsStandby(ctx, stamp.set);
+  if (awaitsRestoreInPlace(ctx, stamp)) return;
   if ((isNewest && isWanted) || isFollowing || (stamp.partial !== true && !isSavedHere(ctx, stamp))) return;
   await removeData(ctx, stamp);
+}
+
+/** Whether the slot's next start is expected here, and would change these files to the backup that an operator chose. */
+function awaitsRestoreInPlace({ peer }: BackupContext, { set, settled, updatingTo }: LocalStamp): boolean {
+  const owner = ownerOf(peer.state(), set);
+  if (owner === undefined || owner.task.spec.replication !== undefined || !(settled || updatingTo)) return false;
+  return dataLocation(peer.state(), owner.task, owner.slot).places?.inPlace?.includes(peer.self) === true;
 }
 
 async function reportSaved(ctx: BackupContext, { set, taskId, generation }: LocalStamp): Promise<void> {
@@ -103,6 +112,10 @@ function awaitsRecord(ctx: BackupContext, stamp: LocalStamp): boolean {
 
 export const isSavedHere = ({ peer }: Pick<BackupContext, 'peer'>, stamp: LocalStamp): boolean =>
   isSaved(stamp, epochIdOf(peer.state().cluster, stamp.generation.epoch), peer.state().dataSets.get(stamp.set));
+
+/** Whether the files equal a backup or branch that was recorded, even if that has expired or been removed since. */
+export const isBackedUp = (ctx: Pick<BackupContext, 'peer'>, stamp: LocalStamp): boolean =>
+  isSavedHere(ctx, stamp) || (stamp.settled && stamp.recorded === true && stamp.parent === stamp.root);
 
 /**
  * Whether an operator removed the data, with its task or later, even if a new task has the same name. A missing record

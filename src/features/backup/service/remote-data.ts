@@ -6,6 +6,7 @@ import { ownerOf } from '../../../core/state/apply-data.ts';
 import { dataLocation } from '../../../core/state/data-location.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import { prefetchData } from './restore.ts';
+import { freeSpace, measureRestore } from './restore-needs.ts';
 import { idleBackups, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
 import { standbyTimes } from './standby-status.ts';
@@ -36,6 +37,7 @@ import {
   VerifiedSchema,
   Whole,
 } from '../../../model/record-schemas.ts';
+import { FreeSpace, RestoreNeeds, RestoreQuestion } from '../../../model/restore-needs.ts';
 import type { Transport } from '../../../ports/transport.ts';
 import type { TaskBackups } from '../../../ports/task-backups.ts';
 import { tryAsk } from '../../../services/remote/ask-peer.ts';
@@ -83,7 +85,11 @@ export interface RemoteData extends TaskBackups {
 
 export function createRemoteData(deps: {
   readonly ctx: BackupContext;
-  readonly scheduler: Pick<BackupScheduler, 'statuses' | 'backUpNow' | 'keepMemory' | 'lastCapture' | 'rescan'>;
+  readonly dataDir: string;
+  readonly scheduler: Pick<
+    BackupScheduler,
+    'statuses' | 'backUpNow' | 'backUpAhead' | 'keepMemory' | 'lastCapture' | 'rescan'
+  >;
   readonly drills: { run(set: DataSetId): Promise<Drill> };
   readonly coverage: BackupCoverage;
   readonly transport: Transport;
@@ -187,24 +193,35 @@ export function createRemoteData(deps: {
   ]);
 
   /** Serves `method` with `work`, and returns the function that runs it on any machine. */
-  function operation<T>(
+  function remote<Question, T>(
     method: string,
+    checkQuestion: (value: unknown) => Checked<Question>,
     check: (value: unknown) => Checked<T>,
-    work: (set: DataSetId, signal: AbortSignal) => Promise<NoInfer<T>>,
+    work: (question: NoInfer<Question>, signal: AbortSignal) => Promise<NoInfer<T>>,
   ) {
     handlers.set(method, (payload, signal) =>
-      work(readMessage(payload, SetQuestion, 'the name of a data set', LIMITS.rpcFrameBytes).set, signal),
+      work(readMessage(payload, checkQuestion, 'a request about a data set', LIMITS.rpcFrameBytes), signal),
     );
-    return async (set: DataSetId, on: NodeId, signal: AbortSignal): Promise<T> => {
-      if (on === peer.self) return await work(set, signal);
+    return async (question: Question, on: NodeId, signal: AbortSignal): Promise<T> => {
+      if (on === peer.self) return await work(question, signal);
       // Large data takes long. A dead machine is detected sooner, when its connection closes.
-      const bytes = await transport.request(on, method, encode({ set }), { timeoutMs: LIMITS.dataWorkMs, signal });
+      const bytes = await transport.request(on, method, encode(question), { timeoutMs: LIMITS.dataWorkMs, signal });
       const decoded = decodeCbor(bytes, LIMITS.rpcFrameBytes);
       const checked = decoded.ok ? check(decoded.value) : decoded;
       if (!checked.ok)
         throw new TaskOrgError('internal', `another machine's answer is not understood: ${checked.error}`);
       return checked.value;
     };
+  }
+
+  /** For work that needs only the data set's name. */
+  function operation<T>(
+    method: string,
+    check: (value: unknown) => Checked<T>,
+    work: (set: DataSetId, signal: AbortSignal) => Promise<NoInfer<T>>,
+  ) {
+    const run = remote(method, SetQuestion, check, ({ set }, signal) => work(set, signal));
+    return (set: DataSetId, on: NodeId, signal: AbortSignal): Promise<T> => run({ set }, on, signal);
   }
 
   /** An operation without a result. */
@@ -268,6 +285,14 @@ export function createRemoteData(deps: {
     ),
     drill: operation('data.drill', checker(DrillSchema), (set) => drills.run(set)),
     saveStopped: action('data.save-stopped', saveHere),
+    backUpAhead: action('data.back-up-ahead', (set) => scheduler.backUpAhead(set)),
+    measureRestore: remote(
+      'data.measure-restore',
+      checker(RestoreQuestion),
+      checker(RestoreNeeds),
+      (question, signal) => measureRestore(ctx, question, signal),
+    ),
+    freeSpace: operation('data.free-space', checker(FreeSpace), (set) => freeSpace(ctx, deps.dataDir, set)),
     isFinal,
     onRequest: (method, payload, signal) => handlers.get(method)?.(payload, signal).then(encode),
   };

@@ -27,6 +27,7 @@ import {
   withRemovedVolumes,
 } from './image-parts.ts';
 import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
+import { restoreInPlace } from './restore-in-place.ts';
 import { confirmLocalData, isBackground, type Purpose, restoreAndConfirm } from './reused-data.ts';
 import { type BackupContext, epochIdFor, newestOf } from './context.ts';
 import { isLarge } from './standby-policy.ts';
@@ -73,6 +74,7 @@ async function prepareData(
   const { local } = ctx;
   const set = dataSetOf(replica.spec.name, replica.slot);
   const { taskId, generation, base } = replica;
+  await restoreInPlace(ctx, replica, runtime, signal, onProgress);
   const found = await trustedStamp(ctx, set);
   const isRemoved = found !== undefined && wasRemoved(ctx, found);
   if (isRemoved) await removeData(ctx, found);
@@ -214,7 +216,7 @@ async function clearForRestore(
   const { local, log } = ctx;
   const { set, parts } = unknown;
   // Read again, because a failed comparison with the backup changes it.
-  const of = (stamp && (await local.stamp(set))) ?? unknown;
+  const { updatingTo: _abandoned, ...of } = (stamp && (await local.stamp(set))) ?? unknown;
   const { tracked, untracked } = splitByStamp(of, parts);
   if (untracked.length > 0 && (await local.setAside(unknown, untracked)) !== undefined)
     log.warn({ set }, 'volumes that are in no backup are set aside as a branch');

@@ -46,9 +46,24 @@ function validUntil({ clock }: BackupContext, begun: number): number {
 export async function noteStopped(ctx: BackupContext, set: DataSetId): Promise<void> {
   const stamp = await ctx.local.stamp(set);
   if (stamp?.settled !== true || stamp.root === null) return;
-  const sizeBytes = backupOf(ctx.peer.state().dataSets.get(set), stamp.root)?.sizeBytes ?? 0;
-  if (sizeBytes > RESTART_CHECK_BYTES)
+  if (isCostlyToCheck(ctx, set, stamp.root))
     ctx.reuse.valid.set(set, { root: stamp.root, until: ctx.clock.mono() + VALID_MS });
+}
+
+const isCostlyToCheck = ({ peer }: BackupContext, set: DataSetId, root: ChunkId): boolean =>
+  (backupOf(peer.state().dataSets.get(set), root)?.sizeBytes ?? 0) > RESTART_CHECK_BYTES;
+
+/** If the data needs no check before `update` has changed it from one backup to another, it needs none afterwards. */
+export async function keepingValidity(
+  ctx: BackupContext,
+  set: DataSetId,
+  from: ChunkId,
+  root: ChunkId,
+  update: () => Promise<void>,
+): Promise<void> {
+  const isValid = takeValidity(ctx, set, from) !== undefined;
+  await update();
+  if (isValid) ctx.reuse.valid.set(set, { root, until: ctx.clock.mono() + VALID_MS });
 }
 
 /**
@@ -69,6 +84,8 @@ export async function confirmLocalData(
   const steps = stamp.taskId === next.taskId ? next.generation.g - stamp.generation.g : 1;
   // The same replica restarts, and the members of its group may still be writing.
   if (!isStandby && steps === 0) return true;
+  // Nobody can edit a replicated volume while it is not mounted, and each read is checked against a checksum.
+  if (ctx.dataRoot !== undefined && isCostlyToCheck(ctx, set, root)) return true;
   const begun = ctx.clock.mono();
   // A move or a failover has just checked the data, and would have to do so again.
   if (purpose === 'scrub' && begun < (ctx.reuse.valid.get(set)?.until ?? 0)) return true;

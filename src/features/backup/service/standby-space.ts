@@ -35,7 +35,7 @@ export async function hasRoom(
 }
 
 /** A part's directory may not exist yet. */
-const spaceAt = (statfs: (path: string) => Promise<DiskSpace>, path: string): Promise<DiskSpace> =>
+export const spaceAt = (statfs: (path: string) => Promise<DiskSpace>, path: string): Promise<DiskSpace> =>
   statfs(path).catch((error: NodeJS.ErrnoException) =>
     error.code === 'ENOENT' && path !== dirname(path) ? spaceAt(statfs, dirname(path)) : Promise.reject(error),
   );

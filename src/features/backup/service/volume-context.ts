@@ -43,10 +43,13 @@ export function inVolume(ctx: BackupContext, dataRoot: string): BackupContext {
 }
 
 function withOwnScanCache(trees: DataTrees): DataTrees {
-  const own: Pick<DataTrees, 'capture' | 'restore'> = {
+  const own: Pick<DataTrees, 'capture' | 'restore' | 'update' | 'markUnchanged'> = {
     capture: (request, signal) => trees.capture({ ...request, set: `${request.set} replicated` }, signal),
     restore: (root, parts, signal, options) =>
       trees.restore(root, parts, signal, options?.set ? { ...options, set: `${options.set} replicated` } : options),
+    update: ({ set, ...request }, signal) =>
+      trees.update({ ...request, ...(set && { set: `${set} replicated` }) }, signal),
+    markUnchanged: (set, ...rest) => trees.markUnchanged(`${set} replicated`, ...rest),
   };
   return new Proxy(trees, {
     get: (target, name: keyof DataTrees) => (name in own ? own[name as keyof typeof own] : target[name].bind(target)),

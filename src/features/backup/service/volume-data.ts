@@ -13,8 +13,9 @@ import type { BackupScheduler } from './backup-scheduler.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { requireNotBranch } from './final-backup.ts';
 import { partsOf, partsToBackUp, withRemovedVolumes } from './image-parts.ts';
-import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
+import { isBackedUp, isInUse, removeData, wasRemoved } from './orphaned-data.ts';
 import { prefetchData, type RestoreOutcome, restoreData } from './restore.ts';
+import { saveReplaced } from './restore-in-place.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 import { dataOf, inVolume } from './volume-context.ts';
@@ -33,11 +34,13 @@ interface VolumeStart {
   readonly onProgress: (words: string) => void;
 }
 
-/** The caller of the first three holds the data set's lock, and no replica is running. */
+/** The caller of the first four holds the data set's lock, and no replica is running. */
 export interface VolumeData {
   /** The replica continues with whatever the volume holds. No backup replaces any of it. */
   resume(start: VolumeStart): Promise<void>;
-  /** Fills a volume that no replica has used. Returns the backup that it then equals. */
+  /** Returns the backup or branch that has all data of a volume which is to be restored in place, and takes it if need be. */
+  saveReplaced(set: DataSetId, root: string, signal: AbortSignal): Promise<ChunkId>;
+  /** Fills a volume that holds nothing but a backup. Returns the backup that it then equals. */
   moveIn(start: VolumeStart): Promise<DataBase | undefined>;
   /** Backs the volume up and restores that on this machine's own disk. */
   moveOut(start: VolumeStart): Promise<void>;
@@ -90,6 +93,8 @@ async function stampVolume(
     ...(parent !== null && { recorded: true }),
     ...(isSame && { sequence: before.sequence ?? 0 }),
   };
+  // File times prove nothing across mounts, but a settled stamp does. Without this, the next backup would read every file.
+  if (before?.settled && root !== null) await ctx.trees.markUnchanged(set, root, stamp.parts, signal);
   await ctx.local.write(stamp);
   return [stamp, isSame];
 }
@@ -141,6 +146,10 @@ export function createVolumeData(
       const [, isSame] = await stampVolume(inVolume(ctx, start.root), start);
       if (!isSame) report(start.replica)('replica');
     },
+    saveReplaced: async (set, root, signal) => {
+      const volume = inVolume(ctx, root);
+      return await saveReplaced(volume, await volume.local.stamp(set), signal);
+    },
     moveIn: async (start) => {
       const set = setOf(start.replica);
       const assigned = withNewestBase(start.replica, newestOf(ctx, set), ownerOf(ctx.peer.state(), set)?.slot);
@@ -154,6 +163,8 @@ export function createVolumeData(
       if (earlier !== undefined && !earlier.partial)
         await volume.local.write({ ...earlier, partial: true, settled: true });
       const restored = await restore(volume, { ...start, replica });
+      const filled = await volume.local.stamp(set);
+      if (filled?.root) await volume.trees.markUnchanged(set, filled.root, filled.parts, start.signal);
       await moveMembersIn(volume, start.root, set, replica.base?.root, start.signal);
       const isRestart = replica.base !== undefined && sameGeneration(replica.base.generation, replica.generation);
       if (!isRestart || outcome !== undefined) done(outcome ?? restored);
@@ -214,7 +225,7 @@ export function createVolumeData(
       const volume = inVolume(ctx, root);
       const stamp = await volume.local.stamp(set);
       if (stamp === undefined || stamp.partial || wasRemoved(ctx, stamp)) return;
-      if (isSavedHere(ctx, stamp) || (stamp.settled && stamp.recorded && stamp.parent === stamp.root)) return;
+      if (isBackedUp(ctx, stamp)) return;
       // Under the slot's current generation it would become the newest backup.
       const slot = ownerOf(ctx.peer.state(), set)?.slot;
       const isPast = slot !== undefined && slot.generation.g > stamp.generation.g;

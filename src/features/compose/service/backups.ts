@@ -216,6 +216,7 @@ async function restoreStack(
     kind: 'restore',
     stop: stopWavesKeepingEnded(tasks),
     sets: slots.map(({ id }) => id),
+    targets: choices,
     readsData: false,
     stage: () => [chooseBackups.create(metaOf(api), { choices })],
   });

@@ -8,9 +8,11 @@ import {
   CopyList,
   DAMAGE_VERSION,
   discardVolume,
+  IN_PLACE_VERSION,
   MAX_LISTED_COPIES,
   RandomIdSchema,
   replicatedVolumes,
+  reusableVolume,
   VolumeDamage,
   type VolumeRecord,
 } from '../../../core/state/replicated-volumes.ts';
@@ -38,6 +40,10 @@ export function assignedTo(state: ClusterState, set: DataSetId): NodeId | undefi
 const changed = (set: DataSetId) => refused('stale', `the replicated volume of ${set} has changed meanwhile`);
 const notHere = (set: DataSetId) => refused('stale', `${set} is not assigned to this machine`);
 const epochIdIn = (state: ClusterState): string => state.cluster?.epochId ?? '';
+
+/** No replica has used it since it was filled, or since its last backup. */
+const holdsOnlyBackups = (state: ClusterState, set: DataSetId, { active, saved, term }: VolumeRecord): boolean =>
+  active === undefined || (saved?.term === term && reusableVolume(state, set) !== undefined);
 
 function putMembers(c: Change, set: DataSetId, volume: VolumeRecord, inSync: readonly NodeId[], reason: string): void {
   const left = volume.inSync.filter((node) => !inSync.includes(node));
@@ -74,8 +80,7 @@ export const createVolume = defineCommand({
       return changed(set);
     if (before === undefined && replicatedVolumes.all(state).size >= LIMITS.dataSets)
       return refused('limit', `there are ${LIMITS.dataSets} replicated volumes already; remove some first`);
-    // It was never used, so it holds nothing but a backup.
-    if (before !== undefined && parent === undefined && before.active === undefined) discardVolume(c, set);
+    if (before !== undefined && parent === undefined && holdsOnlyBackups(state, set, before)) discardVolume(c, set);
     const inherited = parent === undefined ? {} : { parent, ...(before?.active && { active: before.active }) };
     // The copy of `parent` keeps its header, and refuses a primary of an earlier term.
     const term = parent !== undefined && clusterSupports(state, 12) ? (before?.term ?? 0) + 1 : 1;
@@ -191,7 +196,23 @@ export const activateVolume = defineCommand({
     const volume = replicatedVolumes.get(c.state, set);
     if (volume?.mountId !== mountId) return changed(set);
     if (assignedTo(c.state, set) !== c.by) return notHere(set);
-    replicatedVolumes.put(c, set, { ...volume, active: { chosen } });
+    const { base: _base, ...filled } = volume;
+    replicatedVolumes.put(c, set, { ...filled, active: { chosen } });
+    return OK;
+  },
+});
+
+/** An operator has chosen a backup, and the backup or branch `base` has all data of the mounted volume, which may now be overwritten. */
+export const deactivateVolume = defineCommand({
+  name: 'replication.deactivate',
+  since: IN_PLACE_VERSION,
+  schema: Closed({ set: SetSchema, mountId: RandomIdSchema, base: ChunkIdSchema }),
+  apply: (c, { set, mountId, base }) => {
+    const volume = reusableVolume(c.state, set);
+    if (volume?.mountId !== mountId) return changed(set);
+    if (assignedTo(c.state, set) !== c.by) return notHere(set);
+    const { active: _active, saved: _saved, ...unused } = volume;
+    replicatedVolumes.put(c, set, { ...unused, base });
     return OK;
   },
 });

@@ -7,7 +7,7 @@ import type { CopyStatus, VolumeStatus } from '../../../model/volume-status.ts';
 import { dataSetLocation } from '../../../core/state/data-location.ts';
 import { groupOwner } from '../../../core/state/groups.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
-import { activeVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { activeVolume, reusableVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 
 // The one place that decides how a slot's replication is reported. The records say which copies are in sync; the primary's
@@ -62,10 +62,11 @@ export function replicationHealth(
   // A caller may have kept the status from before a failover.
   const status = runsOn !== null && runsOn === (volume?.primary ?? runsOn) ? sources.statuses.get(set) : undefined;
   const data = dataSetLocation(state, set);
-  const inSync = data.kind === 'replicated' ? data.intact.filter(isAlive) : [];
+  const restored = reusableVolume(state, set);
+  const inSync = (data.kind === 'replicated' ? data.intact : (restored?.inSync ?? [])).filter(isAlive);
   const others = status?.copies.filter(({ node }) => isAlive(node)) ?? [];
   const catchingUp = others
-    .filter((copy) => copy.state !== 'connecting' && volume?.inSync.includes(copy.node) !== true)
+    .filter((copy) => copy.state !== 'connecting' && (volume ?? restored)?.inSync.includes(copy.node) !== true)
     .map((copy) => ({ node: copy.node, percent: percentOf(copy) }));
   const connecting = others.filter((copy) => copy.state === 'connecting').map(({ node, error }) => ({ node, error }));
   const common = { inSync, copies, minCopies, catchingUp, connecting, status, reason: '' };

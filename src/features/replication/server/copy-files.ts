@@ -13,6 +13,7 @@ import {
 } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
+import { copyReserveOf } from '../../../model/disk-space.ts';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { crc32 } from 'node:zlib';
@@ -47,9 +48,6 @@ import type { Prefetch } from './prefetch.ts';
 
 /** The file system above caches the same data, so this cache is dropped after so much traffic. */
 const CACHE_BYTES = 32 * 1024 ** 2;
-/** The image does not grow into this much free space, or this share of a small disk: the peer's own records need it. */
-const RESERVE_BYTES = 256 * 1024 ** 2;
-const RESERVE_SHARE = 0.05;
 const SPACE_CHECK_BYTES = 4 * 1024 ** 2;
 /** A sync of at most this much is done on the event loop while syncs take less than this, because a thread would add as much again. */
 const QUICK_SYNC = { bytes: 256 * 1024, ms: 1 };
@@ -273,8 +271,8 @@ export class CopyFiles {
   #requireSpace(offset: number, length: number): void {
     this.#uncheckedBytes += length;
     if (this.#uncheckedBytes < SPACE_CHECK_BYTES) return;
-    const { bavail, blocks, bsize } = statfsSync(this.dir);
-    if (bavail * bsize > Math.min(RESERVE_BYTES, RESERVE_SHARE * blocks * bsize)) {
+    const disk = statfsSync(this.dir);
+    if (disk.bavail * disk.bsize > copyReserveOf(disk)) {
       this.#uncheckedBytes = 0;
       return;
     }

@@ -7,7 +7,12 @@ import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import { type MountEntry, readMounts } from '../../../adapters/host/mounts.ts';
 import { readText } from '../../../adapters/host/sysfs.ts';
-import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
+import {
+  BYTES_PER_INODE,
+  MAX_VOLUME_BYTES,
+  MIN_VOLUME_BYTES,
+  SIZE_SLACK_BYTES,
+} from '../../../model/task-replication.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
 import { CAP_SYS_RESOURCE, hasCapability, SYSTEM_PATH } from '../requirements.ts';
 
@@ -105,7 +110,19 @@ const blocksOf = (bytes: number): string => String(Math.floor(bytes / BLOCK_BYTE
 /** The device must read as zeros. */
 export async function format(device: string, bytes: number): Promise<void> {
   const journal = bytes >= 32 * JOURNAL_MIB * 1024 ** 2 ? ['-J', `size=${JOURNAL_MIB}`] : [];
-  const layout = ['-b', String(BLOCK_BYTES), '-I', '256', '-i', '16384', '-m', '0', '-O', FEATURES, ...journal];
+  const layout = [
+    '-b',
+    String(BLOCK_BYTES),
+    '-I',
+    '256',
+    '-i',
+    String(BYTES_PER_INODE),
+    '-m',
+    '0',
+    '-O',
+    FEATURES,
+    ...journal,
+  ];
   const lazy = ['-E', 'nodiscard,lazy_itable_init=1,lazy_journal_init=1'];
   await run('mkfs.ext4', ['-q', '-F', ...layout, ...lazy, device, blocksOf(bytes)]);
 }

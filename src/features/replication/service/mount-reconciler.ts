@@ -1,7 +1,7 @@
 import { fencedWithinMs } from '../../../core/lease/terms.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { membersOf } from '../../../core/state/groups.ts';
-import { activeVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { activeVolume, reusableVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import { partsOfDataSet } from '../../../model/backups.ts';
 import type { LogIndex, TaskId } from '../../../model/ids.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
@@ -163,15 +163,18 @@ export class MountReconciler {
     );
   }
 
-  /** A slot that is not about to run elsewhere gets a last backup, also if its replica failed or was killed. */
+  /**
+   * A slot that is not about to run elsewhere gets a last backup, also if its replica failed or was killed. So does one whose data a
+   * rollback has replaced: after another mount, that backup would have to read every file.
+   */
   async #unmount({ set, id, mountId, term }: MountView): Promise<void> {
     const { driver, link, mounter, data, closing, log } = this.#ctx;
     const isAtRest = (): boolean => {
       const owner = ownerOf(driver.peer.state(), set);
       return owner?.task.desired !== 'running' || ['finished', 'failed'].includes(owner.slot.state.kind);
     };
-    const saving =
-      isAtRest() && activeVolume(driver.peer.state(), set)?.id === id ? data.save(set, closing) : undefined;
+    const used = (isAtRest() && activeVolume(driver.peer.state(), set)) || reusableVolume(driver.peer.state(), set);
+    const saving = used?.id === id && used.active !== undefined ? data.save(set, closing) : undefined;
     const root = await saving?.catch(
       (error: unknown) => void log.warn({ set, error: String(error) }, 'the last backup of a replicated volume failed'),
     );

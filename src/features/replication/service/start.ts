@@ -1,10 +1,12 @@
-import { activeVolume, choiceOf } from '../../../core/state/replicated-volumes.ts';
+import { activeVolume, choiceOf, reusableVolume } from '../../../core/state/replicated-volumes.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
-import { pollUntil } from '../../../driver/retry.ts';
+import { pollUntil, retry } from '../../../driver/retry.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import { toTaskOrgError } from '../../../model/errors.ts';
+import { SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
-import { activateVolume, retireVolume } from '../core/commands.ts';
+import { activateVolume, deactivateVolume, retireVolume } from '../core/commands.ts';
 import { dataRootOf } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
 
@@ -14,6 +16,8 @@ import type { ReplicationContext } from './context.ts';
 const FIRST_COPIES_MS = 5000;
 const POLL_MS = 20;
 const PROGRESS_MS = 3000;
+/** A new volume costs all of the data, so a passing fault must not lead to one. */
+const REUSE = { attempts: 3, pauseMs: 1000 } as const;
 
 export interface Start {
   readonly replica: DesiredReplica;
@@ -21,6 +25,8 @@ export interface Start {
   readonly signal: AbortSignal;
   readonly onProgress: (words: string) => void;
 }
+
+type VolumeStart = Start & { readonly root: string };
 
 /** The caller holds the data set's lock. False if the replica's data is left to the backup service. */
 export async function prepareVolume(ctx: ReplicationContext, start: Start): Promise<boolean> {
@@ -56,7 +62,8 @@ export async function prepareVolume(ctx: ReplicationContext, start: Start): Prom
 /** A volume that has been active is never overwritten: its copies become branches. */
 export async function mountUnused(ctx: ReplicationContext, set: DataSetId, signal: AbortSignal): Promise<void> {
   const { mounter } = ctx;
-  if (mounter.recordOf(set)?.active === undefined && (await mounter.current(set, signal)) !== undefined) return;
+  const { active, base } = mounter.recordOf(set) ?? {};
+  if (active === undefined && base === undefined && (await mounter.current(set, signal)) !== undefined) return;
   await close(ctx, set, signal);
   await mounter.create(set, signal, ctx.prepared.get(set)?.policy);
 }
@@ -67,10 +74,38 @@ async function close({ mounter, link }: ReplicationContext, set: DataSetId, sign
   await unlessAborted(link.call('close', { mountId: mount.mountId, force: mount.status.stalledMs > 0 }), signal);
 }
 
-async function fill(ctx: ReplicationContext, set: DataSetId, start: Start & { readonly root: string }): Promise<void> {
+/** Mounts the volume whose data an operator has replaced, once a backup has all of that data. False if it has to be made anew. */
+async function mountForRestore(ctx: ReplicationContext, set: DataSetId, start: VolumeStart): Promise<boolean> {
+  const { mounter, driver, data, log } = ctx;
+  const { replica, root, signal } = start;
+  const reusable = () => reusableVolume(driver.peer.state(), set);
+  if (reusable()?.inSync.includes(driver.peer.self) !== true) return false;
+  async function attempt(): Promise<void> {
+    await mounter.mount(set, signal);
+    const { active, mountId = '' } = mounter.recordOf(set) ?? {};
+    if (active === undefined) return;
+    const base = await data.saveReplaced(set, root, signal);
+    await mounter.commit(set, deactivateVolume, { set, mountId, base }, (volume) => volume?.base !== undefined);
+  }
+  try {
+    await retry(attempt, { ...REUSE, signal, retryIf: (error) => !signal.aborted && toTaskOrgError(error).retryable });
+  } catch (error) {
+    const { code, message } = toTaskOrgError(error);
+    // A later start can succeed: with a master, or on another member if only this copy is damaged.
+    if (signal.aborted || code === 'no_quorum' || (code === 'no_runtime' && reusable() !== undefined)) throw error;
+    log.warn({ set, error: message }, 'a replicated volume cannot be restored in place, and is made anew');
+    return false;
+  }
+  const limit = replica.spec.replication?.sizeBytes ?? Number.POSITIVE_INFINITY;
+  // A file system cannot shrink.
+  return (mounter.mountOf(set)?.status.sizeBytes ?? 0) <= limit + SIZE_SLACK_BYTES;
+}
+
+async function fill(ctx: ReplicationContext, set: DataSetId, start: VolumeStart): Promise<void> {
   const { mounter, link, clock } = ctx;
   const { signal } = start;
-  await mountUnused(ctx, set, signal);
+  const isInPlace = await mountForRestore(ctx, set, start);
+  if (!isInPlace) await mountUnused(ctx, set, signal);
   const mountId = mounter.mountOf(set)?.mountId ?? '';
   const chosen = choiceOf(await ctx.data.moveIn(start));
   await unlessAborted(link.call('flush', { set }), signal);
@@ -79,7 +114,7 @@ async function fill(ctx: ReplicationContext, set: DataSetId, start: Start & { re
     const targets = volume && mounter.planner.settingsFor(set, volume, link.mounts).plan.targets;
     return targets?.some((node) => !volume?.inSync.includes(node)) === true;
   };
-  await pollUntil(() => !isShort(), { everyMs: POLL_MS, timeoutMs: FIRST_COPIES_MS, clock, signal });
+  if (!isInPlace) await pollUntil(() => !isShort(), { everyMs: POLL_MS, timeoutMs: FIRST_COPIES_MS, clock, signal });
   await mounter.commit(set, activateVolume, { set, mountId, chosen }, (volume) => volume?.active !== undefined);
   ctx.prepared.delete(set);
 }

@@ -258,6 +258,7 @@ export async function rollBack(work: Work): Promise<string | undefined> {
     kind: 'update',
     stop: stopWavesKeepingEnded(tasks),
     sets: backups.map(({ set }) => set),
+    targets: backups,
     readsData: false,
     stage: () => [commandOf(work, { action: 'revert' })],
   });

@@ -1,0 +1,44 @@
+import { type Static, Type } from 'typebox';
+import type { ChunkId, DataSetId } from './backups.ts';
+import type { NodeId } from './ids.ts';
+import { ChunkIdSchema, DataSetIdSchema, NodeIdSchema, Whole } from './record-schemas.ts';
+
+// What machines report about a restore before its task is stopped.
+
+/** The data that a slot is to continue from. No record has to name it yet. */
+export interface RestoreTarget {
+  readonly set: DataSetId;
+  readonly root: ChunkId;
+  /** Machines that have it, if no record names them. */
+  readonly holders?: readonly NodeId[];
+}
+
+export const RestoreQuestion = Type.Object({
+  set: DataSetIdSchema,
+  root: ChunkIdSchema,
+  holders: Type.Array(NodeIdSchema, { maxItems: 64 }),
+  /** `difference` measures it against the present data, `fetch` also stores its chunks, and `whole` measures all of the target. */
+  mode: Type.Enum(['difference', 'fetch', 'whole']),
+});
+export type RestoreQuestion = Static<typeof RestoreQuestion>;
+
+/** The last two are net, and can be negative. */
+export const RestoreNeeds = Type.Object({
+  entries: Whole(),
+  writeBytes: Whole(),
+  growthBytes: Type.Integer(),
+  addedInodes: Type.Integer(),
+});
+export type RestoreNeeds = Static<typeof RestoreNeeds>;
+
+/** Without `inodes`, they are allocated on demand. */
+const Room = Type.Object({ bytes: Whole(), inodes: Type.Optional(Whole()) });
+export type Room = Static<typeof Room>;
+
+export const FreeSpace = Type.Object({
+  /** On the disk that has the slot's files or its copy, until that counts as full. */
+  disk: Room,
+  /** In its replicated volume, if that is mounted on this machine. */
+  volume: Type.Optional(Type.Object({ ...Room.properties, sizeBytes: Whole() })),
+});
+export type FreeSpace = Static<typeof FreeSpace>;

@@ -1,0 +1,182 @@
+import { lastStartUp, restoreDowntimeMs } from '../../core/backup/recovery-estimate.ts';
+import {
+  diskShortage,
+  roomAtNextMount,
+  roomInNewVolume,
+  type Shortage,
+  shortageIn,
+} from '../../core/backup/restore-fit.ts';
+import { ownerOf } from '../../core/state/apply-data.ts';
+import { lastHolder } from '../../core/state/apply-slots.ts';
+import { activeVolume, IN_PLACE_VERSION, reusableVolume } from '../../core/state/replicated-volumes.ts';
+import type { TaskSlot } from '../../core/state/types.ts';
+import { backupOf, type DataSetId, newestBackup } from '../../model/backups.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { formatBytes } from '../../model/human-units.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { LIMITS } from '../../model/limits.ts';
+import type { FreeSpace, RestoreNeeds, RestoreQuestion, RestoreTarget } from '../../model/restore-needs.ts';
+import { keepsLayer } from '../../model/task-spec.ts';
+import type { ApiContext } from './context.ts';
+import type { RestoreCost } from './schemas-data.ts';
+import { isThere } from './task-data.ts';
+import { named, nodeName } from './views.ts';
+
+// Works out how a restore will be carried out and whether it fits, while its task still runs.
+
+const SPACE_TIMEOUT_MS = 5_000;
+/** How many machines are asked for their free space if the data could go to any. */
+const MAX_ASKED = 16;
+
+interface Way {
+  /** The live machines that have the present data. The first is expected to start the task. */
+  readonly machines: readonly NodeId[];
+  readonly spaces: ReadonlyMap<NodeId, FreeSpace>;
+  /** Why the restore cannot be made in place; otherwise empty. */
+  readonly reason: string;
+}
+
+/** Leaves out a machine that does not answer. */
+async function spacesOn(ctx: ApiContext, set: DataSetId, nodes: readonly NodeId[]): Promise<Map<NodeId, FreeSpace>> {
+  const signal = AbortSignal.timeout(SPACE_TIMEOUT_MS);
+  const asked = nodes.map(async (node) => [node, await ctx.data.freeSpace(set, node, signal)] as const);
+  return new Map((await Promise.allSettled(asked)).flatMap((one) => (one.status === 'fulfilled' ? [one.value] : [])));
+}
+
+async function wayOf(ctx: ApiContext, set: DataSetId, { task, slot }: TaskSlot, backupError: string): Promise<Way> {
+  const { peer } = ctx.driver;
+  const state = peer.state();
+  const volume = activeVolume(state, set) ?? reusableVolume(state, set);
+  const last = slot.state.kind === 'assigned' ? slot.state.node : lastHolder(task, slot);
+  const holders = volume?.inSync.toSorted((a, b) => Number(b === volume.primary) - Number(a === volume.primary));
+  const machines = (holders ?? (last && !task.spec.replication ? [last] : [])).filter(isThere(peer));
+  const spaces = await spacesOn(ctx, set, machines);
+  const mounted = spaces.get(machines[0] as NodeId)?.volume;
+  const obstacles: [boolean, string][] = [
+    [volume?.damage !== undefined, 'its replicated volume is damaged'],
+    [machines.length === 0, 'no machine with its present data is up'],
+    [backupError !== '', `its present data cannot be backed up: ${backupError}`],
+    [keepsLayer(task.spec), "its backups include the container's layer"],
+    [!!mounted && !roomAtNextMount(mounted, task.spec.replication?.sizeBytes), 'its size was lowered'],
+  ];
+  return { machines, spaces, reason: obstacles.find(([applies]) => applies)?.[1] ?? '' };
+}
+
+function measure(ctx: ApiContext, { set, root, holders = [] }: RestoreTarget, way: Way, mode: RestoreQuestion['mode']) {
+  const question = { set, root, holders: [...holders], mode: way.reason === '' ? mode : 'whole' } as const;
+  return ctx.data.measureRestore(question, way.machines[0] ?? ctx.self, AbortSignal.timeout(LIMITS.dataWorkMs));
+}
+
+const isRunning = ({ task, slot }: TaskSlot): boolean => task.desired === 'running' && slot.state.kind === 'assigned';
+
+/**
+ * What the restore would cost now, as far as the newest backup knows the present data. `known` saves the measurement where the
+ * caller has the difference.
+ */
+export async function restoreCost(
+  ctx: ApiContext,
+  target: RestoreTarget,
+  known?: Pick<RestoreNeeds, 'entries' | 'writeBytes'>,
+): Promise<RestoreCost> {
+  const state = ctx.driver.peer.state();
+  const owner = ownerOf(state, target.set);
+  const set = state.dataSets.get(target.set);
+  const { files = 0, sizeBytes = 0 } = backupOf(set, target.root) ?? newestBackup(set) ?? {};
+  if (owner === undefined)
+    return { inPlace: false, reason: 'its task was removed', writeBytes: sizeBytes, downtimeMs: null };
+  const isSupported = clusterSupports(state, IN_PLACE_VERSION);
+  const way = isSupported
+    ? await wayOf(ctx, target.set, owner, (await ctx.data.looks()).get(target.set)?.error ?? '')
+    : { machines: [], spaces: new Map(), reason: 'some machines run an older release' };
+  const { reason } = way;
+  const needs =
+    reason === ''
+      ? (known ?? (await measure(ctx, target, way, 'difference')))
+      : { entries: files, writeBytes: sizeBytes };
+  const { task, slot } = owner;
+  const about = { files, isReplicated: !!task.spec.replication, startUp: lastStartUp(state, task, slot.slot) };
+  const downtimeMs = isRunning(owner) ? restoreDowntimeMs(needs, about) : null;
+  return { inPlace: reason === '', reason, writeBytes: needs.writeBytes, downtimeMs };
+}
+
+async function shortageOf(ctx: ApiContext, target: RestoreTarget, owner: TaskSlot, way: Way) {
+  const { peer } = ctx.driver;
+  const isInPlace = way.reason === '';
+  const limit = owner.task.spec.replication?.sizeBytes;
+  const needs = await measure(ctx, target, way, 'fetch');
+  const others = [...peer.state().peers.keys()].filter(isThere(peer)).slice(0, MAX_ASKED);
+  // Asked again, because the chunks of the difference take space too.
+  const spaces = await spacesOn(ctx, target.set, isInPlace ? way.machines : others);
+  const mounted = isInPlace ? spaces.get(way.machines[0] as NodeId)?.volume : undefined;
+  const room = mounted && roomAtNextMount(mounted, limit);
+  const inVolume = room
+    ? shortageIn(room, needs)
+    : limit && shortageIn(roomInNewVolume(limit), isInPlace ? await measure(ctx, target, way, 'whole') : needs);
+  // A task that is down has nothing to lose, and a machine that is added later can take it.
+  if (inVolume || (!isInPlace && !isRunning(owner))) return inVolume || undefined;
+  return diskShortage(new Map([...spaces].map(([node, { disk }]) => [node, disk])), needs, isInPlace);
+}
+
+function doesNotFit(
+  ctx: ApiContext,
+  set: DataSetId,
+  { task }: TaskSlot,
+  shortage: Shortage,
+  reason: string,
+): TaskOrgError {
+  const { node, of, needed, free } = shortage;
+  const { name, replication } = task.spec;
+  const amount = (count: number): string => (of === 'bytes' ? formatBytes(count) : `${count} inodes`);
+  const size = replication?.sizeBytes === undefined ? '' : `, whose size is ${formatBytes(replication.sizeBytes)},`;
+  const where = node === undefined ? `its replicated volume${size}` : `the disk of ${nodeName(ctx.driver.peer, node)}`;
+  const why = reason && ` (all of the data is written, because ${reason})`;
+  const remedy =
+    node === undefined
+      ? `raise the limit with task-org volume convert ${name} --replication-size SIZE`
+      : 'free space there';
+  return new TaskOrgError(
+    'refused',
+    `nothing was changed: the new data of ${set} needs ${amount(needed)}${why}, and ${where} has room for ${amount(free)}`,
+    { hint: `${remedy}, or delete files that ${name} does not need` },
+  );
+}
+
+/**
+ * Stores a running slot's changes, so that its last backup has little left to do while it is down. With a target, it then fetches the
+ * difference to the slot's machine. Throws refused if the target does not fit or cannot be read.
+ */
+export async function prepareRestore(
+  ctx: ApiContext,
+  set: DataSetId,
+  target: RestoreTarget | undefined,
+): Promise<void> {
+  const { peer } = ctx.driver;
+  const owner = ownerOf(peer.state(), set);
+  if (owner?.task.spec.backup === undefined) return;
+  const { state: held } = owner.slot;
+  let backupError = '';
+  if (held.kind === 'assigned' && isThere(peer)(held.node))
+    await ctx.data.backUpAhead(set, held.node, AbortSignal.timeout(LIMITS.dataWorkMs)).catch((cause: unknown) => {
+      const { code, message } = toTaskOrgError(cause);
+      // A replica that is starting or too busy for a pause still gets its last backup.
+      if (code !== 'not_found' && code !== 'busy') backupError = named(peer, message);
+    });
+  if (target === undefined) return;
+  const way = await wayOf(ctx, set, owner, backupError);
+  const shortage = await shortageOf(ctx, target, owner, way).catch((cause: unknown) => {
+    const { code, message, hint } = toTaskOrgError(cause);
+    // Any other failure of the check says nothing about the restore, which may be the only way to get the task back.
+    if (!isRunning(owner) || (code !== 'not_found' && code !== 'disk_full'))
+      return void ctx.log.warn({ set, error: message }, 'a restore goes ahead without a check of its space');
+    throw new TaskOrgError(
+      'refused',
+      `nothing was changed: the new data of ${set} cannot be fetched: ${named(peer, message)}`,
+      {
+        cause,
+        ...(hint && { hint }),
+      },
+    );
+  });
+  if (shortage !== undefined) throw doesNotFit(ctx, set, owner, shortage, way.reason);
+}
