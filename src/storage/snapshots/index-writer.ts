@@ -200,7 +200,9 @@ class OpenLeaf {
     this.#weight = 0;
     const leaf = pending[0]?.node.leaf;
     // A file with several rows may span several leaves, of which `node.leaf` names only one.
-    const isInLeaf = ({ node }: PendingRow): boolean => node.leaf === leaf && (node.pieceCount ?? 0) <= MAX_PIECES;
+    // A hard-linked file's row depends on its other names, and the rename of a directory changes those without changing the file.
+    const isInLeaf = ({ node }: PendingRow): boolean =>
+      node.leaf === leaf && (node.pieceCount ?? 0) <= MAX_PIECES && (node.kind !== 'file' || node.stat.links === 1);
     if (leaf !== undefined && this.#before.get(leaf) === pending.length && pending.every(isInLeaf)) {
       this.#leaves.set(leaf, pending.length);
       return [leaf, pending.length];
