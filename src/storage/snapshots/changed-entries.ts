@@ -118,8 +118,8 @@ class PartIndex {
     return undefined;
   }
 
-  /** A binary search over the leaves. */
-  directoryAt(path: string): Entry | undefined {
+  /** The entry's row, or one of its `more` rows. A binary search over the leaves. */
+  rowAt(path: string): Entry | undefined {
     let [low, high] = [0, this.#leaves.length - 1];
     while (low < high) {
       const middle = Math.ceil((low + high) / 2);
@@ -127,7 +127,7 @@ class PartIndex {
       if (compareNames(first, path) <= 0) low = middle;
       else high = middle - 1;
     }
-    return high < 0 ? undefined : this.#leaf(low).find((entry) => entry.path === path && entry.kind === 'directory');
+    return high < 0 ? undefined : this.#leaf(low).find((entry) => entry.path === path);
   }
 
   /** Includes those of the file's `more` rows. Throws unless they add up to its size. */

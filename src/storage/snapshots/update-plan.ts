@@ -7,10 +7,12 @@ import type { ChunkFiles, ChunkLoader } from '../../ports/chunks.ts';
 import type { UpdateRequest, UpdateSize } from '../../ports/data-trees.ts';
 import { type ChangedEntry, hasSameContent, PartDifference, type PlacedPiece } from './changed-entries.ts';
 import { closing } from './closing.ts';
+import { compareNames } from './comparing.ts';
 import { Directories } from './directories.ts';
-import { type Entry, partNamed, readRoot, splitPath } from './index-reader.ts';
+import { type Entry, firstPathOf, partNamed, readRoot, splitPath } from './index-reader.ts';
 import { batches } from './reading.ts';
 import { checkFreeSpace, targetsOf } from './restore.ts';
+import { broken } from './snapshot-format.ts';
 import { type FileStat, namesIn, statAt } from './system-calls.ts';
 
 // What an update in place costs, and whether it can be made. Nothing here changes a directory.
@@ -134,6 +136,7 @@ function measure(
     guard();
     const { was, is, isKept } = change;
     if (++size.entries > MAX_CHANGES && !isOnlyWay && !isResumed) throw refused('too many entries differ');
+    if (is?.kind === 'same') checkHardLink(is, changes);
     if (isKept && hasSameContent(was as Entry, is as Entry)) continue;
     size.writeBytes += dataIn(changes.piecesToWrite(change));
     size.growthBytes += spaceOf(is, changes.newer) - spaceOf(was, changes.older);
@@ -148,6 +151,13 @@ function measure(
   }
   if (size.writeBytes === allBytes) wanted.clear();
   return { ...size, wanted };
+}
+
+/** Releases up to 0.6.0 could store a link to a path that had been renamed. An update to that snapshot could never finish. */
+function checkHardLink(link: Entry, { newer }: PartDifference): void {
+  const first = newer.rowAt(firstPathOf(link));
+  if ((first?.kind !== 'file' && first?.kind !== 'more') || compareNames(first.path, link.path) >= 0)
+    throw broken(link.leaf.id, 'a hard link to no earlier file');
 }
 
 /** If the change removes a file whose content is still wanted, returns that count and lowers it. Otherwise returns 0. */

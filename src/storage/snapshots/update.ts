@@ -261,7 +261,7 @@ class PartUpdate {
   /** Without `is`, the directory is only above a change. Its former mode and time come from the index, not from the disk. */
   #finishDirectory(path: string, is: Entry | undefined): void {
     const stat = this.#stat(path);
-    const entry = stat?.kind === 'directory' ? (is ?? this.#plan.changes.newer.directoryAt(path)) : undefined;
+    const entry = stat?.kind === 'directory' ? (is ?? this.#plan.changes.newer.rowAt(path)) : undefined;
     if (stat === undefined || entry === undefined) return;
     const [directory, name] = [this.#at.fd(entry.directory), entry.name || '.'];
     if (is !== undefined) {

@@ -79,6 +79,14 @@ describe('a snapshot that would write elsewhere, or without end', () => {
     expect(readdirSync(dirname(target))).toEqual(['target']);
   });
 
+  it('does not begin an update if a hard link has no file', async () => {
+    const parts = [{ name: 'work', path: mkdtempSync(join(dir, 'target-')) }];
+    const dangling = snapshotOf([root, row('file', 'a'), row('same', 'c', { first: 'b' })]);
+    const result = await trees.update({ from: snapshotOf([root]), root: dangling, parts, isOnlyWay: true }, never);
+    expect(result).toEqual({ refused: expect.stringContaining('a hard link to no earlier file') });
+    expect(readdirSync(parts[0]?.path as string)).toEqual([]);
+  });
+
   it('is refused when a few chunks expand to more than the free disk space', async () => {
     const pieces = Array.from({ length: 4096 }, () => [1, 0, 2 ** 40]).flat();
     const target = join(dir, 'bomb');

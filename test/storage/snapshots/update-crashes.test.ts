@@ -29,7 +29,8 @@ afterAll(async () => {
 
 class Crash extends Error {}
 type Calls = Record<string, (...args: never[]) => unknown>;
-const LIBC_CHANGES = 'mkdirat mknodat symlinkat linkat renameat fchownat fchmodat utimensat fallocate lsetxattr lremovexattr';
+const LIBC_CHANGES =
+  'mkdirat mknodat symlinkat linkat renameat fchownat fchmodat utimensat fallocate lsetxattr lremovexattr';
 
 /**
  * Runs `work` until its change number `at`, or until its flush if that comes first. A random half of the writes that were not
