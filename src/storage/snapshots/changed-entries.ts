@@ -118,8 +118,11 @@ class PartIndex {
     return undefined;
   }
 
-  /** The entry's row, or one of its `more` rows. A binary search over the leaves. */
+  /** The entry's row, or one of its `more` rows. Searches the cached leaves, and then all by bisection. */
   rowAt(path: string): Entry | undefined {
+    for (const rows of this.#loaded.values())
+      if (compareNames(rows[0]?.path ?? '', path) <= 0 && compareNames(path, rows.at(-1)?.path ?? '') <= 0)
+        return rows.find((entry) => entry.path === path);
     let [low, high] = [0, this.#leaves.length - 1];
     while (low < high) {
       const middle = Math.ceil((low + high) / 2);

@@ -110,6 +110,19 @@ it.each([
   expect(fs.readFileSync(`${parts[0]?.path}/huge`, 'latin1')).toBe(newer.replaceAll(' ', ''));
 });
 
+it('keeps the time of a directory whose row is in a shared leaf', async () => {
+  const data = fs.mkdtempSync(join(dir, 'data-'));
+  const nameOf = (folder: string, i: number): string => join(data, folder, `${i}`.padEnd(200, 'x'));
+  for (const folder of ['a', 'b']) {
+    fs.mkdirSync(join(data, folder));
+    for (let i = 100; i < 400; i++) fs.writeFileSync(nameOf(folder, i), '');
+  }
+  const [root, wanted] = [await capture(data), describeTree(data)];
+  fs.writeFileSync(nameOf('b', 399), 'changed');
+  counted(await capture(data, root), root, data);
+  expect(describeTree(data)).toEqual(wanted);
+});
+
 it('throws when it is cancelled, if it is the only way', async () => {
   const [from, root] = [snapshotOfPieces(['old']), snapshotOfPieces(['new'])];
   const parts = partsAt(fs.mkdtempSync(join(dir, 'data-')));

@@ -10,14 +10,22 @@ import { indexChunksOf } from '../../../src/storage/snapshots/reading.ts';
 import { dataAfter, libc } from '../../../src/storage/snapshots/system-calls.ts';
 import { applyUpdate } from '../../../src/storage/snapshots/update.ts';
 import { planUpdate, updateChunks } from '../../../src/storage/snapshots/update-plan.ts';
-import { createTree, type Draw, drawing, edit, inode, sparseBlocks, type Tree } from '../../fixtures/edited-trees.ts';
+import {
+  createTree,
+  type Draw,
+  drawing,
+  edit,
+  inode,
+  isRoot,
+  sparseBlocks,
+  type Tree,
+} from '../../fixtures/edited-trees.ts';
 import { chunksIn, describeTree, never, treesForTest } from '../../fixtures/trees.ts';
 
 // Crashes an update before each system call that changes something, and compares the resumed result with a tree that the test made.
 
 const SEEDS = Number(process.env.TASKORG_TEST_SEEDS ?? 3);
 const NOBODY = 65534;
-const isRoot = process.getuid?.() === 0;
 
 const { trees, dir, end } = treesForTest();
 const store = openChunkFiles(chunksIn(dir));
