@@ -247,7 +247,10 @@ function* entries(chunks: ChunkLoader, part: Part): Generator<Entry, void, undef
   for (const leaf of cachedEntriesOf(chunks, part)) yield* leaf;
 }
 
-export function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
+export function targetsOf(
+  job: Pick<RestoreJob, 'root' | 'parts' | 'skipsOtherParts'>,
+  chunks: ChunkLoader,
+): readonly Target[] {
   return readRoot(chunks, job.root).parts.flatMap((part) => {
     const target = job.parts.find((p) => p.name === part.name);
     // The task may be configured to start without its saved layer.
