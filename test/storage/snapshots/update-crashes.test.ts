@@ -161,6 +161,7 @@ async function prepare(older: Tree, newer: Tree, user?: number): Promise<(seed: 
   const [[from, oldLines], [root, newLines]] = [await snapshot(older), await snapshot(newer)];
   // The update gets only what a machine would fetch for it.
   const ids = [...indexChunksOf(store, from), ...indexChunksOf(store, root), ...updateChunks(store, from, root)].flat();
+  ids.push(...[...updateChunks(store, root, from)].flat());
   const fetched = new Map(ids.map((id) => [id, store.load(id)]));
   const chunks = {
     has: (id: ChunkId) => fetched.has(id),
@@ -170,9 +171,9 @@ async function prepare(older: Tree, newer: Tree, user?: number): Promise<(seed: 
 
   return (seed, defect) => {
     const draw = drawing(seed);
-    const update = (path: string, isResumed: boolean, at?: number): number => {
+    const update = (path: string, isResumed: boolean, at?: number, way = { from, root }): number => {
       const work = (): void => {
-        const plan = planUpdate({ from, root, parts: partsAt(path), isOnlyWay: true, isResumed }, chunks, () => {});
+        const plan = planUpdate({ ...way, parts: partsAt(path), isOnlyWay: true, isResumed }, chunks, () => {});
         if (defect !== undefined)
           for (const { changes, path } of plan.parts) {
             const planted = [...changes].flatMap((one) => defect(one, join(path, one.path), isResumed) ?? []);
@@ -207,6 +208,14 @@ async function prepare(older: Tree, newer: Tree, user?: number): Promise<(seed: 
     for (let at = steps; at >= 0; at--) attempts(at, ...Array.from({ length: draw(2) }, () => draw(steps)));
     const first = draw(steps);
     for (let at = attempts(first); at >= 0; at--) attempts(first, at);
+    // A link from outside the part is split off for good, so only the other trees can go back.
+    for (let at = older.has('outside') ? -1 : steps; at >= 0; at--) {
+      const path = create(older);
+      update(path, false, at);
+      for (const crash of [draw(steps), undefined]) update(path, true, crash, { from: root, root: from });
+      expect(describe(path, older), `a wrong tree after going back from step ${at}`).toEqual(oldLines);
+      discard(path);
+    }
   };
 }
 
@@ -257,7 +266,7 @@ it('ends with the new tree after a crash at each step, with hard links, sockets 
 });
 
 it.each(Array.from({ length: SEEDS }, (_, seed) => seed))(
-  'ends with the new tree after a crash at each step, for the random trees of seed %i',
+  'ends with the new tree, or back at the old one, after a crash at each step, for the random trees of seed %i',
   async (seed) => (await prepare(...randomPair(seed), seed % 2 ? unprivileged : undefined))(seed),
 );
 
