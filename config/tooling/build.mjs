@@ -45,7 +45,7 @@ const entries = {
   'folder-server': 'src/features/live-folders/fuse/server-main.ts',
   'volume-server': 'src/features/replication/server/main.ts',
   'volume-writeback': 'src/features/replication/server/writeback-main.ts',
-  'files-worker': 'src/features/files/tree/worker.ts',
+  'files-worker': 'src/storage/paths/worker.ts',
   'chain-planner': 'src/features/chains/planner-worker.ts',
   'offsite-runner': 'src/features/offsite/runner/main.ts',
   'offsite-writer': 'src/features/offsite/restore/write-worker.ts',

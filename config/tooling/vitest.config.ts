@@ -21,7 +21,7 @@ const SLOW_UNITS = [
   'features/{chains,strategies}/simulated',
   'features/backup/{large-standby,restore-in-place,rolled-back,rot,system-calls}',
   'features/domains/issuer',
-  'features/files/tree',
+  'storage/paths/paths',
   'features/images/update-checks',
   'features/rollout/large-edit',
   'features/export/repository/safety',

@@ -54,3 +54,8 @@ export function locate(
 
 /** Whether `path` is `top` or inside it. */
 export const isBelow = (path: string, top: string): boolean => path === top || path.startsWith(`${top}/`);
+
+export const noSuchPath = (path: string): TaskOrgError =>
+  new TaskOrgError('not_found', `the backup has no ${path}`, {
+    hint: 'look for its versions in the other backups; symbolic links in a path are not followed',
+  });

@@ -1,12 +1,19 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { Closed } from '../../model/closed.ts';
+import {
+  Difference,
+  FileView,
+  Flag,
+  PAGE_ROWS,
+  SnapshotId,
+  SnapshotView,
+  Text,
+  Version,
+} from '../../model/snapshot-paths.ts';
 
-export const PAGE_ROWS = { default: 100, most: 1000 } as const;
+export { Difference, FileView, PAGE_ROWS, SnapshotView, Version };
 
-const Text = (description: string) => Type.String({ maxLength: 16_384, description });
-const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
 const Path = Text('as the task sees it (/data/file), or as entries name it (volume/data/file)');
-const SnapshotId = Text("a backup's or branch's id, or TARGET@TIME for an off-site snapshot");
 const OrNewest = Type.Optional(Text("a snapshot's id; default: the newest backup"));
 const offsite = Flag('also read the off-site targets');
 const PAGING = {
@@ -31,41 +38,6 @@ export const RestoreRequest = Closed({
   dryRun: Flag('only list what would change'),
 });
 export type RestoreRequest = Static<typeof RestoreRequest>;
-
-export const SnapshotView = Type.Object({
-  id: SnapshotId,
-  kind: Type.Enum(['backup', 'branch', 'offsite']),
-  at: Type.Number({ description: 'epoch ms' }),
-  newest: Type.Boolean({ description: 'it stands for the present data' }),
-  pinned: Flag('it is kept until it is removed'),
-});
-export type SnapshotView = Static<typeof SnapshotView>;
-
-export const FileView = Type.Object({
-  path: Type.String({ description: 'PART/path, with bytes that are not UTF-8 as \\xNN' }),
-  kind: Type.Enum(['file', 'directory', 'link', 'other']),
-  sizeBytes: Type.Number(),
-  modifiedAt: Type.Number({ description: 'epoch ms' }),
-  mode: Type.Number(),
-  uid: Type.Number(),
-  gid: Type.Number(),
-  target: Type.String({ description: 'of a symbolic link' }),
-});
-export type FileView = Static<typeof FileView>;
-
-const Difference = Type.Object({
-  ...FileView.properties,
-  change: Type.Enum(['added', 'removed', 'changed'], { description: 'contents, owners and modes count; times do not' }),
-  was: Type.Optional(FileView),
-});
-export type Difference = Static<typeof Difference>;
-
-const Version = Type.Object({
-  ...FileView.properties,
-  backup: Text('a snapshot that has this version'),
-  lastSeen: SnapshotView,
-});
-export type Version = Static<typeof Version>;
 
 const warnings = Type.Array(Type.String(), { description: 'what could not be read, or was left out' });
 const pageOf = <T extends TSchema>(item: T) => ({

@@ -154,6 +154,5 @@ export function createFileService(blobs: AgentBlobs, offsite: OffsiteReader): Fe
         },
       );
     },
-    stop: () => snapshots.close(),
   };
 }

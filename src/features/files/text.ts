@@ -1,10 +1,6 @@
-import { TaskOrgError } from '../../model/errors.ts';
 import type { MountPoint, RestorePlan } from './schemas.ts';
 
-export const noSuchPath = (path: string): TaskOrgError =>
-  new TaskOrgError('not_found', `the backup has no ${path}`, {
-    hint: 'look for its versions in the other backups; symbolic links in a path are not followed',
-  });
+export { noSuchPath } from '../../model/data-paths.ts';
 
 export const changesAnything = ({ counts }: Pick<RestorePlan, 'counts'>): boolean =>
   counts.added + counts.changed + counts.removed > 0;

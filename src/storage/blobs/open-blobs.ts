@@ -11,6 +11,7 @@ import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import { openChunkStore } from '../chunks/chunk-store.ts';
 import { steadyTime } from '../chunks/steady-time.ts';
 import { openImageStore } from '../images/image-store.ts';
+import { SnapshotPaths } from '../paths/snapshot-paths.ts';
 import { openDirectoryTrees } from '../snapshots/directory-trees.ts';
 import { createChunkExchange, METHOD_DIRECT } from '../transfer/chunk-exchange.ts';
 import { createDirectChannel } from '../transfer/direct-channel.ts';
@@ -23,6 +24,8 @@ import type { BlobDeps, BlobService } from './types.ts';
 export interface AgentBlobs extends BlobService, FeatureService {
   /** Opens the same store on a worker thread (`openChunkFiles`), which is where a feature puts and reads plain chunks. */
   readonly chunkOptions: ChunkFilesOptions;
+  /** Reads and writes single paths of snapshots that need not be on this machine. */
+  readonly paths: SnapshotPaths;
   /** Opens the cache of image blocks, which the caller closes. It has no holders or quota, because an engine can supply them again. */
   openImageCache(login: ClusterLogin): ImageStore;
   /** For data that is encrypted with another cluster's keys. `chunks` and `images` are temporary stores; closing one deletes it. */
@@ -66,10 +69,12 @@ export async function openBlobs(
   const service = createBlobService({ ...deps, store, trees, exchange, scratchDir, streamCapture });
   const imports = createSnapshotImports(chunkOptions);
   service.register(imports);
+  const paths = new SnapshotPaths(service, chunkOptions);
 
   return {
     ...service,
     chunkOptions,
+    paths,
     openImageCache: (login) => {
       const blocks = { dir: join(dataDir, 'images'), dataKeys, ...limits, quotaBytes: null };
       return openImageStore({ blocks }, log, login);
@@ -94,7 +99,7 @@ export async function openBlobs(
     },
     onRequest: exchange.onRequest,
     onStream: exchange.onStream,
-    stop: () => Promise.all([imports.close(), trees.close()]).then(() => store.close()),
+    stop: () => Promise.all([imports.close(), paths.close(), trees.close()]).then(() => store.close()),
   };
 }
 

@@ -1,36 +1,31 @@
-import { MessageChannel } from 'node:worker_threads';
-import { packError } from '../../../adapters/worker/messages.ts';
-import { WorkerLink } from '../../../adapters/worker/worker-link.ts';
-import { type BackupRecord, type ChunkId, newestBackup } from '../../../model/backups.ts';
+import { type BackupRecord, newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import type { SnapshotView } from '../../../model/snapshot-paths.ts';
 import { findBackup, type SlotData } from '../../../services/api/views-data.ts';
 import type { AgentBlobs } from '../../../storage/blobs/open-blobs.ts';
-import { IDLE_MS } from '../../../storage/snapshots/threads.ts';
+import type { SnapshotPaths, SnapshotSource } from '../../../storage/paths/snapshot-paths.ts';
 import type { OffsiteReader } from '../../offsite/service.ts';
-import type { Call, FileMethods, Query, SnapshotRef } from '../tree/worker.ts';
 
-const WORKER = new URL(import.meta.url.endsWith('.ts') ? '../tree/worker.ts' : './files-worker.js', import.meta.url);
-const MAX_CALLS = 16;
-const HEAP_MIB = 256;
-
-export interface Snapshot extends SnapshotRef {
-  fetch(ids: readonly ChunkId[], signal: AbortSignal): Promise<readonly Uint8Array[]>;
+export interface Snapshot extends SnapshotSource {
+  readonly view: SnapshotView;
 }
 
-/** Finds the backups, branches and off-site snapshots of a data set, and has the worker thread read them. */
+/** Finds the backups, branches and off-site snapshots of a data set. */
 export class Snapshots {
-  readonly #blobs: AgentBlobs;
+  readonly #paths: SnapshotPaths;
   readonly #offsite: OffsiteReader;
-  #worker: WorkerLink<FileMethods> | undefined;
-  #calls = 0;
+  readonly call: SnapshotPaths['call'];
+  readonly contents: SnapshotPaths['contents'];
 
-  constructor(blobs: AgentBlobs, offsite: OffsiteReader) {
-    this.#blobs = blobs;
+  constructor({ paths }: AgentBlobs, offsite: OffsiteReader) {
+    this.#paths = paths;
     this.#offsite = offsite;
+    this.call = paths.call.bind(paths);
+    this.contents = paths.contents.bind(paths);
   }
 
   of({ set }: SlotData, backup: Pick<BackupRecord, 'root' | 'at' | 'holders' | 'pinned'>): Snapshot {
-    const { root, at, holders, pinned } = backup;
+    const { root, at, pinned } = backup;
     const view = {
       id: root,
       kind: 'reason' in backup ? 'branch' : 'backup',
@@ -38,7 +33,7 @@ export class Snapshots {
       newest: backup === newestBackup(set),
       ...(pinned && { pinned }),
     } as const;
-    return { view, root, fetch: (ids, signal) => this.#blobs.read(ids, holders, signal) };
+    return { view, ...this.#paths.of(backup) };
   }
 
   /** Without an id, the newest backup. Throws not_found. */
@@ -73,28 +68,6 @@ export class Snapshots {
     return { all, warnings };
   }
 
-  async call<K extends Exclude<keyof FileMethods, 'contents'>>(
-    method: K,
-    snapshots: readonly Snapshot[],
-    query: Query,
-    signal: AbortSignal,
-  ) {
-    const { worker, call, end } = this.#begin(snapshots, query, signal);
-    return await worker.call(method, call as never, signal, [call.port]).finally(end);
-  }
-
-  /** The caller aborts `signal` when it is done. */
-  contents(snapshot: Snapshot, path: string, signal: AbortSignal) {
-    const { worker, call, end } = this.#begin([snapshot], { path }, signal);
-    const items = worker.stream('contents', call, signal, [call.port]);
-    signal.addEventListener('abort', () => void items.return().finally(end));
-    return items;
-  }
-
-  async close(): Promise<void> {
-    await this.#worker?.close();
-  }
-
   async #atTarget({ id }: SlotData, target: string, signal: AbortSignal): Promise<Snapshot[]> {
     return (await this.#offsite.snapshots(target, id, signal)).map(({ at, root, dataKeys }) => ({
       view: { id: `${target}@${new Date(at).toISOString()}`, kind: 'offsite', at, newest: false },
@@ -102,30 +75,5 @@ export class Snapshots {
       dataKeys,
       fetch: (ids, until) => this.#offsite.chunks(target, ids, until),
     }));
-  }
-
-  #begin(snapshots: readonly Snapshot[], query: Query, signal: AbortSignal) {
-    signal.throwIfAborted();
-    if (this.#calls >= MAX_CALLS)
-      throw new TaskOrgError('busy', `this peer reads ${MAX_CALLS} backups already; try again`, { retryable: true });
-    this.#calls++;
-    this.#worker ??= new WorkerLink(
-      { role: 'files', options: this.#blobs.chunkOptions, heapMib: HEAP_MIB },
-      WORKER,
-      IDLE_MS,
-    );
-    const { port1, port2 } = new MessageChannel();
-    port1.on('message', ({ index, ids }: { index: number; ids: ChunkId[] }) =>
-      snapshots[index]?.fetch(ids, signal).then(
-        (chunks) => port1.postMessage({ chunks }),
-        (error: unknown) => port1.postMessage({ error: packError(toTaskOrgError(error)) }),
-      ),
-    );
-    const call: Call = { ...query, snapshots: snapshots.map(({ fetch: _, ...one }) => one), port: port2 };
-    const end = (): void => {
-      this.#calls--;
-      port1.close();
-    };
-    return { worker: this.#worker, call, end };
   }
 }

@@ -1,11 +1,11 @@
 import { once } from 'node:events';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
-import { unpackError } from '../../../adapters/worker/messages.ts';
-import { Moved, serve } from '../../../adapters/worker/serve.ts';
-import type { ChunkId } from '../../../model/backups.ts';
-import type { ChunkFiles } from '../../../ports/chunks.ts';
-import { type ChunkFilesOptions, openChunkFiles } from '../../../storage/chunks/chunk-files.ts';
-import { PAGE_ROWS, type SnapshotView } from '../schemas.ts';
+import { unpackError } from '../../adapters/worker/messages.ts';
+import { Moved, serve } from '../../adapters/worker/serve.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkFiles } from '../../ports/chunks.ts';
+import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
+import { PAGE_ROWS, type SnapshotView } from '../../model/snapshot-paths.ts';
 import { extract, graft } from './graft.ts';
 import { deleted, type OpenSnapshot, versions } from './history.ts';
 import { contents, differences, entries, lookUp, planRestore } from './queries.ts';
@@ -14,7 +14,8 @@ import { SnapshotReader } from './snapshot-reader.ts';
 // The thread that decrypts and searches snapshots. Each call has a port on which it asks the main thread for chunks, one batch at a time.
 
 export interface SnapshotRef {
-  readonly view: SnapshotView;
+  /** Only `versions` and `deleted` need it. */
+  readonly view?: SnapshotView;
   readonly root: ChunkId;
   /** Only for an off-site snapshot of another cluster. */
   readonly dataKeys?: readonly Uint8Array[] | undefined;
@@ -34,7 +35,7 @@ const options = (workerData as { options: ChunkFilesOptions }).options;
 
 const open = ({ snapshots, port }: Call, signal: AbortSignal): OpenSnapshot[] =>
   snapshots.map(({ view, root, dataKeys = options.dataKeys }, index) => ({
-    view,
+    view: view as SnapshotView,
     reader: new SnapshotReader(root, dataKeys, async (ids) => {
       port.postMessage({ index, ids });
       const [{ chunks, error }] = await once(port, 'message', { signal });

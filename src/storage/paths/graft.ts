@@ -1,17 +1,10 @@
-import type { ChunkId, DataSize } from '../../../model/backups.ts';
-import type { ChunkFiles } from '../../../ports/chunks.ts';
-import type { FileRows } from '../../../storage/snapshots/comparing.ts';
-import { type Entry, entriesOf, firstPathOf, piecesOf } from '../../../storage/snapshots/index-reader.ts';
-import { bytesOf, endsLeaf, pieceNumbers, rowWeight, withBranches } from '../../../storage/snapshots/index-writer.ts';
-import {
-  digestsOf,
-  encodeIndex,
-  type Part,
-  PIECE_SLOTS,
-  ROW_KINDS,
-  type Row,
-} from '../../../storage/snapshots/snapshot-format.ts';
-import { noSuchPath } from '../text.ts';
+import type { ChunkId, DataSize } from '../../model/backups.ts';
+import type { ChunkFiles } from '../../ports/chunks.ts';
+import type { FileRows } from '../snapshots/comparing.ts';
+import { type Entry, entriesOf, firstPathOf, piecesOf } from '../snapshots/index-reader.ts';
+import { bytesOf, endsLeaf, pieceNumbers, rowWeight, withBranches } from '../snapshots/index-writer.ts';
+import { digestsOf, encodeIndex, type Part, PIECE_SLOTS, ROW_KINDS, type Row } from '../snapshots/snapshot-format.ts';
+import { noSuchPath } from '../../model/data-paths.ts';
 import { endOf, isInside, keyOf, type PartReader, paired, pathIn, type SnapshotReader } from './snapshot-reader.ts';
 
 // Restores one path by writing a new index, without reading the rest of the data. `extract` copies the path into a small local

@@ -1,13 +1,13 @@
 import { hash } from 'node:crypto';
-import type { ChunkId } from '../../../model/backups.ts';
-import { chunkDigest } from '../../../model/chunk-id.ts';
-import { isBelow } from '../../../model/data-paths.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
-import { bytesOfName } from '../../../model/file-names.ts';
-import { Sealing } from '../../../storage/chunks/sealing.ts';
-import type { FileRows } from '../../../storage/snapshots/comparing.ts';
-import { type Entry, entriesOfLeaf, firstPathOf, MAX_INDEX_CHUNKS } from '../../../storage/snapshots/index-reader.ts';
-import { broken, decodeIndex, idsOf, type Root } from '../../../storage/snapshots/snapshot-format.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { chunkDigest } from '../../model/chunk-id.ts';
+import { isBelow } from '../../model/data-paths.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { bytesOfName } from '../../model/file-names.ts';
+import { Sealing } from '../chunks/sealing.ts';
+import type { FileRows } from '../snapshots/comparing.ts';
+import { type Entry, entriesOfLeaf, firstPathOf, MAX_INDEX_CHUNKS } from '../snapshots/index-reader.ts';
+import { broken, decodeIndex, idsOf, type Root } from '../snapshots/snapshot-format.ts';
 
 // Random access to a snapshot whose chunks may be on other machines or off site. A part's rows are sorted, so a binary search
 // over its leaves finds a path with a dozen reads. Paths are only ever looked up in the index, so no symbolic link is followed.

@@ -1,13 +1,12 @@
-import type { ChunkId } from '../../../model/backups.ts';
-import { isBelow } from '../../../model/data-paths.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
-import { printable } from '../../../model/file-names.ts';
-import type { TreeEntry } from '../../../ports/data-trees.ts';
-import type { FileRows } from '../../../storage/snapshots/comparing.ts';
-import { LoadedChunks, type Piece, piecesOf } from '../../../storage/snapshots/index-reader.ts';
-import { bytesOf, treeEntry } from '../../../storage/snapshots/reading.ts';
-import type { Difference, RestorePlan } from '../schemas.ts';
-import { noSuchPath } from '../text.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { isBelow, noSuchPath } from '../../model/data-paths.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { printable } from '../../model/file-names.ts';
+import type { TreeEntry } from '../../ports/data-trees.ts';
+import type { FileRows } from '../snapshots/comparing.ts';
+import { LoadedChunks, type Piece, piecesOf } from '../snapshots/index-reader.ts';
+import { bytesOf, treeEntry } from '../snapshots/reading.ts';
+import type { Difference, PathPlan } from '../../model/snapshot-paths.ts';
 import { CHUNKS_PER_FETCH, endOf, keyOf, paired, pathIn, type SnapshotReader } from './snapshot-reader.ts';
 
 // Paths in this file are printable, and begin with their part.
@@ -81,7 +80,7 @@ export async function planRestore(
   source: SnapshotReader,
   path: string,
   deletes: boolean,
-): Promise<Pick<RestorePlan, 'counts' | 'items'>> {
+): Promise<Pick<PathPlan, 'counts' | 'items'>> {
   if ((await lookUp(source, path)) === undefined) throw noSuchPath(path);
   const { name, leaves } = await present.part(path);
   if (leaves.length === 0)

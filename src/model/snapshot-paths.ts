@@ -1,0 +1,51 @@
+import { type Static, Type } from 'typebox';
+
+// What the queries of storage/paths return, as the API shows it.
+
+export const PAGE_ROWS = { default: 100, most: 1000 } as const;
+
+export const Text = (description: string) => Type.String({ maxLength: 16_384, description });
+export const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
+export const SnapshotId = Text("a backup's or branch's id, or TARGET@TIME for an off-site snapshot");
+
+export const SnapshotView = Type.Object({
+  id: SnapshotId,
+  kind: Type.Enum(['backup', 'branch', 'offsite']),
+  at: Type.Number({ description: 'epoch ms' }),
+  newest: Type.Boolean({ description: 'it stands for the present data' }),
+  pinned: Flag('it is kept until it is removed'),
+});
+export type SnapshotView = Static<typeof SnapshotView>;
+
+export const FileView = Type.Object({
+  path: Type.String({ description: 'PART/path, with bytes that are not UTF-8 as \\xNN' }),
+  kind: Type.Enum(['file', 'directory', 'link', 'other']),
+  sizeBytes: Type.Number(),
+  modifiedAt: Type.Number({ description: 'epoch ms' }),
+  mode: Type.Number(),
+  uid: Type.Number(),
+  gid: Type.Number(),
+  target: Type.String({ description: 'of a symbolic link' }),
+});
+export type FileView = Static<typeof FileView>;
+
+export const Difference = Type.Object({
+  ...FileView.properties,
+  change: Type.Enum(['added', 'removed', 'changed'], { description: 'contents, owners and modes count; times do not' }),
+  was: Type.Optional(FileView),
+});
+export type Difference = Static<typeof Difference>;
+
+export const Version = Type.Object({
+  ...FileView.properties,
+  backup: Text('a snapshot that has this version'),
+  lastSeen: SnapshotView,
+});
+export type Version = Static<typeof Version>;
+
+export const PathPlan = Type.Object({
+  counts: Type.Object({ added: Type.Number(), changed: Type.Number(), removed: Type.Number() }),
+  items: Type.Array(Difference, { description: 'the first 20 of each kind of change' }),
+  warnings: Type.Array(Type.String()),
+});
+export type PathPlan = Static<typeof PathPlan>;

@@ -1,0 +1,77 @@
+import { MessageChannel } from 'node:worker_threads';
+import { packError } from '../../adapters/worker/messages.ts';
+import { WorkerLink } from '../../adapters/worker/worker-link.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import type { BlobService, StoredSnapshot } from '../blobs/types.ts';
+import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
+import { IDLE_MS } from '../snapshots/threads.ts';
+import type { Call, FileMethods, Query, SnapshotRef } from './worker.ts';
+
+const WORKER = new URL(import.meta.url.endsWith('.ts') ? './worker.ts' : './files-worker.js', import.meta.url);
+const MAX_CALLS = 16;
+const HEAP_MIB = 256;
+
+export interface SnapshotSource extends SnapshotRef {
+  fetch(ids: readonly ChunkId[], signal: AbortSignal): Promise<readonly Uint8Array[]>;
+}
+
+/** Has the worker thread read and write paths in snapshots, and supplies it with their chunks. */
+export class SnapshotPaths {
+  readonly #blobs: BlobService;
+  readonly #options: ChunkFilesOptions;
+  #worker: WorkerLink<FileMethods> | undefined;
+  #calls = 0;
+
+  constructor(blobs: BlobService, options: ChunkFilesOptions) {
+    this.#blobs = blobs;
+    this.#options = options;
+  }
+
+  of({ root, holders }: StoredSnapshot): SnapshotSource {
+    return { root, fetch: (ids, signal) => this.#blobs.read(ids, holders, signal) };
+  }
+
+  async call<K extends Exclude<keyof FileMethods, 'contents'>>(
+    method: K,
+    snapshots: readonly SnapshotSource[],
+    query: Query,
+    signal: AbortSignal,
+  ) {
+    const { worker, call, end } = this.#begin(snapshots, query, signal);
+    return await worker.call(method, call as never, signal, [call.port]).finally(end);
+  }
+
+  /** The caller aborts `signal` when it is done. */
+  contents(snapshot: SnapshotSource, path: string, signal: AbortSignal) {
+    const { worker, call, end } = this.#begin([snapshot], { path }, signal);
+    const items = worker.stream('contents', call, signal, [call.port]);
+    signal.addEventListener('abort', () => void items.return().finally(end));
+    return items;
+  }
+
+  async close(): Promise<void> {
+    await this.#worker?.close();
+  }
+
+  #begin(snapshots: readonly SnapshotSource[], query: Query, signal: AbortSignal) {
+    signal.throwIfAborted();
+    if (this.#calls >= MAX_CALLS)
+      throw new TaskOrgError('busy', `this peer reads ${MAX_CALLS} backups already; try again`, { retryable: true });
+    this.#calls++;
+    this.#worker ??= new WorkerLink({ role: 'files', options: this.#options, heapMib: HEAP_MIB }, WORKER, IDLE_MS);
+    const { port1, port2 } = new MessageChannel();
+    port1.on('message', ({ index, ids }: { index: number; ids: ChunkId[] }) =>
+      snapshots[index]?.fetch(ids, signal).then(
+        (chunks) => port1.postMessage({ chunks }),
+        (error: unknown) => port1.postMessage({ error: packError(toTaskOrgError(error)) }),
+      ),
+    );
+    const call: Call = { ...query, snapshots: snapshots.map(({ fetch: _, ...one }) => one), port: port2 };
+    const end = (): void => {
+      this.#calls--;
+      port1.close();
+    };
+    return { worker: this.#worker, call, end };
+  }
+}
