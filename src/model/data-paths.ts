@@ -52,6 +52,9 @@ export function locate(
   return { set: dataSetOf(group, 0), path: isOfImage ? asMember : path };
 }
 
+/** The part of a backup that a path is in, such as `volume/data` or `work`. */
+export const partOf = (path: string): string => path.split('/', path.startsWith('volume/') ? 2 : 1).join('/');
+
 /** Whether `path` is `top` or inside it. */
 export const isBelow = (path: string, top: string): boolean => path === top || path.startsWith(`${top}/`);
 

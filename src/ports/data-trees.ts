@@ -54,8 +54,7 @@ export interface DataTrees {
   parts(root: ChunkId, signal: AbortSignal): Promise<readonly string[]>;
   /**
    * Yields a file or a whole directory in tree order: each entry, then its content in pieces that add up to `sizeBytes`. `path`
-   * is as in `list`; a part's name selects that part, and '' everything. Yields nothing for an unknown path. With a null
-   * path it yields everything, and the entries have `hardLinkTo`, `extents` and `xattrs`. So have those of `{ exact: path }`. A list
+   * is as in `list`; a part's name selects that part, and '' everything. Yields nothing for an unknown path. A list
    * selects just those entries.
    */
   walk(root: ChunkId, path: WalkedPath, signal: AbortSignal): AsyncIterable<TreeEntry | Uint8Array>;
@@ -274,4 +273,4 @@ export interface TreeFile {
   readonly digest: string;
 }
 
-export type WalkedPath = string | string[] | { readonly exact: string } | null;
+export type WalkedPath = string | string[];

@@ -4,19 +4,31 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import type { ChunkId } from '../../src/model/backups.ts';
 import { MAX_EXTENTS } from '../../src/ports/data-trees.ts';
 import { packFiles } from '../../src/services/archive/pack.ts';
 import { type Packable, tarHeader } from '../../src/services/archive/tar-header.ts';
 import { unpackFiles } from '../../src/services/archive/unpack.ts';
+import { openChunkFiles } from '../../src/storage/chunks/chunk-files.ts';
+import { contents } from '../../src/storage/paths/queries.ts';
+import { SnapshotReader } from '../../src/storage/paths/snapshot-reader.ts';
 import { setKeptXattr } from '../../src/storage/snapshots/tree.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
-import { describeTree, never, treesForTest } from '../fixtures/trees.ts';
+import { chunksIn, describeTree, never, treesForTest } from '../fixtures/trees.ts';
 import { paxHeader } from '../fuzz/targets/archive.ts';
 
 // The archives of `volume export` and `volume import`.
 
 const { trees, dir, end } = treesForTest();
-afterAll(end);
+const store = openChunkFiles(chunksIn(dir));
+afterAll(() => Promise.all([store.close(), end()]));
+
+async function* exactly(root: ChunkId, path: string) {
+  const reader = new SnapshotReader(root, chunksIn(dir).dataKeys, async (ids) =>
+    ids.map((id) => store.raw(id) as Uint8Array),
+  );
+  for await (const item of contents(reader, path, true)) yield item instanceof Uint8Array ? Buffer.from(item) : item;
+}
 const fresh = (): string => mkdtempSync(join(dir, 'tree'));
 const sh = (script: string, cwd: string, input?: Buffer) =>
   execFileSync('sh', ['-ec', script], { cwd, input, maxBuffer: 1e8 });
@@ -30,7 +42,7 @@ async function imported(...archive: Uint8Array[]): Promise<string> {
 async function exported(from: string): Promise<Buffer> {
   const parts = [{ name: 'work', path: join(from, 'work') }];
   const { root } = await trees.capture({ set: 'db.0', parts, previous: null }, never);
-  return await buffer(packFiles(trees.walk(root, null, never), (path) => path));
+  return await buffer(packFiles(exactly(root, ''), (path) => path));
 }
 
 describe.skipIf(lacks('linux', 'root', 'program:tar'))('hard links, holes and extended attributes', () => {
@@ -164,7 +176,7 @@ describe.skipIf(lacks('linux', 'root'))('an exact archive of one path', () => {
     const parts = [{ name: 'work', path: join(from, 'work') }];
     const { root } = await trees.capture({ set: 'db.0', parts, previous: null }, never);
     const into = fresh();
-    const archive = packFiles(trees.walk(root, { exact: 'work/sub' }, never), (path) => path);
+    const archive = packFiles(exactly(root, 'work/sub'), (path) => path);
     await unpackFiles(archive, into, { owner: 'required', allTimes: true }, never);
     expect(readdirSync(join(into, 'work'))).toEqual(['sub']);
     expect(describeTree(join(into, 'work/sub'))).toEqual(describeTree(join(from, 'work/sub')));

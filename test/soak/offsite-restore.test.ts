@@ -133,7 +133,7 @@ describe.skipIf(lacks('root'))('a restore into a living cluster', { timeout: 240
     const outside = join(home, 'outside');
     mkdirSync(outside);
     await user.sh('db', `ln -s ${outside} data/a`);
-    expect((await user.tryRestore('db:/data/a/b/deep')).stderr).toContain('is no directory now');
+    expect((await user.tryRestore('db:/data/a/b/deep')).stderr).toContain('is no folder now');
     await user.restore('db:/data/a');
     expect([await user.sh('db', 'cat data/a/b/deep'), readdirSync(outside)]).toEqual(['old', []]);
   });

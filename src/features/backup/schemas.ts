@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { Closed, Str } from '../../model/record-schemas.ts';
+import { PathPlan } from '../../model/snapshot-paths.ts';
 import { BackupView, UnsavedWarnings } from '../../services/api/schemas-data.ts';
 
 // Bodies of the routes that back up and restore a whole stack, and that import files.
@@ -41,5 +42,6 @@ export const ImportView = Type.Object({
   sizeBytes: Type.Number(),
   former: Type.Optional(Type.String({ description: 'the manual backup that keeps what was overwritten' })),
   warnings: UnsavedWarnings,
+  plan: Type.Optional(PathPlan),
 });
 export type ImportView = Static<typeof ImportView>;

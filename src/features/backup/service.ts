@@ -3,16 +3,14 @@ import { isUnderPressure } from '../../adapters/host/pressure.ts';
 import { withDeferredStamps } from '../../adapters/data-dir/deferred-stamps.ts';
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
-import type { ChunkId, DataSetId, TakenBackup } from '../../model/backups.ts';
-import type { TaskRecord } from '../../model/records.ts';
+import type { ChunkId, DataSetId } from '../../model/backups.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
-import type { BlobService } from '../../storage/blobs/types.ts';
+import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import { backupRoutes } from './routes/index.ts';
 import { BackgroundGate } from './service/background-gate.ts';
 import { createBackupScheduler } from './service/backup-scheduler.ts';
 import { backupBlobUser } from './service/blob-user.ts';
 import { groupWriters } from './service/group-writers.ts';
-import { captureChange, type FileImport } from './service/import-files.ts';
 import { createBackupCoverage } from './service/backup-coverage.ts';
 import { createRestoreReporter } from './service/restore-reporter.ts';
 import type { BackupContext, MountedVolumes } from './service/context.ts';
@@ -36,8 +34,10 @@ import { moveForShutdown } from './service/shutdown.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
 export { backUpSlot, pinBackup } from './routes/backup-now.ts';
-export { checkNewest } from './routes/files.ts';
+export { refreshNewest } from './routes/files.ts';
 export { importIntoSlot } from './routes/import-slot.ts';
+export { captureArchive } from './routes/uploads.ts';
+export { graftOntoNewest, partsIn, planOnNewest, storeCopies, type WriterContext } from './service/import-files.ts';
 export { VolumeParam } from './routes/volumes.ts';
 export type { StackLookups };
 export type { MountedVolumes } from './service/context.ts';
@@ -63,13 +63,11 @@ export interface BackupService extends FeatureService {
   isSaved(set: DataSetId): Promise<boolean>;
   /** Waits for a data set's lock instead. A restore or a final backup cancels the work. */
   readonly betweenBackups: SetLocks['run'];
-  /** Stores a changed copy of a stopped slot's data. The caller records it. */
-  captureChange(task: TaskRecord, slot: number, change: FileImport, signal: AbortSignal): Promise<TakenBackup>;
 }
 
 export async function createBackupService(
   deps: FeatureContext,
-  blobs: BlobService,
+  blobs: AgentBlobs,
   drillDeps: DrillDeps,
   volumes: MountedVolumes,
   stacks: StackLookups,
@@ -126,9 +124,8 @@ export async function createBackupService(
     // A replicated volume's stamp cannot be read once it is unmounted.
     isSaved: async (set) => scheduler.wasSavedAtStop(set) || (await hasLastBackup(ctx, set)),
     betweenBackups: ctx.locks.run,
-    captureChange: (...args) => captureChange(ctx, ...args),
     standbys: () => standbyFacts(ctx),
-    routes: (app, api) => backupRoutes(app, { ...api, ...stacks, data: { ...remote, ctx } }),
+    routes: (app, api) => backupRoutes(app, { ...api, ...stacks, blobs, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>
       remote.onRequest(method, payload, signal) ?? coverage.onRequest(method, payload, from),
     start: (api) => {

@@ -15,6 +15,7 @@ export type { Repository } from './repository/types.ts';
 export { checkPresent, readOrExplain } from './restore-check.ts';
 export { isUnfinishedRestore, restoreExport } from './restore-export.ts';
 export { createTransfer } from './restore-transfer.ts';
+export { missingOnPeer, sendChunks } from './send-chunks.ts';
 export { openLocation, openSource, type Source } from './source.ts';
 export type { ExportView } from './view.ts';
 export { type Exported, writeExport } from './write-export.ts';

@@ -133,9 +133,6 @@ function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: File
 
 export function createFileService(blobs: AgentBlobs, offsite: OffsiteReader): FeatureService {
   const snapshots = new Snapshots(blobs, offsite);
-  let restores: number | undefined;
-  // No record names a restore's chunks until it commits, and those of a failed one must be collected.
-  blobs.register({ inUse: () => restores !== undefined, isWriting: () => Boolean(restores) });
   return {
     routes: (app, api) => {
       const ctx = { ...api, blobs, snapshots };
@@ -147,10 +144,9 @@ export function createFileService(blobs: AgentBlobs, offsite: OffsiteReader): Fe
           body: Schemas.RestoreRequest,
         }),
         ({ params: { volume }, body }, reply) => {
-          restores = (restores ?? 0) + 1;
           // A confirmed restore goes on when a phone locks its screen or a command is interrupted.
           const signal = body.dryRun ? whileWaited(reply) : AbortSignal.timeout(LIMITS.dataWorkMs);
-          return restorePath(ctx, volume, body, signal).finally(() => (restores = (restores ?? 1) - 1));
+          return blobs.paths.writing(() => restorePath(ctx, volume, body, signal));
         },
       );
     },

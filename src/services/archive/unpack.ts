@@ -24,6 +24,8 @@ export interface UnpackOptions {
   readonly allTimes?: boolean;
   /** Names that may be in it. */
   accepts?(name: string): boolean;
+  /** Called with each entry's printable names, before anything is written for it. */
+  beforeEntry?(names: readonly string[]): Promise<void>;
   /** Without it, extended attributes are dropped. It must not follow a link at `path`. */
   setXattr?(path: Buffer, xattr: Xattr): void | Promise<void>;
   /** Faster, for a command that has nothing else to do. Never in the agent. */
@@ -101,6 +103,7 @@ export async function unpackEntries(
           hint: "put a volume's files below volume/NAME, and a process's below work",
         });
       if (options.owner === 'required') expectOwnerAllowed(entry);
+      await options.beforeEntry?.(names);
       const path = await place(destination, names, type);
       await make(destination, entry, path);
       if (type !== 'directory') files++;

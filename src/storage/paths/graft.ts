@@ -1,62 +1,80 @@
 import type { ChunkId, DataSize } from '../../model/backups.ts';
+import { noSuchPath, partOf } from '../../model/data-paths.ts';
+import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { FileRows } from '../snapshots/comparing.ts';
-import { type Entry, entriesOf, firstPathOf, piecesOf } from '../snapshots/index-reader.ts';
+import { type Entry, entriesOf, firstPathOf, piecesOf, splitPath } from '../snapshots/index-reader.ts';
 import { bytesOf, endsLeaf, pieceNumbers, rowWeight, withBranches } from '../snapshots/index-writer.ts';
 import { digestsOf, encodeIndex, type Part, PIECE_SLOTS, ROW_KINDS, type Row } from '../snapshots/snapshot-format.ts';
-import { noSuchPath } from '../../model/data-paths.ts';
-import { endOf, isInside, keyOf, type PartReader, paired, pathIn, type SnapshotReader } from './snapshot-reader.ts';
+import { MAX_FILES } from '../snapshots/tree.ts';
+import { endOf, isInside, keyOf, pathIn, relinker, type SnapshotReader } from './snapshot-reader.ts';
 
-// Restores one path by writing a new index, without reading the rest of the data. `extract` copies the path into a small local
-// snapshot while the task runs, and `graft` merges that into the task's final backup.
+// Changes one path by writing a new index, without reading the rest of the data. `extract` copies the path into a small snapshot,
+// and `graft` merges that into another snapshot.
 
-type Store = Pick<ChunkFiles, 'store' | 'accept' | 'has' | 'load' | 'flush'>;
-type Written = DataSize & { readonly part: Part; readonly chunks: ChunkId[] };
+export type Store = Pick<ChunkFiles, 'load' | 'flush'> & { store(plain: Uint8Array): { readonly id: ChunkId } };
+/** Gives the ids that a leaf's content has in the new snapshot. */
+type Rename = (ids: ChunkId[]) => Promise<ChunkId[]>;
 
-/** Cuts leaves where a capture would, so that unchanged ones keep their ids. `rename` gives the ids that a leaf's content has here. */
-async function writePart(
-  store: Store,
-  { name, leftOut }: Pick<Part, 'name' | 'leftOut'>,
-  files: AsyncIterable<FileRows>,
-  rename = async (ids: ChunkId[]): Promise<ChunkId[]> => ids,
-): Promise<Written> {
-  const chunks: ChunkId[] = [];
-  const put = (bytes: Uint8Array): ChunkId => chunks[chunks.push(store.store(bytes).id) - 1] as ChunkId;
-  let leaf = { rows: [] as Row[], content: new Map<ChunkId, number>(), weight: 0 };
-  const endLeaf = async (): Promise<void> => {
-    put(encodeIndex('leaf', { chunks: digestsOf(await rename([...leaf.content.keys()])), rows: leaf.rows }));
-    leaf = { rows: [], content: new Map(), weight: 0 };
-  };
-  for await (const { rows } of files)
+/** Cuts leaves where a capture would, so that unchanged ones keep their ids. */
+class PartWriter {
+  /** The chunks that it has stored. */
+  readonly chunks: ChunkId[] = [];
+  readonly leaves: ChunkId[] = [];
+  /** Of the rows that were added. */
+  readonly size = { files: 0, sizeBytes: 0 };
+  readonly #store: Store;
+  readonly #rename: Rename;
+  #leaf = { rows: [] as Row[], content: new Map<ChunkId, number>(), weight: 0 };
+
+  constructor(store: Store, rename: Rename = async (ids) => ids) {
+    this.#store = store;
+    this.#rename = rename;
+  }
+
+  get isBetweenLeaves(): boolean {
+    return this.#leaf.rows.length === 0;
+  }
+
+  async add(rows: readonly Entry[]): Promise<void> {
     for (const row of rows) {
+      const leaf = this.#leaf;
       const { path, kind, mode, uid, gid, mtime, mtimeNs, size, digestOrTarget, xattrs } = row;
       const pieces = [...piecesOf(row)].flatMap((one) =>
         pieceNumbers({ ...one, chunk: one.chunk ?? null }, leaf.content),
       );
-      leaf.rows.push([
-        bytesOf(path),
-        ROW_KINDS.indexOf(kind),
-        mode,
-        uid,
-        gid,
-        mtime,
-        mtimeNs,
-        size,
-        pieces,
-        digestOrTarget,
-        [...xattrs],
-      ]);
+      const stat = [ROW_KINDS.indexOf(kind), mode, uid, gid, mtime, mtimeNs, size] as const;
+      leaf.rows.push([bytesOf(path), ...stat, pieces, digestOrTarget, [...xattrs]]);
+      count(this.size, row, 1);
       const extras = kind === 'link' ? [digestOrTarget, ...xattrs] : xattrs;
       leaf.weight += extras.reduce((sum, one) => sum + one.length, rowWeight(path, pieces.length / PIECE_SLOTS));
-      if (endsLeaf(leaf.weight, row.name)) await endLeaf();
+      if (endsLeaf(leaf.weight, row.name)) await this.#endLeaf();
     }
-  if (leaf.rows.length > 0) await endLeaf();
-  const part = { name, ...withBranches([...chunks], put), leftOut };
-  store.flush();
-  // Reading the index back applies the checks of a restore, before any task depends on it.
-  const size = { files: 0, sizeBytes: 0 };
-  for (const entries of entriesOf(store, part)) for (const entry of entries) count(size, entry, 1);
-  return { ...size, part, chunks };
+  }
+
+  async end(name: string, leftOut: number): Promise<Part> {
+    if (!this.isBetweenLeaves) await this.#endLeaf();
+    return { name, ...withBranches(this.leaves, (bytes) => this.#put(bytes)), leftOut };
+  }
+
+  root(parts: Part[], { files, sizeBytes }: DataSize): ChunkId {
+    const id = this.#put(encodeIndex('root', { parts, files, sizeBytes }));
+    this.#store.flush();
+    return id;
+  }
+
+  async #endLeaf(): Promise<void> {
+    const { rows, content } = this.#leaf;
+    this.leaves.push(
+      this.#put(encodeIndex('leaf', { chunks: digestsOf(await this.#rename([...content.keys()])), rows })),
+    );
+    this.#leaf = { rows: [], content: new Map(), weight: 0 };
+  }
+
+  #put(bytes: Uint8Array): ChunkId {
+    const { id } = this.#store.store(bytes);
+    this.chunks.push(id);
+    return id;
+  }
 }
 
 function count(total: { files: number; sizeBytes: number }, { kind, size }: Entry, sign: 1 | -1): void {
@@ -64,57 +82,83 @@ function count(total: { files: number; sizeBytes: number }, { kind, size }: Entr
   if (kind === 'file') total.sizeBytes += sign * size;
 }
 
-function writeRoot(store: Store, parts: Part[], { files, sizeBytes }: DataSize): ChunkId {
-  const { id } = store.store(encodeIndex('root', { parts, files, sizeBytes }));
-  store.flush();
-  return id;
+function withPath(entry: Entry, path: string): Entry {
+  const [directory, name] = splitPath(path);
+  return { ...entry, path, directory, name };
 }
 
-/** If a file's first name is left out, its next name gets the content, and further names link to that one. */
-function relinker(part: PartReader, isKept: (path: string) => boolean): (file: FileRows) => Promise<FileRows> {
-  const newFirsts = new Map<string, string>();
-  return async (file) => {
-    if (file.entry.kind !== 'same' || isKept(firstPathOf(file.entry))) return file;
-    const first = newFirsts.get(firstPathOf(file.entry));
-    if (first === undefined) {
-      newFirsts.set(firstPathOf(file.entry), file.entry.path);
-      return await part.withContent(file);
-    }
-    const entry = { ...file.entry, xattrs: [bytesOf(first)] };
-    return { entry, rows: [entry] };
-  };
+export interface Extraction {
+  readonly path: string;
+  /** Its path in the result, if that differs. Each folder above `path` stands for the one as far above `to`. */
+  readonly to?: string | undefined;
+  /** Files consist of holes, but keep their digests. That is enough for a plan. */
+  readonly withoutContent?: boolean;
 }
 
-/** Stores a snapshot of only this path and the folders above it. Content that has another cluster's key is encrypted again. */
-export async function extract(
+/** Stores the index of a snapshot that has only this path and the folders above it. */
+export async function extractIndex(
   store: Store,
+  source: SnapshotReader,
+  { path, to = path, withoutContent }: Extraction,
+  rename?: Rename,
+): Promise<ChunkId> {
+  const part = await source.part(path);
+  const [top, newTop] = [pathIn(part.name, path), pathIn(partOf(to), to)];
+  const [names = [], newNames = []] = [top, newTop].map((one) => (one === '' ? [] : one.split('/')));
+  const moved = (at: string): string => [newTop, at.slice(top.length).replace(/^\//, '')].filter(Boolean).join('/');
+  const found = await part.get(top);
+  if (found === undefined) throw noSuchPath(path);
+  if (newTop === '' && found.entry.kind !== 'directory')
+    throw new TaskOrgError('refused', `nothing was changed: a file cannot replace ${to}`);
+  const writer = new PartWriter(store, rename);
+  for (const depth of newNames.keys()) {
+    const own = depth + names.length - newNames.length;
+    const parent = own < 0 ? undefined : await part.get(names.slice(0, own).join('/'));
+    const entry = parent?.entry ?? { ...found.entry, ...NEW_FOLDER };
+    await writer.add([withPath(entry, newNames.slice(0, depth).join('/'))]);
+  }
+  const relink = relinker(part, (first) => isInside(first, top));
+  for await (const file of part.range(keyOf(top), endOf(top)))
+    for (const row of (await relink(file)).rows) {
+      const xattrs = row.kind === 'same' ? [bytesOf(moved(firstPathOf(row)))] : row.xattrs;
+      const packedPieces = withoutContent
+        ? [...piecesOf(row)].flatMap(({ length }) => [0, 0, length])
+        : row.packedPieces;
+      await writer.add([{ ...withPath(row, moved(row.path)), xattrs, packedPieces }]);
+    }
+  const written = await writer.end(partOf(to), 0);
+  const root = writer.root([written], writer.size);
+  // Reading the index back applies the checks of a restore, before any task depends on it.
+  for (const _ of entriesOf(store, written));
+  return root;
+}
+
+/** For a folder that the source has no counterpart of. */
+const NEW_FOLDER = {
+  ...({ kind: 'directory', mode: 0o755, uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 } as const),
+  ...{ size: 0, packedPieces: [], digestOrTarget: new Uint8Array(0), xattrs: [] },
+};
+
+/** Like `extractIndex`, and stores the content too. Content that has another cluster's key is encrypted again. */
+export const extract = (
+  store: Store & Pick<ChunkFiles, 'accept' | 'has'>,
   source: SnapshotReader,
   path: string,
   isForeign: boolean,
-): Promise<ChunkId> {
-  const part = await source.part(path);
-  const top = pathIn(part.name, path);
-  const relink = relinker(part, (first) => isInside(first, top));
-  async function* files(): AsyncGenerator<FileRows> {
-    const names = top === '' ? [] : top.split('/');
-    for (const depth of names.keys()) {
-      const parent = await part.get(names.slice(0, depth).join('/'));
-      if (parent === undefined) throw noSuchPath(path);
-      yield parent;
-    }
-    for await (const file of part.range(keyOf(top), endOf(top))) yield await relink(file);
-  }
-  const written = await writePart(store, { name: part.name, leftOut: 0 }, files(), async (ids) => {
+  to?: string,
+): Promise<ChunkId> =>
+  extractIndex(store, source, { path, to }, async (ids) => {
     const renamed = new Map<ChunkId, ChunkId>();
     for await (const [id, plain, stored] of source.chunks(ids))
       if (isForeign) renamed.set(id, store.store(plain).id);
       else if (!store.has(id)) store.accept(id, stored);
     return ids.map((id) => renamed.get(id) ?? id);
   });
-  return writeRoot(store, [written.part], written);
-}
 
-/** `chunks` are those of the result that are in neither of the two snapshots, and some that are. `planRestore` must have passed. */
+/**
+ * Merges the path of `extracted` into `present`. Its other parts must be empty, and are added if `present` lacks them.
+ * `chunks` are those of the result that are in neither of the two snapshots, and some that are. `planRestore` must have passed.
+ */
 export async function graft(
   store: Store,
   present: SnapshotReader,
@@ -123,33 +167,72 @@ export async function graft(
   deletes: boolean,
 ): Promise<DataSize & { readonly root: ChunkId; readonly chunks: ChunkId[] }> {
   const { parts, ...total } = await present.root();
+  const writer = new PartWriter(store);
+  await mergePart(writer, present, extracted, { path, deletes }, (row) => count(total, row, -1));
+  const isMerged = ({ name }: Part): boolean => name === partOf(path);
+  const merged = await writer.end(partOf(path), parts.find(isMerged)?.leftOut ?? 0);
+  // Saved process memory is dropped, because it would not match the changed files.
+  for await (const { entry } of (await present.part('memory')).range('', endOf(''))) count(total, entry, -1);
+  const added = (await extracted.root()).parts.filter(({ name }) => !parts.some((one) => one.name === name));
+  const kept = [...parts, ...added]
+    .filter(({ name }) => name !== 'memory')
+    .map((one) => (isMerged(one) ? merged : one));
+  const size = { files: total.files + writer.size.files, sizeBytes: total.sizeBytes + writer.size.sizeBytes };
+  if (writer.size.files > 0 && size.files > MAX_FILES)
+    throw new TaskOrgError('too_large', `nothing was changed: a backup holds at most ${MAX_FILES} files`);
+  return { ...size, root: writer.root(kept, size), chunks: writer.chunks };
+}
+
+/** Copies the ids of the leaves that stay as they are, and rewrites the others. `onRead` gets each row of those others. */
+async function mergePart(
+  writer: PartWriter,
+  present: SnapshotReader,
+  extracted: SnapshotReader,
+  { path, deletes }: { readonly path: string; readonly deletes: boolean },
+  onRead: (row: Entry) => void,
+): Promise<void> {
   const part = await present.part(path);
   const top = pathIn(part.name, path);
-  const all = (one: PartReader) => one.range('', endOf(''));
-  const keptInside = new Set<string>();
-  const relink = relinker(part, (first) => !isInside(first, top) || keptInside.has(first));
-  async function* files(): AsyncGenerator<FileRows> {
-    let replaced = '/';
-    for await (const [at, own, restored] of paired(all(part), all(await extracted.part(path)))) {
-      if (own) count(total, own.entry, -1);
-      const isTarget = isInside(at, top);
-      // A whiteout is no file of the user's, so without `deletes` it replaces nothing.
-      const wins = isTarget && (deletes || restored?.entry.kind !== 'whiteout');
-      if (restored && (wins || !own)) {
-        if (restored.entry.kind !== 'directory') replaced = at;
-        yield restored;
-      } else if (own && !(isTarget && deletes) && !isInside(at, replaced)) {
-        if (isTarget) keptInside.add(at);
-        yield await relink(own);
+  const incoming = (await extracted.part(path)).range('', endOf(''));
+  let next = (await incoming.next()).value;
+  /** The last path that a new entry other than a folder has taken. */
+  let replaced = '/';
+  const takeNext = async (isWritten: boolean): Promise<void> => {
+    if (next && isWritten) await writer.add(next.rows);
+    if (next && isWritten && next.entry.kind !== 'directory') replaced = next.entry.path;
+    next = (await incoming.next()).value;
+  };
+  // With `deletes`, all files inside the path go, and they need no list.
+  const droppedFiles = new Set<string>();
+  const relink = relinker(part, (first) => !(deletes ? isInside(first, top) : droppedFiles.has(first)));
+  let [isDropping, hasDroppedFile] = [false, false];
+  let sought = { file: next, leaf: 0 };
+  for (const [index, id] of part.leaves.entries()) {
+    if (writer.isBetweenLeaves && !isDropping) {
+      if (next && next !== sought.file) sought = { file: next, leaf: await part.seek(keyOf(next.entry.path)) };
+      // A row does not say whether its file has further names. They can be in any later leaf, and one must get the content.
+      if ((!next || index < sought.leaf) && !(hasDroppedFile && (await present.hasHardLinks(part.leaves, index)))) {
+        writer.leaves.push(id);
+        continue;
       }
     }
+    for (const own of (await present.leaves([id]))[0] ?? []) {
+      onRead(own);
+      // A `more` row shares the fate of its file.
+      if (own.kind !== 'more') {
+        while (next && keyOf(next.entry.path) < keyOf(own.path)) await takeNext(true);
+        const isTarget = isInside(own.path, top);
+        const rival = next?.entry.path === own.path ? next.entry : undefined;
+        // A whiteout is no file of the user's, so without `deletes` it replaces nothing, and a folder above the path replaces it.
+        const wins = isTarget ? deletes || rival?.kind !== 'whiteout' : own.kind === 'whiteout';
+        const isReplaced = rival !== undefined && wins;
+        isDropping = isReplaced || (isTarget && deletes) || isInside(own.path, replaced);
+        if (rival) await takeNext(isReplaced);
+        if (isDropping && own.kind === 'file') hasDroppedFile = true;
+        if (isDropping && own.kind === 'file' && !deletes) droppedFiles.add(own.path);
+      }
+      if (!isDropping) await writer.add((await relink({ entry: own, rows: [own] })).rows);
+    }
   }
-  const before = parts.find(({ name }) => name === part.name) as Part;
-  const written = await writePart(store, before, files());
-  // Saved process memory is dropped, because it would not match the changed files.
-  for await (const { entry } of all(await present.part('memory'))) count(total, entry, -1);
-  const kept = parts.filter(({ name }) => name !== 'memory').map((one) => (one === before ? written.part : one));
-  const size = { files: total.files + written.files, sizeBytes: total.sizeBytes + written.sizeBytes };
-  const root = writeRoot(store, kept, size);
-  return { ...size, root, chunks: [...written.chunks, root] };
+  while (next) await takeNext(true);
 }

@@ -1,5 +1,5 @@
 import type { ChunkId } from '../../model/backups.ts';
-import { isBelow, noSuchPath } from '../../model/data-paths.ts';
+import { isBelow, noSuchPath, partOf } from '../../model/data-paths.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { printable } from '../../model/file-names.ts';
 import type { TreeEntry } from '../../ports/data-trees.ts';
@@ -7,7 +7,8 @@ import type { FileRows } from '../snapshots/comparing.ts';
 import { LoadedChunks, type Piece, piecesOf } from '../snapshots/index-reader.ts';
 import { bytesOf, treeEntry } from '../snapshots/reading.ts';
 import type { Difference, PathPlan } from '../../model/snapshot-paths.ts';
-import { CHUNKS_PER_FETCH, endOf, keyOf, paired, pathIn, type SnapshotReader } from './snapshot-reader.ts';
+import { exactEntry, xattrsOf } from './exact-entry.ts';
+import { endOf, isInside, keyOf, paired, pathIn, relinker, type SnapshotReader } from './snapshot-reader.ts';
 
 // Paths in this file are printable, and begin with their part.
 
@@ -19,7 +20,7 @@ const PLANNED_PER_KIND = 20;
 export async function lookUp(snapshot: SnapshotReader, path: string): Promise<TreeEntry | undefined> {
   const part = await snapshot.part(path);
   const file = await part.get(pathIn(part.name, path));
-  return file && treeEntry(part.name, file.entry);
+  return file && { ...treeEntry(part.name, file.entry), xattrs: xattrsOf(file.entry) };
 }
 
 const folded = (text: string): string => text.normalize('NFC').toLowerCase();
@@ -80,14 +81,9 @@ export async function planRestore(
   source: SnapshotReader,
   path: string,
   deletes: boolean,
-): Promise<Pick<PathPlan, 'counts' | 'items'>> {
+): Promise<PathPlan> {
   if ((await lookUp(source, path)) === undefined) throw noSuchPath(path);
-  const { name, leaves } = await present.part(path);
-  if (leaves.length === 0)
-    throw new TaskOrgError('refused', `nothing was changed: the task no longer has ${name}`, {
-      hint: 'download the files instead',
-    });
-  for (let end = path.indexOf('/', name.length); end > 0; end = path.indexOf('/', end + 1)) {
+  for (let end = path.indexOf('/', partOf(path).length); end > 0; end = path.indexOf('/', end + 1)) {
     const parent = await lookUp(present, path.slice(0, end));
     if (parent !== undefined && parent.kind !== 'directory')
       throw new TaskOrgError('refused', `nothing was changed: ${parent.path} is no folder now`, {
@@ -102,31 +98,58 @@ export async function planRestore(
     if (one.change === 'removed' && !deletes && !isBelow(one.path, replacedFolder)) continue;
     if (counts[one.change]++ < PLANNED_PER_KIND) items.push(one);
   }
-  return { counts, items };
+  return { counts, items, warnings: [] };
 }
 
-/** The entries at and below a path, each followed by its content. Hard links become files, and holes become zeros. */
-export async function* contents(snapshot: SnapshotReader, path: string): AsyncGenerator<TreeEntry | Uint8Array> {
-  const part = await snapshot.part(path);
-  const top = pathIn(part.name, path);
-  const items: (TreeEntry | Piece)[] = [];
-  const needed = new Set<ChunkId>();
-  async function* flush(): AsyncGenerator<TreeEntry | Uint8Array> {
-    const plain = new Map<ChunkId, Uint8Array>();
-    for await (const [id, bytes] of snapshot.chunks([...needed])) plain.set(id, bytes);
-    needed.clear();
-    const loaded = new LoadedChunks({ load: (id) => plain.get(id) as Uint8Array });
-    for (const item of items.splice(0)) yield* 'path' in item ? [item] : bytesOf(item, loaded);
+type Item = TreeEntry | Piece;
+
+/** Without `isExact`, hard links become files and holes become zeros. A path above the parts, such as '', selects all below it. */
+async function* itemsAt(snapshot: SnapshotReader, path: string, isExact: boolean): AsyncGenerator<Iterable<Item>> {
+  for (const { name } of (await snapshot.root()).parts) {
+    if (!isInside(name, path) && !isBelow(path, name)) continue;
+    const [part, top] = [await snapshot.part(name), pathIn(name, path)];
+    const relink = relinker(part, (first) => isInside(first, top));
+    for await (const file of part.range(keyOf(top), endOf(top))) {
+      // The output becomes archives for users, which cannot represent a deleted file of the image.
+      if (file.entry.kind === 'whiteout') continue;
+      if (isExact) yield exactEntry(name, await relink(file));
+      else
+        yield [
+          treeEntry(name, file.entry),
+          ...(await part.withContent(file)).rows.flatMap((row) => [...piecesOf(row)]),
+        ];
+    }
   }
-  for await (const file of part.range(keyOf(top), endOf(top))) {
-    if (file.entry.kind !== 'whiteout') items.push(treeEntry(part.name, file.entry));
-    for (const row of (await part.withContent(file)).rows)
-      for (const piece of piecesOf(row)) {
-        if (piece.chunk && needed.size === CHUNKS_PER_FETCH && !needed.has(piece.chunk)) yield* flush();
-        if (piece.chunk) needed.add(piece.chunk);
-        items.push(piece);
+}
+
+/** The entries at and below a path, each followed by its content. A piece is valid until the next is requested. */
+export async function* contents(
+  snapshot: SnapshotReader,
+  path: string,
+  isExact = false,
+): AsyncGenerator<TreeEntry | Uint8Array> {
+  async function* batches(): AsyncGenerator<[Item[], Map<ChunkId, Uint8Array>], undefined> {
+    let [items, needed] = [[] as Item[], new Set<ChunkId>()];
+    for await (const some of itemsAt(snapshot, path, isExact))
+      for (const item of some) {
+        const chunk = 'path' in item ? undefined : item.chunk;
+        if (items.length === ITEMS_PER_BATCH || (chunk && needed.size === snapshot.perFetch && !needed.has(chunk))) {
+          yield [items, await snapshot.fetch([...needed])];
+          [items, needed] = [[], new Set()];
+        }
+        if (chunk) needed.add(chunk);
+        items.push(item);
       }
-    if (items.length >= ITEMS_PER_BATCH) yield* flush();
+    yield [items, await snapshot.fetch([...needed])];
   }
-  yield* flush();
+  const all = batches();
+  for (let batch = (await all.next()).value; batch; ) {
+    const [items, stored] = batch;
+    // The next batch is fetched while the caller writes this one.
+    const ahead = all.next();
+    ahead.catch(() => {});
+    const loaded = new LoadedChunks({ load: (id) => snapshot.open(stored.get(id) as Uint8Array) });
+    for (const item of items) yield* 'path' in item ? [item] : bytesOf(item, loaded);
+    batch = (await ahead).value;
+  }
 }

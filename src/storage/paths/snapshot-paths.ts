@@ -22,14 +22,24 @@ export class SnapshotPaths {
   readonly #options: ChunkFilesOptions;
   #worker: WorkerLink<FileMethods> | undefined;
   #calls = 0;
+  /** Undefined until the first write. */
+  #writers: number | undefined;
 
   constructor(blobs: BlobService, options: ChunkFilesOptions) {
     this.#blobs = blobs;
     this.#options = options;
+    blobs.register({ inUse: () => this.#writers !== undefined, isWriting: () => Boolean(this.#writers) });
   }
 
-  of({ root, holders }: StoredSnapshot): SnapshotSource {
-    return { root, fetch: (ids, signal) => this.#blobs.read(ids, holders, signal) };
+  /** Without a snapshot, an empty one. */
+  of(snapshot: StoredSnapshot | undefined): SnapshotSource {
+    return { root: snapshot?.root, fetch: (ids, signal) => this.#blobs.read(ids, snapshot?.holders ?? [], signal) };
+  }
+
+  /** Nothing is collected during `work`, whose chunks no record names until it commits. Those of a failed one are collected later. */
+  async writing<T>(work: () => Promise<T>): Promise<T> {
+    this.#writers = (this.#writers ?? 0) + 1;
+    return await work().finally(() => (this.#writers = (this.#writers ?? 1) - 1));
   }
 
   async call<K extends Exclude<keyof FileMethods, 'contents'>>(
@@ -43,8 +53,8 @@ export class SnapshotPaths {
   }
 
   /** The caller aborts `signal` when it is done. */
-  contents(snapshot: SnapshotSource, path: string, signal: AbortSignal) {
-    const { worker, call, end } = this.#begin([snapshot], { path }, signal);
+  contents(snapshot: SnapshotSource, path: string, signal: AbortSignal, isExact = false) {
+    const { worker, call, end } = this.#begin([snapshot], { path, isExact }, signal);
     const items = worker.stream('contents', call, signal, [call.port]);
     signal.addEventListener('abort', () => void items.return().finally(end));
     return items;

@@ -1,22 +1,23 @@
 import { hash } from 'node:crypto';
 import type { ChunkId } from '../../model/backups.ts';
 import { chunkDigest } from '../../model/chunk-id.ts';
-import { isBelow } from '../../model/data-paths.ts';
+import { isBelow, partOf } from '../../model/data-paths.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { bytesOfName } from '../../model/file-names.ts';
+import { setNewest } from '../../model/set-newest.ts';
 import { Sealing } from '../chunks/sealing.ts';
 import type { FileRows } from '../snapshots/comparing.ts';
 import { type Entry, entriesOfLeaf, firstPathOf, MAX_INDEX_CHUNKS } from '../snapshots/index-reader.ts';
-import { broken, decodeIndex, idsOf, type Root } from '../snapshots/snapshot-format.ts';
+import { broken, decodeIndex, hasHardLinks, idsOf, type Root } from '../snapshots/snapshot-format.ts';
 
 // Random access to a snapshot whose chunks may be on other machines or off site. A part's rows are sorted, so a binary search
 // over its leaves finds a path with a dozen reads. Paths are only ever looked up in the index, so no symbolic link is followed.
 
-export const CHUNKS_PER_FETCH = 8;
+const CHUNKS_PER_FETCH = 8;
 /** Of encoded index chunks. Decoded, they take about eight times as much. */
 const CACHE_BYTES = 2 * 1024 * 1024;
 
-/** Returns the stored forms of up to CHUNKS_PER_FETCH chunks, in their order. */
+/** Returns the stored forms of a few chunks, in their order. */
 export type FetchChunks = (ids: readonly ChunkId[]) => Promise<readonly Uint8Array[]>;
 
 /** Keys compare in tree order. The keys of a path and all below it are those from `keyOf` up to, but not including, `endOf`. */
@@ -40,12 +41,24 @@ function remember(key: string, entry: { readonly value: unknown; readonly bytes:
   }
 }
 
+/** Whether a leaf has hard links. The limit covers about six million files, in 10 MB. */
+const linksByLeaf = new Map<ChunkId, boolean>();
+const LEAVES_REMEMBERED = 65_536;
+
 export class SnapshotReader {
-  readonly #id: ChunkId;
+  readonly perFetch: number;
+  readonly #id: ChunkId | undefined;
   readonly #fetch: FetchChunks;
   readonly #sealing: Sealing;
 
-  constructor(id: ChunkId, dataKeys: readonly Uint8Array[], fetch: FetchChunks) {
+  /** Without an id, the snapshot is empty. */
+  constructor(
+    id: ChunkId | undefined,
+    dataKeys: readonly Uint8Array[],
+    fetch: FetchChunks,
+    perFetch = CHUNKS_PER_FETCH,
+  ) {
+    this.perFetch = perFetch;
     this.#id = id;
     this.#fetch = fetch;
     this.#sealing = new Sealing(dataKeys);
@@ -53,20 +66,40 @@ export class SnapshotReader {
 
   /** Yields each chunk with its plain and its stored bytes. */
   async *chunks(ids: readonly ChunkId[]): AsyncGenerator<[id: ChunkId, plain: Uint8Array, stored: Uint8Array]> {
-    for (let from = 0; from < ids.length; from += CHUNKS_PER_FETCH) {
-      const some = ids.slice(from, from + CHUNKS_PER_FETCH);
-      const all = await this.#fetch(some);
-      for (const [i, id] of some.entries()) {
+    for (let from = 0; from < ids.length; from += this.perFetch)
+      for (const [id, stored] of await this.fetch(ids.slice(from, from + this.perFetch)))
+        yield [id, this.open(stored), stored];
+  }
+
+  /** The verified stored forms of at most `perFetch` chunks. */
+  async fetch(ids: readonly ChunkId[]): Promise<Map<ChunkId, Uint8Array>> {
+    const all = ids.length === 0 ? [] : await this.#fetch(ids);
+    return new Map(
+      ids.map((id, i) => {
         const stored = all[i];
         if (stored === undefined || !hash('sha256', stored, 'buffer').equals(chunkDigest(id)))
           throw new TaskOrgError('internal', `chunk ${id} of the backup is damaged`, { hint: 'use another backup' });
-        yield [id, this.#sealing.open(stored), stored];
-      }
-    }
+        return [id, stored];
+      }),
+    );
+  }
+
+  open(stored: Uint8Array): Uint8Array {
+    return this.#sealing.open(stored);
   }
 
   async root(): Promise<Root> {
+    if (this.#id === undefined) return { parts: [], files: 0, sizeBytes: 0 };
     return (await this.#decoded('root', [this.#id], (bytes, id) => decodeIndex('root', bytes, id)))[0] as Root;
+  }
+
+  /** Whether the leaf at `index` has a hard link. The leaves after it are fetched with it, because the caller asks about them next. */
+  async hasHardLinks(leaves: readonly ChunkId[], index: number): Promise<boolean> {
+    const leaf = leaves[index] as ChunkId;
+    if (!linksByLeaf.has(leaf))
+      for await (const [id, plain] of this.chunks(leaves.slice(index, index + this.perFetch)))
+        setNewest(linksByLeaf, id, hasHardLinks(plain), LEAVES_REMEMBERED);
+    return linksByLeaf.get(leaf) ?? true;
   }
 
   leaves(ids: readonly ChunkId[]): Promise<(readonly Entry[])[]> {
@@ -75,12 +108,13 @@ export class SnapshotReader {
 
   /** The part that a printable path is in. One that the snapshot lacks is empty. */
   async part(path: string): Promise<PartReader> {
-    const name = path.split('/', path.startsWith('volume/') ? 2 : 1).join('/');
+    const name = partOf(path);
     const part = (await this.root()).parts.find((one) => one.name === name);
     let ids = idsOf(part?.below ?? []);
     for (let level = part?.level ?? 0; level > 0; level--) {
       const below = await this.#decoded('branch', ids, (bytes, id) => idsOf(decodeIndex('branch', bytes, id).below));
-      if (below.reduce((sum, one) => sum + one.length, 0) > MAX_INDEX_CHUNKS) throw broken(this.#id, 'too many leaves');
+      if (below.reduce((sum, one) => sum + one.length, 0) > MAX_INDEX_CHUNKS)
+        throw broken(ids[0] as ChunkId, 'too many leaves');
       ids = below.flat();
     }
     return new PartReader(this, name, ids);
@@ -116,7 +150,7 @@ export class PartReader {
     let open: FileRows | undefined;
     // The read-ahead grows, because most ranges end in their first leaf.
     scan: for (
-      let at = await this.#seek(ids, from), ahead = 1;
+      let at = await this.seek(from, ids), ahead = 1;
       at < ids.length;
       ahead = Math.min(ahead + 1, CHUNKS_PER_FETCH)
     )
@@ -148,7 +182,7 @@ export class PartReader {
   }
 
   /** The last leaf that begins before the key, or the first. */
-  async #seek(ids: readonly ChunkId[], key: string): Promise<number> {
+  async seek(key: string, ids = this.leaves): Promise<number> {
     let low = 0;
     for (let high = key === '' ? 0 : ids.length - 1; low < high; ) {
       const middle = (low + high + 1) >> 1;
@@ -158,6 +192,21 @@ export class PartReader {
     }
     return low;
   }
+}
+
+/** If a file's first name is left out, its next name gets the content, and further names link to that one. */
+export function relinker(part: PartReader, isKept: (path: string) => boolean): (file: FileRows) => Promise<FileRows> {
+  const newFirsts = new Map<string, string>();
+  return async (file) => {
+    if (file.entry.kind !== 'same' || isKept(firstPathOf(file.entry))) return file;
+    const first = newFirsts.get(firstPathOf(file.entry));
+    if (first === undefined) {
+      newFirsts.set(firstPathOf(file.entry), file.entry.path);
+      return await part.withContent(file);
+    }
+    const entry = { ...file.entry, xattrs: [Buffer.from(first, 'latin1')] };
+    return { entry, rows: [entry] };
+  };
 }
 
 type Files = AsyncIterator<FileRows, undefined>;

@@ -16,7 +16,8 @@ import { SnapshotReader } from './snapshot-reader.ts';
 export interface SnapshotRef {
   /** Only `versions` and `deleted` need it. */
   readonly view?: SnapshotView;
-  readonly root: ChunkId;
+  /** Undefined for data that has no backup yet. */
+  readonly root: ChunkId | undefined;
   /** Only for an off-site snapshot of another cluster. */
   readonly dataKeys?: readonly Uint8Array[] | undefined;
 }
@@ -27,6 +28,10 @@ export interface Query {
   readonly limit?: number | undefined;
   readonly search?: string | undefined;
   readonly deletes?: boolean | undefined;
+  /** For `extract`: the path in the result. */
+  readonly to?: string | undefined;
+  /** For `contents`: keeps hard links, holes and extended attributes. */
+  readonly isExact?: boolean | undefined;
 }
 
 export type Call = Query & { readonly snapshots: readonly SnapshotRef[]; readonly port: MessagePort };
@@ -73,16 +78,16 @@ const methods = {
   differences: reading(({ path, after, limit }, older, newer) => pageOf(differences(older, newer, path, after), limit)),
   versions: (call: Call, signal: AbortSignal) => versions(open(call, signal), call.path),
   deleted: (call: Call, signal: AbortSignal) => deleted(open(call, signal), call.path),
-  contents: reading(async function* ({ path }, one) {
-    for await (const item of contents(one, path)) {
+  contents: reading(async function* ({ path, isExact }, one) {
+    for await (const item of contents(one, path, isExact)) {
       // A piece is copied, because others share its buffer.
       const own = item instanceof Uint8Array ? new Uint8Array(item) : item;
       yield new Moved(own, own instanceof Uint8Array ? [own] : []);
     }
   }),
   plan: reading(({ path, deletes = false }, present, source) => planRestore(present, source, path, deletes)),
-  extract: reading(({ path, snapshots }, one) =>
-    writing((store) => extract(store, one, path, !!snapshots[0]?.dataKeys)),
+  extract: reading(({ path, to, snapshots }, one) =>
+    writing((store) => extract(store, one, path, !!snapshots[0]?.dataKeys, to)),
   ),
   graft: reading(({ path, deletes = false }, present, one) =>
     writing((store) => graft(store, present, one, path, deletes)),

@@ -2,15 +2,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import { isBelow } from '../../model/data-paths.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
-import {
-  type Extent,
-  MAX_EXTENTS,
-  type TreeEntry,
-  type TreeFile,
-  type WalkedPath,
-  type Xattr,
-} from '../../ports/data-trees.ts';
-import { type FileRows, fileRowsOf } from './comparing.ts';
+import type { TreeEntry, TreeFile, WalkedPath } from '../../ports/data-trees.ts';
 import {
   type Entry,
   entriesOf,
@@ -22,14 +14,12 @@ import {
   targetOf,
 } from './index-reader.ts';
 import { decodeIndex, idsOf, type Part, type Root } from './snapshot-format.ts';
-import { textOf } from './system-calls.ts';
 import { printable } from '../../model/file-names.ts';
 
 // Queries that read a snapshot without restoring it. They are generators, so the worker produces each batch on demand.
 
 const IDS_PER_BATCH = 1024;
 const ZEROS_BYTES = 1024 * 1024;
-const SECTOR_BYTES = 512;
 
 /**
  * Yields the root, the index chunks level by level, and then the content chunks. Subtrees shared with `than` are skipped without
@@ -121,7 +111,7 @@ const KINDS = {
   whiteout: 'other',
 } as const;
 
-const displayPath = (part: string, path: string): string => (path === '' ? part : `${part}/${printable(path)}`);
+export const displayPath = (part: string, path: string): string => (path === '' ? part : `${part}/${printable(path)}`);
 
 const treeFile = (part: string, entry: Entry): TreeFile => ({
   path: displayPath(part, entry.path),
@@ -164,115 +154,24 @@ export const partsOf = (chunks: ChunkLoader, id: ChunkId): readonly string[] =>
 export function* walk(
   chunks: ChunkLoader,
   id: ChunkId,
-  path: WalkedPath,
+  wanted: WalkedPath,
 ): Generator<TreeEntry | Uint8Array, void, undefined> {
   const loaded = new LoadedChunks(chunks);
-  const isPlain = typeof path === 'string' || Array.isArray(path);
-  for (const item of isPlain ? walkIndex(chunks, id, path) : walkExactly(chunks, id, path?.exact ?? ''))
-    if ('path' in item) yield item;
-    else yield* bytesOf(item, loaded);
-}
-
-/** Like `walk`, but reads only the index. With `withParents`, the directories above the path come first. */
-export function* walkIndex(
-  chunks: ChunkLoader,
-  id: ChunkId,
-  wanted: string | string[],
-  withParents = false,
-): Generator<TreeEntry | Piece, void, undefined> {
   const [path, listed] = typeof wanted === 'string' ? [wanted, undefined] : ['', new Set(wanted)];
-  const isWanted = (name: string): boolean => path === '' || name === path || name.startsWith(`${path}/`);
-  for (const part of readRoot(chunks, id).parts) {
-    if (!isWanted(part.name) && !path.startsWith(`${part.name}/`)) continue;
-    for (const leaf of entriesOf(chunks, part))
-      for (const entry of leaf) {
-        const name = displayPath(part.name, entry.path);
-        const isParent = withParents && entry.kind === 'directory' && path.startsWith(`${name}/`);
-        // The output becomes archives for users, which cannot represent a deleted file of the image.
-        if (entry.kind === 'whiteout' || !(listed?.has(name) ?? (isWanted(name) || isParent))) continue;
-        if (entry.kind !== 'more') yield treeEntry(part.name, entry);
-        if (entry.kind === 'same') {
-          const first = firstPathOf(entry);
-          for (const row of rowsOf(chunks, part, (found) => found === first)) yield* piecesOf(row);
-        } else yield* piecesOf(entry);
-      }
-  }
-}
-
-/** Like `walkIndex`, but with hard links, holes and extended attributes. */
-function* walkExactly(chunks: ChunkLoader, id: ChunkId, path: string): Generator<TreeEntry | Piece, void, undefined> {
   const isWanted = (name: string): boolean => path === '' || isBelow(name, path);
   for (const part of readRoot(chunks, id).parts) {
     if (!isWanted(part.name) && !isBelow(path, part.name)) continue;
-    /** For a file whose first name is outside the path, the name inside that carries its content. */
-    const firstInside = new Map<string, string>();
-    for (const file of fileRowsOf(chunks, part)) {
-      const { entry } = file;
-      const name = displayPath(part.name, entry.path);
-      if (!isWanted(name)) continue;
-      const first = entry.kind === 'same' ? firstPathOf(entry) : entry.path;
-      const hardLinkTo = firstInside.get(first);
-      if (isWanted(displayPath(part.name, first))) yield* exactEntry(part.name, file);
-      else if (hardLinkTo !== undefined) yield { ...treeEntry(part.name, entry), hardLinkTo };
-      else {
-        firstInside.set(first, name);
-        const rows = rowsOf(chunks, part, (found) => found === first);
-        yield* exactEntry(part.name, { entry: { ...(rows[0] as Entry), path: entry.path }, rows });
+    for (const leaf of entriesOf(chunks, part))
+      for (const entry of leaf) {
+        const name = displayPath(part.name, entry.path);
+        // The output becomes archives for users, which cannot represent a deleted file of the image.
+        if (entry.kind === 'whiteout' || !(listed?.has(name) ?? isWanted(name))) continue;
+        if (entry.kind !== 'more') yield treeEntry(part.name, entry);
+        const first = entry.kind === 'same' ? firstPathOf(entry) : undefined;
+        for (const row of first === undefined ? [entry] : rowsOf(chunks, part, (found) => found === first))
+          for (const piece of piecesOf(row)) yield* bytesOf(piece, loaded);
       }
-    }
   }
-}
-
-function* exactEntry(part: string, { entry, rows }: FileRows): Generator<TreeEntry | Piece, void, undefined> {
-  if (entry.kind === 'whiteout') return;
-  if (entry.kind === 'same')
-    return yield { ...treeEntry(part, entry), hardLinkTo: displayPath(part, firstPathOf(entry)) };
-  const xattrs: Xattr[] = [];
-  for (let i = 0; i + 1 < entry.xattrs.length; i += 2)
-    xattrs.push({ name: textOf(entry.xattrs[i] as Uint8Array), value: Uint8Array.from(entry.xattrs[i + 1] ?? []) });
-  const extents = extentsOf(rows, entry.size);
-  const isSparse = entry.kind === 'file' && (extents[0]?.length ?? 0) < entry.size;
-  yield { ...treeEntry(part, entry), xattrs, ...(isSparse && { extents }) };
-  let next = 0;
-  for (const [offset, piece] of placedPieces(rows)) {
-    if (piece.chunk !== undefined) {
-      yield piece;
-      continue;
-    }
-    // Of a hole, only what lies within an extent.
-    for (let position = offset; position < offset + piece.length; ) {
-      const extent = extents[next];
-      if (extent === undefined) break;
-      const end = Math.min(offset + piece.length, extent.offset + extent.length);
-      const length = end - Math.max(position, extent.offset);
-      if (length > 0) yield { ...piece, length };
-      position = Math.max(position, end);
-      if (end === extent.offset + extent.length) next++;
-    }
-  }
-}
-
-function* placedPieces(rows: readonly Entry[]): Generator<readonly [offset: number, piece: Piece], void, undefined> {
-  let offset = 0;
-  for (const row of rows)
-    for (const piece of piecesOf(row)) {
-      yield [offset, piece];
-      offset += piece.length;
-    }
-}
-
-/** The ranges that hold data, widened to whole sectors. */
-function extentsOf(rows: readonly Entry[], sizeBytes: number): Extent[] {
-  const extents: { offset: number; length: number }[] = [];
-  for (const [offset, { chunk, length }] of placedPieces(rows)) {
-    if (chunk === undefined) continue;
-    const start = offset - (offset % SECTOR_BYTES);
-    const end = Math.min(sizeBytes, Math.ceil((offset + length) / SECTOR_BYTES) * SECTOR_BYTES);
-    const last = extents.at(-1);
-    if (last && (start <= last.offset + last.length || extents.length === MAX_EXTENTS)) last.length = end - last.offset;
-    else extents.push({ offset: start, length: end - start });
-  }
-  return extents;
 }
 
 export const treeEntry = (part: string, entry: Entry): TreeEntry => ({

@@ -113,6 +113,13 @@ export function decodeIndex<K extends keyof Values>(kind: K, bytes: Uint8Array, 
   return checked.value as Values[K];
 }
 
+/** Skips the validation, which takes most of the time of `decodeIndex`. Also true for bytes that are no leaf. */
+export function hasHardLinks(leaf: Uint8Array): boolean {
+  const decoded = decodeCbor(leaf, LIMITS.chunkBytes);
+  const rows = decoded.ok ? (decoded.value as [number, string, Leaf?] | null)?.[2]?.rows : undefined;
+  return !Array.isArray(rows) || rows.some((row) => ROW_KINDS[row?.[1]] === 'same');
+}
+
 export const broken = (id: ChunkId, why: string): TaskOrgError =>
   new TaskOrgError('internal', `snapshot index ${id} cannot be used: ${why}`, {
     hint: 'restore another backup of this data',

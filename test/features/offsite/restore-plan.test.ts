@@ -1,7 +1,6 @@
 import { expect, it } from 'vitest';
-import { findSavedPath, renamed } from '../../../src/features/offsite/restore/paths.ts';
+import { findSavedPath } from '../../../src/features/offsite/restore/paths.ts';
 import { planRestore, type SavedTask, selectStack, selectTasks } from '../../../src/features/offsite/restore/plan.ts';
-import type { StoredTree } from '../../../src/features/offsite/restore/stored-tree.ts';
 import { chunkId } from '../../../src/model/backups.ts';
 import { undoCommand } from '../../../src/terminal/replaced-data.ts';
 import { imageVolumeAt } from '../../../src/model/data-paths.ts';
@@ -48,14 +47,12 @@ it("finds a path in a group owner's data, and in a volume that an image declares
   const [owner, member] = [task('owner'), task('app', { group: 'owner' })];
   const own = `volume/task-org.members/app.0/${imageVolumeAt('/data/own').name}`;
   const paths = ['volume/data/x', own, `${own}/x`];
-  const open = async () => ({ has: async (path: string) => paths.includes(path) }) as StoredTree;
-  const find = async (path: string) => (await findSavedPath([owner, member], { task: 'app', path }, open)).path;
+  const has = async (_data: unknown, path: string) => paths.includes(path);
+  const find = async (path: string) => (await findSavedPath([owner, member], { task: 'app', path }, has)).path;
   expect([await find('/data/x'), await find('/data/own/x')]).toEqual(['volume/data/x', `${own}/x`]);
   await expect(find('/data/y')).rejects.toThrow('has no /data/y');
   await expect(find('/etc/x')).rejects.toThrow('in no volume');
   expect(locate(member, 0, '/data/x').set).toBe('owner.0');
-  const above = ['volume/a', 'volume/a/d', 'volume/a/d/f', 'volume/a/d/f/g'];
-  expect(above.map(renamed('volume/a/d/f', 'volume/b/s/d/f'))).toEqual(above.map((one) => one.replace('/a', '/b/s')));
 });
 
 it('goes back with one command for a stack only if that leaves its other data alone', () => {

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
@@ -137,6 +138,74 @@ it('reads a few leaves of a large folder for a page, a listing above it or a com
   expect(await paths(entries(before, 'work', undefined, 'u\u0308N'))).toEqual(['z/Ünï']);
   const { chunks } = await putBack(after, before, `work/${names[7000]}`);
   expect(chunks.filter((id) => !leaves.includes(id)).length).toBeLessThanOrEqual(3);
+});
+
+it('rewrites only some leaves of a large index, and gives a replaced file to its other names in the rest', async () => {
+  const nameOf = (i: number) => `d${Math.floor(i / 250)}/${String(i).padStart(200, '0')}`;
+  const names = Array.from({ length: 1500 }, (_, i) => nameOf(i));
+  const top = treeOf(Object.fromEntries(names.map((name, i) => [name, `${i}`])));
+  const inodes = new Map(names.map((name, i) => [name, `${i}`]));
+  for (const [from, to] of [
+    [10, 1400],
+    [10, 700],
+    [300, 1499],
+    [600, 620],
+  ] as const) {
+    fs.linkSync(join(top, nameOf(from)), join(top, `${nameOf(to)}+`));
+    inodes.set(`${nameOf(to)}+`, `${from}`);
+  }
+  const present = await snapshot(top);
+  const { leaves } = await present.part('work');
+  const cases: [path: string, files: string[], deletes: boolean][] = [
+    ['', [nameOf(10), nameOf(1200), 'z'], false],
+    ['d1', [nameOf(499), `${nameOf(260)}-`], true],
+    ['d2', ['d2'], false],
+  ];
+  for (const [path, files, deletes] of cases) {
+    const source = await snapshot(treeOf(Object.fromEntries(files.map((name) => [name, 'new']))));
+    const { into, chunks, ...size } = await putBack(present, source, join('work', path), deletes);
+    const kept = [...inodes].filter(([name]) => !files.includes(name) && !name.startsWith(`${path}/`));
+    const linksOf = (inode: string) => kept.filter(([, other]) => other === inode).length;
+    const wanted = [
+      ...kept.map(([name, inode]) => `${name} ${linksOf(inode)} ${inode}`),
+      ...files.map((name) => `${name} 1 new`),
+    ];
+    const found = execFileSync('find', ['.', '-type', 'f', '-printf', '%P %n\\n'], { cwd: into, encoding: 'utf8' });
+    const lines = found.trim().split('\n');
+    expect(lines.map((line) => `${line} ${fs.readFileSync(join(into, line.split(' ')[0] ?? ''))}`).sort()).toEqual(
+      wanted.sort(),
+    );
+    expect(await capture(into)).toMatchObject({ files: size.files, sizeBytes: size.sizeBytes });
+    expect(chunks.length).toBeLessThan(leaves.length * 0.75);
+  }
+});
+
+it('moves a path to another place, with its hard links and the folders above it', async () => {
+  const from = treeOf({ 'd/f/one': 'linked', other: '' });
+  fs.linkSync(join(from, 'd/f/one'), join(from, 'd/f/two'));
+  fs.chmodSync(join(from, 'd'), 0o710);
+  const root = await extract(store, await snapshot(from), 'work/d/f', false, 'volume/b/s/t/e/g');
+  const into = fresh();
+  await trees.restore(root, [{ name: 'volume/b', path: into }], never);
+  expect(describeTree(join(into, 's/t/e/g'))).toEqual(describeTree(join(from, 'd/f')));
+  expect([fs.readdirSync(join(into, 's/t')), fs.statSync(join(into, 's/t/e')).mode & 0o777]).toEqual([['e'], 0o710]);
+  await expect(extract(store, await snapshot(from), 'work/other', false, 'volume/b')).rejects.toThrow(
+    'a file cannot replace',
+  );
+});
+
+it('reads a path from its own chunks and the index alone', async () => {
+  const content = bytesOf(1_500_000, 2);
+  const top = treeOf({ 'a/b/first': content, 'a/bulk': bytesOf(4_000_000, 3) });
+  fs.linkSync(join(top, 'a/b/first'), join(top, 'a/b/second'));
+  const loaded = new Map<ChunkId, Uint8Array>();
+  const source = new SnapshotReader((await capture(top)).root, chunksIn(dir).dataKeys, async (ids) =>
+    ids.map((id) => loaded.set(id, store.raw(id) as Uint8Array).get(id) as Uint8Array),
+  );
+  const pieces: Buffer[] = [];
+  for await (const item of contents(source, 'work/a/b')) if (item instanceof Uint8Array) pieces.push(Buffer.from(item));
+  expect(Buffer.concat(pieces).equals(Buffer.concat([content, content]))).toBe(true);
+  expect(Buffer.concat([...loaded.values()]).length).toBeLessThan(content.length + 10_000);
 });
 
 it('follows no symbolic link, when it reads or when it restores', async () => {

@@ -1,6 +1,6 @@
 import type { ClusterState } from '../../../core/state/types.ts';
-import type { ApiContext } from '../../../services/api/context.ts';
 import type { BackupContext } from '../service/context.ts';
+import type { WriterContext } from '../service/import-files.ts';
 import type { RemoteData } from '../service/remote-data.ts';
 
 export interface StackLookups {
@@ -10,6 +10,6 @@ export interface StackLookups {
   readonly movedVolumes: (state: ClusterState, task: string) => readonly [volume: string, holder: string][];
 }
 
-export interface BackupApiContext extends ApiContext, StackLookups {
+export interface BackupApiContext extends WriterContext, StackLookups {
   readonly data: RemoteData & { readonly ctx: BackupContext };
 }

@@ -1,13 +1,10 @@
-import { basename, dirname, join } from 'node:path';
 import { Type } from 'typebox';
-import { captureChange } from '../service/import-files.ts';
-import type { BackupRecord, ChunkId, DataPart } from '../../../model/backups.ts';
+import type { BackupRecord, ChunkId } from '../../../model/backups.ts';
 import { inBackup } from '../../../model/data-paths.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { isActive } from '../../../model/records.ts';
-import type { Xattr } from '../../../ports/data-trees.ts';
+import { setNewest } from '../../../model/set-newest.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
-import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { bytesOf, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { saveLastWrites } from '../../../services/api/last-writes.ts';
@@ -24,11 +21,12 @@ import {
 import { VolumeParam } from './volumes.ts';
 import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
 import { ImportView } from '../schemas.ts';
+import { backUpSlot } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
-import { importIntoSlot } from './import-slot.ts';
 import { expectOwnData } from './own-data.ts';
+import { putFiles } from './uploads.ts';
 
-// Copies files out of and into backups. Chunks that this peer lacks are fetched from the holders first.
+// Copies files out of and into backups.
 
 const Path = Type.Optional(
   Type.String({
@@ -40,13 +38,13 @@ const Path = Type.Optional(
 
 const Archive = flag('with a path, also keep owners, hard links, extended attributes and the times of directories');
 
-// Loaded on demand, because it brings the native bindings into this thread.
-const setXattr = async (path: Buffer, xattr: Xattr): Promise<void> =>
-  (await import('../../../storage/snapshots/tree.ts')).setKeptXattr(path, xattr);
+const FAILURES_REMEMBERED = 16;
 
 export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   const { ctx: data } = ctx.data;
+  /** By download, the chunks at which it failed. A response that has begun cannot give a reason, so the next request does. */
+  const unreadable = new Map<string, readonly ChunkId[]>();
   app.addContentTypeParser(TAR_TYPE, (_request, payload, done) => done(null, payload));
 
   app.get(
@@ -88,9 +86,17 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
       const backup = findBackup(slot, request.query.backup);
       const path = request.query.path === undefined ? '' : inBackup(slot.task, request.query.path);
       const signal = whileWaited(reply);
-      await data.blobs.get(backup, signal);
+      // A whole backup arrives sooner through the store, which fetches from all holders at once.
+      if (path === '') await data.blobs.get(backup, signal);
+      const key = `${backup.root} ${path}`;
+      const fetch = (ids: readonly ChunkId[]): Promise<Uint8Array[]> =>
+        readChunks(ctx, backup, ids, signal).catch((error: unknown) => {
+          setNewest(unreadable, key, ids, FAILURES_REMEMBERED);
+          throw error;
+        });
+      if (unreadable.has(key)) await fetch(unreadable.get(key) ?? []);
       const isExact = request.query.path === undefined || request.query.archive;
-      const items = data.trees.walk(backup.root, isExact ? { exact: path } : path, signal)[Symbol.asyncIterator]();
+      const items = ctx.blobs.paths.contents({ root: backup.root, fetch }, path, signal, isExact);
       const first = await items.next();
       if (first.done === true && path !== '') throw noSuchFile(slot.id, path, backup);
       const above = path.slice(0, path.lastIndexOf('/') + 1).length;
@@ -134,76 +140,30 @@ export async function checkNewest(ctx: ApiContext, { id, task }: SlotData): Prom
   return (await ctx.driver.readCurrent()).ok ? warning : unchecked;
 }
 
-interface PutQuery {
-  readonly path?: string;
-  readonly archive?: boolean;
-  readonly contents?: boolean;
+/** Brings the newest backup up to date for a plan. Returns a warning if that fails. */
+export async function refreshNewest(ctx: ApiContext, slot: SlotData): Promise<string[]> {
+  const saved = isActive(slot.task) ? backUpSlot(ctx, slot, {}).then(() => undefined) : checkNewest(ctx, slot);
+  const unsaved = await saved.catch((error: unknown) => toTaskOrgError(error).message);
+  return unsaved ? [`files that changed since the newest backup may be replaced too: ${unsaved}`] : [];
 }
 
-async function putFiles(
-  ctx: BackupApiContext,
-  { id, task, slot }: SlotData,
-  query: PutQuery,
-  source: AsyncIterable<Uint8Array>,
+/** A holder fetches the chunks that are damaged on it again. Any other machine stores nothing. */
+async function readChunks(
+  { blobs, self }: BackupApiContext,
+  backup: BackupRecord,
+  ids: readonly ChunkId[],
   signal: AbortSignal,
-): Promise<ImportView> {
-  if (task === undefined)
-    throw new TaskOrgError('refused', `the task of ${id} was removed`, { hint: 'run one of that name first' });
-  expectOwnData(task);
-  const path = query.path === undefined ? undefined : inBackup(task, query.path);
-  const change = (parts: readonly DataPart[], dir: string): Promise<void> =>
-    path === undefined ? replaceAll(source, parts, dir, signal) : putAt(source, parts, path, query, signal);
-  const readsData = path !== undefined;
-  const overwrites = async (before: ChunkId, after: ChunkId): Promise<boolean> => {
-    for await (const batch of ctx.data.ctx.trees.changes(before, after, signal))
-      if (batch.some((one) => one.change !== 'added')) return true;
-    return false;
-  };
-  return await importIntoSlot(ctx, task, slot, {
-    readsData,
-    stage: async () => {
-      const backup = await captureChange(ctx.data.ctx, task, slot, { onNewest: readsData, change }, signal);
-      return { ...backup, isAddition: backup.parent === null || !(await overwrites(backup.parent, backup.root)) };
-    },
-  });
+): Promise<Uint8Array[]> {
+  if (backup.holders.includes(self)) {
+    const local = await blobs.read(ids, [], signal).catch(ignoreNotFound);
+    if (local !== undefined) return local;
+    // This fails if any chunk of the backup is lost, which need not be one of these.
+    await blobs.get(backup, signal).catch(() => {});
+  }
+  return await blobs.read(ids, backup.holders, signal);
 }
 
 const noSuchFile = (id: string, path: string, { root }: BackupRecord): TaskOrgError =>
   new TaskOrgError('not_found', `${id} has no ${path} in backup ${root.slice(-12)}`, {
     hint: 'what was written since the newest backup is not in it: task-org backup now TASK',
   });
-
-async function putAt(
-  source: AsyncIterable<Uint8Array>,
-  parts: readonly DataPart[],
-  path: string,
-  { archive, contents }: PutQuery,
-  signal: AbortSignal,
-): Promise<void> {
-  const part = parts.find((p) => path === p.name || path.startsWith(`${p.name}/`));
-  if (part === undefined)
-    throw new TaskOrgError('invalid_input', `${path} is in no part of the data`, {
-      hint: `parts: ${parts.map((p) => p.name).join(', ')}`,
-    });
-  const names = path.slice(part.name.length).split('/').filter(Boolean);
-  const there = await whatIsAt(part.path, names);
-  const into = there === 'directory' ? names : names.slice(0, -1);
-  if ((await whatIsAt(part.path, into)) !== 'directory')
-    throw new TaskOrgError('refused', `${[part.name, ...into].join('/')} is no directory in the backup`);
-  const at = join(part.path, ...names);
-  const kept = archive ? ({ owner: 'required', allTimes: true, setXattr } as const) : {};
-  if (there === 'directory' && !contents) await unpackFiles(source, at, kept, signal);
-  else await unpackFiles(source, dirname(at), { ...kept, top: basename(at) }, signal);
-}
-
-async function replaceAll(
-  source: AsyncIterable<Uint8Array>,
-  parts: readonly DataPart[],
-  dir: string,
-  signal: AbortSignal,
-): Promise<void> {
-  const known = new Set(parts.map((p) => p.name));
-  const isKnown = (name: string): boolean =>
-    [...known].some((part) => name === part || name.startsWith(`${part}/`) || part.startsWith(`${name}/`));
-  await unpackFiles(source, dir, { owner: 'kept', accepts: isKnown, setXattr }, signal);
-}

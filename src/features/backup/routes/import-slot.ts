@@ -4,15 +4,16 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, metaOf } from '../../../services/api/context.ts';
 import { type DataReplacement, replaceData } from '../../../services/api/replace-data.ts';
 import type { ImportView } from '../schemas.ts';
-import { policyToImport } from '../service/import-files.ts';
+import { expectBackups, type Grafted } from '../service/import-files.ts';
 import { pinBackup } from './backup-now.ts';
 
 export interface SlotImport {
   readonly readsData: boolean;
   /** With this, a running task is stopped and started again instead of refused. */
   readonly restore?: Pick<DataReplacement, 'what' | 'stop'>;
+  readonly ahead?: () => Promise<void>;
   /** Stores the new data. `isAddition`: it has every present file unchanged, so the former backup may expire as usual. */
-  stage(): Promise<TakenBackup & { readonly isAddition?: boolean }>;
+  stage(): Promise<TakenBackup & Partial<Pick<Grafted, 'isAddition' | 'plan'>>>;
 }
 
 /** Makes a slot of a stopped task continue from new data. `former` is the data that this replaced, kept as a manual backup. */
@@ -20,11 +21,11 @@ export async function importIntoSlot(
   ctx: ApiContext,
   task: TaskRecord,
   slot: number,
-  { readsData, stage, restore }: SlotImport,
+  { readsData, ahead, stage, restore }: SlotImport,
 ): Promise<ImportView> {
   const { name } = task.spec;
   const set = dataSetOf(name, slot);
-  policyToImport(task);
+  expectBackups(task);
   if (task.desired === 'running' && !restore)
     throw new TaskOrgError('refused', `task ${name} is running: files are put into stopped tasks only`, {
       hint: `task-org stop ${name}; for a running one: task-org exec -i ${name} tar x`,
@@ -36,10 +37,11 @@ export async function importIntoSlot(
     kind: 'import',
     stop: [[task]],
     ...(restore && { ...restore, kind: 'restore' }),
+    ...(ahead && { ahead }),
     sets: [set],
     readsData,
     stage: async () => {
-      const { isAddition, ...backup } = await stage();
+      const { isAddition, plan: _, ...backup } = await stage();
       const newest = newestBackup(ctx.driver.peer.state().dataSets.get(set))?.root;
       const former = isAddition || newest === backup.root ? undefined : newest;
       const obstacle = former && (await pinBackup(ctx, set, former));

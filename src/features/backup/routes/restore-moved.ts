@@ -1,14 +1,6 @@
-import { mkdir, rename, rm } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
-import {
-  type BackupRecord,
-  dataSetOf,
-  partsOfDataSet,
-  type TakenBackup,
-  volumesAmong,
-} from '../../../model/backups.ts';
+import { type BackupRecord, dataSetOf, partsOfDataSet, volumesAmong } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '../../../model/image-volumes.ts';
 import { LIMITS } from '../../../model/limits.ts';
@@ -18,8 +10,8 @@ import { metaOf, settleAll } from '../../../services/api/context.ts';
 import { replaceData } from '../../../services/api/replace-data.ts';
 import type { RestoreView } from '../../../services/api/schemas-data.ts';
 import type { SlotData } from '../../../services/api/views-data.ts';
-import { importCommand } from '../core-import.ts';
-import { captureChange } from '../service/import-files.ts';
+import { importCommand, type StagedBackup } from '../core-import.ts';
+import { graftOntoNewest, type PathChange } from '../service/import-files.ts';
 import type { BackupApiContext } from './context.ts';
 import { checkStop } from './restore-slot.ts';
 
@@ -78,36 +70,30 @@ export async function restoreMoved(
   const restarted = checkStop(targets, mayStop);
   const sets = targets.map(({ spec }) => dataSetOf(spec.name, 0));
   await blobs.get(backup, signal);
-  const { items, ...rest } = await blobs.inScratch(names, async (parts, source) => {
-    await trees.restore(backup.root, parts, signal);
-    const stageFor = (task: TaskRecord): Promise<TakenBackup> => {
-      const paths = names.flatMap((part): [string, string][] => {
-        if (task.spec.name === own?.spec.group && isImageVolumePart(part))
-          return [[part, `${MEMBERS}/${id}/${part.slice('volume/'.length)}`]];
-        return partsOf(task).includes(part) || (task.id === own?.id && isImageVolumePart(part)) ? [[part, part]] : [];
-      });
-      const change = async (_parts: unknown, dir: string): Promise<void> => {
-        for (const [from, to] of paths) {
-          await rm(join(dir, to), { recursive: true, force: true });
-          await mkdir(dirname(join(dir, to)), { recursive: true });
-          await rename(join(source, from), join(dir, to));
-        }
-      };
-      const created = paths.map(([, to]) => to.split('/', 2).join('/'));
-      return captureChange(ctx.data.ctx, task, 0, { onNewest: true, names: created, change }, signal);
-    };
+  const { paths } = ctx.blobs;
+  const { items, ...rest } = await paths.writing(async () => {
+    const stagers: (() => Promise<StagedBackup>)[] = [];
+    for (const task of targets) {
+      const into = { id: dataSetOf(task.spec.name, 0), task };
+      const changes: PathChange[] = [];
+      for (const part of names) {
+        const isOfMember = task.spec.name === own?.spec.group && isImageVolumePart(part);
+        if (!isOfMember && !partsOf(task).includes(part) && !(task.id === own?.id && isImageVolumePart(part))) continue;
+        const to = isOfMember ? `${MEMBERS}/${id}/${part.slice('volume/'.length)}` : part;
+        const root = await paths.call('extract', [paths.of(backup)], { path: part, to }, signal);
+        changes.push({ root, path: to, deletes: true });
+      }
+      if (changes.length === 0) continue;
+      await graftOntoNewest(ctx, into, changes, signal);
+      stagers.push(async () => ({ set: into.id, ...(await graftOntoNewest(ctx, into, changes, signal)) }));
+    }
     return await replaceData(ctx, {
       what: `restore of ${id}`,
       kind: 'restore',
       stop: [targets],
       sets,
       readsData: true,
-      stage: async () => {
-        const staged = await settleAll(
-          targets.map(async (task) => ({ set: dataSetOf(task.spec.name, 0), ...(await stageFor(task)) })),
-        );
-        return [importCommand(metaOf(ctx), staged)];
-      },
+      stage: async () => [importCommand(metaOf(ctx), await settleAll(stagers.map((stage) => stage())))],
     });
   });
   const last = items.at(-1);

@@ -3,6 +3,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { VolumeView } from '../../../services/api/schemas-data.ts';
+import { type FetchChunks, SnapshotReader } from '../../../storage/paths/snapshot-reader.ts';
 import { age, note, printWarnings, utcTime } from '../../../terminal/output.ts';
 import {
   type ExportedData,
@@ -13,7 +14,6 @@ import {
 } from '../../export/client.ts';
 import { openEnv } from '../../secrets/restore.ts';
 import type { LivingTask, SavedTask } from './plan.ts';
-import { openStoredTree, type StoredTree } from './stored-tree.ts';
 
 // The tasks of a snapshot and of the cluster, in a form that can be compared.
 
@@ -45,8 +45,19 @@ export async function livingTasks(client: ApiClient, source: Source): Promise<Li
     }));
 }
 
-export const treeOf = (source: Source, { root }: ExportedData): Promise<StoredTree> =>
-  openStoredTree((ids) => readOrExplain(source, root, [...ids]), source.manifest.dataKeys, root);
+/** A target answers slowly, and reads neighbouring chunks with one request. */
+const CHUNKS_PER_DOWNLOAD = 32;
+
+/** Reads one data set straight from the target. */
+export function treeOf(source: Source, { root }: ExportedData): SnapshotReader {
+  const fetch: FetchChunks = async (ids) => {
+    const chunks: Uint8Array[] = [];
+    // A copy, because the bytes may be a view of a much larger download.
+    for await (const { stored } of readOrExplain(source, root, ids)) chunks.push(Buffer.from(stored));
+    return chunks;
+  };
+  return new SnapshotReader(root, source.manifest.dataKeys, fetch, CHUNKS_PER_DOWNLOAD);
+}
 
 export const moment = (at: number): string => `${utcTime(at)} UTC (${age(at)})`;
 

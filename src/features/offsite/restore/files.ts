@@ -1,22 +1,25 @@
 import { stat } from 'node:fs/promises';
-import { basename, dirname, resolve } from 'node:path';
+import { basename, dirname, posix, resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { dataSetOf } from '../../../model/backups.ts';
-import { isBelow, locate } from '../../../model/data-paths.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { locate } from '../../../model/data-paths.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { printableOf } from '../../../model/file-names.ts';
-import { packFiles } from '../../../services/archive/pack.ts';
-import { TAR_TYPE } from '../../../services/api/streaming.ts';
+import { escapeLine } from '../../../model/terminal-text.ts';
+import type { TreeEntry } from '../../../ports/data-trees.ts';
 import type { ReplacedData } from '../../../services/api/schemas-data.ts';
+import { TAR_TYPE } from '../../../services/api/streaming.ts';
+import { contents, lookUp } from '../../../storage/paths/queries.ts';
 import { confirm } from '../../../terminal/confirm.ts';
-import { note, print } from '../../../terminal/output.ts';
+import { note, print, printWarnings } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 import { printReplaced } from '../../../terminal/replaced-data.ts';
 import type { Source } from '../../export/client.ts';
 import { livingTasks, moment, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
-import { findSavedPath, renamed, type SavedPath, type TaskPath } from './paths.ts';
-import { postSwitch } from './tasks.ts';
+import { isolatePath } from './isolated-path.ts';
+import { findSavedPath, type SavedPath, type TaskPath } from './paths.ts';
+import type { ReplacedPath } from './schemas.ts';
 import { writeFiles } from './write-files.ts';
 
 // One file or directory of a snapshot, into a task or onto this machine's disk.
@@ -24,26 +27,7 @@ import { writeFiles } from './write-files.ts';
 /** Names the snapshot first, because another cluster's may have what this one lacks. */
 function find(source: Source, wanted: TaskPath): Promise<SavedPath> {
   noteSnapshot(source);
-  return findSavedPath(savedTasks(source), wanted, (data) => treeOf(source, data));
-}
-
-/** Gives `work` the path's entries and their content, and shows the progress. */
-async function withItems<T>(
-  { tree, path }: SavedPath,
-  { needsCopies }: { readonly needsCopies: boolean },
-  work: (items: ReturnType<SavedPath['tree']['read']>) => Promise<T>,
-): Promise<T> {
-  const progress = showProgress(process.stderr.isTTY !== true);
-  async function* counted() {
-    let bytes = 0;
-    for await (const item of tree.read(path)) {
-      if (item instanceof Uint8Array) bytes += item.length;
-      progress.moved(bytes);
-      yield needsCopies && item instanceof Uint8Array ? Buffer.from(item) : item;
-    }
-  }
-  progress.step('downloading');
-  return await work(counted()).finally(progress.end);
+  return findSavedPath(savedTasks(source), wanted, async (data, path) => !!(await lookUp(treeOf(source, data), path)));
 }
 
 export async function copyOut(source: Source, wanted: TaskPath, to: string): Promise<void> {
@@ -53,8 +37,17 @@ export async function copyOut(source: Source, wanted: TaskPath, to: string): Pro
   if (!(await isDirectory(dir))) throw new TaskOrgError('invalid_input', `there is no directory ${dir}`);
   const saved = await find(source, wanted);
   const top = dir === target ? basename(resolve('/', wanted.path)) || saved.name : basename(target);
-  const nameOf = (path: string): string => (isBelow(path, saved.path) ? `top${path.slice(saved.path.length)}` : '');
-  const files = await withItems(saved, { needsCopies: false }, (items) => writeFiles(items, nameOf, { dir, top }));
+  const progress = showProgress(process.stderr.isTTY !== true);
+  async function* counted(): AsyncGenerator<TreeEntry | Uint8Array> {
+    let bytes = 0;
+    for await (const item of contents(treeOf(source, saved.data), saved.path)) {
+      if (item instanceof Uint8Array) progress.moved((bytes += item.length));
+      yield item;
+    }
+  }
+  progress.step('downloading');
+  const nameOf = (path: string): string => `top${path.slice(saved.path.length)}`;
+  const files = await writeFiles(counted(), nameOf, { dir, top }).finally(progress.end);
   print(`${files} file${files === 1 ? '' : 's'} to ${to}`);
 }
 
@@ -76,15 +69,27 @@ export async function restorePath(
       },
     );
   const { set, path } = locate(task, slot, wanted.path);
-  await postSwitch(client, { sets: [{ set, root: data.root, at: data.at }], dryRun: true });
+  const to = printableOf(path);
+  const isolate = (withoutContent: boolean) => isolatePath(source, data, { path: saved.path, to, withoutContent });
+  const post = async (dryRun: boolean): Promise<ReplacedPath> => {
+    const root = await (await isolate(dryRun)).sendTo(client);
+    return await client.json('POST', '/v1/import/path', { set, path: to, root, dryRun });
+  };
+  // A peer of an earlier release lacks the route, and takes a tar archive.
+  const plan = (await post(true).catch(ignoreNotFound))?.plan;
+  for (const one of plan?.items.filter(({ change }) => change === 'removed') ?? [])
+    note(escapeLine(`delete  ${posix.join(wanted.path, one.path.slice(to.length))}`));
   note(`${wanted.path} in ${set} is replaced by that of ${moment(data.at)}; a directory loses its newer files.`);
+  if (plan)
+    note(`Entries: ${plan.counts.added} added, ${plan.counts.changed} replaced, ${plan.counts.removed} deleted.`);
   note('Everything else stays; the current data is kept as a branch.');
   note('Tasks that use the data are stopped for this, and started again.');
-  await confirm('Go on?', yes);
-  const route = `/v1/import/files?${new URLSearchParams({ set, path })}`;
-  const nameOf = renamed(saved.path, printableOf(path));
-  const done = await withItems(saved, { needsCopies: true }, async (items) =>
-    json(await client.stream('PUT', route, { 'content-type': TAR_TYPE }, packFiles(items, nameOf))),
+  printWarnings(
+    plan?.warnings ?? ['this peer runs an earlier release, which restores no hard links, holes or attributes'],
   );
-  printReplaced(done as ReplacedData);
+  await confirm('Go on?', yes);
+  if (plan) return printReplaced(await post(false));
+  const route = `/v1/import/files?${new URLSearchParams({ set, path })}`;
+  const response = await client.stream('PUT', route, { 'content-type': TAR_TYPE }, (await isolate(false)).archive());
+  printReplaced((await json(response)) as ReplacedData);
 }

@@ -1,10 +1,9 @@
 import { dataSetOf } from '../../../model/backups.ts';
-import { imageVolumeAt, isBelow, locate } from '../../../model/data-paths.ts';
+import { imageVolumeAt, locate } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { printableOf } from '../../../model/file-names.ts';
 import type { ExportedData } from '../../export/client.ts';
 import { findSaved, type SavedTask } from './plan.ts';
-import type { StoredTree } from './stored-tree.ts';
 
 // Finds `TASK:/path` in a snapshot, and in the data of the task as it is now. The two differ if its volumes have changed.
 
@@ -17,8 +16,7 @@ export interface SavedPath {
   readonly name: string;
   readonly slot: number;
   readonly data: ExportedData;
-  readonly tree: StoredTree;
-  /** Printable, inside `tree`. */
+  /** Printable, inside `data`. */
   readonly path: string;
 }
 
@@ -26,7 +24,7 @@ export interface SavedPath {
 export async function findSavedPath(
   saved: readonly SavedTask[],
   wanted: TaskPath,
-  open: (data: ExportedData) => Promise<StoredTree>,
+  has: (data: ExportedData, path: string) => Promise<boolean>,
 ): Promise<SavedPath> {
   const selected = findSaved(saved, wanted.task);
   const { slot = 0 } = selected;
@@ -42,28 +40,18 @@ export async function findSavedPath(
     throw new TaskOrgError('not_found', `the snapshot has no data of ${wanted.task}`, {
       hint: 'it had no volume or no backup then; --at chooses another snapshot',
     });
-  const tree = await open(data);
   // A snapshot does not list the volumes of an image, but their names follow from their paths.
   const imageVolumes = [];
   const names = wanted.path.split('/').filter((one) => one !== '' && one !== '.' && one !== '..');
   for (let depth = 1; depth <= names.length; depth++) {
     const volume = imageVolumeAt(`/${names.slice(0, depth).join('/')}`);
     if (spec.volumes.some(({ path }) => path === volume.path)) continue;
-    if (await tree.has(locate({ spec, imageVolumes: [volume] }, slot, volume.path).path)) imageVolumes.push(volume);
+    if (await has(data, locate({ spec, imageVolumes: [volume] }, slot, volume.path).path)) imageVolumes.push(volume);
   }
   const path = printableOf(locate({ spec, imageVolumes }, slot, wanted.path).path);
-  if (!(await tree.has(path)))
+  if (!(await has(data, path)))
     throw new TaskOrgError('not_found', `the snapshot has no ${wanted.path} in ${wanted.task}`, {
       hint: '--at chooses an earlier snapshot; symbolic links in the path are not followed',
     });
-  return { name, slot, data, tree, path };
-}
-
-/** Names the entries at `from` as if they were at `to`. Each directory above `from` stands for the one as far above `to`. */
-export function renamed(from: string, to: string): (path: string) => string {
-  return (path) => {
-    if (isBelow(path, from)) return to + path.slice(from.length);
-    const levelsUp = from.split('/').length - path.split('/').length;
-    return to.split('/').slice(0, -levelsUp).join('/');
-  };
+  return { name, slot, data, path };
 }

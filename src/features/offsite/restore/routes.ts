@@ -1,18 +1,20 @@
 import { Type } from 'typebox';
+import { printableOf } from '../../../model/file-names.ts';
 import { DataSetIdSchema } from '../../../model/record-schemas.ts';
-import type { ApiContext } from '../../../services/api/context.ts';
 import { bytesOf, fields, route, type Routes } from '../../../services/api/openapi.ts';
 import { ReplacedData } from '../../../services/api/schemas-data.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../../services/api/streaming.ts';
 import type { FeatureService } from '../../../services/feature-service.ts';
-import { SwitchRequest } from './schemas.ts';
-import { type RestoreDeps, replacePath, switchData } from './switch-data.ts';
+import type { AgentBlobs } from '../../../storage/blobs/open-blobs.ts';
+import { captureArchive, type WriterContext } from '../../backup/service.ts';
+import { PathRequest, ReplacedPath, SwitchRequest } from './schemas.ts';
+import { replacePath, switchData } from './switch-data.ts';
 
-export const createLiveRestoreService = (deps: RestoreDeps): FeatureService => ({
-  routes: (app, api) => restoreRoutes(app, { ...api, ...deps }),
+export const createLiveRestoreService = (blobs: AgentBlobs): FeatureService => ({
+  routes: (app, api) => restoreRoutes(app, { ...api, blobs }),
 });
 
-function restoreRoutes(app: Routes, ctx: ApiContext & RestoreDeps): void {
+function restoreRoutes(app: Routes, ctx: WriterContext): void {
   app.post(
     '/import/switch',
     route(
@@ -22,6 +24,19 @@ function restoreRoutes(app: Routes, ctx: ApiContext & RestoreDeps): void {
       { body: SwitchRequest },
     ),
     ({ body }, reply) => switchData(ctx, body, whileWaited(reply)),
+  );
+  app.post(
+    '/import/path',
+    route(
+      'admin',
+      'Replace one file or directory by that of an imported snapshot; the current data is kept as a branch',
+      ReplacedPath,
+      {
+        body: PathRequest,
+      },
+    ),
+    ({ body }, reply) =>
+      replacePath(ctx, body, async () => ctx.blobs.foreign.snapshots.get(body.root), whileWaited(reply)),
   );
   app.put(
     '/import/files',
@@ -33,6 +48,10 @@ function restoreRoutes(app: Routes, ctx: ApiContext & RestoreDeps): void {
       body: bytesOf(TAR_TYPE, 'a tar archive of that path, under that name, and of the directories above it'),
     }),
     (request, reply) =>
-      withBody(request, TAR_TYPE, (archive) => replacePath(ctx, request.query, archive, whileWaited(reply))),
+      withBody(request, TAR_TYPE, (archive) => {
+        const [{ set, path }, signal] = [request.query, whileWaited(reply)];
+        const load = (wanted: string) => captureArchive(ctx, archive, [wanted], signal, true);
+        return replacePath(ctx, { set, path: printableOf(path) }, load, signal);
+      }),
   );
 }

@@ -1,5 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { BackupSchema, Closed, DataSetIdSchema } from '../../../model/record-schemas.ts';
+import { PathPlan } from '../../../model/snapshot-paths.ts';
+import { ReplacedData } from '../../../services/api/schemas-data.ts';
 import { MAX_IMPORTED_SETS } from '../../backup/core.ts';
 import { StackName } from '../../compose/model.ts';
 
@@ -13,3 +15,14 @@ export const SwitchRequest = Closed({
   }),
 });
 export type SwitchRequest = Static<typeof SwitchRequest>;
+
+export const PathRequest = Closed({
+  set: DataSetIdSchema,
+  path: Type.String({ maxLength: 16_384, description: 'as entries name it: volume/data/file, work/file' }),
+  root: BackupSchema.properties.root,
+  dryRun: Type.Optional(Type.Boolean({ description: "only list what would change; the files' content is not read" })),
+});
+export type PathRequest = Static<typeof PathRequest>;
+
+export const ReplacedPath = Type.Object({ ...ReplacedData.properties, plan: PathPlan });
+export type ReplacedPath = Static<typeof ReplacedPath>;

@@ -1,37 +1,32 @@
-import { mkdir, rename, rm } from 'node:fs/promises';
-import { join } from 'node:path';
-import { DEFAULT_COPIES } from '../../../core/backup/recovery-estimate.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
-import { type DataPart, type DataSetId, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
+import { type ChunkId, partsOfDataSet } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command } from '../../../model/commands.ts';
-import { inBackup, isBelow } from '../../../model/data-paths.ts';
+import { inBackup } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { printableOf } from '../../../model/file-names.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import { type ApiContext, expectOk, metaOf } from '../../../services/api/context.ts';
+import { expectOk, metaOf } from '../../../services/api/context.ts';
 import { expectStoppable, replaceData } from '../../../services/api/replace-data.ts';
 import type { ReplacedData } from '../../../services/api/schemas-data.ts';
 import type { SlotData } from '../../../services/api/views-data.ts';
-import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
-import type { AgentBlobs } from '../../../storage/blobs/open-blobs.ts';
 import { IMPORT_VERSION, importCommand, importRefusal, type StagedBackup } from '../../backup/core.ts';
-import type { BackupService } from '../../backup/service.ts';
+import {
+  graftOntoNewest,
+  partsIn,
+  planOnNewest,
+  refreshNewest,
+  storeCopies,
+  type WriterContext,
+} from '../../backup/service.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { stopWavesKeepingEnded } from '../../compose/service.ts';
-import type { SwitchRequest } from './schemas.ts';
+import type { PathRequest, ReplacedPath, SwitchRequest } from './schemas.ts';
 
 // The peer's side of `offsite restore`. Everything arrives while the tasks still run, and no record names it. One command then
 // switches the data, so a failure or a client that leaves before it changes nothing.
 
-export interface RestoreDeps {
-  readonly blobs: Pick<AgentBlobs, 'foreign' | 'keepCopies' | 'inScratch'>;
-  readonly backup: Pick<BackupService, 'captureChange'>;
-}
-type Context = ApiContext & RestoreDeps;
-
 export async function switchData(
-  ctx: Context,
+  ctx: WriterContext,
   { stack, sets, dryRun }: SwitchRequest,
   signal: AbortSignal,
 ): Promise<ReplacedData> {
@@ -40,11 +35,13 @@ export async function switchData(
   const storeAll = async (): Promise<StagedBackup[]> => {
     const stored: StagedBackup[] = [];
     for (const [i, one] of sets.entries()) {
-      const { set, task } = slots[i] as SlotData;
       const { files, sizeBytes } = ctx.blobs.foreign.snapshots.get(one.root);
-      const copies = task?.spec.backup?.copies ?? DEFAULT_COPIES;
-      const placement = { key: one.set, copies, previous: newestBackup(set)?.holders };
-      stored.push({ ...one, files, sizeBytes, holders: await ctx.blobs.keepCopies(one.root, placement, signal) });
+      stored.push({
+        ...one,
+        files,
+        sizeBytes,
+        holders: await storeCopies(ctx, slots[i] as SlotData, one.root, signal),
+      });
     }
     return stored;
   };
@@ -60,45 +57,46 @@ export async function switchData(
   });
 }
 
+/** Replaces one path by that of a snapshot, which `load` puts on this machine. The path is printable. */
 export async function replacePath(
-  ctx: Context,
-  { set, path: given }: { readonly set: DataSetId; readonly path: string },
-  archive: AsyncIterable<Uint8Array>,
+  ctx: WriterContext,
+  { set, path: given, dryRun }: Omit<PathRequest, 'root'>,
+  load: (path: string) => Promise<{ readonly root: ChunkId }>,
   signal: AbortSignal,
-): Promise<ReplacedData> {
-  const path = inBackup(undefined, given);
-  const { tasks } = await prepare(ctx, [{ set }], undefined);
-  const [task] = tasks;
-  if (task === undefined) throw new TaskOrgError('not_found', `no task has the data ${set}`);
-  return await ctx.blobs.inScratch([], async (_parts, dir) => {
-    const source = join(dir, 'archive');
-    await mkdir(source);
-    const inArchive = printableOf(path);
-    const accepts = (name: string): boolean => isBelow(name, inArchive) || isBelow(inArchive, name);
-    await unpackFiles(archive, source, { owner: 'kept', accepts }, signal);
-    const names = path.split('/');
-    const hasParent = (await whatIsAt(source, names.slice(0, -1))) === 'directory';
-    if (!hasParent || (await whatIsAt(source, names)) === 'nothing')
-      throw new TaskOrgError('invalid_input', `the archive does not hold ${path}`);
-    const change = (parts: readonly DataPart[], into: string) => moveInto(source, into, parts, path);
-    const { slot } = partsOfDataSet(set);
-    return await replaceData(ctx, {
+): Promise<ReplacedPath> {
+  const { paths } = ctx.blobs;
+  const query = { path: inBackup(undefined, given), deletes: true };
+  const { slots, tasks } = await prepare(ctx, [{ set }], undefined);
+  const [slot] = slots;
+  if (slot?.task === undefined) throw new TaskOrgError('not_found', `no task has the data ${set}`);
+  await partsIn(ctx, slot, signal, query.path);
+  return await paths.writing(async () => {
+    const source = paths.of({ ...(await load(query.path)), holders: [] });
+    const unsaved = dryRun ? await refreshNewest(ctx, slot) : [];
+    let plan = await planOnNewest(ctx, slot, source, query, signal);
+    if (dryRun) return { items: [], plan: { ...plan, warnings: [...unsaved, ...plan.warnings] } };
+    // The snapshot may hold more than the path.
+    const changes = [{ ...query, root: await paths.call('extract', [source], query, signal) }];
+    await graftOntoNewest(ctx, slot, changes, signal);
+    const replaced = await replaceData(ctx, {
       what: `off-site restore into ${set}`,
       kind: 'restore',
       stop: stopWavesKeepingEnded(tasks),
       sets: [set],
       readsData: true,
       stage: async () => {
-        const changed = await ctx.backup.captureChange(task, slot, { onNewest: true, change }, signal);
-        return commit(ctx, [{ set, ...changed }], signal);
+        const grafted = await graftOntoNewest(ctx, slot, changes, signal);
+        plan = grafted.plan;
+        return commit(ctx, [{ set, ...grafted }], signal);
       },
     });
+    return { ...replaced, plan };
   });
 }
 
 /** Refuses what can be foreseen. Returns the data sets in their order, and the tasks to stop. */
 async function prepare(
-  { driver }: Context,
+  { driver }: WriterContext,
   sets: Parameters<typeof importRefusal>[1],
   stack: string | undefined,
 ): Promise<{ slots: SlotData[]; tasks: TaskRecord[] }> {
@@ -117,31 +115,7 @@ async function prepare(
   return { slots, tasks };
 }
 
-function commit(ctx: Context, sets: readonly StagedBackup[], signal: AbortSignal): Command[] {
+function commit(ctx: WriterContext, sets: readonly StagedBackup[], signal: AbortSignal): Command[] {
   signal.throwIfAborted();
   return [importCommand(metaOf(ctx), sets)];
-}
-
-/** Moves `path` from one directory to the other, with those of its parents that are missing there. Follows no link. */
-async function moveInto(source: string, into: string, parts: readonly DataPart[], path: string): Promise<void> {
-  const part = parts.find(({ name }) => isBelow(path, name));
-  if (part === undefined)
-    throw new TaskOrgError('invalid_input', `nothing was changed: ${path} is in no part of the data`, {
-      hint: `parts: ${parts.map(({ name }) => name).join(', ')}`,
-    });
-  const names = path.split('/');
-  let depth = part.name.split('/').length;
-  for (; depth < names.length; depth++) {
-    const there = await whatIsAt(into, names.slice(0, depth));
-    if (there === 'nothing') break;
-    if (there === 'other')
-      throw new TaskOrgError('refused', `nothing was changed: ${names.slice(0, depth).join('/')} is no directory now`, {
-        hint: 'restore that path instead',
-      });
-  }
-  const moved = join(...names.slice(0, depth));
-  if (moved === part.name && (await whatIsAt(source, names.slice(0, depth))) !== 'directory')
-    throw new TaskOrgError('refused', `nothing was changed: a file cannot replace ${moved}`);
-  await rm(join(into, moved), { recursive: true, force: true });
-  await rename(join(source, moved), join(into, moved));
 }

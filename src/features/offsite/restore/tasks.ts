@@ -66,7 +66,7 @@ export async function restoreTasks(
 const contentsOf = (sets: Plan['sets']) =>
   sets.map(({ set, root }) => ({ kind: 'data', name: set, list: root, label: set }) as const);
 
-export const postSwitch = (client: ApiClient, body: SwitchRequest): Promise<ReplacedData> =>
+const postSwitch = (client: ApiClient, body: SwitchRequest): Promise<ReplacedData> =>
   client.json('POST', '/v1/import/switch', body);
 
 async function confirmedPlan(client: ApiClient, source: Source, { names, stack, yes }: TasksRequest): Promise<Plan> {
@@ -77,7 +77,11 @@ async function confirmedPlan(client: ApiClient, source: Source, { names, stack, 
   const wanted = setsOf(selected);
   await checkPresent(source, contentsOf(wanted), note);
   const parts = new Map<string, readonly string[]>();
-  for (const data of wanted) parts.set(data.root, (await treeOf(source, data)).parts);
+  for (const data of wanted)
+    parts.set(
+      data.root,
+      (await treeOf(source, data).root()).parts.map(({ name }) => name),
+    );
   const plan = planRestore(selected, living, ({ root }) => parts.get(root) ?? [], stack);
   const sets = plan.sets.map(({ set, root, at }) => ({ set, root, at }));
   if (sets.length > 0) await postSwitch(client, { sets, dryRun: true, ...(stack !== undefined && { stack }) });

@@ -8,7 +8,7 @@ const BATCH_ITEMS = 512;
 const BATCHES_AHEAD = 16;
 const NEVER = new AbortController().signal;
 
-/** Writes `items` into `dir` on another thread. An empty name leaves a directory out. Returns how many files. */
+/** Writes `items` into `dir` on another thread. Returns how many files. */
 export async function writeFiles(
   items: AsyncIterable<Item>,
   nameOf: (path: string) => string,

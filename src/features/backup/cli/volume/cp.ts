@@ -64,6 +64,7 @@ export async function upload(
   const response = await client.stream('PUT', filesOf(task, query), { 'content-type': TAR_TYPE }, archive);
   const done = (await json(response)) as ImportView;
   print(`${task} continues from ${shortId(done.backup)}: ${done.files} files, ${bytes(done.sizeBytes)}`);
+  printWarnings(done.plan?.warnings ?? []);
   noteUndo({ ...done, items: [{ ...done, set: task }] });
 }
 
