@@ -1,7 +1,7 @@
 import { posix } from 'node:path';
 import { Readable } from 'node:stream';
 import type { TSchema } from 'typebox';
-import { isBelow } from '../../model/data-paths.ts';
+import { isBelow, noSuchPath } from '../../model/data-paths.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { bytesOf, route, type Routes } from '../../services/api/openapi.ts';
@@ -15,7 +15,6 @@ import * as Schemas from './schemas.ts';
 import { findPlace, mountPointsOf, mountsOf } from './service/places.ts';
 import { type FilesContext, restorePath } from './service/restore.ts';
 import { Snapshots } from './service/snapshots.ts';
-import { noSuchPath } from './text.ts';
 
 const BYTES = 'application/octet-stream';
 /** A user's file must never run as a page of this origin. */

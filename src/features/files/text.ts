@@ -1,7 +1,5 @@
 import type { MountPoint, RestorePlan } from './schemas.ts';
 
-export { noSuchPath } from '../../model/data-paths.ts';
-
 export const changesAnything = ({ counts }: Pick<RestorePlan, 'counts'>): boolean =>
   counts.added + counts.changed + counts.removed > 0;
 

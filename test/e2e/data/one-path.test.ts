@@ -2,6 +2,8 @@ import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { apiSocket } from '../../../src/chaos/scenario/peer-command.ts';
+import { ApiClient } from '../../../src/client/api-client.ts';
 import { setKeptXattr } from '../../../src/storage/snapshots/tree.ts';
 import { sleeper, TestCluster } from '../../fixtures/cluster.ts';
 import { chunkFilesOf } from '../../fixtures/data-machines.ts';
@@ -65,8 +67,7 @@ it.skipIf(lacks('linux', 'program:tar'))(
       cwd: cluster.dir,
     });
     const put = (path: string) =>
-      cluster
-        .client(1)
+      new ApiClient({ host: apiSocket(cluster.dataDir(1)) })
         .stream(
           'PUT',
           `/v1/import/files?set=db.0&path=${path}`,
@@ -105,4 +106,13 @@ it.skipIf(lacks('linux'))('moves only one file to copy it into or out of a large
   const [folder, ...files] = describeTree(join(await volume(), 'in'));
   expect(files.filter((line) => !line.startsWith('/note '))).toEqual(before.slice(1));
   expect(folder).toContain('user.folder');
+});
+
+it('copies a file into a task that has never run', async () => {
+  const waiting = { volumes: ['data:/data', 'more:/more'], backup: '1h', constraints: ['node.name==absent'] };
+  await cluster.fleet.submit(sleeper('new', waiting));
+  await user.ok('stop', 'new');
+  fs.writeFileSync(local('first'), 'first');
+  await user.ok('volume', 'cp', local('first'), 'new:/data/');
+  expect(await user.ok('volume', 'export', 'new')).toMatch(/volume\/data\/first.*volume\/more/s);
 });
