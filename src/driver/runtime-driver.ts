@@ -8,6 +8,7 @@ import type { SupervisorLink } from '../ports/boot.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import { type HealthChecker, healthEvent } from './health-check.ts';
+import { reportingFill } from './fill-progress.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
 import { CheckPacer } from './check-pacer.ts';
 import { LoadMeter } from './load-meter.ts';
@@ -118,6 +119,7 @@ export function createRuntimeDriver(deps: {
     const cancelled = AbortSignal.any([controller.signal, aborted.signal]);
     let ready: Promise<void> | undefined;
     let timer: NodeJS.Timeout | undefined;
+    let fillError: unknown;
     try {
       const onProgress = (words: string, cause?: ReplicaCause): void =>
         post({ type: 'start-progress', replicaId, words, cause });
@@ -131,7 +133,12 @@ export function createRuntimeDriver(deps: {
       const signal = AbortSignal.any([cancelled, late.signal]);
       const restore = async (): Promise<void> => {
         // No timeout: there may be a lot of data.
-        await deps.data?.()?.beforeStart(replica, runtime, cancelled, onProgress);
+        await reportingFill(replica, onProgress, (tell) =>
+          deps.data?.()?.beforeStart(replica, runtime, cancelled, tell),
+        ).catch((error: unknown) => {
+          fillError = error;
+          throw error;
+        });
         for (const step of dataSteps) await step();
         log.debug({ copyId: replicaId }, 'data of the replica is in place');
         timer = setTimeout(
@@ -200,7 +207,7 @@ export function createRuntimeDriver(deps: {
         type: 'start-failed',
         replicaId,
         error: error.hint ? `${error.message} (${error.hint})` : error.message,
-        cause: causeOfFailedStart(error),
+        cause: causeOfFailedStart(error) ?? (cause === fillError ? { kind: 'fill-failed' } : undefined),
         retryable,
         machineFault: isMachineFault(error),
       });

@@ -10,6 +10,8 @@ import { assertNever } from './ids.ts';
 export const CAUSES_VERSION = 10;
 /** First records version with the cause `queued`, the outage phase `queue` and the measured cost of starts. */
 export const START_QUEUE_VERSION = 12;
+/** First records version with the causes `filling` and `fill-failed`. */
+export const FILLING_VERSION = 13;
 
 const variant = <const K extends string, P extends TProperties>(kinds: K[], fields: P) =>
   Closed({ kind: Type.Enum(kinds), ...fields });
@@ -44,8 +46,14 @@ export const ReplicaCause = Type.Union([
   variant(['port-in-use'], { ports: Type.Array(Name, { maxItems: 256 }) }),
   // `isBlocked`: the awaited task will not get there by itself.
   variant(['dependency'], { task: Name, isBlocked: Type.Boolean() }),
+  // Its machine is putting its data in place, or has failed to.
+  variant(['filling', 'fill-failed'], {}),
 ]);
 export type ReplicaCause = Static<typeof ReplicaCause>;
+
+/** The first records version whose peers can read this cause. */
+export const versionOf = ({ kind }: ReplicaCause): number =>
+  kind === 'filling' || kind === 'fill-failed' ? FILLING_VERSION : kind === 'queued' ? START_QUEUE_VERSION : CAUSES_VERSION;
 
 export function causeOfFailedStart(error: TaskOrgError): ReplicaCause | undefined {
   if (error instanceof PortInUse && error.port !== undefined)

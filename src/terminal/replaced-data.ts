@@ -1,3 +1,9 @@
+import type { ApiClient } from '../client/api-client.ts';
+import { untilStartedOnData } from '../client/wait-for-data.ts';
+import { getWithRetry } from '../client/wait.ts';
+import { ignoreNotFound } from '../model/errors.ts';
+import { escapeLine } from '../model/terminal-text.ts';
+import type { TaskView } from '../services/api/schemas.ts';
 import type { ReplacedData } from '../services/api/schemas-data.ts';
 import { note, print, printWarnings, shortId } from './output.ts';
 
@@ -27,4 +33,14 @@ export function noteUndo({ items, warnings = [] }: ReplacedData, stack?: Stack):
 export function printReplaced(replaced: ReplacedData, stack?: Stack): void {
   for (const { set, backup } of replaced.items) print(`${set} ${shortId(backup)}`);
   noteUndo(replaced, stack);
+}
+
+/** Shows the progress until the replicas have started on their new data. Returns false, after saying so, if one has not. */
+export async function awaitData(client: ApiClient, items: readonly { readonly set: string }[]): Promise<boolean> {
+  const read = (name: string) =>
+    getWithRetry<TaskView>(client, `/v1/tasks/${encodeURIComponent(name)}`, Infinity, undefined).catch(ignoreNotFound);
+  const tell = (text: string): void => note(escapeLine(text));
+  const notStarted = await untilStartedOnData(read, items.map(({ set }) => set), tell);
+  notStarted.forEach(tell);
+  return notStarted.length === 0;
 }

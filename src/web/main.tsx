@@ -64,7 +64,7 @@ function Page({ parts: [section = '', name, ...rest] }: { parts: string[] }) {
 function Toast() {
   const message = useStore(toast);
   useEffect(() => {
-    if (!message || message.isError) return;
+    if (!message || message.isError || message.stays) return;
     const timer = setTimeout(() => toast.set(undefined), TOAST_MS);
     return () => clearTimeout(timer);
   }, [message]);

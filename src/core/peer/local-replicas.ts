@@ -25,7 +25,7 @@ import { IncidentQueue, type IncidentReport } from './incident-queue.ts';
 import { createProvisional, isSuperseded } from './provisional.ts';
 import type { PeerConfig } from './types.ts';
 import { taskAt } from '../../model/task-update.ts';
-import { CAUSES_VERSION, START_QUEUE_VERSION } from '../../model/cause.ts';
+import { CAUSES_VERSION, FILLING_VERSION, START_QUEUE_VERSION, versionOf } from '../../model/cause.ts';
 
 // Runs this machine's replicas: derives the desired set from the records and from a caretaker's orders, passes it to
 // core/reconcile, and renews the leases without which exclusive replicas must not run. The records are `current` once a
@@ -347,11 +347,12 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     nextWake: () =>
       earlier(earlier(holder.nextWake(), reconcile.nextWake()), canReport() ? incidents.nextWake() : undefined),
     facts: () => {
-      if (records !== undefined && clusterSupports(records, START_QUEUE_VERSION)) return reconcile.facts();
-      if (records !== undefined && clusterSupports(records, CAUSES_VERSION))
+      const state = records;
+      if (state !== undefined && clusterSupports(state, FILLING_VERSION)) return reconcile.facts();
+      if (state !== undefined && clusterSupports(state, CAUSES_VERSION))
         return reconcile
           .facts()
-          .map(({ cause, ...fact }) => (cause && cause.kind !== 'queued' ? { ...fact, cause } : fact));
+          .map(({ cause, ...fact }) => (cause && clusterSupports(state, versionOf(cause)) ? { ...fact, cause } : fact));
       const withoutCause = reconcile.facts().map(({ cause: _, ...fact }) => fact);
       if (records !== undefined && clusterSupports(records, SAFE_ROLLBACK_VERSION)) return withoutCause;
       const known = withoutCause.map(({ hasServed: _, ...fact }) => fact);

@@ -5,7 +5,7 @@ import { escapeLine } from '../../model/terminal-text.ts';
 import { clientAction, examples, listOptions, whole } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
 import { age, type Column, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
-import { noteUndo } from '../../terminal/replaced-data.ts';
+import { awaitData, noteUndo } from '../../terminal/replaced-data.ts';
 import { waitForUpdate } from './client.ts';
 import type { RevisionView, RollbackView } from './schemas.ts';
 
@@ -87,10 +87,10 @@ export function rollbackCommand(program: Command): void {
     });
     if (!changed) return print(`${task} already has the settings of revision ${revision}`);
     if (!detach && !withData) await waitForUpdate(client, task, Number.POSITIVE_INFINITY);
-    print(
-      `${task} ${detach ? 'is rolling' : 'rolled'} back to revision ${revision}${withData ? ', with its data' : ''}`,
-    );
     if (withData) note('newer data is kept as a branch: see task-org volume branches');
     if (items !== undefined) noteUndo({ items, ...rest });
+    const hasData = withData && !detach && (await awaitData(client, items ?? []));
+    const data = hasData || (withData && detach) ? ', with its data' : '';
+    print(`${task} ${detach ? 'is rolling' : 'rolled'} back to revision ${revision}${data}`);
   });
 }

@@ -6,9 +6,10 @@ import { formatDuration } from '../../model/human-units.ts';
 import { shortImageId } from '../../model/image-reference.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
 import { MAX_UPDATE_MS } from '../../model/update-policy.ts';
+import type { TaskView } from '../../services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
-import { note, print, printTable, printWarnings } from '../../terminal/output.ts';
+import { type Listing, note, print, printTable, printWarnings } from '../../terminal/output.ts';
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '../../terminal/schedule-options.ts';
 import { wholeSeconds } from '../../terminal/time-options.ts';
 import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
@@ -73,11 +74,20 @@ function printHistory({ items }: UpdatesView): void {
   note(escapeLine(items[0].summary));
 }
 
-async function follow(client: ApiClient, path: string, first: UpdateView): Promise<UpdateView> {
+/** What the stack's machines report while they write its data. */
+async function fillProgress(client: ApiClient, stack: string): Promise<string[]> {
+  const { items } = await client.get<Listing<TaskView>>('/v1/tasks').catch(() => ({ items: [] }));
+  return items
+    .filter((task) => task.stack === stack)
+    .flatMap(({ name, slots }) => slots.flatMap(({ cause, error }) => (cause?.kind === 'filling' ? `${name}: ${error}` : [])));
+}
+
+async function follow(client: ApiClient, stack: string, path: string, first: UpdateView): Promise<UpdateView> {
   let [update, shown, heardAt] = [first, '', Date.now()];
   for (; isUnderWay(update); await delay(POLL_MS)) {
-    if (update.summary !== shown) note(escapeLine(update.summary));
-    shown = update.summary;
+    const text = [update.summary, ...(update.state === 'restarting' ? await fillProgress(client, stack) : [])].join('; ');
+    if (text !== shown) note(escapeLine(text));
+    shown = text;
     const view = await client.get<UpdatesView>(path).catch((cause: unknown) => {
       if (!hasCode(cause, 'unreachable', 'timeout', 'no_master')) throw cause;
       if (Date.now() - heardAt < SILENCE_MS) return undefined;
@@ -123,7 +133,7 @@ async function update(client: ApiClient, stack: string, services: string[], opti
   if (begun === undefined) return;
   await warnOfChanges(client, { stack });
   if (!options.detach) note('this goes on if you interrupt the command; --status shows it');
-  const result = options.detach ? begun : await follow(client, path, begun);
+  const result = options.detach ? begun : await follow(client, stack, path, begun);
   if (format === 'json') print(JSON.stringify(result));
   else for (const line of [...describeChanges(result), result.summary]) print(escapeLine(line));
   const wanted = options.rollback ? ['rolled-back'] : ['completed', 'unchanged'];

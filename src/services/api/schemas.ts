@@ -79,7 +79,7 @@ export const SlotView = Type.Object({
   restarts: Type.Number(),
   error: Type.String(),
   cause: CauseView<ReplicaCause>(
-    'of the error: image-transfer | image-missing | unhealthy | frozen | port-in-use | dependency | queued',
+    'of the error: image-transfer | image-missing | unhealthy | frozen | port-in-use | dependency | queued | filling | fill-failed',
   ),
   handle: Type.String(),
   fault: Type.Optional(FaultView),

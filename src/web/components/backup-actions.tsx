@@ -1,5 +1,7 @@
+import type { RestoreView } from '../../services/api/schemas-data.ts';
 import { dateTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
+import { awaitData } from '../state/restored-data.ts';
 import { Action } from './forms.tsx';
 
 interface Props {
@@ -15,7 +17,10 @@ export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, o
       <Action
         label={isBranch ? 'Use this data' : 'Restore'}
         done={isBranch ? 'Branch restored' : 'Backup restored'}
-        run={() => call('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true }).then(onDone)}
+        run={() => call<RestoreView>('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true }).then((done) => {
+          onDone?.(done);
+          return { ...done, outcome: () => awaitData(done.into ?? set) };
+        })}
       >
         <p>
           Return all data of {set} to {dateTime(at)}? A running task restarts. Its current data is kept as a branch.

@@ -5,7 +5,7 @@ import { can, type Role } from '../state/session.ts';
 import { Store } from '../state/store.ts';
 import { type Children, ErrorNotice } from './layout.tsx';
 
-export const toast = new Store<{ text: string; isError?: boolean } | undefined>(undefined);
+export const toast = new Store<{ text: string; isError?: boolean; stays?: boolean } | undefined>(undefined);
 export const textOf = (data: FormData, name: string): string => String(data.get(name) ?? '').trim();
 
 /** Throws on a page that came without TLS, as through somebody's own reverse proxy. Loopback counts as secure. */
@@ -155,6 +155,12 @@ function Dialog({ title, onClose, children }: Children & { title: string; onClos
   );
 }
 
+interface ActionResult {
+  readonly warnings?: readonly string[];
+  /** Awaited after the dialog has closed. Its text, if any, is shown instead of `done`. */
+  outcome?(): Promise<string | undefined>;
+}
+
 /** A button that changes the cluster, hidden from roles that may not. With children, it asks first in a dialog. */
 export function Action({
   label,
@@ -170,9 +176,10 @@ export function Action({
   const perform = async (data: FormData): Promise<void> => {
     setBusy(true);
     try {
-      const { warnings = [] } = ((await run(data)) ?? {}) as { warnings?: string[] };
+      const { warnings = [], outcome } = ((await run(data)) ?? {}) as ActionResult;
       close();
-      toast.set({ text: [done, ...warnings].join('\n'), isError: warnings.length > 0 });
+      const text = (await outcome?.()) ?? done;
+      toast.set({ text: [text, ...warnings].join('\n'), isError: warnings.length > 0 });
     } catch (error) {
       if (document.querySelector('dialog[open]')) throw error;
       toast.set({ text: (error as Error).message, isError: true });

@@ -5,7 +5,7 @@ import type { ReplacedData } from '../../../services/api/schemas-data.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { bytes, note, print, printWarnings } from '../../../terminal/output.ts';
 import { type ProgressReporter, showProgress } from '../../../terminal/progress.ts';
-import { printReplaced } from '../../../terminal/replaced-data.ts';
+import { awaitData, printReplaced } from '../../../terminal/replaced-data.ts';
 import type { StackHistory } from '../../backup/schemas.ts';
 import { checkPresent, createTransfer, restoreExport, type Source } from '../../export/client.ts';
 import type { FeatureRestores } from '../../restore.ts';
@@ -30,8 +30,19 @@ export async function restoreTasks(
   request: TasksRequest,
   features: FeatureRestores,
 ): Promise<void> {
-  const { stack, skipImage: skipImages, stagingDir } = request;
   const plan = await confirmedPlan(client, source, request);
+  await carryOut(client, source, request, features, plan);
+  await awaitData(client, plan.sets);
+}
+
+async function carryOut(
+  client: ApiClient,
+  source: Source,
+  request: TasksRequest,
+  features: FeatureRestores,
+  plan: Plan,
+): Promise<void> {
+  const { stack, skipImage: skipImages, stagingDir } = request;
   const progress = showProgress(false);
   let switched: ReplacedData = { items: [] };
   const beforeChanges = async (): Promise<void> => {

@@ -182,7 +182,11 @@ function judgeNewVersions(view: View): Step | undefined {
 
 /** A rollback counts as done only once the services are seen to work. */
 function judgeOldVersions(view: View): Step | undefined {
-  const { update, applied, tasks, elapsed } = view;
+  const { ctx, update, applied, tasks, elapsed } = view;
+  // Writing the data back takes time in proportion to its size, so the timeout starts anew afterwards.
+  const isFilling = (task: TaskRecord): boolean =>
+    task.slots.some((slot) => reportOf(ctx, task, slot)?.cause?.kind === 'filling');
+  if (withOwners(ctx.state, tasks).some(isFilling)) return undefined;
   const problems = problemsOf(
     view,
     tasks.filter(({ spec }) => applied.healthy.includes(spec.name)),

@@ -6,7 +6,7 @@ import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { age, note, print, printWarnings, shortId, utcTime } from '../../../../terminal/output.ts';
 import { notePointInTime, parsePointInTime } from '../../../../terminal/point-in-time.ts';
-import { stateBefore } from '../../../../terminal/replaced-data.ts';
+import { awaitData, stateBefore } from '../../../../terminal/replaced-data.ts';
 import { backupAt, backupById } from './select.ts';
 import { restoreStack } from './stack.ts';
 
@@ -39,6 +39,7 @@ export async function restoreFrom(
     note(
       `the ${stateBefore(done.warnings)} is branch ${shortId(done.former)}; back to it: task-org volume promote ${id} ${shortId(done.former)}`,
     );
+  await awaitData(client, [{ set: done.into ?? id }]);
 }
 
 export function restoreCommand(backup: Command): void {

@@ -3,7 +3,7 @@ import { hasCode, TaskOrgError } from '../../../../model/errors.ts';
 import type { BackupView, ReplacedData } from '../../../../services/api/schemas-data.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { age, bytes, note, print, shortId, utcTime } from '../../../../terminal/output.ts';
-import { printReplaced } from '../../../../terminal/replaced-data.ts';
+import { awaitData, printReplaced } from '../../../../terminal/replaced-data.ts';
 import type { StackBackup, StackHistory } from '../../schemas.ts';
 import { backupAt, backupById } from './select.ts';
 
@@ -83,4 +83,5 @@ export async function restoreStack(
   const backups = chosen.map(({ set, id }) => ({ set, backup: id }));
   const done = await client.json<ReplacedData>('POST', route(stack, 'restore'), { backups });
   printReplaced(done, { name: stack, sets: items.map(({ id }) => id) });
+  await awaitData(client, done.items);
 }
