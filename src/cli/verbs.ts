@@ -106,6 +106,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
   ],
   'Data and images': [
     [
+      'restore',
+      'get a file or folder back from a backup',
+      async () => (await import('../features/files/cli.ts')).restoreCommand,
+    ],
+    [
       'backup',
       'manage backups and exports',
       async () => {

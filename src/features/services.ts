@@ -157,7 +157,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   ];
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);
   const offsite = createOffsiteService(ctx, blobs);
-  all.push(jobFiles, offsite, createFileService(blobs, offsite.reader), createLiveRestoreService(blobs));
+  all.push(jobFiles, offsite, createFileService(ctx, blobs, offsite.reader, backup), createLiveRestoreService(blobs));
   all.push(createStrategyService(ctx), createOneOffService(ctx, mounts.transfers), createUpgradeService(ctx, blobs));
   all.push(
     createAdoptService(ctx, replication.withActiveRoot, blobs, images),

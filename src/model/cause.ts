@@ -53,7 +53,11 @@ export type ReplicaCause = Static<typeof ReplicaCause>;
 
 /** The first records version whose peers can read this cause. */
 export const versionOf = ({ kind }: ReplicaCause): number =>
-  kind === 'filling' || kind === 'fill-failed' ? FILLING_VERSION : kind === 'queued' ? START_QUEUE_VERSION : CAUSES_VERSION;
+  kind === 'filling' || kind === 'fill-failed'
+    ? FILLING_VERSION
+    : kind === 'queued'
+      ? START_QUEUE_VERSION
+      : CAUSES_VERSION;
 
 export function causeOfFailedStart(error: TaskOrgError): ReplicaCause | undefined {
   if (error instanceof PortInUse && error.port !== undefined)

@@ -40,7 +40,11 @@ export async function awaitData(client: ApiClient, items: readonly { readonly se
   const read = (name: string) =>
     getWithRetry<TaskView>(client, `/v1/tasks/${encodeURIComponent(name)}`, Infinity, undefined).catch(ignoreNotFound);
   const tell = (text: string): void => note(escapeLine(text));
-  const notStarted = await untilStartedOnData(read, items.map(({ set }) => set), tell);
+  const notStarted = await untilStartedOnData(
+    read,
+    items.map(({ set }) => set),
+    tell,
+  );
   notStarted.forEach(tell);
   return notStarted.length === 0;
 }

@@ -17,9 +17,12 @@ const PREVIEWED = ['/v1/stacks/:name/files', RESTORE_FILES];
 
 /** What the request's body adds to its URL. Undefined for a preview. The body may be invalid. */
 function subjectOf({ routeOptions: { url = '' }, body }: FastifyRequest): string | undefined {
-  const { name, path, backup, dryRun, delete: deletes } = (body ?? {}) as Record<string, unknown>;
+  const { name, path, backup, dryRun, delete: deletes, wholeDatabases } = (body ?? {}) as Record<string, unknown>;
   if (dryRun === true && PREVIEWED.includes(url)) return undefined;
-  const words = url === RESTORE_FILES ? [path, deletes === true && '--delete', 'from', backup] : [name];
+  const words =
+    url === RESTORE_FILES
+      ? [path, deletes === true && '--delete', wholeDatabases === true && '--whole-database', 'from', backup]
+      : [name];
   return words.filter((word) => typeof word === 'string').join(' ');
 }
 

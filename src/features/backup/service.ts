@@ -18,6 +18,7 @@ import { createVolumeData, type VolumeData } from './service/volume-data.ts';
 import { ReuseChecks } from './service/reuse-checks.ts';
 import { createSetLocks, type SetLocks } from './service/set-locks.ts';
 import { UnconfirmedBackups } from './service/unconfirmed-backups.ts';
+import { type RunningPart, withRunningPart } from './service/running-data.ts';
 import { hasLastBackup } from './service/save-stopped.ts';
 import { startsFrom } from './service/starting-data.ts';
 import { startLiveChecks } from './service/live-check.ts';
@@ -57,6 +58,13 @@ export interface BackupService extends FeatureService {
   readonly groupWriters: Pick<ReturnType<typeof groupWriters>, 'start' | 'untilStopped'>;
   /** Takes a data set's lock, cancelling background work that holds it. */
   readonly withLock: SetLocks['urgent'];
+  /** Runs `work` on a part of the data of a replica that runs here. Undefined if it does not, or files cannot be added to it. */
+  withRunningPart<T>(
+    set: DataSetId,
+    part: string,
+    signal: AbortSignal,
+    work: (part: RunningPart) => Promise<T>,
+  ): Promise<T | undefined>;
   /** Whether a replica that is about to start will find exactly that backup. */
   startsFrom(replica: DesiredReplica, root: ChunkId): Promise<boolean>;
   /** Whether a backup has everything that the slot's stopped replica wrote on this machine. */
@@ -120,6 +128,7 @@ export async function createBackupService(
     volumeData: createVolumeData(ctx, scheduler, reporter),
     groupWriters: groupWriters(ctx),
     withLock: ctx.locks.urgent,
+    withRunningPart: (...args) => withRunningPart(ctx, ...args),
     startsFrom: (replica, root) => startsFrom(ctx, replica, root),
     // A replicated volume's stamp cannot be read once it is unmounted.
     isSaved: async (set) => scheduler.wasSavedAtStop(set) || (await hasLastBackup(ctx, set)),

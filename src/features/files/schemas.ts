@@ -1,5 +1,6 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { Closed } from '../../model/closed.ts';
+import { Database } from '../../model/databases.ts';
 import {
   Difference,
   FileView,
@@ -36,6 +37,13 @@ export const RestoreRequest = Closed({
   backup: SnapshotId,
   delete: Flag("also delete a folder's entries that the snapshot lacks"),
   dryRun: Flag('only list what would change'),
+  restart: Type.Optional(
+    Type.Enum(['always', 'if-needed', 'never'], {
+      description:
+        'always (default): running tasks restart. if-needed: not if the restore only adds entries. never: add what is missing and keep the rest, or refuse',
+    }),
+  ),
+  wholeDatabases: Flag('make every database that the restore touches exactly as in the snapshot'),
 });
 export type RestoreRequest = Static<typeof RestoreRequest>;
 
@@ -79,6 +87,15 @@ export const RestorePlan = Type.Object({
   counts: Type.Object({ added: Type.Number(), changed: Type.Number(), removed: Type.Number() }),
   items: Type.Array(Difference, { description: 'the first 20 of each kind of change' }),
   restarts: Type.Array(Type.String(), { description: 'the tasks that are stopped meanwhile' }),
+  isLive: Flag('the entries are added while the tasks run; confirm such a plan with restart: never'),
+  kept: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'without a restart: the first entries that exist in another version, and stay',
+    }),
+  ),
+  databases: Type.Optional(
+    Type.Array(Database, { description: 'the first 20 databases that it touches, partial ones first' }),
+  ),
   nested: Type.Array(Type.String(), {
     description: 'mount points of other volumes inside the path, which stay as they are',
   }),

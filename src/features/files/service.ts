@@ -9,9 +9,11 @@ import { continued, whileWaited } from '../../services/api/streaming.ts';
 import { packFiles } from '../../services/archive/pack.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
-import { VolumeParam as params } from '../backup/service.ts';
+import { type BackupService, VolumeParam as params } from '../backup/service.ts';
+import type { FeatureContext } from '../context.ts';
 import type { OffsiteReader } from '../offsite/service.ts';
 import * as Schemas from './schemas.ts';
+import { LiveRestores, METHOD_ADD_MISSING } from './service/live-restore.ts';
 import { findPlace, mountPointsOf, mountsOf } from './service/places.ts';
 import { type FilesContext, restorePath } from './service/restore.ts';
 import { Snapshots } from './service/snapshots.ts';
@@ -130,18 +132,32 @@ function listingRoutes(app: Routes, { driver: { peer }, snapshots, views }: File
   );
 }
 
-export function createFileService(blobs: AgentBlobs, offsite: OffsiteReader): FeatureService {
+export function createFileService(
+  deps: FeatureContext,
+  blobs: AgentBlobs,
+  offsite: OffsiteReader,
+  backup: BackupService,
+): FeatureService {
   const snapshots = new Snapshots(blobs, offsite);
+  const live = new LiveRestores(deps, blobs, snapshots, backup);
   return {
+    onRequest: (method, payload, signal) =>
+      method === METHOD_ADD_MISSING ? blobs.paths.writing(() => live.answer(payload, signal)) : undefined,
+    stop: () => live.close(),
     routes: (app, api) => {
-      const ctx = { ...api, blobs, snapshots };
+      const ctx = { ...api, blobs, snapshots, live };
       listingRoutes(app, ctx);
       app.post(
         '/volumes/:volume/restore-files',
-        route('operator', 'Put one file or folder of a snapshot back; running tasks restart', Schemas.RestorePlan, {
-          params,
-          body: Schemas.RestoreRequest,
-        }),
+        route(
+          'operator',
+          'Put one file or folder of a snapshot back; by default running tasks restart',
+          Schemas.RestorePlan,
+          {
+            params,
+            body: Schemas.RestoreRequest,
+          },
+        ),
         ({ params: { volume }, body }, reply) => {
           // A confirmed restore goes on when a phone locks its screen or a command is interrupted.
           const signal = body.dryRun ? whileWaited(reply) : AbortSignal.timeout(LIMITS.dataWorkMs);

@@ -1,4 +1,4 @@
-import type { MountPoint, RestorePlan } from './schemas.ts';
+import type { MountPoint, RestorePlan, RestoreRequest } from './schemas.ts';
 
 export const changesAnything = ({ counts }: Pick<RestorePlan, 'counts'>): boolean =>
   counts.added + counts.changed + counts.removed > 0;
@@ -11,6 +11,27 @@ export const nestedIn = (path: string, points: readonly MountPoint[]): MountPoin
     .filter((one, i, all) => all.findIndex((other) => other.path === one.path) === i);
 };
 
+export const splitsDatabase = ({ databases = [] }: RestorePlan): boolean =>
+  databases.some(({ isPartial }) => isPartial);
+
+/** The fields with which a client confirms the plan that it has shown. A plan without a restart never turns into one. */
+export const confirmationOf = (plan: RestorePlan): Partial<RestoreRequest> =>
+  plan.isLive
+    ? { restart: 'never', delete: false }
+    : // A database that is whole now may gain a file before its task has stopped.
+      { restart: 'always', ...(plan.databases?.length && !splitsDatabase(plan) && { wholeDatabases: true }) };
+
+/** What to say instead of "is back" after a restore without a restart that added fewer entries than `planned`. */
+export function describeKept({ kept = [], counts }: RestorePlan, planned: number): string | undefined {
+  if (kept.length === 0 || counts.added >= planned) return undefined;
+  const names = kept.map((path) => path.slice(path.lastIndexOf('/') + 1)).join(', ');
+  const added =
+    counts.added === 0
+      ? 'Nothing was restored'
+      : `${counts.added} of the entries ${counts.added === 1 ? 'is' : 'are'} back`;
+  return `${added}. The application has created or changed ${names} meanwhile, and its version was kept.`;
+}
+
 export const RESTORE_VERBS = { added: 'add', changed: 'replace', removed: 'delete' } as const;
 
 export function describePlan(plan: RestorePlan): string {
@@ -18,6 +39,11 @@ export function describePlan(plan: RestorePlan): string {
   const nested = plan.nested.map((at) => ` ${at} is another volume, and needs its own restore.`).join('');
   if (!changesAnything(plan)) return `The present data has this version already.${nested}`;
   const kept = changed + removed > 0 ? ' The present data is kept as a pinned backup.' : '';
-  const restart = plan.restarts.length > 0 ? ` It stops and restarts ${plan.restarts.join(', ')}.` : '';
+  const restart =
+    plan.restarts.length > 0
+      ? ` It stops and restarts ${plan.restarts.join(', ')}.`
+      : plan.isLive
+        ? ' Nothing restarts.'
+        : '';
   return `The restore adds ${added} ${added === 1 ? 'entry' : 'entries'}, replaces ${changed} and deletes ${removed}.${restart}${kept}${nested}`;
 }

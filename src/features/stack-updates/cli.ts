@@ -79,13 +79,17 @@ async function fillProgress(client: ApiClient, stack: string): Promise<string[]>
   const { items } = await client.get<Listing<TaskView>>('/v1/tasks').catch(() => ({ items: [] }));
   return items
     .filter((task) => task.stack === stack)
-    .flatMap(({ name, slots }) => slots.flatMap(({ cause, error }) => (cause?.kind === 'filling' ? `${name}: ${error}` : [])));
+    .flatMap(({ name, slots }) =>
+      slots.flatMap(({ cause, error }) => (cause?.kind === 'filling' ? `${name}: ${error}` : [])),
+    );
 }
 
 async function follow(client: ApiClient, stack: string, path: string, first: UpdateView): Promise<UpdateView> {
   let [update, shown, heardAt] = [first, '', Date.now()];
   for (; isUnderWay(update); await delay(POLL_MS)) {
-    const text = [update.summary, ...(update.state === 'restarting' ? await fillProgress(client, stack) : [])].join('; ');
+    const text = [update.summary, ...(update.state === 'restarting' ? await fillProgress(client, stack) : [])].join(
+      '; ',
+    );
     if (text !== shown) note(escapeLine(text));
     shown = text;
     const view = await client.get<UpdatesView>(path).catch((cause: unknown) => {

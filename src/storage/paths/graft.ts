@@ -1,5 +1,6 @@
 import type { ChunkId, DataSize } from '../../model/backups.ts';
 import { noSuchPath, partOf } from '../../model/data-paths.ts';
+import { within } from '../../model/databases.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import { type Entry, entriesOf, firstPathOf, piecesOf, splitPath } from '../snapshots/index-reader.ts';
@@ -87,7 +88,14 @@ function withPath(entry: Entry, path: string): Entry {
   return { ...entry, path, directory, name };
 }
 
-export interface Extraction {
+export interface Scope {
+  /** Printable paths inside the changed one, or after it in its folder, which become exactly as in the snapshot. */
+  readonly exact?: readonly string[] | undefined;
+  /** Limits the entries that are extracted. It must accept the folders above those that it accepts. */
+  readonly isWanted?: (inPart: string) => boolean;
+}
+
+export interface Extraction extends Scope {
   readonly path: string;
   /** Its path in the result, if that differs. Each folder above `path` stands for the one as far above `to`. */
   readonly to?: string | undefined;
@@ -99,13 +107,13 @@ export interface Extraction {
 export async function extractIndex(
   store: Store,
   source: SnapshotReader,
-  { path, to = path, withoutContent }: Extraction,
+  { path, to = path, withoutContent, exact = [], isWanted = () => true }: Extraction,
   rename?: Rename,
 ): Promise<ChunkId> {
   const part = await source.part(path);
   const [top, newTop] = [pathIn(part.name, path), pathIn(partOf(to), to)];
   const [names = [], newNames = []] = [top, newTop].map((one) => (one === '' ? [] : one.split('/')));
-  const moved = (at: string): string => [newTop, at.slice(top.length).replace(/^\//, '')].filter(Boolean).join('/');
+  const moved = (at: string): string => to === path ? at : [newTop, at.slice(top.length).replace(/^\//, '')].filter(Boolean).join('/');
   const found = await part.get(top);
   if (found === undefined) throw noSuchPath(path);
   if (newTop === '' && found.entry.kind !== 'directory')
@@ -117,9 +125,11 @@ export async function extractIndex(
     const entry = parent?.entry ?? { ...found.entry, ...NEW_FOLDER };
     await writer.add([withPath(entry, newNames.slice(0, depth).join('/'))]);
   }
-  const relink = relinker(part, (first) => isInside(first, top));
-  for await (const file of part.range(keyOf(top), endOf(top)))
-    for (const row of (await relink(file)).rows) {
+  const relink = relinker(part, (first) => isInside(first, top) && isWanted(first));
+  const beside = exact.map((one) => pathIn(part.name, one)).filter((one) => !isInside(one, top));
+  for (const one of [top, ...beside])
+  for await (const file of part.range(keyOf(one), endOf(one)))
+    for (const row of isWanted(file.entry.path) ? (await relink(file)).rows : []) {
       const xattrs = row.kind === 'same' ? [bytesOf(moved(firstPathOf(row)))] : row.xattrs;
       const packedPieces = withoutContent
         ? [...piecesOf(row)].flatMap(({ length }) => [0, 0, length])
@@ -146,8 +156,9 @@ export const extract = (
   path: string,
   isForeign: boolean,
   to?: string,
+  scope: Scope = {},
 ): Promise<ChunkId> =>
-  extractIndex(store, source, { path, to }, async (ids) => {
+  extractIndex(store, source, { path, to, ...scope }, async (ids) => {
     const renamed = new Map<ChunkId, ChunkId>();
     for await (const [id, plain, stored] of source.chunks(ids))
       if (isForeign) renamed.set(id, store.store(plain).id);
@@ -165,10 +176,11 @@ export async function graft(
   extracted: SnapshotReader,
   path: string,
   deletes: boolean,
+  exact: Scope['exact'] = [],
 ): Promise<DataSize & { readonly root: ChunkId; readonly chunks: ChunkId[] }> {
   const { parts, ...total } = await present.root();
   const writer = new PartWriter(store);
-  await mergePart(writer, present, extracted, { path, deletes }, (row) => count(total, row, -1));
+  await mergePart(writer, present, extracted, { path, deletes, exact }, (row) => count(total, row, -1));
   const isMerged = ({ name }: Part): boolean => name === partOf(path);
   const merged = await writer.end(partOf(path), parts.find(isMerged)?.leftOut ?? 0);
   // Saved process memory is dropped, because it would not match the changed files.
@@ -188,7 +200,7 @@ async function mergePart(
   writer: PartWriter,
   present: SnapshotReader,
   extracted: SnapshotReader,
-  { path, deletes }: { readonly path: string; readonly deletes: boolean },
+  { path, deletes, exact }: { readonly path: string; readonly deletes: boolean; readonly exact: readonly string[] },
   onRead: (row: Entry) => void,
 ): Promise<void> {
   const part = await present.part(path);
@@ -204,11 +216,17 @@ async function mergePart(
   };
   // With `deletes`, all files inside the path go, and they need no list.
   const droppedFiles = new Set<string>();
-  const relink = relinker(part, (first) => !(deletes ? isInside(first, top) : droppedFiles.has(first)));
+  const isEmptied = (at: string): boolean => deletes && isInside(at, top);
+  const relink = relinker(part, (first) => !isEmptied(first) && !droppedFiles.has(first));
+  const exactPaths = exact.map((one) => pathIn(part.name, one));
+  const isExact = within(exactPaths);
+  // No incoming entry leads to the leaf of an exact path that is only deleted.
+  const exactLeaves = new Set<number>();
+  for (const one of exactPaths) exactLeaves.add(await part.seek(`${keyOf(one)}\0`));
   let [isDropping, hasDroppedFile] = [false, false];
   let sought = { file: next, leaf: 0 };
   for (const [index, id] of part.leaves.entries()) {
-    if (writer.isBetweenLeaves && !isDropping) {
+    if (writer.isBetweenLeaves && !isDropping && !exactLeaves.has(index)) {
       if (next && next !== sought.file) sought = { file: next, leaf: await part.seek(keyOf(next.entry.path)) };
       // A row does not say whether its file has further names. They can be in any later leaf, and one must get the content.
       if ((!next || index < sought.leaf) && !(hasDroppedFile && (await present.hasHardLinks(part.leaves, index)))) {
@@ -221,15 +239,16 @@ async function mergePart(
       // A `more` row shares the fate of its file.
       if (own.kind !== 'more') {
         while (next && keyOf(next.entry.path) < keyOf(own.path)) await takeNext(true);
-        const isTarget = isInside(own.path, top);
+        const mustGo = isEmptied(own.path) || isExact(own.path);
+        const isTarget = mustGo || isInside(own.path, top);
         const rival = next?.entry.path === own.path ? next.entry : undefined;
         // A whiteout is no file of the user's, so without `deletes` it replaces nothing, and a folder above the path replaces it.
-        const wins = isTarget ? deletes || rival?.kind !== 'whiteout' : own.kind === 'whiteout';
+        const wins = isTarget ? mustGo || rival?.kind !== 'whiteout' : own.kind === 'whiteout';
         const isReplaced = rival !== undefined && wins;
-        isDropping = isReplaced || (isTarget && deletes) || isInside(own.path, replaced);
+        isDropping = isReplaced || mustGo || isInside(own.path, replaced);
         if (rival) await takeNext(isReplaced);
         if (isDropping && own.kind === 'file') hasDroppedFile = true;
-        if (isDropping && own.kind === 'file' && !deletes) droppedFiles.add(own.path);
+        if (isDropping && own.kind === 'file' && !isEmptied(own.path)) droppedFiles.add(own.path);
       }
       if (!isDropping) await writer.add((await relink({ entry: own, rows: [own] })).rows);
     }

@@ -15,7 +15,7 @@ import { endOf, isInside, keyOf, paired, pathIn, relinker, type SnapshotReader }
 /** A listing reads past this many entries of a subfolder before it searches for the subfolder's end instead. */
 const SKIP_ROWS = 256;
 const ITEMS_PER_BATCH = 1024;
-const PLANNED_PER_KIND = 20;
+export const PLANNED_PER_KIND = 20;
 
 export async function lookUp(snapshot: SnapshotReader, path: string): Promise<TreeEntry | undefined> {
   const part = await snapshot.part(path);

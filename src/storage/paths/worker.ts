@@ -6,9 +6,11 @@ import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
 import { PAGE_ROWS, type SnapshotView } from '../../model/snapshot-paths.ts';
-import { extract, graft } from './graft.ts';
+import { findMissing, type LivePart, moveIn } from './add-missing.ts';
+import { planWithDatabases } from './databases.ts';
+import { extract, graft, type Scope } from './graft.ts';
 import { deleted, type OpenSnapshot, versions } from './history.ts';
-import { contents, differences, entries, lookUp, planRestore } from './queries.ts';
+import { contents, differences, entries, lookUp } from './queries.ts';
 import { SnapshotReader } from './snapshot-reader.ts';
 
 // The thread that decrypts and searches snapshots. Each call has a port on which it asks the main thread for chunks, one batch at a time.
@@ -22,12 +24,13 @@ export interface SnapshotRef {
   readonly dataKeys?: readonly Uint8Array[] | undefined;
 }
 
-export interface Query {
+export interface Query extends Pick<Scope, 'exact'> {
   readonly path: string;
   readonly after?: string | undefined;
   readonly limit?: number | undefined;
   readonly search?: string | undefined;
   readonly deletes?: boolean | undefined;
+  readonly live?: LivePart;
   /** For `extract`: the path in the result. */
   readonly to?: string | undefined;
   /** For `contents`: keeps hard links, holes and extended attributes. */
@@ -85,13 +88,19 @@ const methods = {
       yield new Moved(own, own instanceof Uint8Array ? [own] : []);
     }
   }),
-  plan: reading(({ path, deletes = false }, present, source) => planRestore(present, source, path, deletes)),
-  extract: reading(({ path, to, snapshots }, one) =>
-    writing((store) => extract(store, one, path, !!snapshots[0]?.dataKeys, to)),
+  plan: reading(({ path, deletes = false, exact }, present, source) => planWithDatabases(present, source, path, deletes, exact)),
+  extract: reading(({ path, to, snapshots, exact }, one) =>
+    writing((store) => extract(store, one, path, !!snapshots[0]?.dataKeys, to, { exact })),
   ),
-  graft: reading(({ path, deletes = false }, present, one) =>
-    writing((store) => graft(store, present, one, path, deletes)),
+  graft: reading(({ path, deletes = false, exact }, present, one) =>
+    writing((store) => graft(store, present, one, path, deletes, exact)),
   ),
+  missing: reading(async ({ path, live }, source, newest) => (await findMissing(source, newest, path, live as LivePart)).missing),
+  extractMissing: reading(async ({ path, live, snapshots }, source, newest) => {
+    const { missing, isWanted } = await findMissing(source, newest, path, live as LivePart);
+    return { missing, root: await writing((store) => extract(store, source, path, !!snapshots[0]?.dataKeys, path, { isWanted })) };
+  }),
+  moveIn: ({ path, live }: Call) => moveIn(path, (live as LivePart).directory),
 };
 export type FileMethods = typeof methods;
 

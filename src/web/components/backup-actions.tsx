@@ -17,10 +17,12 @@ export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, o
       <Action
         label={isBranch ? 'Use this data' : 'Restore'}
         done={isBranch ? 'Branch restored' : 'Backup restored'}
-        run={() => call<RestoreView>('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true }).then((done) => {
-          onDone?.(done);
-          return { ...done, outcome: () => awaitData(done.into ?? set) };
-        })}
+        run={() =>
+          call<RestoreView>('POST', v1`/volumes/${set}/restore`, { backup: id, stop: true }).then((done) => {
+            onDone?.(done);
+            return { ...done, outcome: () => awaitData(done.into ?? set) };
+          })
+        }
       >
         <p>
           Return all data of {set} to {dateTime(at)}? A running task restarts. Its current data is kept as a branch.

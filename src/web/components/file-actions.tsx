@@ -1,10 +1,17 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { FileView, RestorePlan } from '../../features/files/schemas.ts';
-import { describePlan, RESTORE_VERBS } from '../../features/files/text.ts';
+import {
+  confirmationOf,
+  describeKept,
+  describePlan,
+  RESTORE_VERBS,
+  splitsDatabase,
+} from '../../features/files/text.ts';
 import { bytes, dateTime } from '../format.ts';
 import { call, request, v1 } from '../state/api.ts';
 import { download } from '../state/download.ts';
 import type { Query } from '../state/query.ts';
+import { awaitData } from '../state/restored-data.ts';
 import { Store } from '../state/store.ts';
 import { Action } from './forms.tsx';
 import { Loaded, Notice } from './layout.tsx';
@@ -23,6 +30,8 @@ export function noteChange<T>(result: T): T {
 export interface Chosen {
   set: string;
   backup: string;
+  /** The latest snapshot with this version. The other files of a database may be newer there than in `backup`. */
+  latest?: string;
   file: FileView;
   name: string;
 }
@@ -68,15 +77,19 @@ export function Preview(chosen: Chosen) {
 const restore = (set: string, body: object) => call<RestorePlan>('POST', v1`/volumes/${set}/restore-files`, body);
 
 function Plan(chosen: Chosen) {
-  const { set, backup, file, name } = chosen;
+  const { set, backup, latest = backup, file, name } = chosen;
   const { path } = file;
   const [deletes, setDeletes] = useState(false);
   const [answer, setAnswer] = useState<Query<RestorePlan> & { body?: string }>({});
-  const body = JSON.stringify({ path, backup, delete: deletes });
+  // Undefined until a plan has shown that the path is only a part of a database.
+  const [isWhole, setWhole] = useState<boolean>();
+  const scope = isWhole ? { backup: latest, wholeDatabases: true } : { backup };
+  const body = JSON.stringify({ path, ...scope, delete: deletes, restart: 'if-needed' });
   useEffect(() => {
     let isWanted = true;
     restore(set, { ...JSON.parse(body), dryRun: true }).then(
-      (data) => isWanted && setAnswer({ body, data }),
+      (data) =>
+        isWanted && (isWhole === undefined && splitsDatabase(data) ? setWhole(true) : setAnswer({ body, data })),
       (error) => isWanted && setAnswer({ body, error }),
     );
     return () => (isWanted = false);
@@ -90,17 +103,31 @@ function Plan(chosen: Chosen) {
           version of the folder lacks
         </label>
       )}
+      {isWhole !== undefined && (
+        <label>
+          <input type="checkbox" checked={isWhole} onChange={() => setWhole(!isWhole)} /> Put back all files of the
+          database together. A part alone can corrupt it.
+        </label>
+      )}
       <Loaded query={answer.body === body ? answer : {}}>
         {(plan) => (
           <>
-            <input type="hidden" name="shown" value={body} />
+            <input
+              type="hidden"
+              name="shown"
+              value={JSON.stringify({ ...JSON.parse(body), ...confirmationOf(plan) })}
+            />
+            <input type="hidden" name="added" value={plan.counts.added} />
             <p>{describePlan(plan)}</p>
             {plan.warnings.length > 0 && <Notice>{plan.warnings.join('\n')}</Notice>}
             <ul class="files">
               {plan.items.map((one) => (
                 <li key={one.path}>
                   <div>
-                    <strong>{RESTORE_VERBS[one.change]}</strong> <bdi>{name + one.path.slice(path.length)}</bdi>
+                    <strong>{RESTORE_VERBS[one.change]}</strong>{' '}
+                    <bdi>
+                      {one.path.startsWith(path) ? name + one.path.slice(path.length) : one.path.replace(/.*\//s, '')}
+                    </bdi>
                     <small>
                       {one.was ? `Now ${describeFile(one.was)}; afterwards ${describeFile(one)}` : describeFile(one)}
                     </small>
@@ -116,9 +143,16 @@ function Plan(chosen: Chosen) {
 }
 
 export function RestoreFile(chosen: Chosen) {
-  const run = async (form: FormData): Promise<RestorePlan> => {
+  const run = async (form: FormData) => {
     if (!form.has('shown')) throw new Error('Nothing is restored until this dialog shows what would change.');
-    return noteChange(await restore(chosen.set, JSON.parse(String(form.get('shown')))));
+    const done = noteChange(await restore(chosen.set, JSON.parse(String(form.get('shown')))));
+    const kept = describeKept(done, Number(form.get('added')));
+    if (kept !== undefined) throw new Error(kept);
+    if (!done.isLive) return { ...done, outcome: () => awaitData(done.set) };
+    // The listings show the newest backup, which lacks the file so far.
+    const [, task = '', slot = 0] = /^(.*)\.(\d+)$/.exec(done.set) ?? [];
+    call('POST', v1`/tasks/${task}/backup?slot=${slot}`).then(noteChange, () => {});
+    return done;
   };
   return (
     <Action label="Put back" done={`${chosen.name} is back`} run={run}>

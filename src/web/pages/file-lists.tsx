@@ -114,7 +114,13 @@ export function History({ what, ...place }: Place & { what: 'versions' | 'delete
           {page.items.map((file) => {
             const { newest } = file.lastSeen;
             const name = nameIn(place, file);
-            const chosen = { set, file, backup: newest ? '' : file.backup, name: name.replace(/.*\//s, '') };
+            const chosen = {
+              set,
+              file,
+              backup: newest ? '' : file.backup,
+              latest: file.lastSeen.id,
+              name: name.replace(/.*\//s, ''),
+            };
             const note = newest ? 'The present version' : `Last backed up ${describeSnapshot(file.lastSeen)}`;
             return (
               <FileRow key={file.path + file.backup} {...chosen} name={name} note={note}>

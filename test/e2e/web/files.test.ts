@@ -46,7 +46,7 @@ beforeAll(async () => {
   mkdirSync(disk);
   cluster.extras.set(1, { args: ['--set', `allow=${disk}`] });
   await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
-  await until('records version 12', WAIT_MS, async () => (await cluster.cluster(1)).version.current >= 12);
+  await until('records version 13', WAIT_MS, async () => (await cluster.cluster(1)).version.current >= 13);
   await client.tasks.submit(
     sleeper('album', {
       volumes: ['photos:/data'],
@@ -150,10 +150,12 @@ test.skipIf(lacks('soak', 'program:chromium'))(
     await look('deleted', 'trip/cat.png');
     await page.locator('li', { hasText: 'cat.png' }).getByRole('button', { name: 'Put back' }).click();
     await dialog.getByRole('img', { name: 'cat.png' }).waitFor();
-    await look('plan', 'adds 1 entry');
+    await look('plan', 'adds 1 entry, replaces 0 and deletes 0. Nothing restarts.');
+    const { startedAt } = await client.tasks.get('album');
     await dialog.getByRole('button', { name: 'Put back' }).click();
     await page.getByText('cat.png is back').waitFor();
     await inTask(`cmp trip/cat.png ${PHOTO}`);
+    expect(await client.tasks.get('album')).toMatchObject({ startedAt });
     await link(/^Backups$/);
     await link('Compare');
     await look('branch', 'Only in the present data');

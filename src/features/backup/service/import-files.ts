@@ -18,6 +18,7 @@ import type { ApiContext } from '../../../services/api/context.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import type { SlotData } from '../../../services/api/views-data.ts';
 import type { AgentBlobs } from '../../../storage/blobs/open-blobs.ts';
+import type { DatabasePlan } from '../../../storage/paths/databases.ts';
 import type { SnapshotSource } from '../../../storage/paths/snapshot-paths.ts';
 import type { Content } from '../../../storage/transfer/chunk-exchange.ts';
 
@@ -39,6 +40,8 @@ export interface PathChange {
   readonly path: string;
   /** Whether a folder loses the entries that the snapshot lacks. */
   readonly deletes?: boolean | undefined;
+  /** The files of databases that are restored whole. */
+  readonly exact?: readonly string[] | undefined;
 }
 
 /** `isAddition`: every present file is unchanged. */
@@ -68,7 +71,7 @@ export async function planOnNewest(
   source: SnapshotSource,
   query: Omit<PathChange, 'root'>,
   signal: AbortSignal,
-): Promise<PathPlan> {
+): Promise<DatabasePlan> {
   const { paths } = ctx.blobs;
   if (!(await partsIn(ctx, slot, signal)).includes(partOf(query.path)))
     throw new TaskOrgError('refused', `nothing was changed: the task no longer has ${partOf(query.path)}`, {

@@ -7,6 +7,7 @@ import { createHoldingsCheck } from './holdings-check.ts';
 import { reconcileOrphanedData } from './orphaned-data.ts';
 import { refillBackups, repairBackups } from './repair.ts';
 import type { BackupContext } from './context.ts';
+import { removeAbandonedStaging } from './running-data.ts';
 import { createStandbys, freeStandbySpace } from './standbys.ts';
 import { createThinning } from './thinning.ts';
 import { createTrials } from './trial-restore.ts';
@@ -30,6 +31,10 @@ export function startMaintenance(ctx: BackupContext, isBackingUp: () => boolean)
 
   async function work(): Promise<void> {
     round++;
+    if (round % ROUNDS_PER_SCRUB === 1)
+      await removeAbandonedStaging(ctx, signal).catch((error: unknown) =>
+        ctx.log.warn({ error: String(error) }, 'the files of an interrupted restore could not be removed'),
+      );
     if (isRestoreTarget(ctx)) await ctx.trees.prewarm();
     const due = { scrub: round % ROUNDS_PER_SCRUB === 0, collect: round % ROUNDS_PER_COLLECTION === 0 };
     if (await runRound(due)) trials.begin();

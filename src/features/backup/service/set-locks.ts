@@ -11,6 +11,9 @@ export interface SetLocks {
   soon<T>(set: DataSetId, signal: AbortSignal, work: Work<T>, aim?: string): Promise<T>;
   /** Cancels the current work and takes the lock. Only its own signal cancels this. */
   urgent<T>(set: DataSetId, signal: AbortSignal, work: Work<T>, aim?: string): Promise<T>;
+  /** Runs beside `run` work, one at a time. `soon` or `urgent` work cancels it, and waits for its end. */
+  beside<T>(set: DataSetId, signal: AbortSignal, work: Work<T>): Promise<T>;
+  hasBeside(set: DataSetId): boolean;
 }
 
 interface Holder {
@@ -21,17 +24,20 @@ interface Holder {
 }
 
 export function createSetLocks(): SetLocks {
-  const holders = new Map<DataSetId, Holder>();
+  const [owners, guests] = [new Map<DataSetId, Holder>(), new Map<DataSetId, Holder>()];
 
   async function enter<T>(
-    kind: keyof SetLocks,
+    kind: 'run' | 'soon' | 'urgent' | 'beside',
     set: DataSetId,
     signal: AbortSignal,
     work: Work<T>,
     aim: string | undefined,
   ): Promise<T> {
-    for (let held = holders.get(set); held !== undefined; held = holders.get(set)) {
-      if (kind !== 'run') (aim !== undefined && held.aim === aim ? held.hurry : held.cancel).abort();
+    const holders = kind === 'beside' ? guests : owners;
+    const cancels = kind === 'soon' || kind === 'urgent';
+    const blocker = (): Holder | undefined => holders.get(set) ?? (cancels ? guests.get(set) : undefined);
+    for (let held = blocker(); held !== undefined; held = blocker()) {
+      if (cancels) (aim !== undefined && held.aim === aim ? held.hurry : held.cancel).abort();
       await held.done;
       signal.throwIfAborted();
     }
@@ -49,5 +55,7 @@ export function createSetLocks(): SetLocks {
     run: (set, signal, work, aim) => enter('run', set, signal, work, aim),
     soon: (set, signal, work, aim) => enter('soon', set, signal, work, aim),
     urgent: (set, signal, work, aim) => enter('urgent', set, signal, work, aim),
+    beside: (set, signal, work) => enter('beside', set, signal, work, undefined),
+    hasBeside: (set) => guests.has(set),
   };
 }

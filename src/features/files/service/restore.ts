@@ -1,5 +1,7 @@
+import { databaseWarnings, withWholeDatabases } from '../../../model/databases.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isActive } from '../../../model/records.ts';
+import { quoteWord } from '../../../model/shell-words.ts';
 import {
   graftOntoNewest,
   importIntoSlot,
@@ -10,11 +12,16 @@ import {
 import { stopWavesKeepingEnded } from '../../compose/service.ts';
 import type { RestorePlan, RestoreRequest } from '../schemas.ts';
 import { changesAnything, nestedIn } from '../text.ts';
+import { planLive } from './live-plan.ts';
+import type { LiveRestores } from './live-restore.ts';
 import { findPlace, mountPointsOf, usersOf } from './places.ts';
 import type { Snapshots } from './snapshots.ts';
 
+const LISTED_DATABASES = 20;
+
 export interface FilesContext extends WriterContext {
   readonly snapshots: Snapshots;
+  readonly live: LiveRestores;
 }
 
 /** Puts one file or folder of a snapshot back. `signal` cancels it only until the tasks are stopped. */
@@ -32,17 +39,29 @@ export async function restorePath(
     throw new TaskOrgError('refused', `the task of ${set} was removed`, {
       hint: 'deploy it again, or download the files',
     });
-  const query = { path, deletes: request.delete };
   const source = await snapshots.find(slot, request.backup, signal);
+  const nested = nestedIn(path, mountPointsOf(peer, slot)).map(({ at }) => at);
+  const live = await planLive(ctx, slot, { ...request, path, backup: source.view.id }, signal);
+  if (live?.isCertain) return { ...(await live.carryOut()), nested };
   const unsaved = await refreshNewest(ctx, slot);
+  let query = { path, deletes: request.delete };
   let plan = await planOnNewest(ctx, slot, source, query, signal);
-  const warnings = [...unsaved, ...plan.warnings];
+  if (request.wholeDatabases && plan.databases.length > 0) {
+    query = { ...query, ...withWholeDatabases(path, plan.databases) };
+    plan = await planOnNewest(ctx, slot, source, query, signal);
+  }
+  const { added, changed, removed } = plan.counts;
+  const onlyAdds = added > 0 && changed + removed + plan.databases.length + unsaved.length === 0;
+  if (live !== undefined && onlyAdds) return { ...(await live.carryOut()), nested };
+  const databases = plan.databases.sort((a, b) => Number(b.isPartial) - Number(a.isPartial)).slice(0, LISTED_DATABASES);
+  const id = source.view.kind === 'offsite' ? source.view.id : source.view.id.slice(-12);
+  const whole = `task-org restore ${quoteWord(`${volume}:${request.path}`)} --backup ${id} --whole-database`;
+  const mixed = databaseWarnings(plan.databases, whole);
   const restarts = usersOf(peer, slot)
     .filter(isActive)
     .map(({ spec }) => spec.name);
-  const nested = nestedIn(path, mountPointsOf(peer, slot)).map(({ at }) => at);
   const isPresent = !changesAnything(plan) && unsaved.length === 0;
-  if (request.dryRun || isPresent) return { set, ...plan, restarts, nested, warnings };
+  if (request.dryRun || isPresent) return { set, ...plan, restarts, nested, databases, warnings: [...unsaved, ...mixed] };
   const change = { ...query, root: await snapshots.call('extract', [source], query, signal) };
   await graftOntoNewest(ctx, slot, [change], signal);
   signal.throwIfAborted();
@@ -51,9 +70,9 @@ export async function restorePath(
     restore: { what: `restore of files in ${set}`, stop: stopWavesKeepingEnded([task]) },
     stage: async () => {
       const grafted = await graftOntoNewest(ctx, slot, [change]);
-      plan = grafted.plan;
+      plan = { ...grafted.plan, databases };
       return grafted;
     },
   });
-  return { set, ...plan, restarts, nested, warnings: [], ...done };
+  return { set, ...plan, restarts, nested, ...done, warnings: [...mixed, ...(done.warnings ?? [])] };
 }

@@ -14,7 +14,7 @@ import { contents, lookUp } from '../../../storage/paths/queries.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
-import { printReplaced } from '../../../terminal/replaced-data.ts';
+import { awaitData, printReplaced } from '../../../terminal/replaced-data.ts';
 import type { Source } from '../../export/client.ts';
 import { livingTasks, moment, noteSnapshot, savedTasks, treeOf } from './definitions.ts';
 import { isolatePath } from './isolated-path.ts';
@@ -88,8 +88,8 @@ export async function restorePath(
     plan?.warnings ?? ['this peer runs an earlier release, which restores no hard links, holes or attributes'],
   );
   await confirm('Go on?', yes);
-  if (plan) return printReplaced(await post(false));
   const route = `/v1/import/files?${new URLSearchParams({ set, path })}`;
-  const response = await client.stream('PUT', route, { 'content-type': TAR_TYPE }, (await isolate(false)).archive());
-  printReplaced((await json(response)) as ReplacedData);
+  const put = async () => json(await client.stream('PUT', route, { 'content-type': TAR_TYPE }, (await isolate(false)).archive()));
+  printReplaced(plan ? await post(false) : ((await put()) as ReplacedData));
+  await awaitData(client, [{ set }]);
 }

@@ -1,0 +1,98 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { queryString } from '../../../client/query-string.ts';
+import { type DataSetId, partsOfDataSet } from '../../../model/backups.ts';
+import { isBelow } from '../../../model/data-paths.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { escapeLine } from '../../../model/terminal-text.ts';
+import type { VolumeDetail } from '../../../services/api/schemas-data.ts';
+import { bytes, printWarnings, utcTime } from '../../../terminal/output.ts';
+import { notePointInTime, parsePointInTime } from '../../../terminal/point-in-time.ts';
+import type { Entries, FileView, MountPoint, Snapshots } from '../schemas.ts';
+
+// What the commands for files share: the place that TASK:PATH names, the choice of a snapshot, and the line for an entry.
+
+export const LATEST = '0s';
+
+export interface Flags {
+  readonly backup?: string | undefined;
+  readonly at?: string;
+  readonly offsite?: true;
+  readonly search?: string;
+  readonly compare?: string;
+  readonly versions?: true;
+  readonly deleted?: true;
+  readonly format?: string;
+  readonly delete?: true;
+  readonly dryRun?: true;
+  readonly yes?: true;
+  readonly wholeDatabase?: true;
+  readonly partOfDatabase?: true;
+}
+
+export type Place = ReturnType<typeof placeOf>;
+
+export function placeOf(client: ApiClient, text: string) {
+  const [task = '', path = ''] = text.split(/:(.*)/s);
+  const base = `/v1/volumes/${encodeURIComponent(task)}`;
+  const get = <T>(route: string, query: Parameters<typeof queryString>[0]) =>
+    client.get<T>(`${base}/${route}${queryString(query)}`);
+  return { client, task, base, get, path: path === '/' ? '' : path };
+}
+
+/** The snapshot that `--backup` or `--at` names. Without them, the newest backup is first brought up to date. */
+export async function chooseSnapshot(
+  { client, get }: Place,
+  { backup, at, offsite }: Flags,
+): Promise<string | undefined> {
+  if (backup !== undefined) return backup;
+  const { set, items, warnings } = await get<Snapshots>('snapshots', {
+    offsite: at === undefined ? undefined : offsite,
+  });
+  printWarnings(warnings);
+  if (at === undefined) {
+    const { taskName, slot } = partsOfDataSet(set as DataSetId);
+    if ((await client.get<VolumeDetail>(`/v1/volumes/${set}`)).node !== null)
+      await client
+        .json('POST', `/v1/tasks/${taskName}/backup?slot=${slot}`)
+        .catch(({ message }: Error) => printWarnings([`the latest writes are missing: ${message}`]));
+    return undefined;
+  }
+  const atMs = parsePointInTime(at, Date.now());
+  if (at !== LATEST) notePointInTime(at, atMs);
+  const kind = offsite ? 'offsite' : 'backup';
+  const found = items.sort((a, b) => b.at - a.at).find((one) => one.kind === kind && one.at <= atMs);
+  if (found !== undefined) return found.id;
+  throw new TaskOrgError('not_found', `${set} has no ${offsite ? 'off-site snapshot' : 'backup'} that old`, {
+    hint: offsite ? 'task-org offsite snapshots lists them' : `see task-org backup ls ${set}, or add --offsite`,
+  });
+}
+
+const toBytes = (character: string): string => Buffer.from(character).toString('hex').replace(/../g, '\\x$&');
+
+/** The columns are fixed, as in `ls -ln`, so that a long listing needs no memory. The path can be used as it is printed. */
+export function describeFile(
+  { path, kind, mode, uid, gid, sizeBytes, modifiedAt, target }: FileView,
+  points: readonly MountPoint[],
+): string {
+  const point = points.find(
+    (one) => isBelow(path, one.path) && !points.some(({ hides }) => hides && path.startsWith(`${hides}/`)),
+  );
+  const seen = point ? point.at + path.slice(point.path.length) : path;
+  return [
+    mode.toString(8).padStart(4, '0'),
+    `${uid}:${gid}`.padEnd(9),
+    (kind === 'file' ? bytes(sizeBytes) : '-').padStart(10),
+    utcTime(modifiedAt).slice(0, -4),
+    seen.replace(/[^ -~]/gu, (one) => (escapeLine(one) === one ? one : toBytes(one))) +
+      { file: '', directory: '/', link: ` -> ${target}`, other: '|' }[kind],
+  ].join('  ');
+}
+
+/** A snapshot's volumes, with the mount points of the task that the user has named. */
+export async function volumesIn({ get, task }: Place, backup: string | undefined): Promise<Entries> {
+  const top = await get<Entries>('entries', { backup });
+  return {
+    ...top,
+    mountPoints: top.mountPoints.filter((one) => [task, task.replace(/\.\d+$/, '')].includes(one.task)),
+  };
+}

@@ -1,0 +1,114 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { untilTask } from '../../../client/wait.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { quoteWord } from '../../../model/shell-words.ts';
+import { escapeLine } from '../../../model/terminal-text.ts';
+import { confirm } from '../../../terminal/confirm.ts';
+import { note, print, printWarnings, shortId } from '../../../terminal/output.ts';
+import { awaitData } from '../../../terminal/replaced-data.ts';
+import type { RestorePlan, RestoreRequest, Version, Versions } from '../schemas.ts';
+import { changesAnything, confirmationOf, describeKept, describePlan, RESTORE_VERBS, splitsDatabase } from '../text.ts';
+import { chooseSnapshot, describeFile, type Flags, type Place, placeOf, volumesIn } from './place.ts';
+
+// `restore` and `volume restore`.
+
+const START_MS = 10 * 60_000;
+
+type Request = Omit<RestoreRequest, 'path'>;
+
+const post = ({ client, base, path }: Place, request: Request): Promise<RestorePlan> =>
+  client.json('POST', `${base}/restore-files`, { path, ...request });
+
+function pathPlace(client: ApiClient, text: string): Place {
+  const place = placeOf(client, text);
+  if (place.path !== '') return place;
+  throw new TaskOrgError('invalid_input', `${text}: expected TASK:PATH`, {
+    hint: `task-org backup restore ${quoteWord(place.task)} returns all data of a task, and with --stack of a Compose project`,
+  });
+}
+
+async function lastVersion({ get, path }: Place, { offsite }: Flags): Promise<Version> {
+  const { items, warnings } = await get<Versions>('versions', { path, offsite });
+  printWarnings(warnings);
+  if (items[0] !== undefined) return items[0];
+  throw new TaskOrgError('not_found', `no backup has ${path}`, { hint: 'check the path, or add --offsite' });
+}
+
+const needsVersion = ({ path }: Place, text: string): TaskOrgError =>
+  new TaskOrgError('invalid_input', `${path} exists, so choose a version with --backup or --at`, {
+    hint: `task-org volume files --versions ${text}`,
+  });
+
+async function show(place: Place, plan: RestorePlan): Promise<void> {
+  const { mountPoints } = await volumesIn(place, undefined);
+  for (const one of plan.items)
+    print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one, mountPoints)}`));
+  note(describePlan(plan));
+  printWarnings(plan.warnings);
+}
+
+/** Asks, restores, and returns once the tasks run on the data. */
+async function carryOut(place: Place, text: string, plan: RestorePlan, request: Request, flags: Flags): Promise<void> {
+  // Any warning but the one about a database says that the plan may be incomplete.
+  const isCertain = plan.warnings.length === Number(splitsDatabase(plan));
+  if (flags.dryRun || (!changesAnything(plan) && isCertain)) return;
+  await confirm('Go on?', flags.yes);
+  note('Restoring...');
+  const done = await post(place, request);
+  printWarnings(done.warnings.filter((one) => !plan.warnings.includes(one)));
+  const kept = describeKept(done, plan.counts.added);
+  if (kept !== undefined)
+    throw new TaskOrgError('already_exists', kept, { hint: `to replace it, add --backup ${request.backup}` });
+  if (done.former) {
+    const [verb, scope] = request.wholeDatabases ? ['restore', ' --whole-database'] : ['volume restore', ''];
+    note(`To undo it: task-org ${verb} ${quoteWord(text)} --backup ${shortId(done.former)} --delete${scope}`);
+  }
+  if (!done.isLive && !(await awaitData(place.client, [done])) && done.restarts.length === 0) return;
+  for (const name of done.restarts)
+    await untilTask(place.client, name, { until: 'running', timeoutMs: START_MS, onProgress: note });
+  note(`${place.path} is back.`);
+}
+
+export async function restoreWithRestart(client: ApiClient, text: string, flags: Flags): Promise<void> {
+  const place = pathPlace(client, text);
+  let backup = await chooseSnapshot(place, flags);
+  if (backup === undefined) {
+    const last = await lastVersion(place, flags);
+    if (last.lastSeen.newest) throw needsVersion(place, text);
+    backup = last.backup;
+  }
+  const request = { backup, ...(flags.delete && { delete: true }) };
+  const plan = await post(place, { ...request, dryRun: true });
+  await show(place, plan);
+  await carryOut(place, text, plan, request, flags);
+}
+
+export async function restorePath(client: ApiClient, text: string, flags: Flags): Promise<void> {
+  const place = pathPlace(client, text);
+  // The plan looks at the volume itself, so the newest backup need not be brought up to date.
+  const last = (flags.backup ?? flags.at) === undefined ? await lastVersion(place, flags) : undefined;
+  let request: Request = {
+    backup: last?.backup ?? (await chooseSnapshot(place, flags)) ?? '',
+    restart: 'if-needed',
+    ...(flags.delete && { delete: true }),
+  };
+  let plan = await post(place, { ...request, dryRun: true });
+  if (last && !plan.items.some(({ change, path }) => change === 'added' && path === last.path))
+    throw needsVersion(place, text);
+  if (splitsDatabase(plan) && !flags.partOfDatabase) {
+    if (!flags.wholeDatabase) {
+      await show(place, plan);
+      if (flags.dryRun) return;
+      if (flags.yes || process.stdin.isTTY !== true)
+        throw new TaskOrgError('refused', `nothing was changed: this would restore only a part of a database`, {
+          hint: 'add --whole-database to restore the files that belong together, or --part-of-database to risk it',
+        });
+      await confirm('Show the plan for the whole database instead?', false);
+    }
+    // The other files of the database may have changed while this one did not.
+    request = { ...request, backup: last?.lastSeen.id ?? request.backup, wholeDatabases: true };
+    plan = await post(place, { ...request, dryRun: true });
+  }
+  await show(place, plan);
+  await carryOut(place, text, plan, { ...request, ...confirmationOf(plan) }, flags);
+}
