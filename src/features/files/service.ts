@@ -143,6 +143,7 @@ export function createFileService(
   return {
     onRequest: (method, payload, signal) =>
       method === METHOD_ADD_MISSING ? blobs.paths.writing(() => live.answer(payload, signal)) : undefined,
+    start: (api) => live.started.resolve(api),
     stop: () => live.close(),
     routes: (app, api) => {
       const ctx = { ...api, blobs, snapshots, live };

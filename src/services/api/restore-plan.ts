@@ -180,3 +180,19 @@ export async function prepareRestore(
   });
   if (shortage !== undefined) throw doesNotFit(ctx, set, owner, shortage, way.reason);
 }
+
+/** The share of a replicated volume that stays free, for an application that goes on writing during the restore. */
+const SPARE_SHARE = 0.02;
+
+/** Throws refused unless entries can be added to the data of a running slot, in its volume and on every disk that has it. */
+export async function expectRoomToAdd(ctx: ApiContext, set: DataSetId, bytes: number, entries: number): Promise<void> {
+  const owner = ownerOf(ctx.driver.peer.state(), set);
+  if (owner === undefined) return;
+  const { machines, spaces } = await wayOf(ctx, set, owner, '');
+  const needs = { entries, writeBytes: bytes, growthBytes: bytes, addedInodes: entries };
+  const volume = spaces.get(machines[0] as NodeId)?.volume;
+  const room = volume && { ...volume, bytes: Math.max(0, volume.bytes - SPARE_SHARE * volume.sizeBytes) };
+  const disks = new Map([...spaces].map(([node, { disk }]) => [node, disk]));
+  const shortage = (room && shortageIn(room, needs)) ?? diskShortage(disks, needs, true);
+  if (shortage !== undefined) throw doesNotFit(ctx, set, owner, shortage, '');
+}

@@ -113,7 +113,8 @@ export async function extractIndex(
   const part = await source.part(path);
   const [top, newTop] = [pathIn(part.name, path), pathIn(partOf(to), to)];
   const [names = [], newNames = []] = [top, newTop].map((one) => (one === '' ? [] : one.split('/')));
-  const moved = (at: string): string => to === path ? at : [newTop, at.slice(top.length).replace(/^\//, '')].filter(Boolean).join('/');
+  const moved = (at: string): string =>
+    to === path ? at : [newTop, at.slice(top.length).replace(/^\//, '')].filter(Boolean).join('/');
   const found = await part.get(top);
   if (found === undefined) throw noSuchPath(path);
   if (newTop === '' && found.entry.kind !== 'directory')
@@ -128,14 +129,14 @@ export async function extractIndex(
   const relink = relinker(part, (first) => isInside(first, top) && isWanted(first));
   const beside = exact.map((one) => pathIn(part.name, one)).filter((one) => !isInside(one, top));
   for (const one of [top, ...beside])
-  for await (const file of part.range(keyOf(one), endOf(one)))
-    for (const row of isWanted(file.entry.path) ? (await relink(file)).rows : []) {
-      const xattrs = row.kind === 'same' ? [bytesOf(moved(firstPathOf(row)))] : row.xattrs;
-      const packedPieces = withoutContent
-        ? [...piecesOf(row)].flatMap(({ length }) => [0, 0, length])
-        : row.packedPieces;
-      await writer.add([{ ...withPath(row, moved(row.path)), xattrs, packedPieces }]);
-    }
+    for await (const file of part.range(keyOf(one), endOf(one)))
+      for (const row of isWanted(file.entry.path) ? (await relink(file)).rows : []) {
+        const xattrs = row.kind === 'same' ? [bytesOf(moved(firstPathOf(row)))] : row.xattrs;
+        const packedPieces = withoutContent
+          ? [...piecesOf(row)].flatMap(({ length }) => [0, 0, length])
+          : row.packedPieces;
+        await writer.add([{ ...withPath(row, moved(row.path)), xattrs, packedPieces }]);
+      }
   const written = await writer.end(partOf(to), 0);
   const root = writer.root([written], writer.size);
   // Reading the index back applies the checks of a restore, before any task depends on it.

@@ -88,17 +88,24 @@ const methods = {
       yield new Moved(own, own instanceof Uint8Array ? [own] : []);
     }
   }),
-  plan: reading(({ path, deletes = false, exact }, present, source) => planWithDatabases(present, source, path, deletes, exact)),
+  plan: reading(({ path, deletes = false, exact }, present, source) =>
+    planWithDatabases(present, source, path, deletes, exact),
+  ),
   extract: reading(({ path, to, snapshots, exact }, one) =>
     writing((store) => extract(store, one, path, !!snapshots[0]?.dataKeys, to, { exact })),
   ),
   graft: reading(({ path, deletes = false, exact }, present, one) =>
     writing((store) => graft(store, present, one, path, deletes, exact)),
   ),
-  missing: reading(async ({ path, live }, source, newest) => (await findMissing(source, newest, path, live as LivePart)).missing),
+  missing: reading(
+    async ({ path, live }, source, newest) => (await findMissing(source, newest, path, live as LivePart)).missing,
+  ),
   extractMissing: reading(async ({ path, live, snapshots }, source, newest) => {
     const { missing, isWanted } = await findMissing(source, newest, path, live as LivePart);
-    return { missing, root: await writing((store) => extract(store, source, path, !!snapshots[0]?.dataKeys, path, { isWanted })) };
+    return {
+      missing,
+      root: await writing((store) => extract(store, source, path, !!snapshots[0]?.dataKeys, path, { isWanted })),
+    };
   }),
   moveIn: ({ path, live }: Call) => moveIn(path, (live as LivePart).directory),
 };

@@ -67,13 +67,12 @@ it.skipIf(lacks('linux', 'program:tar'))(
       cwd: cluster.dir,
     });
     const put = (path: string) =>
-      new ApiClient({ host: apiSocket(cluster.dataDir(1)) })
-        .stream(
-          'PUT',
-          `/v1/import/files?set=db.0&path=${path}`,
-          { 'content-type': 'application/x-tar' },
-          fs.createReadStream(local('in.tar')),
-        );
+      new ApiClient({ host: apiSocket(cluster.dataDir(1)) }).stream(
+        'PUT',
+        `/v1/import/files?set=db.0&path=${path}`,
+        { 'content-type': 'application/x-tar' },
+        fs.createReadStream(local('in.tar')),
+      );
     await expect(put('volume/data/tar/file/none')).rejects.toThrow('does not hold');
     await expect(put('other/tar')).rejects.toThrow('in no part');
     (await put('volume/data/tar')).resume();

@@ -129,11 +129,27 @@ it.each([
 it("deletes a database's log wherever it is in the index, and nothing else", async () => {
   // The names between the two files fill several leaves.
   const others = Array.from({ length: 2500 }, (_, i) => `app-m${i}`);
-  const [source, present] = [await snapshot(treeOf('app')), await snapshot(treeOf(['app', 'app-wal', ...others].join(' '), 'new'))];
-  const { path, exact } = withWholeDatabases('work/app', (await planWithDatabases(present, source, 'work/app', false)).databases);
-  const { root } = await graft(store, present, reader(await extract(store, source, path, false, path, { exact })), path, false, exact);
+  const [source, present] = [
+    await snapshot(treeOf('app')),
+    await snapshot(treeOf(['app', 'app-wal', ...others].join(' '), 'new')),
+  ];
+  const { path, exact } = withWholeDatabases(
+    'work/app',
+    (await planWithDatabases(present, source, 'work/app', false)).databases,
+  );
+  const { root } = await graft(
+    store,
+    present,
+    reader(await extract(store, source, path, false, path, { exact })),
+    path,
+    false,
+    exact,
+  );
   const into = fresh();
   await trees.restore(root, [{ name: 'work', path: into }], never);
   expect((await present.part(path)).leaves.length).toBeGreaterThan(2);
-  expect([fs.readdirSync(into).sort(), fs.readFileSync(join(into, 'app'), 'utf8')]).toEqual([['app', ...others].sort(), 'old']);
+  expect([fs.readdirSync(into).sort(), fs.readFileSync(join(into, 'app'), 'utf8')]).toEqual([
+    ['app', ...others].sort(),
+    'old',
+  ]);
 });

@@ -1,21 +1,16 @@
-import { statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
-import { activeVolume } from '../../../core/state/replicated-volumes.ts';
 import { readMessage } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { partOf } from '../../../model/data-paths.ts';
-import { lowBytesOf, lowInodesOf } from '../../../model/disk-space.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
-import { formatBytes } from '../../../model/human-units.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { checker, DataSetIdSchema } from '../../../model/record-schemas.ts';
 import { Difference } from '../../../model/snapshot-paths.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { expectRoomToAdd } from '../../../services/api/restore-plan.ts';
 import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
-import { nodeName } from '../../../services/api/views.ts';
 import type { AgentBlobs } from '../../../storage/blobs/open-blobs.ts';
-import type { Missing } from '../../../storage/paths/add-missing.ts';
 import { SnapshotPaths } from '../../../storage/paths/snapshot-paths.ts';
 import type { BackupService } from '../../backup/service.ts';
 import type { FeatureContext } from '../../context.ts';
@@ -46,6 +41,7 @@ const checkRequest = checker(Request);
 const checkAnswer = checker(Type.Object({ found: Type.Optional(Found) }));
 
 export class LiveRestores {
+  readonly started = Promise.withResolvers<ApiContext>();
   readonly #ctx: FeatureContext;
   readonly #blobs: AgentBlobs;
   readonly #snapshots: Snapshots;
@@ -89,19 +85,20 @@ export class LiveRestores {
   #addHere({ set, path, backup, dryRun }: Request, outer: AbortSignal): Promise<Found | undefined> {
     const name = partOf(path);
     return this.#backup.withRunningPart(set, name, outer, async ({ directory, stage, signal, confirm }) => {
+      const api = await this.started.promise;
       const slot = findSlot(this.#ctx.driver.peer, set);
       const source = await this.#snapshots.find(slot, backup, signal);
       const both = [source, this.#snapshots.of(slot, findBackup(slot, undefined))];
       const query = { path, live: { directory, atMs: source.view.at } };
       const planned = await this.#paths.call('missing', both, query, signal);
       if (planned.touchesDatabase) return undefined;
-      if (planned.added > 0) await this.#expectRoom(slot, directory, planned);
+      if (planned.added > 0) await expectRoomToAdd(api, set, planned.bytes, planned.added);
       if (dryRun || planned.added === 0) return planned;
       const { root, missing } = await this.#paths.call('extractMissing', both, query, signal);
       if (missing.touchesDatabase) return undefined;
       if (missing.added === 0) return missing;
       // The chunks may have taken space on the same disk.
-      await this.#expectRoom(slot, directory, missing);
+      await expectRoomToAdd(api, set, missing.bytes, missing.added);
       const staged = join(await stage(), 'tree');
       await this.#blobs.trees.restore(root, [{ name, path: staged }], signal, { background: true });
       await confirm();
@@ -113,37 +110,5 @@ export class LiveRestores {
       const items = missing.items.filter((one) => !kept.includes(one.path));
       return { ...missing, added: Math.max(0, missing.added - left), items, kept: [...kept, ...missing.kept] };
     });
-  }
-
-  /** Leaves the margin below which a file system counts as full, because the application goes on writing. */
-  async #expectRoom({ id, task }: SlotData, directory: string, { bytes, added }: Missing): Promise<void> {
-    const { peer } = this.#ctx.driver;
-    const refuse = (need: string, limit: string, hint: string): never => {
-      throw new TaskOrgError('disk_full', `nothing was changed: the restore needs ${need}, but ${limit}`, { hint });
-    };
-    const expectBytes = (where: string, spare: number, hint: string): void => {
-      if (bytes > spare) refuse(formatBytes(bytes), `${where} has ${formatBytes(Math.max(0, spare))} to spare`, hint);
-    };
-    const volume = activeVolume(peer.state(), id);
-    const size = volume && task?.spec.replication?.sizeBytes;
-    const disk = await statfs(directory);
-    const where = volume
-      ? `the replicated volume ${id}${size ? `, whose size is ${formatBytes(size)},` : ''}`
-      : `the disk of ${nodeName(peer, peer.self)}`;
-    const hint = `free some space${size ? `, or raise the limit: task-org volume convert ${task?.spec.name} --replication-size SIZE` : ''}`;
-    expectBytes(where, disk.bavail * disk.bsize - lowBytesOf(disk), hint);
-    const inodes = Math.max(0, disk.ffree - Math.ceil(lowInodesOf(disk)));
-    if (disk.files > 0 && added > inodes) refuse(`${added} inodes`, `${where} has ${inodes} to spare`, hint);
-    // A volume's copies are sparse files, which grow with it.
-    for (const node of volume?.inSync ?? []) {
-      const { resources, load } = peer.facts().get(node) ?? {};
-      if (!resources?.diskBytes || !load) continue;
-      const margin = lowBytesOf({ ...disk, blocks: resources.diskBytes, bsize: 1 });
-      expectBytes(
-        `the disk of ${nodeName(peer, node)}, which has a copy,`,
-        resources.diskBytes - load.diskUsedBytes - margin,
-        'free some space there',
-      );
-    }
   }
 }

@@ -61,7 +61,8 @@ export async function restorePath(
     .filter(isActive)
     .map(({ spec }) => spec.name);
   const isPresent = !changesAnything(plan) && unsaved.length === 0;
-  if (request.dryRun || isPresent) return { set, ...plan, restarts, nested, databases, warnings: [...unsaved, ...mixed] };
+  if (request.dryRun || isPresent)
+    return { set, ...plan, restarts, nested, databases, warnings: [...unsaved, ...mixed] };
   const change = { ...query, root: await snapshots.call('extract', [source], query, signal) };
   await graftOntoNewest(ctx, slot, [change], signal);
   signal.throwIfAborted();

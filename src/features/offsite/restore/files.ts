@@ -89,7 +89,8 @@ export async function restorePath(
   );
   await confirm('Go on?', yes);
   const route = `/v1/import/files?${new URLSearchParams({ set, path })}`;
-  const put = async () => json(await client.stream('PUT', route, { 'content-type': TAR_TYPE }, (await isolate(false)).archive()));
+  const put = async () =>
+    json(await client.stream('PUT', route, { 'content-type': TAR_TYPE }, (await isolate(false)).archive()));
   printReplaced(plan ? await post(false) : ((await put()) as ReplacedData));
   await awaitData(client, [{ set }]);
 }
