@@ -92,6 +92,7 @@ describe('a start', () => {
         type: 'start-progress',
         replicaId: replica.replicaId,
         words: 'fetching its data',
+        cause: { kind: 'filling' },
       });
       expect(posted.at(-1)).toEqual({ type: 'started', replica: {} });
       await driver.stop();
@@ -110,6 +111,19 @@ describe('a start', () => {
     await vi.advanceTimersByTimeAsync(0);
     expect(warnings).toEqual(expected);
     await driver.stop();
+  });
+
+  it('names its data as the cause only if that could not be put in place', async () => {
+    const fail = (): Promise<never> => Promise.reject(new Error('disk full'));
+    for (const [beforeStart, cause] of [
+      [fail, { kind: 'fill-failed' }],
+      [async () => {}, undefined],
+    ] as const) {
+      const { driver, posted } = begin({ beforeStart, bringsAll: async () => false }, fail);
+      await vi.advanceTimersByTimeAsync(0);
+      expect(posted.at(-1)).toMatchObject({ type: 'start-failed', error: 'disk full', cause });
+      await driver.stop();
+    }
   });
 
   it('is given up when a runtime does not answer once the data is there', async () => {

@@ -1,6 +1,7 @@
-import { TaskOrgError } from '../../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { expectNoConflict } from '../../../services/api/operations.ts';
+import { expectRoomToAdd } from '../../../services/api/restore-plan.ts';
 import type { SlotData } from '../../../services/api/views-data.ts';
 import { backUpSlot } from '../../backup/service.ts';
 import type { RestorePlan, RestoreRequest } from '../schemas.ts';
@@ -19,6 +20,11 @@ const needsRestart = (): TaskOrgError =>
   new TaskOrgError('refused', 'nothing was changed: this cannot be restored without a restart now', {
     hint: 'ask for a new plan; the task may have stopped, or the path may belong to a database',
   });
+
+/** A restore with a restart also works while the task's machine or its volume does not answer. */
+function unlessAway(error: unknown): undefined {
+  if (!hasCode(error, 'unreachable', 'timeout', 'busy')) throw error;
+}
 
 /** Undefined if the tasks must restart. With `restart: never` it throws refused instead. `request.path` begins with its part. */
 export async function planLive(
@@ -43,7 +49,7 @@ export async function planLive(
     if (done?.added && !task?.spec.replication) backUpSlot(ctx, slot, {}).catch(() => {});
     return done;
   }
-  const planned = restart === 'if-needed' || dryRun ? await ask(true) : undefined;
+  const planned = restart === 'if-needed' || dryRun ? await ask(true).catch(unlessAway) : undefined;
   if (restart === 'if-needed' && planned === undefined) return undefined;
   const isPlain = ({ added, kept, isUnsure, exists }: Found): boolean =>
     added > 0 && kept.length === 0 && !isUnsure && !(deletes && exists);
@@ -52,7 +58,8 @@ export async function planLive(
     carryOut: async () => {
       const found = dryRun ? planned : await add();
       if (found === undefined) throw needsRestart();
-      const { added, items, kept } = found;
+      const { added, bytes, items, kept } = found;
+      if (dryRun && added > 0) await expectRoomToAdd(ctx, set, bytes, added);
       return {
         set,
         counts: { added, changed: 0, removed: 0 },

@@ -31,6 +31,7 @@ const Request = Type.Object({
 type Request = Static<typeof Request>;
 const Found = Type.Object({
   added: Type.Number(),
+  bytes: Type.Number(),
   items: Type.Array(Difference),
   kept: Type.Array(Type.String()),
   exists: Type.Boolean(),
@@ -92,8 +93,8 @@ export class LiveRestores {
       const query = { path, live: { directory, atMs: source.view.at } };
       const planned = await this.#paths.call('missing', both, query, signal);
       if (planned.touchesDatabase) return undefined;
-      if (planned.added > 0) await expectRoomToAdd(api, set, planned.bytes, planned.added);
       if (dryRun || planned.added === 0) return planned;
+      await expectRoomToAdd(api, set, planned.bytes, planned.added);
       const { root, missing } = await this.#paths.call('extractMissing', both, query, signal);
       if (missing.touchesDatabase) return undefined;
       if (missing.added === 0) return missing;
