@@ -3,7 +3,7 @@ import type { ChunkId, DataSetId } from './backups.ts';
 import type { NodeId } from './ids.ts';
 import { ChunkIdSchema, DataSetIdSchema, NodeIdSchema, Whole } from './record-schemas.ts';
 
-// What machines report about a restore before its task is stopped.
+// What is known about a restore before its task is stopped.
 
 /** The data that a slot is to continue from. No record has to name it yet. */
 export interface RestoreTarget {
@@ -42,3 +42,11 @@ export const FreeSpace = Type.Object({
   volume: Type.Optional(Type.Object({ ...Room.properties, sizeBytes: Whole() })),
 });
 export type FreeSpace = Static<typeof FreeSpace>;
+
+export const RestoreCost = Type.Object({
+  inPlace: Type.Boolean({ description: 'only the difference is written; otherwise all of the data is' }),
+  reason: Type.String({ description: 'why it is not restored in place; otherwise empty' }),
+  writeBytes: Type.Number(),
+  downtimeMs: Type.Union([Type.Number({ description: 'expected; null if the task does not run' }), Type.Null()]),
+});
+export type RestoreCost = Static<typeof RestoreCost>;

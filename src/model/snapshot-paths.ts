@@ -46,6 +46,7 @@ export type Version = Static<typeof Version>;
 export const PathPlan = Type.Object({
   counts: Type.Object({ added: Type.Number(), changed: Type.Number(), removed: Type.Number() }),
   items: Type.Array(Difference, { description: 'the first 20 of each kind of change' }),
+  writeBytes: Type.Number({ description: 'the sizes of the files that are added or changed' }),
   warnings: Type.Array(Type.String()),
 });
 export type PathPlan = Static<typeof PathPlan>;

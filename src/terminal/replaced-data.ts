@@ -2,6 +2,8 @@ import type { ApiClient } from '../client/api-client.ts';
 import { untilStartedOnData } from '../client/wait-for-data.ts';
 import { getWithRetry } from '../client/wait.ts';
 import { ignoreNotFound } from '../model/errors.ts';
+import { describeCost } from '../model/restore-cost-text.ts';
+import type { RestoreCost } from '../model/restore-needs.ts';
 import { escapeLine } from '../model/terminal-text.ts';
 import type { TaskView } from '../services/api/schemas.ts';
 import type { ReplacedData } from '../services/api/schemas-data.ts';
@@ -18,6 +20,19 @@ export function undoCommand(items: ReplacedData['items'], stack?: Stack): string
   return items
     .flatMap(({ set, former }) => (former === undefined ? [] : `task-org backup restore ${set} ${shortId(former)}`))
     .join(' && ');
+}
+
+/** Says nothing if a cost is unknown, as to a peer of an earlier release. The restore itself reports any obstacle. */
+export async function noteCost(
+  client: ApiClient,
+  backups: readonly { readonly set: string; readonly id: string }[],
+): Promise<void> {
+  const costs = await Promise.all(
+    backups.map(({ set, id }) =>
+      client.get<RestoreCost>(`/v1/volumes/${encodeURIComponent(set)}/restore-cost?backup=${id}`),
+    ),
+  ).catch(() => []);
+  if (costs.length > 0) note(escapeLine(describeCost(costs)));
 }
 
 /** After a warning, the kept data may lack the last writes. */

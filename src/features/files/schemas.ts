@@ -1,6 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { Closed } from '../../model/closed.ts';
 import { Database } from '../../model/databases.ts';
+import { RestoreCost } from '../../model/restore-needs.ts';
 import {
   Difference,
   FileView,
@@ -87,6 +88,7 @@ export const RestorePlan = Type.Object({
   counts: Type.Object({ added: Type.Number(), changed: Type.Number(), removed: Type.Number() }),
   items: Type.Array(Difference, { description: 'the first 20 of each kind of change' }),
   restarts: Type.Array(Type.String(), { description: 'the tasks that are stopped meanwhile' }),
+  cost: Type.Optional(RestoreCost),
   isLive: Flag('the entries are added while the tasks run; confirm such a plan with restart: never'),
   kept: Type.Optional(
     Type.Array(Type.String(), {

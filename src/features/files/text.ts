@@ -1,3 +1,4 @@
+import { describeCost } from '../../model/restore-cost-text.ts';
 import type { MountPoint, RestorePlan, RestoreRequest } from './schemas.ts';
 
 export const changesAnything = ({ counts }: Pick<RestorePlan, 'counts'>): boolean =>
@@ -45,5 +46,6 @@ export function describePlan(plan: RestorePlan): string {
       : plan.isLive
         ? ' Nothing restarts.'
         : '';
-  return `The restore adds ${added} ${added === 1 ? 'entry' : 'entries'}, replaces ${changed} and deletes ${removed}.${restart}${kept}${nested}`;
+  const cost = plan.cost ? ` ${describeCost([plan.cost])}` : '';
+  return `The restore adds ${added} ${added === 1 ? 'entry' : 'entries'}, replaces ${changed} and deletes ${removed}.${restart}${cost}${kept}${nested}`;
 }

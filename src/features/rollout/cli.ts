@@ -5,7 +5,7 @@ import { escapeLine } from '../../model/terminal-text.ts';
 import { clientAction, examples, listOptions, whole } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
 import { age, type Column, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
-import { awaitData, noteUndo } from '../../terminal/replaced-data.ts';
+import { awaitData, noteCost, noteUndo } from '../../terminal/replaced-data.ts';
 import { waitForUpdate } from './client.ts';
 import type { RevisionView, RollbackView } from './schemas.ts';
 
@@ -80,7 +80,12 @@ export function rollbackCommand(program: Command): void {
     .option('-d, --detach', 'do not wait for the rollout');
   command.addHelpText('after', examples('task-org rollback web', 'task-org rollback db --to 3 --with-data'));
   clientAction(command, async (client, task: string, { to, withData, yes, detach }: RollbackOptions) => {
-    if (withData) await confirm(`Stop ${task} and restore its data from before the update?`, yes);
+    if (withData) {
+      const earlier = (await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`)).items.slice(0, -1);
+      const target = earlier.findLast((one) => (to === undefined ? one.status === 'completed' : one.revision === to));
+      await noteCost(client, target?.backups ?? []);
+      await confirm(`Stop ${task} and restore its data from before the update?`, yes);
+    }
     const { revision, changed, items, ...rest } = await client.json<RollbackView>('POST', `${pathOf(task)}/rollback`, {
       to,
       withData,

@@ -10,6 +10,7 @@ import type { TaskView } from '../../services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
 import { type Listing, note, print, printTable, printWarnings } from '../../terminal/output.ts';
+import { noteCost } from '../../terminal/replaced-data.ts';
 import { describeSchedule, type ScheduleOptions, scheduleOf } from '../../terminal/schedule-options.ts';
 import { wholeSeconds } from '../../terminal/time-options.ts';
 import { isUnderWay, UPDATE_DEFAULTS, type UpdatesView, type UpdateView } from './model.ts';
@@ -128,7 +129,11 @@ async function update(client: ApiClient, stack: string, services: string[], opti
     if (times !== 'off') printNotes(view);
     return printSchedule(view);
   }
-  if (withData) await confirm(`Stop ${stack} and restore its data from before the update?`, options.yes);
+  if (withData) {
+    const { items } = await client.get<UpdatesView>(path);
+    await noteCost(client, items.find(({ backups }) => backups.length > 0)?.backups ?? []);
+    await confirm(`Stop ${stack} and restore its data from before the update?`, options.yes);
+  }
   const view = await (options.rollback
     ? client.json<UpdatesView>('POST', `${path}/rollback`, { withData })
     : client.json<UpdatesView>('POST', path, { ...timing, retry, force, ...(services.length > 0 && { services }) }));

@@ -30,8 +30,8 @@ export interface DataReplacement {
   /** For errors, events and `why`, such as `restore of db.0`. */
   readonly what: string;
   readonly kind: ReplacementKind;
-  /** Work that is done while the tasks still run, and while conflicting operations are kept out. */
-  ahead?(): Promise<void>;
+  /** Work that is done while the tasks still run, and while conflicting operations are kept out. It may add to `targets`. */
+  ahead?(targets: RestoreTarget[]): Promise<void>;
   /** The tasks to stop, one group after another. Those that were running are started again, whatever the outcome. */
   readonly stop: readonly (readonly TaskRecord[])[];
   /** Tasks in `stop` that are not to be started again. */
@@ -75,7 +75,8 @@ export function expectStoppable(tasks: readonly TaskRecord[]): void {
  * throws, or this peer dies, they run on with their data as it was, or with all of the new data.
  */
 export async function replaceData(ctx: ApiContext, replacement: DataReplacement): Promise<ReplacedData> {
-  const { what, stop, keepStopped = [], sets, targets = [], readsData } = replacement;
+  const { what, stop, keepStopped = [], sets, readsData } = replacement;
+  const targets = [...(replacement.targets ?? [])];
   const { peer } = ctx.driver;
   const propose = (command: Command): Promise<void> => retrying(ctx, () => commitAndApply(ctx, what, command));
   const newestOf = (set: DataSetId): string | undefined => newestBackup(peer.state().dataSets.get(set))?.root;
@@ -85,7 +86,6 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
   if (isGuarded && kind !== 'update')
     await expectNoConflict(ctx, what, { kind, tasks: idsOf(tasks), driver: ctx.self });
   expectStoppable(tasks);
-  const isPrepared = clusterSupports(peer.state(), IN_PLACE_VERSION) && (readsData || targets.length > 0);
   const id = clusterSupports(peer.state(), REPLACEMENT_VERSION)
     ? Buffer.from(ctx.random.bytes(16)).toString('hex')
     : undefined;
@@ -98,11 +98,12 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
     if (id !== undefined) {
       inProgress.add(id);
       const body = { id, what: what.slice(0, 256), tasks: idsOf(tasks), keepStopped: idsOf(keepStopped) };
-      const keeps = isPrepared && targets.length > 0 && { keeps: targets.map(({ root }) => root) };
+      const keeps = clusterSupports(peer.state(), IN_PLACE_VERSION) &&
+        targets.length > 0 && { keeps: targets.map(({ root }) => root) };
       await propose(beginReplacement.create(metaOf(ctx), { ...body, ...(isGuarded && { kind }), ...keeps }));
     }
-    await replacement.ahead?.();
-    for (const set of isPrepared ? sets : [])
+    await replacement.ahead?.(targets);
+    for (const set of sets)
       await prepareRestore(
         ctx,
         set,

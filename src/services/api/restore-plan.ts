@@ -10,16 +10,22 @@ import { ownerOf } from '../../core/state/apply-data.ts';
 import { lastHolder } from '../../core/state/apply-slots.ts';
 import { activeVolume, IN_PLACE_VERSION, reusableVolume } from '../../core/state/replicated-volumes.ts';
 import type { TaskSlot } from '../../core/state/types.ts';
-import { backupOf, type DataSetId, newestBackup } from '../../model/backups.ts';
+import { backupOf, type ChunkId, type DataSetId, newestBackup } from '../../model/backups.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { formatBytes } from '../../model/human-units.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { FreeSpace, RestoreNeeds, RestoreQuestion, RestoreTarget } from '../../model/restore-needs.ts';
+import type {
+  FreeSpace,
+  RestoreCost,
+  RestoreNeeds,
+  RestoreQuestion,
+  RestoreTarget,
+} from '../../model/restore-needs.ts';
+import type { PathPlan } from '../../model/snapshot-paths.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
 import type { ApiContext } from './context.ts';
-import type { RestoreCost } from './schemas-data.ts';
 import { isThere } from './task-data.ts';
 import { named, nodeName } from './views.ts';
 
@@ -70,34 +76,35 @@ function measure(ctx: ApiContext, { set, root, holders = [] }: RestoreTarget, wa
 
 const isRunning = ({ task, slot }: TaskSlot): boolean => task.desired === 'running' && slot.state.kind === 'assigned';
 
-/**
- * What the restore would cost now, as far as the newest backup knows the present data. `known` saves the measurement where the
- * caller has the difference.
- */
+/** What a restore of that backup, or of a known difference, would cost now. The present data counts as of its last snapshot. */
 export async function restoreCost(
   ctx: ApiContext,
-  target: RestoreTarget,
-  known?: Pick<RestoreNeeds, 'entries' | 'writeBytes'>,
+  set: DataSetId,
+  change: ChunkId | Pick<RestoreNeeds, 'entries' | 'writeBytes'>,
 ): Promise<RestoreCost> {
   const state = ctx.driver.peer.state();
-  const owner = ownerOf(state, target.set);
-  const set = state.dataSets.get(target.set);
-  const { files = 0, sizeBytes = 0 } = backupOf(set, target.root) ?? newestBackup(set) ?? {};
+  const [owner, known] = [ownerOf(state, set), state.dataSets.get(set)];
+  const { files = 0, sizeBytes = 0 } =
+    (typeof change === 'string' ? backupOf(known, change) : newestBackup(known)) ?? {};
   if (owner === undefined)
     return { inPlace: false, reason: 'its task was removed', writeBytes: sizeBytes, downtimeMs: null };
-  const isSupported = clusterSupports(state, IN_PLACE_VERSION);
-  const way = isSupported
-    ? await wayOf(ctx, target.set, owner, (await ctx.data.looks()).get(target.set)?.error ?? '')
+  const way = clusterSupports(state, IN_PLACE_VERSION)
+    ? await wayOf(ctx, set, owner, (await ctx.data.looks()).get(set)?.error ?? '')
     : { machines: [], spaces: new Map(), reason: 'some machines run an older release' };
   const { reason } = way;
-  const needs =
-    reason === ''
-      ? (known ?? (await measure(ctx, target, way, 'difference')))
-      : { entries: files, writeBytes: sizeBytes };
+  let needs = { entries: files, writeBytes: sizeBytes };
+  if (reason === '')
+    needs = typeof change === 'string' ? await measure(ctx, { set, root: change }, way, 'difference') : change;
   const { task, slot } = owner;
   const about = { files, isReplicated: !!task.spec.replication, startUp: lastStartUp(state, task, slot.slot) };
   const downtimeMs = isRunning(owner) ? restoreDowntimeMs(needs, about) : null;
   return { inPlace: reason === '', reason, writeBytes: needs.writeBytes, downtimeMs };
+}
+
+/** For a plan that changes one path of the newest backup. */
+export function costOfPath(ctx: ApiContext, set: DataSetId, { counts, writeBytes }: PathPlan): Promise<RestoreCost> {
+  const entries = counts.added + counts.changed + counts.removed;
+  return restoreCost(ctx, set, { entries, writeBytes });
 }
 
 async function shortageOf(ctx: ApiContext, target: RestoreTarget, owner: TaskSlot, way: Way) {
@@ -153,7 +160,7 @@ export async function prepareRestore(
 ): Promise<void> {
   const { peer } = ctx.driver;
   const owner = ownerOf(peer.state(), set);
-  if (owner?.task.spec.backup === undefined) return;
+  if (owner?.task.spec.backup === undefined || !clusterSupports(peer.state(), IN_PLACE_VERSION)) return;
   const { state: held } = owner.slot;
   let backupError = '';
   if (held.kind === 'assigned' && isThere(peer)(held.node))

@@ -155,14 +155,6 @@ export const ReplacedData = Type.Object({
 });
 export type ReplacedData = Static<typeof ReplacedData>;
 
-export const RestoreCost = Type.Object({
-  inPlace: Type.Boolean({ description: 'only the difference is written; otherwise all of the data is' }),
-  reason: Type.String({ description: 'why it is not restored in place; otherwise empty' }),
-  writeBytes: Type.Number(),
-  downtimeMs: Nullable(Type.Number({ description: 'expected; null if the task does not run' })),
-});
-export type RestoreCost = Static<typeof RestoreCost>;
-
 export const RestoreView = Type.Object({
   backup: Type.String({ description: 'the backup that the task continues from' }),
   former: Nullable(Type.String({ description: 'the branch that keeps the state before; null: nothing differed' })),

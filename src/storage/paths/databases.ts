@@ -52,7 +52,8 @@ export async function planWithDatabases(
   deletes: boolean,
   exact: readonly string[] = [],
 ): Promise<DatabasePlan> {
-  const { counts, items } = await planRestore(present, source, path, deletes);
+  const plan = await planRestore(present, source, path, deletes);
+  const { counts, items } = plan;
   const isExact = within(exact);
   const databases: Database[] = [];
   for (const database of await databasesAt([present, source], path)) {
@@ -66,10 +67,12 @@ export async function planWithDatabases(
         const isCounted = isBelow(one.path, path) && (deletes || one.change !== 'removed');
         if (isCounted) isTouched = true;
         else isPartial = true;
-        if (!isCounted && isExact(one.path) && counts[one.change]++ < PLANNED_PER_KIND) items.push(one);
+        if (isCounted || !isExact(one.path)) continue;
+        if (counts[one.change]++ < PLANNED_PER_KIND) items.push(one);
+        if (one.change !== 'removed') plan.writeBytes += one.sizeBytes;
       }
     if (isTouched) databases.push({ ...database, isPartial: isPartial && !isExact(database.path) });
   }
   const warnings = databaseWarnings(databases, 'task-org restore TASK:PATH --whole-database');
-  return { counts, items, databases, warnings };
+  return { ...plan, databases, warnings };
 }

@@ -92,13 +92,14 @@ export async function planRestore(
   }
   const counts = { added: 0, changed: 0, removed: 0 };
   const items: Difference[] = [];
-  let replacedFolder = '/';
+  let [replacedFolder, writeBytes] = ['/', 0];
   for await (const one of differences(present, source, path)) {
     if (one.was?.kind === 'directory' && one.kind !== 'directory') replacedFolder = one.path;
     if (one.change === 'removed' && !deletes && !isBelow(one.path, replacedFolder)) continue;
     if (counts[one.change]++ < PLANNED_PER_KIND) items.push(one);
+    if (one.change !== 'removed') writeBytes += one.sizeBytes;
   }
-  return { counts, items, warnings: [] };
+  return { counts, items, writeBytes, warnings: [] };
 }
 
 type Item = TreeEntry | Piece;

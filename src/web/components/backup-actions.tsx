@@ -1,12 +1,20 @@
+import { describeCost } from '../../model/restore-cost-text.ts';
+import type { RestoreCost } from '../../model/restore-needs.ts';
 import type { RestoreView } from '../../services/api/schemas-data.ts';
 import { dateTime } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
+import { useQuery } from '../state/query.ts';
 import { awaitData } from '../state/restored-data.ts';
 import { Action } from './forms.tsx';
 
 interface Props {
   backup: { set: string; id: string; at: number; kind: string; pinned?: boolean; newest: boolean };
   onDone?: <T>(result: T) => T;
+}
+
+function Cost({ set, id }: Pick<Props['backup'], 'set' | 'id'>) {
+  const { data } = useQuery<RestoreCost>(v1`/volumes/${set}/restore-cost?backup=${id}`, { everyMs: 60_000 });
+  return data ? <p>{describeCost([data])}</p> : null;
 }
 
 /** Returns all data to a backup, or discards a branch or a pinned backup. */
@@ -27,6 +35,7 @@ export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, o
         <p>
           Return all data of {set} to {dateTime(at)}? A running task restarts. Its current data is kept as a branch.
         </p>
+        <Cost set={set} id={id} />
       </Action>
       {(isBranch || (pinned && !newest)) && (
         <Action

@@ -16,7 +16,10 @@ describe.skipIf(lacks('volumes'))('a restore of a replicated volume', () => {
   let cluster: TestCluster;
   let db: Counter;
   const at = async (path: string) => join(db.dataOn((await db.inSync()).primary), path);
-  const sumOf = async (path: string) => createHash('sha256').update(readFileSync(await at(path))).digest('hex');
+  const sumOf = async (path: string) =>
+    createHash('sha256')
+      .update(readFileSync(await at(path)))
+      .digest('hex');
   const copies = () => NODES.flatMap((node) => db.copiesOn(node));
   const kept = async () => (await cluster.client(db.via).backups('db')).items;
   const branches = async () => (await kept()).filter(({ kind }) => kind === 'branch');
@@ -48,7 +51,14 @@ describe.skipIf(lacks('volumes'))('a restore of a replicated volume', () => {
     rmSync(await at('film'));
     writeFileSync(await at('other'), Buffer.alloc(45 * MIB, 'new'), { flush: true });
     await db.survives(async () => {
-      const { code, stderr } = await cluster.cli(1, ['volume', 'restore', 'db:/data/film', '--backup', backup, '--yes']);
+      const { code, stderr } = await cluster.cli(1, [
+        'volume',
+        'restore',
+        'db:/data/film',
+        '--backup',
+        backup,
+        '--yes',
+      ]);
       expect([code, stderr]).toEqual([1, expect.stringMatching(/needs 45 MiB.*size is 96 MiB.*--replication-size/s)]);
     });
     rmSync(await at('other'));
@@ -60,7 +70,9 @@ describe.skipIf(lacks('volumes'))('a restore of a replicated volume', () => {
     rmSync(await at('library/photo'));
     writeFileSync(await at('mistake'), 'later');
 
-    expect(await restore(backup)).toMatch(/down for about \d+ ?s/);
+    expect(await restore(backup)).toMatch(
+      /Only what differs is written \(4.* MiB\). The expected downtime is about \d+s/,
+    );
     const { primary, replica } = await db.inSync();
     expect([copies(), statSync(await at('library/large')).ctimeMs]).toEqual([before, ctimeMs]);
     expect(await db.cli('events')).not.toContain('no longer in sync');

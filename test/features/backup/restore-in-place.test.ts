@@ -35,7 +35,8 @@ let older: { root: ChunkId; tree: string[] };
 const at = (path: string): string => join(cluster.volume('a'), path);
 const tree = (): string[] => describeTree(cluster.volume('a'));
 /** Changes if the file is written, moved or created again. */
-const identityOf = (path: string) => (({ ino, ctimeNs }) => ({ ino, ctimeNs }))(fs.statSync(at(path), { bigint: true }));
+const identityOf = (path: string) =>
+  (({ ino, ctimeNs }) => ({ ino, ctimeNs }))(fs.statSync(at(path), { bigint: true }));
 const idle = (): BackupContext => ({ ...ctx, peer: { ...ctx.peer, replicas: () => [] } });
 const kept = () => cluster.records.latest.dataSets.get(SET);
 
@@ -101,14 +102,17 @@ test('writes that are in no backup become a branch first', async () => {
   expect(tree()).toEqual(before);
 });
 
-test.each(['library', 'renamed/one', 'added'])('an edit of %s while the task is stopped does not survive', async (path) => {
-  await finalBackup();
-  choose(older.root);
-  fs.writeFileSync(at(path), 'edited');
-  assign();
-  await cluster.restore(ctx);
-  expect(tree()).toEqual(older.tree);
-});
+test.each(['library', 'renamed/one', 'added'])(
+  'an edit of %s while the task is stopped does not survive',
+  async (path) => {
+    await finalBackup();
+    choose(older.root);
+    fs.writeFileSync(at(path), 'edited');
+    assign();
+    await cluster.restore(ctx);
+    expect(tree()).toEqual(older.tree);
+  },
+);
 
 test('the files stay as they are while the chosen backup is out of reach', async () => {
   const newer = await finalBackup();
@@ -135,7 +139,9 @@ test.each(['goes on', 'is undone'])('a restore that is killed at any step %s in 
     choose(other.root);
     assign();
     await cluster.machines.close('a');
-    ({ wasHit } = await liveFor(calls, 'killed', async () => cluster.restore(await cluster.ctx(cluster.machines.add('a')))));
+    ({ wasHit } = await liveFor(calls, 'killed', async () =>
+      cluster.restore(await cluster.ctx(cluster.machines.add('a'))),
+    ));
     await restartAgent();
     if ((await ctx.local.stamp(SET))?.updatingTo !== undefined) interruptedUpdates++;
     if (next === 'goes on') [present, other] = [other, present];
@@ -155,7 +161,8 @@ test('the check before a stop measures the present files, and records no backup'
   const backups = kept()?.backups;
   await cluster.scheduler(ctx).backUpAhead(SET);
   expect(kept()?.backups).toEqual(backups);
-  const ask = (mode: 'fetch' | 'whole') => measureRestore(ctx, { set: SET, root: older.root, holders: [], mode }, never);
+  const ask = (mode: 'fetch' | 'whole') =>
+    measureRestore(ctx, { set: SET, root: older.root, holders: [], mode }, never);
   const [difference, whole] = [await ask('fetch'), await ask('whole')];
   expect(difference.growthBytes).toBe(102_400);
   expect(whole).toMatchObject({ writeBytes: 300_006, addedInodes: 6 });

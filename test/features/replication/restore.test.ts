@@ -30,7 +30,10 @@ function clusterAt(version: number, options: Parameters<typeof replicatedCluster
   const { state, run } = cluster;
   run({ type: 'setting.set', key: 'cluster.version', value: `${version}` });
   const apply = <T>(by: NodeId, command: CommandDescriptor<T>, body: T) =>
-    command.apply({ state, by, at: 1, index: state.applied, puts: new Map(), tasks: new Set(), events: [] } as never, body);
+    command.apply(
+      { state, by, at: 1, index: state.applied, puts: new Map(), tasks: new Set(), events: [] } as never,
+      body,
+    );
   /** The operator goes back to the first backup, and the slot is assigned to `node`. */
   function restoreOn(node: NodeId, isSaved = true): void {
     run(commit('db', 0, taken(2, 6, 2)));
@@ -50,7 +53,10 @@ describe('the record of a volume whose data an operator has replaced', () => {
     const { state, apply, restoreOn } = clusterAt(13);
     expect(apply(N1, deactivateVolume, deactivation).ok).toBe(false);
     restoreOn(N1);
-    expect([apply(N2, deactivateVolume, deactivation).ok, apply(N1, deactivateVolume, deactivation).ok]).toEqual([false, true]);
+    expect([apply(N2, deactivateVolume, deactivation).ok, apply(N1, deactivateVolume, deactivation).ok]).toEqual([
+      false,
+      true,
+    ]);
     expect([activeVolume(state, SET), reusableVolume(state, SET)?.inSync]).toEqual([undefined, [N1, N2]]);
     apply(N1, activateVolume, { set: SET, mountId: MOUNT, chosen: choiceOf(newestBackup(state.dataSets.get(SET))) });
     expect(reusableVolume(state, SET)).toBeUndefined();
@@ -65,7 +71,10 @@ describe('the record of a volume whose data an operator has replaced', () => {
     const { state, apply, restoreOn } = clusterAt(version);
     restoreOn(N3, isSaved);
     expect(apply(N3, createVolume, creation).ok).toBe(true);
-    expect([replicatedVolumes.get(state, SET)?.id, discardedVolumes.get(state, ID) !== undefined]).toEqual([creation.id, isDiscarded]);
+    expect([replicatedVolumes.get(state, SET)?.id, discardedVolumes.get(state, ID) !== undefined]).toEqual([
+      creation.id,
+      isDiscarded,
+    ]);
   });
 
   test('is not reused if it is damaged', () => {
@@ -101,11 +110,15 @@ describe('the check before the stop', () => {
   const VOLUME = { bytes: 100 * MIB, inodes: 100, sizeBytes: 1024 * MIB };
 
   function contextFor({ size = 1024, volume = {}, disks = {}, dead = [], backupError, fetchError }) {
-    const { driver } = clusterAt(13, { dead, spec: { replication: { copies: 2, minCopies: 1, sizeBytes: size * MIB } } });
+    const { driver } = clusterAt(13, {
+      dead,
+      spec: { replication: { copies: 2, minCopies: 1, sizeBytes: size * MIB } },
+    });
     const data = {
       looks: async () => new Map(),
       backUpAhead: async () => backupError && Promise.reject(backupError),
-      measureRestore: async ({ mode }) => (fetchError ? Promise.reject(fetchError) : mode === 'whole' ? WHOLE : DIFFERENCE),
+      measureRestore: async ({ mode }) =>
+        fetchError ? Promise.reject(fetchError) : mode === 'whole' ? WHOLE : DIFFERENCE,
       freeSpace: async (_set, node) => ({
         disk: { bytes: (disks[node] ?? 200) * MIB },
         ...(node === N1 && { volume: { ...VOLUME, ...volume } }),
@@ -126,7 +139,10 @@ describe('the check before the stop', () => {
   });
 
   test.each([
-    [{ volume: { bytes: 49 * MIB } }, /needs 50 MiB, and its replicated volume, whose size is 1 GiB, has room for 49 MiB/],
+    [
+      { volume: { bytes: 49 * MIB } },
+      /needs 50 MiB, and its replicated volume, whose size is 1 GiB, has room for 49 MiB/,
+    ],
     [{ volume: { inodes: 9 } }, /needs 10 inodes, .* has room for 9 inodes/],
     [{ disks: { n2: 49 } }, /needs 50 MiB, and the disk of n2 has room for 49 MiB/],
     [{ size: 512 }, /needs 900 MiB \(.*its size was lowered\), and its replicated volume, whose size is 512 MiB/],
@@ -138,7 +154,10 @@ describe('the check before the stop', () => {
   });
 
   test('expects a downtime that follows what is written', async () => {
-    const [inPlace, anew] = [await restoreCost(contextFor({}), TARGET), await restoreCost(contextFor({ size: 512 }), TARGET)];
+    const [inPlace, anew] = [
+      await restoreCost(contextFor({}), SET, TARGET.root),
+      await restoreCost(contextFor({ size: 512 }), SET, TARGET.root),
+    ];
     expect(inPlace).toMatchObject({ inPlace: true, writeBytes: 50 * MIB });
     expect(anew).toMatchObject({ inPlace: false, writeBytes: 1e11 });
     expect([inPlace.downtimeMs, anew.downtimeMs].map((ms) => Math.round((ms ?? 0) / 60_000))).toEqual([0, 33]);

@@ -7,11 +7,9 @@ import type { ImportView } from '../schemas.ts';
 import { expectBackups, type Grafted } from '../service/import-files.ts';
 import { pinBackup } from './backup-now.ts';
 
-export interface SlotImport {
-  readonly readsData: boolean;
+export interface SlotImport extends Pick<DataReplacement, 'readsData' | 'targets' | 'ahead'> {
   /** With this, a running task is stopped and started again instead of refused. */
   readonly restore?: Pick<DataReplacement, 'what' | 'stop'>;
-  readonly ahead?: () => Promise<void>;
   /** Stores the new data. `isAddition`: it has every present file unchanged, so the former backup may expire as usual. */
   stage(): Promise<TakenBackup & Partial<Pick<Grafted, 'isAddition' | 'plan'>>>;
 }
@@ -21,7 +19,7 @@ export async function importIntoSlot(
   ctx: ApiContext,
   task: TaskRecord,
   slot: number,
-  { readsData, ahead, stage, restore }: SlotImport,
+  { stage, restore, ...replacement }: SlotImport,
 ): Promise<ImportView> {
   const { name } = task.spec;
   const set = dataSetOf(name, slot);
@@ -37,9 +35,8 @@ export async function importIntoSlot(
     kind: 'import',
     stop: [[task]],
     ...(restore && { ...restore, kind: 'restore' }),
-    ...(ahead && { ahead }),
+    ...replacement,
     sets: [set],
-    readsData,
     stage: async () => {
       const { isAddition, plan: _, ...backup } = await stage();
       const newest = newestBackup(ctx.driver.peer.state().dataSets.get(set))?.root;

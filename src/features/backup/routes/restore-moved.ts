@@ -5,6 +5,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '../../../model/image-volumes.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
+import type { RestoreTarget } from '../../../model/restore-needs.ts';
 import { ownDataVolumes } from '../../../model/task-mounts.ts';
 import { metaOf, settleAll } from '../../../services/api/context.ts';
 import { replaceData } from '../../../services/api/replace-data.ts';
@@ -73,6 +74,7 @@ export async function restoreMoved(
   const { paths } = ctx.blobs;
   const { items, ...rest } = await paths.writing(async () => {
     const stagers: (() => Promise<StagedBackup>)[] = [];
+    const grafts: RestoreTarget[] = [];
     for (const task of targets) {
       const into = { id: dataSetOf(task.spec.name, 0), task };
       const changes: PathChange[] = [];
@@ -84,7 +86,7 @@ export async function restoreMoved(
         changes.push({ root, path: to, deletes: true });
       }
       if (changes.length === 0) continue;
-      await graftOntoNewest(ctx, into, changes, signal);
+      grafts.push({ set: into.id, ...(await graftOntoNewest(ctx, into, changes, signal)) });
       stagers.push(async () => ({ set: into.id, ...(await graftOntoNewest(ctx, into, changes, signal)) }));
     }
     return await replaceData(ctx, {
@@ -92,6 +94,7 @@ export async function restoreMoved(
       kind: 'restore',
       stop: [targets],
       sets,
+      targets: grafts,
       readsData: true,
       stage: async () => [importCommand(metaOf(ctx), await settleAll(stagers.map((stage) => stage())))],
     });

@@ -3,9 +3,11 @@ import { join, posix } from 'node:path';
 import { inBackup, isBelow, partOf } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { bytesOfName, printableOf } from '../../../model/file-names.ts';
+import type { RestoreTarget } from '../../../model/restore-needs.ts';
 import type { PathPlan } from '../../../model/snapshot-paths.ts';
 import type { Capture, TreeEntry, Xattr } from '../../../ports/data-trees.ts';
 import { saveLastWrites } from '../../../services/api/last-writes.ts';
+import { prepareRestore } from '../../../services/api/restore-plan.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 import type { SlotData } from '../../../services/api/views-data.ts';
 import { unpackFiles } from '../../../services/archive/unpack.ts';
@@ -84,19 +86,24 @@ export async function putFiles(
     throw new TaskOrgError('refused', `the task of ${id} was removed`, { hint: 'run one of that name first' });
   expectOwnData(task);
   const path = query.path === undefined ? undefined : printableOf(inBackup(task, query.path));
-  if (path === undefined)
-    return await ctx.blobs.paths.writing(() =>
-      importIntoSlot(ctx, task, slot.slot, { readsData: false, stage: () => replaceAll(ctx, slot, source, signal) }),
-    );
+  if (path === undefined) {
+    const stage = async () => {
+      const backup = await replaceAll(ctx, slot, source, signal);
+      // The task is stopped already, and must still be able to start.
+      await prepareRestore(ctx, id, { set: id, ...backup });
+      return backup;
+    };
+    return await ctx.blobs.paths.writing(() => importIntoSlot(ctx, task, slot.slot, { readsData: false, stage }));
+  }
   const changes: PathChange[] = [];
   let plan: PathPlan | undefined;
-  const ahead = async (): Promise<void> => {
+  const ahead = async (targets: RestoreTarget[]): Promise<void> => {
     // What the path is decides where the files go, so the newest backup must have the last writes. `replaceData` reports a failure.
     await untilGone(ctx, task);
     await saveLastWrites(ctx, id);
     await ctx.driver.readCurrent();
     changes.push(await captureAt(ctx, slot, { ...query, path }, source, signal));
-    await graftOntoNewest(ctx, slot, changes, signal);
+    targets.push({ set: id, ...(await graftOntoNewest(ctx, slot, changes, signal)) });
   };
   const stage = async () => {
     const grafted = await graftOntoNewest(ctx, slot, changes, signal);

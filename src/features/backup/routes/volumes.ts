@@ -3,6 +3,7 @@ import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { volumesOf } from '../../../model/image-volumes.ts';
 import { SlotNumber } from '../../../model/record-schemas.ts';
+import { RestoreCost } from '../../../model/restore-needs.ts';
 import { holdsSharedVolumes } from '../../../model/shared-volumes.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import { backupDocumentOf } from '../../../model/task-document-backup.ts';
@@ -12,14 +13,7 @@ import { withDefaultRetention } from '../../../services/api/default-retention.ts
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import { restoreCost } from '../../../services/api/restore-plan.ts';
-import {
-  BackupView,
-  RestoreCost,
-  RestoreView,
-  TrialView,
-  VolumeDetail,
-  VolumeView,
-} from '../../../services/api/schemas-data.ts';
+import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 import { findTask, listing } from '../../../services/api/views.ts';
 import {
@@ -180,7 +174,7 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
     }),
     async (request) => {
       const slot = findSlot(peer, request.params.volume);
-      return await restoreCost(ctx, { set: slot.id, root: findBackup(slot, request.query.backup).root });
+      return await restoreCost(ctx, slot.id, findBackup(slot, request.query.backup).root);
     },
   );
 

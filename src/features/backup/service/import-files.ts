@@ -92,13 +92,14 @@ export async function graftOntoNewest(
 ): Promise<Grafted> {
   const { paths } = ctx.blobs;
   const present = newestIn(ctx, slot);
-  const plan: PathPlan = { counts: { added: 0, changed: 0, removed: 0 }, items: [], warnings: [] };
+  const plan: PathPlan = { counts: { added: 0, changed: 0, removed: 0 }, items: [], writeBytes: 0, warnings: [] };
   const contents: Content[] = [];
   let result: Pick<BackupRecord, 'root' | 'files' | 'sizeBytes' | 'holders'> | undefined = present;
   for (const { root, ...query } of changes) {
     const both = [paths.of(result), paths.of({ root, holders: [] })];
-    const { counts, items, warnings } = await paths.call('plan', both, query, signal);
+    const { counts, items, writeBytes, warnings } = await paths.call('plan', both, query, signal);
     for (const change of ['added', 'changed', 'removed'] as const) plan.counts[change] += counts[change];
+    plan.writeBytes += writeBytes;
     plan.items.push(...items);
     plan.warnings.push(...warnings);
     const { chunks, ...grafted } = await paths.call('graft', both, query, signal);

@@ -2,6 +2,7 @@ import { databaseWarnings, withWholeDatabases } from '../../../model/databases.t
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isActive } from '../../../model/records.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
+import { costOfPath } from '../../../services/api/restore-plan.ts';
 import {
   graftOntoNewest,
   importIntoSlot,
@@ -61,12 +62,14 @@ export async function restorePath(
     .filter(isActive)
     .map(({ spec }) => spec.name);
   const isPresent = !changesAnything(plan) && unsaved.length === 0;
-  if (request.dryRun || isPresent)
-    return { set, ...plan, restarts, nested, databases, warnings: [...unsaved, ...mixed] };
+  const planned = { set, ...plan, restarts, nested, databases, warnings: [...unsaved, ...mixed] };
+  if (isPresent) return planned;
+  if (request.dryRun) return { ...planned, cost: await costOfPath(ctx, set, plan) };
   const change = { ...query, root: await snapshots.call('extract', [source], query, signal) };
-  await graftOntoNewest(ctx, slot, [change], signal);
+  const target = { set, ...(await graftOntoNewest(ctx, slot, [change], signal)) };
   signal.throwIfAborted();
   const done = await importIntoSlot(ctx, task, slot.slot, {
+    targets: [target],
     readsData: true,
     restore: { what: `restore of files in ${set}`, stop: stopWavesKeepingEnded([task]) },
     stage: async () => {

@@ -6,6 +6,7 @@ import { dataSetOf } from '../../../model/backups.ts';
 import { locate } from '../../../model/data-paths.ts';
 import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { printableOf } from '../../../model/file-names.ts';
+import { describeCost } from '../../../model/restore-cost-text.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import type { TreeEntry } from '../../../ports/data-trees.ts';
 import type { ReplacedData } from '../../../services/api/schemas-data.ts';
@@ -76,7 +77,7 @@ export async function restorePath(
     return await client.json('POST', '/v1/import/path', { set, path: to, root, dryRun });
   };
   // A peer of an earlier release lacks the route, and takes a tar archive.
-  const plan = (await post(true).catch(ignoreNotFound))?.plan;
+  const { plan, cost } = (await post(true).catch(ignoreNotFound)) ?? {};
   for (const one of plan?.items.filter(({ change }) => change === 'removed') ?? [])
     note(escapeLine(`delete  ${posix.join(wanted.path, one.path.slice(to.length))}`));
   note(`${wanted.path} in ${set} is replaced by that of ${moment(data.at)}; a directory loses its newer files.`);
@@ -84,6 +85,7 @@ export async function restorePath(
     note(`Entries: ${plan.counts.added} added, ${plan.counts.changed} replaced, ${plan.counts.removed} deleted.`);
   note('Everything else stays; the current data is kept as a branch.');
   note('Tasks that use the data are stopped for this, and started again.');
+  if (cost) note(escapeLine(describeCost([cost])));
   printWarnings(
     plan?.warnings ?? ['this peer runs an earlier release, which restores no hard links, holes or attributes'],
   );

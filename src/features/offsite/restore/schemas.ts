@@ -1,5 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { BackupSchema, Closed, DataSetIdSchema } from '../../../model/record-schemas.ts';
+import { RestoreCost } from '../../../model/restore-needs.ts';
 import { PathPlan } from '../../../model/snapshot-paths.ts';
 import { ReplacedData } from '../../../services/api/schemas-data.ts';
 import { MAX_IMPORTED_SETS } from '../../backup/core.ts';
@@ -24,5 +25,9 @@ export const PathRequest = Closed({
 });
 export type PathRequest = Static<typeof PathRequest>;
 
-export const ReplacedPath = Type.Object({ ...ReplacedData.properties, plan: PathPlan });
+export const ReplacedPath = Type.Object({
+  ...ReplacedData.properties,
+  plan: PathPlan,
+  cost: Type.Optional(RestoreCost),
+});
 export type ReplacedPath = Static<typeof ReplacedPath>;

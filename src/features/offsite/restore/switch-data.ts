@@ -7,6 +7,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { expectOk, metaOf } from '../../../services/api/context.ts';
 import { expectStoppable, replaceData } from '../../../services/api/replace-data.ts';
+import { costOfPath } from '../../../services/api/restore-plan.ts';
 import type { ReplacedData } from '../../../services/api/schemas-data.ts';
 import type { SlotData } from '../../../services/api/views-data.ts';
 import { IMPORT_VERSION, importCommand, importRefusal, type StagedBackup } from '../../backup/core.ts';
@@ -45,12 +46,13 @@ export async function switchData(
     }
     return stored;
   };
-  await storeAll();
+  const targets = await storeAll();
   return await replaceData(ctx, {
     what: `off-site restore of ${stack === undefined ? sets.map(({ set }) => set).join(', ') : `stack ${stack}`}`,
     kind: 'restore',
     stop: stopWavesKeepingEnded(tasks),
     sets: sets.map(({ set }) => set),
+    targets,
     readsData: false,
     // The second round sends nothing new. It renews the holders' pins, which last only minutes without a record.
     stage: async () => commit(ctx, await storeAll(), signal),
@@ -74,15 +76,21 @@ export async function replacePath(
     const source = paths.of({ ...(await load(query.path)), holders: [] });
     const unsaved = dryRun ? await refreshNewest(ctx, slot) : [];
     let plan = await planOnNewest(ctx, slot, source, query, signal);
-    if (dryRun) return { items: [], plan: { ...plan, warnings: [...unsaved, ...plan.warnings] } };
+    if (dryRun)
+      return {
+        items: [],
+        plan: { ...plan, warnings: [...unsaved, ...plan.warnings] },
+        cost: await costOfPath(ctx, set, plan),
+      };
     // The snapshot may hold more than the path.
     const changes = [{ ...query, root: await paths.call('extract', [source], query, signal) }];
-    await graftOntoNewest(ctx, slot, changes, signal);
+    const target = { set, ...(await graftOntoNewest(ctx, slot, changes, signal)) };
     const replaced = await replaceData(ctx, {
       what: `off-site restore into ${set}`,
       kind: 'restore',
       stop: stopWavesKeepingEnded(tasks),
       sets: [set],
+      targets: [target],
       readsData: true,
       stage: async () => {
         const grafted = await graftOntoNewest(ctx, slot, changes, signal);

@@ -6,7 +6,7 @@ import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { age, note, print, printWarnings, shortId, utcTime } from '../../../../terminal/output.ts';
 import { notePointInTime, parsePointInTime } from '../../../../terminal/point-in-time.ts';
-import { awaitData, stateBefore } from '../../../../terminal/replaced-data.ts';
+import { awaitData, noteCost, stateBefore } from '../../../../terminal/replaced-data.ts';
 import { backupAt, backupById } from './select.ts';
 import { restoreStack } from './stack.ts';
 
@@ -27,6 +27,7 @@ export async function restoreFrom(
     : 'the current data is kept as a branch';
   note(`Later writes are not in it; ${kept}.`);
   if (node !== null) note(`It runs on ${node}: it is stopped for this, and started again.`);
+  await noteCost(client, [chosen]);
   await confirm('Go on?', yes);
   const done = await client.json<RestoreView>('POST', `${path}/restore`, { backup: chosen.id, stop: true });
   print(`${id} ${shortId(done.backup)}`);

@@ -3,7 +3,7 @@ import { hasCode, TaskOrgError } from '../../../../model/errors.ts';
 import type { BackupView, ReplacedData } from '../../../../services/api/schemas-data.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { age, bytes, note, print, shortId, utcTime } from '../../../../terminal/output.ts';
-import { awaitData, printReplaced } from '../../../../terminal/replaced-data.ts';
+import { awaitData, noteCost, printReplaced } from '../../../../terminal/replaced-data.ts';
 import type { StackBackup, StackHistory } from '../../schemas.ts';
 import { backupAt, backupById } from './select.ts';
 
@@ -79,6 +79,7 @@ export async function restoreStack(
   for (const warning of warnings) note(`warning: ${warning}`);
   note('Later writes are not in them; the current data is kept as branches.');
   if (running.length > 0) note(`${running.join(', ')}: all are stopped for this, and started again.`);
+  await noteCost(client, chosen);
   await confirm('Go on?', yes);
   const backups = chosen.map(({ set, id }) => ({ set, backup: id }));
   const done = await client.json<ReplacedData>('POST', route(stack, 'restore'), { backups });
