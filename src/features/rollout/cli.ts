@@ -82,7 +82,9 @@ export function rollbackCommand(program: Command): void {
   clientAction(command, async (client, task: string, { to, withData, yes, detach }: RollbackOptions) => {
     if (withData) {
       const earlier = (await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`)).items.slice(0, -1);
-      const target = earlier.findLast((one) => (to === undefined ? one.status === 'completed' : one.revision === to));
+      const target = earlier.findLast(({ status, revision }) =>
+        to === undefined ? ['completed', 'rolled-back'].includes(status) : revision === to,
+      );
       await noteCost(client, target?.backups ?? []);
       await confirm(`Stop ${task} and restore its data from before the update?`, yes);
     }

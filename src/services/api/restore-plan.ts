@@ -70,7 +70,7 @@ async function wayOf(ctx: ApiContext, set: DataSetId, { task, slot }: TaskSlot, 
 }
 
 function measure(ctx: ApiContext, { set, root, holders = [] }: RestoreTarget, way: Way, mode: RestoreQuestion['mode']) {
-  const question = { set, root, holders: [...holders], mode: way.reason === '' ? mode : 'whole' } as const;
+  const question: RestoreQuestion = { set, root, holders: [...holders], mode: way.reason === '' ? mode : 'whole' };
   return ctx.data.measureRestore(question, way.machines[0] ?? ctx.self, AbortSignal.timeout(LIMITS.dataWorkMs));
 }
 

@@ -154,7 +154,12 @@ describe('a slot with a replicated volume', () => {
     const record = { inSync: [SOURCE, TARGET], active: { chosen: '' }, ...volume } as VolumeRecord;
     replicatedVolumes.put({ state: cluster.records.latest, puts: new Map() } as never, SET, record);
     const steps: string[] = [];
-    const volumes = { rootOf: () => root, isRecovering: () => false, close: async () => void steps.push('unmount') };
+    const volumes = {
+      rootOf: () => root,
+      isRecovering: () => false,
+      sizeBytesOf: () => undefined,
+      close: async () => void steps.push('unmount'),
+    };
     const propose: BackupContext['propose'] = (command) => {
       if (command.type === 'backup.commit' && !canBackUp) return Promise.reject(new Error('no holder'));
       steps.push(command.type);

@@ -109,7 +109,15 @@ describe('the check before the stop', () => {
   const WHOLE = { entries: 900, writeBytes: 900 * MIB, growthBytes: 900 * MIB, addedInodes: 900 };
   const VOLUME = { bytes: 100 * MIB, inodes: 100, sizeBytes: 1024 * MIB };
 
-  function contextFor({ size = 1024, volume = {}, disks = {}, dead = [], backupError, fetchError }) {
+  type Facts = Partial<{
+    size: number;
+    volume: object;
+    disks: Record<string, number>;
+    dead: NodeId[];
+    backupError: Error;
+    fetchError: Error;
+  }>;
+  function contextFor({ size = 1024, volume = {}, disks = {}, dead = [], backupError, fetchError }: Facts) {
     const { driver } = clusterAt(13, {
       dead,
       spec: { replication: { copies: 2, minCopies: 1, sizeBytes: size * MIB } },
@@ -117,9 +125,9 @@ describe('the check before the stop', () => {
     const data = {
       looks: async () => new Map(),
       backUpAhead: async () => backupError && Promise.reject(backupError),
-      measureRestore: async ({ mode }) =>
+      measureRestore: async ({ mode }: { mode: string }) =>
         fetchError ? Promise.reject(fetchError) : mode === 'whole' ? WHOLE : DIFFERENCE,
-      freeSpace: async (_set, node) => ({
+      freeSpace: async (_set: string, node: NodeId) => ({
         disk: { bytes: (disks[node] ?? 200) * MIB },
         ...(node === N1 && { volume: { ...VOLUME, ...volume } }),
       }),
@@ -128,7 +136,7 @@ describe('the check before the stop', () => {
   }
   const full = new TaskOrgError('disk_full', 'the quota is used up');
 
-  test.each([
+  test.each<[string, Facts]>([
     ['the difference fits although all of the data would not', {}],
     ['a machine without a copy is full', { disks: { n3: 0 } }],
     ['the size was raised', { size: 2048, volume: { bytes: 0 } }],
@@ -138,7 +146,7 @@ describe('the check before the stop', () => {
     await expect(prepareRestore(contextFor(facts), SET, TARGET)).resolves.toBeUndefined();
   });
 
-  test.each([
+  test.each<[Facts, RegExp]>([
     [
       { volume: { bytes: 49 * MIB } },
       /needs 50 MiB, and its replicated volume, whose size is 1 GiB, has room for 49 MiB/,

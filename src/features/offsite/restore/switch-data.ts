@@ -5,6 +5,7 @@ import type { Command } from '../../../model/commands.ts';
 import { inBackup } from '../../../model/data-paths.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
+import type { PathPlan } from '../../../model/snapshot-paths.ts';
 import { expectOk, metaOf } from '../../../services/api/context.ts';
 import { expectStoppable, replaceData } from '../../../services/api/replace-data.ts';
 import { costOfPath } from '../../../services/api/restore-plan.ts';
@@ -75,7 +76,7 @@ export async function replacePath(
   return await paths.writing(async () => {
     const source = paths.of({ ...(await load(query.path)), holders: [] });
     const unsaved = dryRun ? await refreshNewest(ctx, slot) : [];
-    let plan = await planOnNewest(ctx, slot, source, query, signal);
+    let plan: PathPlan = await planOnNewest(ctx, slot, source, query, signal);
     if (dryRun)
       return {
         items: [],
