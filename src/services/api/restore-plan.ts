@@ -12,7 +12,7 @@ import { activeVolume, IN_PLACE_VERSION, reusableVolume } from '../../core/state
 import type { TaskSlot } from '../../core/state/types.ts';
 import { backupOf, type ChunkId, type DataSetId, newestBackup } from '../../model/backups.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
-import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { hasCode, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { formatBytes } from '../../model/human-units.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
@@ -25,6 +25,7 @@ import type {
 } from '../../model/restore-needs.ts';
 import type { PathPlan } from '../../model/snapshot-paths.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { ApiContext } from './context.ts';
 import { isThere } from './task-data.ts';
 import { named, nodeName } from './views.ts';
@@ -32,6 +33,8 @@ import { named, nodeName } from './views.ts';
 // Works out how a restore will be carried out and whether it fits, while its task still runs.
 
 const SPACE_TIMEOUT_MS = 5_000;
+/** After this, a plan goes by the last snapshot of the present data. */
+const PLAN_WAIT_MS = 15_000;
 /** How many machines are asked for their free space if the data could go to any. */
 const MAX_ASKED = 16;
 
@@ -76,7 +79,26 @@ function measure(ctx: ApiContext, { set, root, holders = [] }: RestoreTarget, wa
 
 const isRunning = ({ task, slot }: TaskSlot): boolean => task.desired === 'running' && slot.state.kind === 'assigned';
 
-/** What a restore of that backup, or of a known difference, would cost now. The present data counts as of its last snapshot. */
+/** Has a running replica's changes read and sent to the holders. Returns why that failed, if its last backup would fail too. */
+async function storeChanges(
+  ctx: ApiContext,
+  set: DataSetId,
+  { slot: { state } }: TaskSlot,
+  waitMs: number,
+): Promise<string> {
+  const { peer } = ctx.driver;
+  if (state.kind !== 'assigned' || !isThere(peer)(state.node)) return '';
+  const signal = AbortSignal.timeout(waitMs);
+  try {
+    await unlessAborted(ctx.data.backUpAhead(set, state.node, signal), signal);
+    return '';
+  } catch (cause) {
+    // A replica that is starting, or too busy for a pause, still gets its last backup.
+    return signal.aborted || hasCode(cause, 'not_found', 'busy') ? '' : named(peer, toTaskOrgError(cause).message);
+  }
+}
+
+/** What a restore of that backup, or of a known difference, would cost now. */
 export async function restoreCost(
   ctx: ApiContext,
   set: DataSetId,
@@ -89,7 +111,7 @@ export async function restoreCost(
   if (owner === undefined)
     return { inPlace: false, reason: 'its task was removed', writeBytes: sizeBytes, downtimeMs: null };
   const way = clusterSupports(state, IN_PLACE_VERSION)
-    ? await wayOf(ctx, set, owner, (await ctx.data.looks()).get(set)?.error ?? '')
+    ? await wayOf(ctx, set, owner, typeof change === 'string' ? await storeChanges(ctx, set, owner, PLAN_WAIT_MS) : '')
     : { machines: [], spaces: new Map(), reason: 'some machines run an older release' };
   const { reason } = way;
   let needs = { entries: files, writeBytes: sizeBytes };
@@ -161,14 +183,7 @@ export async function prepareRestore(
   const { peer } = ctx.driver;
   const owner = ownerOf(peer.state(), set);
   if (owner?.task.spec.backup === undefined || !clusterSupports(peer.state(), IN_PLACE_VERSION)) return;
-  const { state: held } = owner.slot;
-  let backupError = '';
-  if (held.kind === 'assigned' && isThere(peer)(held.node))
-    await ctx.data.backUpAhead(set, held.node, AbortSignal.timeout(LIMITS.dataWorkMs)).catch((cause: unknown) => {
-      const { code, message } = toTaskOrgError(cause);
-      // A replica that is starting or too busy for a pause still gets its last backup.
-      if (code !== 'not_found' && code !== 'busy') backupError = named(peer, message);
-    });
+  const backupError = await storeChanges(ctx, set, owner, LIMITS.dataWorkMs);
   if (target === undefined) return;
   const way = await wayOf(ctx, set, owner, backupError);
   const shortage = await shortageOf(ctx, target, owner, way).catch((cause: unknown) => {

@@ -123,7 +123,6 @@ describe('the check before the stop', () => {
       spec: { replication: { copies: 2, minCopies: 1, sizeBytes: size * MIB } },
     });
     const data = {
-      looks: async () => new Map(),
       backUpAhead: async () => backupError && Promise.reject(backupError),
       measureRestore: async ({ mode }: { mode: string }) =>
         fetchError ? Promise.reject(fetchError) : mode === 'whole' ? WHOLE : DIFFERENCE,
