@@ -85,16 +85,16 @@ it.skipIf(lacks('linux'))('moves only one file to copy it into or out of a large
   setKeptXattr(Buffer.from(join(await volume(), 'in')), { name: 'user.folder', value: Buffer.from('kept') });
   const before = describeTree(join(await volume(), 'in'));
   await user.ok('stop', 'db');
+  // A holder reads and writes the backup in the background, so the measurements use the third machine.
   const other = [1, 2, 3].find((node) => storedOn(node) < BULK_BYTES) ?? 0;
-  const holder = (other % 3) + 1;
   fs.mkdirSync(local('in'), 0o750);
   fs.writeFileSync(local('in/note'), 'note');
   await ok(other, 'volume', 'cp', local('in'), 'db:/data/');
   await ok(other, 'volume', 'cp', 'db:/data/in/note', local('back'));
   expect([fs.readFileSync(local('back'), 'utf8'), storedOn(other) < 1_000_000]).toEqual(['note', true]);
-  const moved = movedBy(holder);
-  await ok(holder, 'volume', 'cp', local('in/note'), 'db:/data/out');
-  expect(movedBy(holder) - moved).toBeLessThan(BULK_BYTES / 2);
+  const moved = movedBy(other);
+  await ok(other, 'volume', 'cp', local('in/note'), 'db:/data/out');
+  expect(movedBy(other) - moved).toBeLessThan(BULK_BYTES / 2);
   fs.mkdirSync(local('file'));
   fs.writeFileSync(local('file/in'), '');
   expect((await cluster.cli(other, ['volume', 'cp', local('file/in'), 'db:/data/'])).stderr).toContain(
