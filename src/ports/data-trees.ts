@@ -46,6 +46,11 @@ export interface DataTrees {
    * are compared, so the cost is proportional to the change.
    */
   chunksOf(root: ChunkId, signal: AbortSignal, than?: ChunkId): AsyncIterable<readonly ChunkId[]>;
+  /**
+   * Stores a snapshot of only these paths (as in `list`), what is below and above them, and the first names of their hard links.
+   * It needs only the index of `root`, and shares its content.
+   */
+  select(root: ChunkId, paths: readonly string[], signal: AbortSignal): Promise<ChunkId>;
   /** The snapshot's files in path order. */
   list(root: ChunkId, signal: AbortSignal): AsyncIterable<readonly TreeFile[]>;
   read(root: ChunkId, path: string, signal: AbortSignal): AsyncIterable<Uint8Array>;
@@ -224,6 +229,11 @@ export interface CaptureRequest {
   readonly paths?: readonly string[] | undefined;
   /** Only for data that nothing writes. */
   readonly stored?: StoredContents | undefined;
+  /**
+   * Files that are not read, because each has the content of a file in the local snapshot `root`. `paths` maps the former to the
+   * latter, both named as in TreeFile without the part. Only for one part that nothing writes.
+   */
+  readonly unchanged?: { readonly root: ChunkId; readonly paths: ReadonlyMap<string, string> } | undefined;
   /**
    * `use` examines only what changed since `previous`, where events prove that the rest has not. `keep` examines everything, and
    * goes on collecting events. Only for data that its writer cannot reach by another name.

@@ -203,6 +203,7 @@ export function limitedTokenTests({ cluster, local, remote, status }: Setup): vo
     const { spec } = await local().get<{ spec: { env: object } }>('/v1/tasks/blog-web');
     expect(await deploy(task({ env: spec.env }))).toContain('encrypted for another cluster or name');
     expect(await upload(`/mounts/seeds/${seed}`)).toEqual(refusal('seed'));
+    expect(await upload(`/mounts/seeds/${seed}/changes`)).toEqual(refusal('seed'));
     expect(await call('GET', '/stacks/shop')).toContain('not_found');
   });
 

@@ -191,6 +191,8 @@ export const LIMITED_ROUTES: Readonly<Record<string, RouteRule>> = {
   'DELETE /v1/mounts/projects/:project': CHANGE_STACK,
   'GET /v1/mounts/seeds/:seed': { check: ownSeed },
   'PUT /v1/mounts/seeds/:seed': { check: ownSeed },
+  'GET /v1/mounts/seeds/:seed/base': { check: ownSeed },
+  'PUT /v1/mounts/seeds/:seed/changes': { check: ownSeed },
   'GET /v1/mounts/conflicts': {
     filter: (scope, conflicts: { taskId: string }[]) => conflicts.filter((one) => isOwnTask(scope, one.taskId)),
   },

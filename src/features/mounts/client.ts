@@ -3,6 +3,7 @@ import { basename } from 'node:path';
 import type { ApiClient } from '../../client/api-client.ts';
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
+import type { Packable } from '../../services/archive/pack.ts';
 import type { ChoiceRequest, ChoiceView } from './bind-routes.ts';
 import {
   CHECKOUT_FILE,
@@ -118,7 +119,7 @@ export function abandonedBinds({ project, holdings }: MountPlan, withData: reado
 /** Uploads what the cluster lacks. Call it before the tasks are submitted; running ones are not affected. */
 export async function deliverMounts(
   client: ApiClient,
-  { project, holdings }: MountPlan,
+  { project, holdings, manifests }: MountPlan & Partial<PreparedMounts>,
   { progress = () => {}, movesVolumes = true }: { progress?: Progress; movesVolumes?: boolean } = {},
 ): Promise<void> {
   if (holdings.length === 0) return;
@@ -128,9 +129,32 @@ export async function deliverMounts(
   for (const [seed, path] of sources)
     if (missing.seeds.includes(seed)) {
       const isQuiet = await isLiveFolder(path);
-      const content = new Map([[SEED_CONTENT, await sourceOf(path)]]);
-      await uploadAll(client, `seeds/${seed}`, content, (text) => isQuiet || progress(`${path}: ${text}`));
+      await uploadSeed(client, seed, path, manifests?.get(path), (text) => isQuiet || progress(`${path}: ${text}`));
     }
+}
+
+/** Leaves out the contents that the bind's last upload has. */
+async function uploadSeed(
+  client: ApiClient,
+  seed: string,
+  path: string,
+  files: Manifest | undefined,
+  progress: Progress,
+): Promise<void> {
+  const content = new Map([[SEED_CONTENT, await sourceOf(path)]]);
+  // An earlier release has no such route. Whatever else is wrong with the last upload, a whole one does not need it.
+  const base = await client.get<{ items: string[] }>(`/v1/mounts/seeds/${seed}/base`).catch(() => undefined);
+  const known = new Set(base?.items);
+  const placeholderFor = (file: Packable): Packable | undefined => {
+    const { content: target = '', sizeBytes } = files?.get(file.path.slice(SEED_CONTENT.length + 1)) ?? {};
+    return known.has(target) && sizeBytes === file.sizeBytes ? { ...file, target, extents: [] } : undefined;
+  };
+  const uploadWhole = () => uploadAll(client, `seeds/${seed}`, content, progress);
+  if (known.size === 0) await uploadWhole();
+  else
+    await uploadAll(client, `seeds/${seed}/changes`, content, progress, false, { placeholderFor }).catch((error) =>
+      hasCode(error, 'not_found', 'unreachable') ? uploadWhole() : Promise.reject(error),
+    );
 }
 
 /** Uploads the files that the volume of an imported host path starts with, in place of those of an attempt that failed. */

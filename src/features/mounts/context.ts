@@ -1,6 +1,6 @@
 import type { ClusterState } from '../../core/state/types.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
-import type { BlobService } from '../../storage/blobs/types.ts';
+import type { BlobService, StoredSnapshot } from '../../storage/blobs/types.ts';
 import type { StackLookups } from '../backup/service.ts';
 import type { FeatureContext } from '../context.ts';
 
@@ -8,6 +8,8 @@ export type MountContext = Pick<PeerDriver, 'peer' | 'propose'> &
   Pick<FeatureContext, 'runtime' | 'clock' | 'log'> &
   StackLookups & {
     readonly blobs: BlobService;
+    /** The partial snapshots that are being read. No record keeps their chunks. */
+    readonly selections: Set<StoredSnapshot>;
     /** The removed tasks of a project whose data is kept. */
     readonly dataOwnersOf: (state: ClusterState, project: string) => readonly string[];
   };

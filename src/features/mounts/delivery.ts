@@ -22,6 +22,8 @@ const VolumeState = Type.Object({
   /** Releases up to 0.4.0 require this field. */
   conflicts: Type.Array(Type.Unknown()),
   last: Type.Optional(Delivery),
+  /** At this time, in ms, the mount held only the project's files. A later write gives a file a later ctime. */
+  unwrittenAt: Type.Optional(Type.Number()),
   /** The id of the last choice that was applied to this data. */
   choiceId: Type.Optional(DeliveryId),
   /** The deliveries that can be undone, newest first. */

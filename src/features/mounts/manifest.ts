@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { createReadStream } from 'node:fs';
+import { createReadStream, type Stats } from 'node:fs';
 import { lstat, readdir, readlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
@@ -43,7 +43,12 @@ async function fileContent(chunks: AsyncIterable<Uint8Array>): Promise<string> {
 /** Paths in a tree are printable (model/file-names.ts), since a name need not be UTF-8. */
 export const fileAt = (root: string, ...names: string[]): Buffer => bytesOfName(join(printableOf(root), ...names));
 
-export const directoryTree = (root: string, signal?: AbortSignal): Tree => ({
+/** `known` returns the content of a file that need not be read. */
+export const directoryTree = (
+  root: string,
+  signal?: AbortSignal,
+  known?: (path: string, stat: Stats) => string | undefined,
+): Tree => ({
   names: async (path) => (await readdir(fileAt(root, path), 'buffer')).map(printableOf).sort(),
   entry: async (relative, hashed) => {
     signal?.throwIfAborted();
@@ -54,10 +59,16 @@ export const directoryTree = (root: string, signal?: AbortSignal): Tree => ({
     if (stat.isDirectory()) return { content: DIRECTORY, mode, modifiedAt };
     if (stat.isSymbolicLink()) return { content: `link:${printableOf(await readlink(path, 'buffer'))}`, mode: 0 };
     if (!stat.isFile()) return undefined;
-    const content = hashed ? await fileContent(createReadStream(path, { signal })) : 'file:';
+    const content = hashed
+      ? (known?.(relative, stat) ?? (await fileContent(createReadStream(path, { signal }))))
+      : 'file:';
     return { content, mode, sizeBytes: stat.size, modifiedAt };
   },
 });
+
+/** Whether a file has the size and the time with which it was delivered. That time is a whole second, unlike that of a write. */
+export const looksDelivered = (entry: Entry | undefined, sizeBytes: number, modifiedAtMs: number): entry is Entry =>
+  entry?.sizeBytes === sizeBytes && entry.modifiedAt === modifiedAtMs / 1000 && entry.former === undefined;
 
 /** The entry at `path` and those below it, parents first. Does not follow links. */
 export async function* walk(tree: Tree, path: string, hashed: boolean): AsyncGenerator<[string, Entry]> {

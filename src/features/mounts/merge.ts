@@ -16,6 +16,8 @@ export interface Merge {
   readonly base: Manifest;
   readonly next: Manifest;
   readonly mount: Tree;
+  /** The same mount, which reads only files that may have been written. It never decides what is overwritten or deleted. */
+  readonly quickMount?: Tree;
   readonly choice: Choice;
   readonly writable: boolean;
   /** The files were restored, or their deletion was withheld before, so even a few are not deleted without consent. */
@@ -164,7 +166,8 @@ function predates(entry: Entry | undefined, delivered: Entry | undefined): boole
   return entry.modifiedAt < delivered.modifiedAt + (entry.content === delivered.former ? 1 : 0);
 }
 
-async function mayDelete({ base, next, mount, writable, keepsFiles }: Merge, deleted: FileList): Promise<boolean> {
+async function mayDelete(merge: Merge, deleted: FileList): Promise<boolean> {
+  const { base, next, mount, quickMount = mount, writable, keepsFiles } = merge;
   if (deleted.count === 0) return true;
   if (keepsFiles) return false;
   // Placeholders such as .gitkeep do not count.
@@ -178,7 +181,7 @@ async function mayDelete({ base, next, mount, writable, keepsFiles }: Merge, del
   if (!writable) return isFew || 2 * files(next).length > files(base).length || 4 * bytes(next) >= bytes(base);
   if (!isFew) return false;
   // What the application wrote may depend on files that it did not change, as in a database.
-  for await (const [path, found] of walk(mount, '', true))
+  for await (const [path, found] of walk(quickMount, '', true))
     if (!isFromProject(found, base.get(path)) && !isFromProject(found, next.get(path))) return false;
   return true;
 }

@@ -1,11 +1,9 @@
 import { createHash } from 'node:crypto';
 import { basename, dirname } from 'node:path';
-import { text } from 'node:stream/consumers';
 import { type Static, Type } from 'typebox';
 import { pacer } from '../../driver/pacer.ts';
-import { type BackupRecord, dataSetOf } from '../../model/backups.ts';
+import { type BackupRecord, type ChunkId, dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { parseJson } from '../../model/json.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { isReproducible, SEED_CONTENT } from '../../model/task-mounts.ts';
 import type { TreeFile } from '../../ports/data-trees.ts';
@@ -13,9 +11,9 @@ import type { ApiContext } from '../../services/api/context.ts';
 import type { MountContext } from './context.ts';
 import { Choice, choiceRecords, conflictRecords, liveRecords, newestSeed, Seed, Summary } from './core.ts';
 import { STATE_FILE, volumeStateOf } from './delivery.ts';
-import { DIRECTORY, Entries, readManifest, type Tree } from './manifest.ts';
+import { DIRECTORY, Entries, looksDelivered, readManifest, type Tree } from './manifest.ts';
 import { planMerge } from './merge.ts';
-import { SEED_PART } from './seeding.ts';
+import { checksumsOf, readJsonIn, SEED_PART, withPaths } from './seed-files.ts';
 import { locateVolumes, newestOf, partsIn } from './stored-volumes.ts';
 
 // Plans a delivery against the mount's newest backup or, without one, against the files that were uploaded last.
@@ -68,46 +66,56 @@ export async function previewDelivery(
   const isSaved = backup !== undefined && (await partsIn(ctx, backup, signal)).includes(part);
   const snapshot = isSaved ? backup : newestOf(ctx, uploaded ?? seed);
   if (snapshot === undefined) return {};
-  const { mount, stored, load } = await openSnapshot(ctx, snapshot, isSaved ? part : SEED_PART, signal);
-  const state = isSaved ? volumeStateOf(stored) : undefined;
+  const state = isSaved ? volumeStateOf(await readJsonIn(ctx, snapshot, `${part}/${STATE_FILE}`, signal)) : undefined;
   const presentSeed = holder?.seed ?? (state?.seed || uploaded) ?? seed;
   if (isSettled(presentSeed, holder?.isWithheld ?? state?.last?.withheld)) return {};
   const isUndone = !writable && order?.undoes !== undefined && order.seed === uploaded;
   const next = new Map(files);
-  const delivered = new Map(state?.delivered);
+  const delivered = new Map(state ? state.delivered : await checksumsOf(ctx, snapshot, signal));
+  const { mount, load } = await openSnapshot(ctx, snapshot, isSaved ? part : SEED_PART, signal);
   // Before a deletion, the plan also checks that the application has changed no other file.
   const comparesAll = choice === 'use-project' || [...delivered.keys()].some((path) => !next.has(path));
   const isCompared = (path: string): boolean =>
     next.has(path)
       ? comparesAll || next.get(path)?.content !== delivered.get(path)?.content
       : choice !== 'use-project' && delivered.has(path);
-  await load(state ? isCompared : () => true);
+  const isKept = (path: string): boolean =>
+    choice !== 'use-project' && next.get(path)?.content === delivered.get(path)?.content;
+  // The machine that delivers also looks at the change times, which a backup lacks.
+  const known = (path: string, { sizeBytes, modifiedAt }: TreeFile): string | undefined =>
+    !state || (isKept(path) && looksDelivered(delivered.get(path), sizeBytes, modifiedAt))
+      ? delivered.get(path)?.content
+      : undefined;
+  await load(state ? isCompared : () => true, known);
   const base = state ? delivered : await readManifest(mount, volume);
   const keepsFiles = isUndone || state?.last?.withheld === 'deletions';
   const { summary } = await planMerge({ base, next, mount, choice, writable, keepsFiles });
   return { change: { ...summary, presentSeed }, ...(liveRecords.get(ctx.peer.state(), volume) && { wasLive: true }) };
 }
 
-/** Opens one part of a snapshot as a tree, and reads its state file if it has one. */
+/** Opens one part of a snapshot as a tree. Its index must be on this machine. */
 async function openSnapshot(ctx: MountContext, backup: BackupRecord, part: string, signal: AbortSignal) {
-  const { root, holders, files: count, sizeBytes } = backup;
-  if (count > LIMIT.files || (sizeBytes > LIMIT.fetchedBytes && !holders.includes(ctx.peer.self)))
-    throw new TaskOrgError('refused', 'its data is too large to compare on this machine');
-  await ctx.blobs.get(backup, signal);
+  const { root, holders, files: count } = backup;
+  const tooLarge = new TaskOrgError('refused', 'its data is too large to compare on this machine');
+  if (count > LIMIT.files) throw tooLarge;
   const { trees } = ctx.blobs;
   const top = `${part}/${SEED_CONTENT}`;
   const files = new Map<string, TreeFile>();
-  let stored: unknown;
   for await (const batch of trees.list(root, signal))
     for (const file of batch)
       if (`${file.path}/`.startsWith(`${top}/`)) files.set(file.path.slice(top.length + 1), file);
-      else if (file.path === `${part}/${STATE_FILE}`)
-        stored = parseJson(await text(trees.read(root, file.path, signal)));
   const children = Map.groupBy([...files.keys()].filter(Boolean), (path) => dirname(path));
   const contents = new Map<string, string>();
-  async function read(paths: string[]): Promise<void> {
+  let readBytes = 0;
+  async function read(wanted: readonly TreeFile[]): Promise<void> {
+    readBytes += wanted.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
+    if (readBytes > LIMIT.fetchedBytes && !holders.includes(ctx.peer.self)) throw tooLarge;
+    const paths = wanted.map(({ path }) => path);
+    if (paths.length > 0) await withPaths(ctx, backup, paths, signal, (selection) => hashFiles(selection, paths));
+  }
+  async function hashFiles(selection: ChunkId, paths: string[]): Promise<void> {
     let [path, leftBytes, sum] = ['', 0, createHash('sha256')];
-    for await (const item of trees.walk(root, paths, signal)) {
+    for await (const item of trees.walk(selection, paths, signal)) {
       if ('path' in item) [path, leftBytes, sum] = [item.path, item.sizeBytes, createHash('sha256')];
       else [leftBytes, sum] = [leftBytes - item.length, sum.update(item)];
       if ('path' in item && item.kind === 'link') contents.set(path, `link:${item.target}`);
@@ -123,14 +131,23 @@ async function openSnapshot(ctx: MountContext, backup: BackupRecord, part: strin
       if (file === undefined || file.kind === 'other') return undefined;
       const { path, kind, mode, sizeBytes, modifiedAt } = file;
       if (kind === 'directory') return { content: DIRECTORY, mode };
-      if (hashed && !contents.has(path)) await read([path]);
+      if (hashed && !contents.has(path)) await read([file]);
       const content = contents.get(path) ?? 'file:';
       if (kind === 'link') return { content, mode: 0 };
       return { content, mode, sizeBytes, modifiedAt: Math.floor(modifiedAt / 1000) };
     },
   };
   /** Reads the wanted files and all links in one walk, since each walk scans the index. Call it before using `mount`. */
-  const load = (isWanted: (name: string) => boolean): Promise<void> =>
-    read([...files].flatMap(([name, { path, kind }]) => (kind === 'link' || isWanted(name) ? path : [])));
-  return { mount, stored, load };
+  async function load(
+    isWanted: (name: string) => boolean,
+    known: (name: string, file: TreeFile) => string | undefined,
+  ) {
+    const unknown = [...files].flatMap(([name, file]) => {
+      const content = known(name, file);
+      if (content !== undefined) contents.set(file.path, content);
+      return content === undefined && (file.kind === 'link' || (file.kind === 'file' && isWanted(name))) ? file : [];
+    });
+    await read(unknown);
+  }
+  return { mount, load };
 }

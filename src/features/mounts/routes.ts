@@ -11,7 +11,6 @@ import { bytesOf, fields, route, type Routes } from '../../services/api/openapi.
 import { itemsOf } from '../../services/api/schemas.ts';
 import { TAR_TYPE, whileWaited, withBody } from '../../services/api/streaming.ts';
 import { packFiles } from '../../services/archive/pack.ts';
-import { unpackEntries, whatIsAt } from '../../services/archive/unpack.ts';
 import { readTar, type TarEntry } from '../../services/archive/tar-reader.ts';
 import { commit } from '../../services/commit.ts';
 import { bindRoutes } from './bind-routes.ts';
@@ -21,10 +20,10 @@ import { seedPrefix } from './document.ts';
 import { DeployedTask, deployedTasks } from './grouping.ts';
 import { MAX_ENTRIES } from './manifest.ts';
 import { volumesWithData } from './project-data.ts';
-import { SEED_PART } from './seeding.ts';
+import { checksumsOf, SEED_PART } from './seed-files.ts';
+import { baseOf, storeSeed } from './seed-upload.ts';
 import { SHIPPED_LIMITS, SHIPPED_PREFIX } from './model.ts';
 import { arrangeVolumes, newestOf, replaceParts } from './stored-volumes.ts';
-import { EXACT } from './volume-routes.ts';
 
 const MAX_MOUNTS = 2048;
 const Name = Type.String({ pattern: NAME_PATTERN });
@@ -140,9 +139,10 @@ export function storeEmptySeed(ctx: MountContext, seed: string, signal: AbortSig
 }
 
 export function uploadRoutes(app: Routes, ctx: MountContext): void {
+  const params = Type.Object({ seed: Seed });
   app.get(
     '/mounts/seeds/:seed',
-    route('operator', 'Download the uploaded files of a relative bind', body, { params: Type.Object({ seed: Seed }) }),
+    route('operator', 'Download the uploaded files of a relative bind', body, { params }),
     async ({ params: { seed } }, reply) => {
       const [backup, signal] = [newestOf(ctx, seed), whileWaited(reply)];
       if (backup === undefined) throw new TaskOrgError('not_found', `the cluster does not have the files ${seed}`);
@@ -151,24 +151,28 @@ export function uploadRoutes(app: Routes, ctx: MountContext): void {
       return await reply.type(TAR_TYPE).send(packFiles(items, (name) => name.slice(SEED_PART.length + 1)));
     },
   );
-  app.put(
-    '/mounts/seeds/:seed',
-    route('operator', 'Upload the files of a relative bind', Type.Object({}), {
-      params: Type.Object({ seed: Seed }),
-      body,
-    }),
-    (request, reply) =>
-      withBody(request, TAR_TYPE, async (source) => {
-        const signal = whileWaited(reply);
-        const create = async (path: string): Promise<void> => {
-          await mkdir(path);
-          const entries = withinLimits(readTar(source), request.params.seed);
-          await unpackEntries(entries, path, { ...EXACT, top: SEED_CONTENT }, signal);
-          if ((await whatIsAt(path, [SEED_CONTENT])) === 'nothing')
-            throw new TaskOrgError('invalid_input', 'the archive is empty');
-        };
-        await replaceParts(ctx, request.params.seed, new Map([[SEED_PART, create]]), signal);
-        return {};
-      }),
+  app.get(
+    '/mounts/seeds/:seed/base',
+    route('operator', 'The contents that an upload of changes may leave out', itemsOf(Type.String()), { params }),
+    async ({ params: { seed } }, reply) => {
+      const base = baseOf(ctx, seed);
+      const files = (base && (await checksumsOf(ctx, base, whileWaited(reply)))) ?? [];
+      return { items: [...files.values()].flatMap(({ content, sizeBytes }) => (sizeBytes ? content : [])) };
+    },
   );
+  // Changes have a route of their own, because an earlier release would store their placeholders as zeros.
+  for (const [suffix, summary] of [
+    ['', 'Upload the files of a relative bind'],
+    ['/changes', 'Upload the files of a relative bind, with placeholders for known contents'],
+  ] as const)
+    app.put(
+      `/mounts/seeds/:seed${suffix}`,
+      route('operator', summary, Type.Object({}), { params, body }),
+      (request, reply) =>
+        withBody(request, TAR_TYPE, async (source) => {
+          const { seed } = request.params;
+          await storeSeed(ctx, seed, withinLimits(readTar(source), seed), suffix !== '', whileWaited(reply));
+          return {};
+        }),
+    );
 }

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { sameValue } from '../../core/state/stable.ts';
+import type { ChunkId } from '../../model/backups.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
@@ -11,14 +12,15 @@ import type { Runtime } from '../../ports/runtime.ts';
 import type { MountContext } from './context.ts';
 import { type Choice, CHOICES_VERSION, choiceRecords, conflictRecords, newestSeed, reportConflicts } from './core.ts';
 import { commitDelivery, openVolume, REPLACED, STAGING, type VolumeState } from './delivery.ts';
-import { directoryTree, readManifest } from './manifest.ts';
+import { directoryTree, looksDelivered, readManifest } from './manifest.ts';
 import { type MergePlan, planMerge, planReplacement } from './merge.ts';
+import { checksumsOf, SEED_PART, withPaths } from './seed-files.ts';
 import { newestOf } from './stored-volumes.ts';
 
 // Delivers project files into a replica's volumes, after its restore and before its start.
 
-/** The only part of a seed's snapshot. */
-export const SEED_PART = 'volume/files';
+/** The clock of file times lags the system's by less than this. */
+const FILE_CLOCK_LAG_MS = 20;
 /** A start waits no longer for its delivery to be recorded. */
 const REPORT_TIMEOUT_MS = 2_000;
 /** How long replaced files are kept, and for how many of the deliveries that needed no consent. */
@@ -76,7 +78,11 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
     const source = directoryTree(join(dir, from, SEED_CONTENT), signal);
     const plan = await planReplacement(mount, source, undone.paths, new Map(state.delivered));
     const replaced = state.replaced?.filter((one) => one !== undone || plan.summary.withheld) ?? [];
-    state = await deliver(ctx, target, { ...state, replaced }, plan, { id: order.id, choice: 'use-cluster', from });
+    state = await deliver(ctx, target, { ...state, replaced, unwrittenAt: 0 }, plan, {
+      id: order.id,
+      choice: 'use-cluster',
+      from,
+    });
   }
   const { id = randomBytes(6).toString('hex'), choice = 'merge' } = (order?.undoes ? undefined : order) ?? {};
   // A withheld delivery is tried again only on request, never because of a restart or a failover.
@@ -86,14 +92,20 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
     throw new TaskOrgError('not_found', `the project files ${seed} are not in the cluster`, {
       hint: 'run task-org compose up in the project directory',
     });
-  await ctx.blobs.get(snapshot, signal);
   const staging = join(dir, STAGING);
   await rm(staging, { recursive: true, force: true });
   await mkdir(staging);
-  await ctx.blobs.trees.restore(snapshot.root, [{ name: SEED_PART, path: staging }], signal);
+  const stage = (root: ChunkId) => ctx.blobs.trees.restore(root, [{ name: SEED_PART, path: staging }], signal);
+  const stageAll = () => ctx.blobs.get(snapshot, signal).then(() => stage(snapshot.root));
+  const checksums = await checksumsOf(ctx, snapshot, signal);
+  if (checksums === undefined) await stageAll();
+  const [base, { unwrittenAt = 0 }] = [new Map(state.delivered), state];
   const plan = await planMerge({
-    base: new Map(state.delivered),
-    next: await readManifest(directoryTree(join(staging, SEED_CONTENT), signal), seed),
+    base,
+    next: checksums ?? (await readManifest(directoryTree(join(staging, SEED_CONTENT), signal), seed)),
+    quickMount: directoryTree(join(dir, SEED_CONTENT), signal, (path, { size, mtimeMs, ctimeMs }) =>
+      ctimeMs < unwrittenAt && looksDelivered(base.get(path), size, mtimeMs) ? base.get(path)?.content : undefined,
+    ),
     mount,
     // A machine's read-only copy may be outdated, so only the preview can judge deletions from it.
     choice: writable || choice === 'use-project' ? choice : 'delete-files',
@@ -102,6 +114,13 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
     isAsRestored: writable && isRestored && order === undefined,
     isRollback: newestSeed(ctx.peer.state(), seed) !== seed,
   });
+  const { incoming } = plan.moves;
+  const paths = incoming.map((path) => join(SEED_PART, SEED_CONTENT, path));
+  const isWhole = incoming.includes('');
+  if (checksums && paths.length > 0) await (isWhole ? stageAll() : withPaths(ctx, snapshot, paths, signal, stage));
+  // A deletion that needed no consent has compared every file.
+  const isCompared = writable && choice === 'merge' && !plan.summary.withheld && plan.summary.deleted.count > 0;
+  if (isWhole || isCompared) state = { ...state, unwrittenAt: Date.now() - FILE_CLOCK_LAG_MS };
   state = await deliver(ctx, target, { ...state, seed }, plan, { id, choice, from: STAGING });
   await rm(staging, { recursive: true, force: true });
   return state;

@@ -5,7 +5,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { isShared } from '../../model/task-mounts.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
-import type { BlobService } from '../../storage/blobs/types.ts';
+import type { BlobService, StoredSnapshot } from '../../storage/blobs/types.ts';
 import type { MountContext } from './context.ts';
 import type { BackupService } from '../backup/service.ts';
 import type { FeatureContext } from '../context.ts';
@@ -15,7 +15,7 @@ import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts } from '
 import { buildTransfer, prefetchTransfer } from './transfer.ts';
 import { volumeRoutes } from './volume-routes.ts';
 
-export { SEED_PART } from './seeding.ts';
+export { SEED_PART } from './seed-files.ts';
 export { arrivals, liveHolder, type Move, planTransfer } from './transfer-plan.ts';
 
 type WithoutContext<F> = F extends (ctx: MountContext, ...args: infer A) => infer R ? (...args: A) => R : never;
@@ -51,7 +51,12 @@ export function createMountService(
   stacks: Pick<MountContext, 'dataOwnersOf' | 'isStackData' | 'movedVolumes'>,
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
 ): MountService {
-  const ctx: MountContext = { peer: driver.peer, propose: driver.propose, runtime, blobs, clock, log, ...stacks };
+  const [{ peer, propose }, selections] = [driver, new Set<StoredSnapshot>()];
+  const ctx: MountContext = { peer, propose, runtime, blobs, selections, clock, log, ...stacks };
+  blobs.register({
+    inUse: () => selections.size > 0,
+    snapshots: async () => ({ roots: [...selections].map(({ root }) => root), held: new Set() }),
+  });
   return {
     transfers: {
       arrange: arrangeVolumes.bind(null, ctx),

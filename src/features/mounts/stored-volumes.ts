@@ -36,7 +36,8 @@ export async function partsIn(
 ): Promise<readonly string[]> {
   if (backup === undefined) return [];
   return await ctx.blobs.trees.parts(backup.root, signal).catch(async () => {
-    await ctx.blobs.get(backup, signal);
+    const { root, holders } = backup;
+    await ctx.blobs.get({ chunks: [root], holders }, signal).catch(() => ctx.blobs.get(backup, signal));
     return await ctx.blobs.trees.parts(backup.root, signal);
   });
 }
@@ -57,15 +58,24 @@ export async function withRestored<T>(
 /** By a part, or a path in one: a function that creates it at the given path, or null to drop the part. */
 type Changes = ReadonlyMap<string, ((path: string) => Promise<void>) | null>;
 
+/** A snapshot with mostly the same content. Its holders get the new one. `paths` is as in `CaptureRequest.unchanged`. */
+type Similar = BackupRecord & { readonly paths: ReadonlyMap<string, string> };
+
 /** Stores the newest backup of `set` with the changes. Records nothing. */
-export async function stageParts(ctx: MountContext, set: DataSetId, changes: Changes, signal: AbortSignal) {
+export async function stageParts(
+  ctx: MountContext,
+  set: DataSetId,
+  changes: Changes,
+  signal: AbortSignal,
+  similar?: Similar,
+) {
   const before = newestBackup(ctx.peer.state().dataSets.get(set));
   const changed = [...changes.keys()].map((path) => path.split('/', 2).join('/'));
   // Process memory would not match the changed files.
   const names = [...new Set([...(await partsIn(ctx, before, signal)), ...changed])].filter(
     (name) => name !== 'memory' && changes.get(name) !== null,
   );
-  return await withRestored(ctx, before, signal, async (dir) => {
+  return await withRestored(ctx, names.every((name) => changes.has(name)) ? undefined : before, signal, async (dir) => {
     for (const [part, create] of changes) {
       const path = join(dir, part);
       // A container may have put a link in place of a directory in a part.
@@ -75,9 +85,9 @@ export async function stageParts(ctx: MountContext, set: DataSetId, changes: Cha
       await create?.(path);
     }
     const parts = names.map((part) => ({ name: part, path: join(dir, part) }));
-    const placement = { key: set, copies: DEFAULT_COPIES, previous: before?.holders };
+    const placement = { key: set, copies: DEFAULT_COPIES, previous: (similar ?? before)?.holders };
     const { root, files, sizeBytes, newBytes, holders } = await ctx.blobs.put(
-      { set: 'mounts', parts, previous: null },
+      { set: 'mounts', parts, previous: null, unchanged: similar },
       placement,
       signal,
     );
@@ -92,10 +102,11 @@ export async function replaceParts(
   name: string,
   changes: Changes,
   signal: AbortSignal,
+  similar?: Similar,
 ): Promise<void> {
   const set = dataSetOf(name, 0);
   await requireSaved(ctx.peer, set, signal);
-  const backup = await stageParts(ctx, set, changes, signal);
+  const backup = await stageParts(ctx, set, changes, signal, similar);
   await commit(ctx, `the data of ${name}`, storeSnapshot.create({ by: backup.source, at: backup.at }, { set, backup }));
 }
 

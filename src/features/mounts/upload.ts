@@ -1,7 +1,7 @@
 import { text } from 'node:stream/consumers';
 import type { ApiClient } from '../../client/api-client.ts';
 import { formatBytes } from '../../model/human-units.ts';
-import { type Packable, packFiles, readFiles } from '../../services/archive/pack.ts';
+import { type Packable, packFiles, type ReadOptions, readFiles } from '../../services/archive/pack.ts';
 import { whileUnused } from './host-files.ts';
 
 const PROGRESS_MS = 2_000;
@@ -18,6 +18,7 @@ export async function uploadAll(
   sources: ReadonlyMap<string, string | undefined>,
   progress: Progress,
   needsEngine = false,
+  options: ReadOptions = {},
 ): Promise<string> {
   let [sent, toldAt] = [0, performance.now()];
   const native = process.platform === 'linux' ? await import('../../storage/snapshots/tree.ts') : undefined;
@@ -26,7 +27,10 @@ export async function uploadAll(
     for (const [path, source] of sources) {
       if (source === undefined) yield { ...empty, path, kind: 'directory' };
       else
-        for await (const item of readFiles(source, path, { xattrsOf: native?.keptXattrsOf ?? (() => []) })) {
+        for await (const item of readFiles(source, path, {
+          ...options,
+          xattrsOf: native?.keptXattrsOf ?? (() => []),
+        })) {
           yield item;
           if (item instanceof Uint8Array) sent += item.length;
           if (performance.now() - toldAt < PROGRESS_MS) continue;

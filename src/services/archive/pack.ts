@@ -53,6 +53,8 @@ export interface ReadOptions {
   onSkipped?(path: string): void;
   /** With it, extended attributes and hard links are kept. It must not follow a link at `path`. */
   xattrsOf?(path: Buffer): readonly Xattr[];
+  /** Returns the entry to send without content in place of a file, which is then not read. */
+  placeholderFor?(file: Packable): Packable | undefined;
 }
 
 /** A file or directory of this machine and all below it, except pipes, sockets and devices. `name` is its name in the archive. */
@@ -96,7 +98,10 @@ async function* readEntries(
       const [size, hardLinkTo] = [Number(exactSize), linked.get(`${dev}:${ino}`)];
       if (hardLinkTo !== undefined) return yield { ...base, kind: 'file', sizeBytes: 0, hardLinkTo };
       if (options.xattrsOf && nlink > 1) linked.set(`${dev}:${ino}`, name);
-      yield { ...base, kind: 'file', sizeBytes: size };
+      const entry: Packable = { ...base, kind: 'file', sizeBytes: size };
+      const placeholder = options.placeholderFor?.(entry);
+      if (placeholder !== undefined) return yield placeholder;
+      yield entry;
       for (let at = 0; at < size; ) {
         const piece = new Uint8Array(Math.min(READ_BYTES, size - at));
         const { bytesRead } = await file.read(piece, 0, piece.length, at);

@@ -1,6 +1,6 @@
 import type { ChunkId, DataPart } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { bytesOfName } from '../../model/file-names.ts';
+import { bytesOfName, printable } from '../../model/file-names.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { Capture, CaptureRequest, ChunkChanges } from '../../ports/data-trees.ts';
 import type { ChangeTracker } from './change-tracker.ts';
@@ -13,6 +13,7 @@ import type { PartWatch } from './part-watch.ts';
 import { PausedReader } from './paused-reader.ts';
 import { readerOf } from './read-at.ts';
 import { chunksOf } from './reading.ts';
+import { unchangedContents } from './restore-cache.ts';
 import { removeSegments, type SegmentedCache, saveSegmentedCache } from './segmented-cache.ts';
 import { type FileStat, flushFilesystem, openFile, statAt, textOf, writeDirtyPages, xattrsOf } from './system-calls.ts';
 import { TrackedScan } from './tracked-scan.ts';
@@ -27,7 +28,7 @@ import {
   sameStat,
   OpenPath,
 } from './tree.ts';
-import { UNSCANNED, type Piece, TreeNode } from './tree-node.ts';
+import { UNSCANNED, pathOf, type Piece, TreeNode } from './tree-node.ts';
 
 // The steps of one capture, which capture.ts puts in order.
 
@@ -54,6 +55,7 @@ export interface CaptureJob {
   readonly previous: ChunkId | null;
   readonly paths?: readonly string[] | undefined;
   readonly stored?: CaptureRequest['stored'];
+  readonly unchanged?: CaptureRequest['unchanged'];
   readonly tracking?: CaptureRequest['tracking'];
   readonly listsChanges?: boolean | undefined;
   readonly cachePath: string;
@@ -107,6 +109,7 @@ export class CaptureRun {
   /** Entries that the pause checked; the others are checked after it. Undefined if it checked all. */
   #seen: ReadonlySet<TreeNode> | undefined;
   readonly #paths: ReadonlySet<string> | undefined;
+  readonly #unchanged: ReadonlyMap<string, TreeNode['content']>;
   #files = 0;
   #readMs = 0;
   #isFirst: boolean;
@@ -122,6 +125,7 @@ export class CaptureRun {
     this.#trackedScans = tracked?.parts.map((tree, i) => new TrackedScan(tree, tracker?.watches[i] as PartWatch)) ?? [];
     this.#job = job;
     this.#paths = job.paths && new Set(job.paths.map((path) => textOf(bytesOfName(path))));
+    this.#unchanged = unchangedContents(job, ctx.chunks);
     this.#contents = contents;
     this.#guard = guard;
     this.#paused = new PausedReader(contents, guard, job.stagingDir, cache.tagKey);
@@ -255,6 +259,8 @@ export class CaptureRun {
   }
 
   #contentNow(fd: number, node: TreeNode): TreeNode['content'] {
+    const unchanged = this.#unchanged.size > 0 && this.#unchanged.get(printable(pathOf(node)));
+    if (unchanged) return unchanged;
     const { size } = node.stat;
     const read = readerOf(fd);
     if (size <= PACKED_BYTES)

@@ -62,6 +62,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       previous: request.previous,
       paths: request.paths,
       stored: request.stored,
+      unchanged: request.unchanged,
       tracking: request.tracking,
       listsChanges: request.listsChanges,
       cachePath: cachePathOf(request.set),
@@ -209,6 +210,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       await Promise.all([reader.call('ready', undefined, NEVER), ...all]);
     },
     chunksOf: (root, signal, than) => reader.stream('chunksOf', { root, than }, signal),
+    select: (root, paths, signal) => reader.call('select', { root, path: paths }, signal),
     list: (root, signal) => reader.stream('list', root, signal),
     read: (root, path, signal) => reader.stream('read', { root, path }, signal),
     parts: (root, signal) => reader.call('partsOf', root, signal),

@@ -1,10 +1,12 @@
 import type { ChunkId, DataPart } from '../../model/backups.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { printable } from '../../model/file-names.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { CaptureJob } from './capture-run.ts';
 import { closing, closingFd } from './closing.ts';
 import { fileRowsOf } from './comparing.ts';
 import { PACKED_BYTES } from './contents.ts';
-import { type Entry, piecesOf, readRoot, targetOf } from './index-reader.ts';
+import { type Entry, firstPathOf, piecesOf, readRoot, targetOf } from './index-reader.ts';
 import type { LeafRows } from './index-writer.ts';
 import type { RestoreJob } from './restore.ts';
 import { mountIdentity } from './mount-identity.ts';
@@ -143,6 +145,26 @@ const isUntouched = (stat: FileStat, { mtime, mtimeNs, size }: Entry, touchedAt:
   // `touchedAt` is rounded down to a whole millisecond.
   stat.ctime * 1000 + Math.floor(stat.ctimeNs / 1e6) <= touchedAt &&
   isSettled(stat, Date.now());
+
+/** The contents of `CaptureRequest.unchanged`, by path. */
+export function unchangedContents({ unchanged }: CaptureJob, chunks: ChunkFiles): Map<string, FileContent> {
+  if (!unchanged?.paths.size) return new Map();
+  const stored = new Map<string, FileContent | undefined>();
+  for (const { entry, rows } of fileRowsOf(chunks, readRoot(chunks, unchanged.root).parts[0]))
+    if (entry.kind === 'same') stored.set(printable(entry.path), stored.get(printable(firstPathOf(entry))));
+    else if (entry.kind === 'file')
+      stored.set(
+        printable(entry.path),
+        contentOf(rows, (id) => chunks.exists(id)),
+      );
+  return new Map(
+    [...unchanged.paths].map(([path, former]) => {
+      const content = stored.get(former);
+      if (content === undefined) throw new TaskOrgError('not_found', `the content of ${former} is not on this machine`);
+      return [path, content];
+    }),
+  );
+}
 
 /** Undefined if one of the file's chunks is missing. */
 function contentOf(rows: readonly Entry[], hasChunk: (id: ChunkId) => boolean): FileContent | undefined {

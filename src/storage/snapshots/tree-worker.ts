@@ -28,6 +28,7 @@ import { fill, finish, type RestoredTree, type RestoreJob, prepare, restoreCost 
 import { BlockingLoader } from './blocking-loader.ts';
 import { recordRestored } from './restore-cache.ts';
 import { chunksOf, indexChunksOf, list, partsOf, read, walk } from './reading.ts';
+import { select } from './selection.ts';
 import { trimHeap } from './system-calls.ts';
 import { applyUpdate } from './update.ts';
 import { measureUpdate, planUpdate, type UpdateJob, type UpdatePlan, updateChunks } from './update-plan.ts';
@@ -146,6 +147,10 @@ export class TreeWorkerMethods {
 
   chunksOf({ root, than }: Compared): Generator<readonly ChunkId[], void, undefined> {
     return chunksOf(this.#chunks, root, than);
+  }
+
+  select({ root, path }: InTree<readonly string[]>): ChunkId {
+    return select(this.#chunks, root, path);
   }
 
   list(root: ChunkId): Generator<readonly TreeFile[], void, undefined> {

@@ -91,7 +91,8 @@ it('continues its backups when the removed volume is deleted by hand', async () 
 it('does not let another service start a removed volume empty', async () => {
   await backUpBoth();
   const { ctx } = await start('a', ['data']);
-  const mounts = { ...ctx, dataOwnersOf: () => [], isStackData: () => false, movedVolumes: () => [] };
+  const stacks = { dataOwnersOf: () => [], isStackData: () => false, movedVolumes: () => [] };
+  const mounts = { ...ctx, ...stacks, selections: new Set<never>() };
   const arrange = (task: string) => arrangeVolumes(mounts, 'shop', [{ task, volume: 'old', backedUp: true }], never);
   await expect(arrange('shop-web')).rejects.toThrow('has to move from db to shop-web');
   await expect(arrange('db')).resolves.toBeDefined();

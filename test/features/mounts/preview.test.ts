@@ -57,7 +57,8 @@ async function setUp(edit: (project: string) => void, write: (volume: string) =>
     },
   };
   const preview = async (choice: Choice, faults: Partial<DataTrees> = {}) => {
-    const ctx = { peer: { state: () => state }, blobs: { get: async () => {}, trees: { ...counted, ...faults } } };
+    const blobs = { get: async () => {}, trees: { ...counted, ...faults } };
+    const ctx = { peer: { state: () => state }, blobs, selections: new Set() };
     const request = { seed: 'new', writable: true, choice, files: [...next] };
     return (await previewDelivery(ctx as never, {} as never, { project: 'p', volume: 'v' }, request, never)).change;
   };

@@ -1,0 +1,53 @@
+import { text } from 'node:stream/consumers';
+import { Compile } from 'typebox/compile';
+import type { BackupRecord, ChunkId } from '../../model/backups.ts';
+import { parseJson } from '../../model/json.ts';
+import type { MountContext } from './context.ts';
+import { Entries, type Manifest } from './manifest.ts';
+
+// Reads single files of a seed or a backup, and fetches no others.
+
+/** The only part of a seed's snapshot. */
+export const SEED_PART = 'volume/files';
+/** The seed's manifest, beside its content. Shipped files and the uploads of releases up to 0.6.0 have none. */
+export const CHECKSUMS_FILE = 'checksums.json';
+const checker = Compile(Entries);
+
+/** Runs `work` with a local snapshot of only these paths. The whole index of `backup` is then on this machine too. */
+export async function withPaths<T>(
+  { blobs, selections }: MountContext,
+  { root, holders }: BackupRecord,
+  paths: readonly string[],
+  signal: AbortSignal,
+  work: (selection: ChunkId) => Promise<T>,
+): Promise<T> {
+  // Only the fetch of a whole snapshot also asks machines that are not its holders.
+  for await (const chunks of blobs.trees.indexChunksOf(root, signal))
+    await blobs.get({ chunks, holders }, signal).catch(() => blobs.get({ root, holders }, signal));
+  const selection = { root: await blobs.trees.select(root, paths, signal), holders };
+  selections.add(selection);
+  try {
+    await blobs.get(selection, signal);
+    return await work(selection.root);
+  } finally {
+    selections.delete(selection);
+  }
+}
+
+/** Undefined if the snapshot has no such file. */
+export const readJsonIn = (ctx: MountContext, backup: BackupRecord, path: string, signal: AbortSignal) =>
+  withPaths(ctx, backup, [path], signal, async (root): Promise<unknown> => {
+    for await (const files of ctx.blobs.trees.list(root, signal))
+      if (files.some((file) => file.path === path))
+        return parseJson(await text(ctx.blobs.trees.read(root, path, signal)));
+    return undefined;
+  });
+
+export async function checksumsOf(
+  ctx: MountContext,
+  seed: BackupRecord,
+  signal: AbortSignal,
+): Promise<Manifest | undefined> {
+  const stored = await readJsonIn(ctx, seed, `${SEED_PART}/${CHECKSUMS_FILE}`, signal);
+  return checker.Check(stored) ? new Map(stored) : undefined;
+}
