@@ -12,6 +12,7 @@ import { checker } from '../../../src/model/record-schemas.ts';
 import { misfits } from '../../../src/model/released/misfit.ts';
 import { version10 } from '../../../src/model/released/v10.ts';
 import { version11 } from '../../../src/model/released/v11.ts';
+import { version12 } from '../../../src/model/released/v12.ts';
 import { version8 } from '../../../src/model/released/v8.ts';
 import { version9 } from '../../../src/model/released/v9.ts';
 import { REPLICATION_VERSION } from '../../../src/model/task-replication.ts';
@@ -25,6 +26,7 @@ const FROZEN = [
   ['0.3.0', version9],
   ['0.4.0', version10],
   ['0.5.0', version11],
+  ['0.6.0', version12],
 ] as const;
 
 describe.skipIf(lacks('release')).each(FROZEN)('release %s', { timeout: 180_000 }, (release, frozen) => {
