@@ -38,7 +38,8 @@ import { benchOffsite, OFFSITE_PARTS } from './offsite.ts';
 import { benchNetwork } from './network.ts';
 import { benchTelemetry } from './telemetry.ts';
 import { benchTwoMachines } from './two-machines.ts';
-import { benchFiles } from './files.ts';
+import { benchFiles, FILES_PARTS } from './files.ts';
+import { benchLibrary } from './library.ts';
 
 /** Every measurement, by the name it is asked for. */
 export const BENCHES: ReadonlyMap<
@@ -242,7 +243,23 @@ export const BENCHES: ReadonlyMap<
   ['chain', { about: 'throughput and planning of a chain (against direct calls)', run: benchChain, trials: 3 }],
   ['strategy', { about: 'switch to a replacement after a power cut, and back', run: benchStrategy, trials: 3 }],
   ['telemetry', { about: 'CPU cost of telemetry (needs no hosts)', run: benchTelemetry, trials: 4 }],
-  ['files', { about: 'a folder of 100,000 files in a backup (needs no hosts)', run: benchFiles, trials: 5 }],
+  [
+    'files',
+    {
+      about: 'a folder of 100,000 files in a backup; downtime and traffic of putting one file back, at two sizes',
+      run: benchFiles,
+      trials: 5,
+      parts: FILES_PARTS,
+    },
+  ],
+  [
+    'library',
+    {
+      about: 'downtime and traffic of restores and updates of a photo library, at two sizes (against compose restart)',
+      run: benchLibrary,
+      trials: 3,
+    },
+  ],
   ['logs', { about: 'CPU cost of log copies at 1,000 lines a second', run: benchLogs, trials: 5 }],
   ['checks', { about: "CPU cost of a peer's checks of its machine", run: benchChecks, trials: 7 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],

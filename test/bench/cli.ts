@@ -15,7 +15,8 @@ ${[...BENCHES].map(([name, { about }]) => `  ${name.padEnd(16)} ${about}`).join(
   --only ours|reference     one side alone
   --parts A,B               of replication: ${BENCHES.get('replication')?.parts?.join(', ')} (default: all)
   --scale FACTOR            of the sizes and durations of a bench with parts, such as 0.1 for a first look (default: 1)
-  --size SIZE               of offsite: measure memory with this much data too, such as 10g; of big-volume and adopt: the large files
+  --size SIZE               of offsite: measure memory with this much data too, such as 10g; of big-volume and adopt: the large files;
+                            of library and files: the larger volume, beside one of a tenth of it
   --files N                 of big-volume and adopt: the number of small files
   --dir DIR                 the hosts' disks (default: ${DEFAULT_DIR})
   --prefix NAME             of the hosts; benches side by side need different ones, and subnets (default: ${DEFAULT_PREFIX})
@@ -57,8 +58,8 @@ async function main(argv: readonly string[]): Promise<number> {
   const sizeBytes = values.size === undefined ? null : parseBytes(values.size);
   if (sizeBytes === undefined) throw new Error(`--size is a size such as 10g, not '${values.size}'`);
   const writesFiles = positionals.includes('big-volume') || positionals.includes('adopt');
-  if (sizeBytes !== null && !positionals.includes('offsite') && !writesFiles)
-    throw new Error('only offsite, big-volume and adopt take --size');
+  if (sizeBytes !== null && !writesFiles && !['offsite', 'library', 'files'].some((name) => positionals.includes(name)))
+    throw new Error('only offsite, big-volume, adopt, library and files take --size');
   if (values.files !== undefined && !(writesFiles && /^\d{1,7}$/.test(values.files)))
     throw new Error('--files is a number, and only big-volume and adopt take it');
   for (const name of positionals) {

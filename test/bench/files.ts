@@ -1,13 +1,29 @@
 import { readProcStat } from '../../src/adapters/process/proc-fs.ts';
 import { TaskOrgClient } from '../../src/entry/index.ts';
 import type { Entries } from '../../src/features/files/schemas.ts';
+import { measureFileRestore } from './files-restore.ts';
+import type { PartReport } from './replication-cluster.ts';
 import type { BenchReport } from './report.ts';
 import type { BenchContext } from './rig.ts';
 
 const FILES = 100_000;
+const PARTS = { list: measureListing, restore: measureFileRestore };
+export const FILES_PARTS = Object.keys(PARTS);
+
+export async function benchFiles(context: BenchContext): Promise<BenchReport> {
+  const reports: PartReport[] = [];
+  for (const [name, measure] of Object.entries(PARTS))
+    if (context.parts?.includes(name) ?? true) reports.push(await measure(context));
+  return {
+    name: 'files',
+    setting: reports.flatMap(({ setting }) => setting),
+    series: reports.flatMap(({ series }) => series),
+    comparisons: reports.flatMap(({ comparisons }) => comparisons),
+  };
+}
 
 /** One large folder, read through a peer that holds none of its backups, beside `ls -l` in the task itself. */
-export async function benchFiles({ trials }: Pick<BenchContext, 'trials'>): Promise<BenchReport> {
+async function measureListing({ trials }: BenchContext): Promise<PartReport> {
   const { sleeper, TestCluster } = await import('../fixtures/cluster.ts');
   const { PATIENT } = await import('../fixtures/environment.ts');
   const cluster = new TestCluster(PATIENT);
@@ -66,7 +82,6 @@ export async function benchFiles({ trials }: Pick<BenchContext, 'trials'>): Prom
     await cluster.dispose();
   }
   return {
-    name: 'files',
     setting: [`three peers on loopback, and a folder of ${FILES} small files`],
     series: [
       ...[...times].map(([metric, samples]) => ({

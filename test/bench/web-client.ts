@@ -49,3 +49,15 @@ export async function timeServedAgain(
     client.kill('SIGKILL');
   }
 }
+
+/** Prints the time of each good answer. No request waits for an earlier one. */
+const STEADY_CLIENT = `
+const options = () => ({ agent: false, signal: AbortSignal.timeout(2000) });
+const print = (response) => response.on('error', () => {}).resume().statusCode === 200 && console.log(Date.now());
+setInterval(() => require('node:http').get(process.argv[1], options(), print).on('error', () => {}), 100);`;
+
+/** Asks for `url` ten times a second until `host` goes down. The result lists the times of the answers so far, in epoch ms. */
+export async function recordAnswers(lab: HostLab, host: number, url: string): Promise<() => number[]> {
+  const { logFile } = await lab.spawn(host, 'steady-client', [process.execPath, '-e', STEADY_CLIENT, url]);
+  return () => readFileSync(logFile, 'utf8').split('\n').slice(0, -1).map(Number);
+}
