@@ -2,7 +2,7 @@ import type { ChunkId, DataPart } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { printable } from '../../model/file-names.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { CaptureJob } from './capture-run.ts';
+import type { CaptureRequest } from '../../ports/data-trees.ts';
 import { closing, closingFd } from './closing.ts';
 import { fileRowsOf } from './comparing.ts';
 import { PACKED_BYTES } from './contents.ts';
@@ -37,7 +37,7 @@ interface RestoreCache {
   }[];
 }
 
-type KnownJob = Pick<CaptureJob, 'previous' | 'cachePath' | 'parts'>;
+type KnownJob = Pick<CaptureRequest, 'previous' | 'parts'> & { readonly cachePath: string };
 
 /** Call after a restore, before anything writes to the restored files. */
 export function recordRestored(path: string, job: Pick<RestoreJob, 'root' | 'parts'>, touchedAt: number): void {
@@ -147,7 +147,10 @@ const isUntouched = (stat: FileStat, { mtime, mtimeNs, size }: Entry, touchedAt:
   isSettled(stat, Date.now());
 
 /** The contents of `CaptureRequest.unchanged`, by path. */
-export function unchangedContents({ unchanged }: CaptureJob, chunks: ChunkFiles): Map<string, FileContent> {
+export function unchangedContents(
+  { unchanged }: Pick<CaptureRequest, 'unchanged'>,
+  chunks: ChunkFiles,
+): Map<string, FileContent> {
   if (!unchanged?.paths.size) return new Map();
   const stored = new Map<string, FileContent | undefined>();
   for (const { entry, rows } of fileRowsOf(chunks, readRoot(chunks, unchanged.root).parts[0]))
