@@ -24,6 +24,7 @@ const HOSTS = [1, 2, 3];
 const PREFIX = 'torestore';
 const WAIT_MS = 240_000;
 const PROGRAM = [process.execPath, resolve(import.meta.dirname, '../fixtures/two-states.ts')];
+const LAST_WRITES = 'written under generation ID, when ID had taken its place';
 const APPLYING = 'between the commit and the start';
 
 const otherThan = (state: State): State => (state === 'A' ? 'B' : 'A');
@@ -111,11 +112,16 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))(`power cuts during restores, se
     expected.judged = all.length;
   }
 
-  /** Removes all branches, since their number is limited. Returns their reasons, without the ids that those quote. */
+  /**
+   * Removes the branches, since their number is limited. Returns their reasons, without the ids and numbers that those quote. A state's
+   * own backup becomes a branch if it is still the newest at a restore, and is needed again.
+   */
   async function takeBranches(): Promise<string[]> {
-    const found = (await backups()).filter(({ kind }) => kind === 'branch');
+    const found = (await backups()).filter(
+      ({ kind, id }) => kind === 'branch' && !Object.values(backupOf).includes(id),
+    );
     for (const { id } of found) await taskOrg('backup', 'rm', 'library', id, '--yes');
-    return found.map(({ reason }) => reason.replaceAll(/\b[a-z0-9]{12,}\b/g, 'ID'));
+    return found.map(({ reason }) => reason.replaceAll(/\b([a-z0-9]{12,}|\d+\.\d+)\b/g, 'ID'));
   }
 
   /** Starts the command, and watches for its commit and for the task's next start. */
@@ -236,7 +242,9 @@ describe.skipIf(lacks('soak', 'lab', 'volumes'))(`power cuts during restores, se
     }
     await untilInSync();
     judgeStarts();
-    expect(await takeBranches()).toEqual(isRestored ? [reasonOfRestore] : []);
+    // If the primary died before its last backup, the other copy makes a branch of the last writes before it restores.
+    const orLastWrites = cutsPrimary && isEarly ? [[LAST_WRITES], [reasonOfRestore, LAST_WRITES]] : [];
+    expect(await takeBranches()).toBeOneOf(isRestored ? [[reasonOfRestore], ...orLastWrites] : [[]]);
   });
 
   it('keeps the last writes, and makes no branch of a copy that is left over', { timeout: 600_000 }, async () => {
