@@ -42,7 +42,7 @@ export async function untilStartedOnData(
         throw new TaskOrgError('runtime_failed', `${set} cannot get its data on ${slot.node}: ${slot.error}`, {
           hint: `the machine keeps trying; task-org why ${name} shows its attempts`,
         });
-      if (slot.error !== shown && slot.error !== '') onProgress(`${set}: ${slot.error}`);
+      if (slot.error !== shown && slot.error !== '' && slot.state !== 'pending') onProgress(`${set}: ${slot.error}`);
       shown = slot.error;
       if (kind === 'filling' || kind === 'fill-failed') activeAt = Date.now();
       else if (slot.state === 'failed' || Date.now() - activeAt >= IDLE_MS) {

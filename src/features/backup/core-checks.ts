@@ -67,3 +67,22 @@ export const releaseHolds = defineCommand({
     return OK;
   },
 });
+
+/** A manual backup becomes a branch if it is the newest when another is chosen. This makes it an ordinary manual backup again. */
+export const unbranchBackup = defineCommand({
+  name: 'backup.unbranch',
+  since: 13,
+  schema: Closed({ set: DataSetIdSchema, root: ChunkIdSchema }),
+  apply: (change, { set, root }) => {
+    const known = change.state.dataSets.get(set);
+    const branch = known?.branches.find((one) => one.root === root && one.pinned);
+    if (!known?.backups.length || branch === undefined) return refused('not_found', `${set} has no such branch`);
+    const { index: _index, reason: _reason, ...backup } = branch;
+    // The last one is the newest, whatever its time.
+    const place = known.backups.findIndex((one, i) => one.at > backup.at || i === known.backups.length - 1);
+    const branches = known.branches.filter((one) => one !== branch);
+    putDataSet(change, { ...known, backups: known.backups.toSpliced(place, 0, backup), branches });
+    addEvent(change, 'backup.dropped', set, `branch ${root} of ${set} discarded; it stays as a manual backup`);
+    return OK;
+  },
+});

@@ -10,7 +10,7 @@ import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { holdBackup, recordLiveCheck, releaseHolds } from './core-checks.ts';
+import { holdBackup, recordLiveCheck, releaseHolds, unbranchBackup } from './core-checks.ts';
 import { extendHandOver } from './core-hand-over.ts';
 import { importBackups } from './core-import.ts';
 import { chooseBackups } from './core-stack.ts';
@@ -98,6 +98,7 @@ export const backupCore: FeatureCore = {
     recordLiveCheck,
     holdBackup,
     releaseHolds,
+    unbranchBackup,
     recordRestore,
     recordSaved,
     chooseBackups,

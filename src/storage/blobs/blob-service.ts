@@ -20,7 +20,7 @@ export function createBlobService(deps: BlobDeps): BlobService {
   const get: BlobService['get'] = async (blob, signal, onBytes) => {
     if ('chunks' in blob) {
       // Unlike `trees`, the readers of plain chunks do not fetch damaged ones again.
-      await setDamagedAside(store, blob.chunks, signal);
+      if (!blob.isUnchecked) await setDamagedAside(store, blob.chunks, signal);
       return await exchange.fetch(blob.chunks, reachable(blob.holders), signal, onBytes);
     }
     const holders = reachable(blob.holders);

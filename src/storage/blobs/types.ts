@@ -58,7 +58,8 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<C
 
 type Holders = { readonly holders: readonly NodeId[] };
 export type StoredSnapshot = Holders & { readonly root: ChunkId };
-type StoredBlob = StoredSnapshot | (Holders & { readonly chunks: readonly ChunkId[] });
+/** `isUnchecked`: the chunks that are here already are not read, because their reader finds damage itself and asks again. */
+type StoredBlob = StoredSnapshot | (Holders & { readonly chunks: readonly ChunkId[]; readonly isUnchecked?: boolean });
 
 export interface Placement {
   /** Ranks the machines, so that successive versions of the same data go to the same ones. */

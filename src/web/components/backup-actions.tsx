@@ -41,10 +41,13 @@ export function BackupActions({ backup: { set, id, at, kind, pinned, newest }, o
         <Action
           label="Discard"
           done={isBranch ? 'Branch discarded' : 'Backup discarded'}
-          run={() => call('DELETE', v1`/volumes/${set}/backups/${id}`).then(onDone)}
+          run={() => call('DELETE', v1`/volumes/${set}/backups/${id}?keepManual=true`).then(onDone)}
         >
           <p>
-            Delete the {kind} of {dateTime(at)}? The present data stays. What only this {kind} has cannot be recovered.
+            Delete the {kind} of {dateTime(at)}? The present data stays.{' '}
+            {isBranch && pinned
+              ? 'So does the manual backup with this data.'
+              : `What only this ${kind} has cannot be recovered.`}
           </p>
         </Action>
       )}

@@ -13,6 +13,7 @@ import { chunkFilesOf } from '../../fixtures/data-machines.ts';
 import { liveFor } from '../../fixtures/mortal.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { bytesOf } from '../../fixtures/random-trees.ts';
+import { rot } from '../../fixtures/rot.ts';
 import { describeTree, never } from '../../fixtures/trees.ts';
 
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
@@ -126,6 +127,18 @@ test('the files stay as they are while the chosen backup is out of reach', async
   await expect(cluster.restore(ctx)).rejects.toMatchObject({ code: 'not_found' });
   expect(tree()).toEqual(newer.tree);
   cluster.machines.down.clear();
+  await cluster.restore(ctx);
+  expect([tree(), identityOf('library')]).toEqual([older.tree, library]);
+});
+
+test('a chunk that is damaged on this machine is fetched again', async () => {
+  await finalBackup();
+  const library = identityOf('library');
+  for (const { path } of chunkFilesOf({ dir: join(cluster.machines.dir, 'a') }))
+    if (fs.statSync(path).size > 20_000) rot(path, 50);
+  await restartAgent();
+  choose(older.root);
+  assign();
   await cluster.restore(ctx);
   expect([tree(), identityOf('library')]).toEqual([older.tree, library]);
 });

@@ -149,7 +149,10 @@ async function captureAt(
   const isFolder = async (at: string): Promise<boolean> => at === part || (await lookUp(at))?.kind === 'directory';
   const isThere = await isFolder(path);
   const folder = isThere ? path : posix.dirname(path);
-  if (!(await isFolder(folder))) throw new TaskOrgError('refused', `${folder} is no directory in the backup`);
+  if (!(await isFolder(folder)))
+    throw new TaskOrgError('refused', `${folder} is no directory in the backup`, {
+      hint: "that is the task's present data; copy into a directory that it has, or copy the whole directory",
+    });
   const into = isThere && !contents ? path : posix.dirname(path);
   const write = async (dir: string): Promise<void> => {
     const onDisk = (at: string): Buffer => Buffer.concat([Buffer.from(`${dir}/`), bytesOfName(at)]);

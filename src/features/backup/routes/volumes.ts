@@ -25,7 +25,7 @@ import {
   viewDrill,
   viewVolume,
 } from '../../../services/api/views-data.ts';
-import { releaseHolds } from '../core-checks.ts';
+import { releaseHolds, unbranchBackup } from '../core-checks.ts';
 import { backUpSlot } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
@@ -220,10 +220,14 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
     '/volumes/:volume/backups/:backup',
     route('operator', 'Discard a backup or branch', ChangeView, {
       params: Type.Object({ ...VolumeParam.properties, backup: BackupId }),
+      querystring: Type.Object({ keepManual: flag('a branch that was taken as a manual backup stays as that') }),
     }),
     async (request) => {
       const slot = findSlot(peer, request.params.volume);
-      const { root } = findBackup(slot, request.params.backup);
+      const backup = findBackup(slot, request.params.backup);
+      const { root } = backup;
+      if (request.query.keepManual && backup.pinned && 'reason' in backup)
+        return await proposeCommand(ctx, 'discard', unbranchBackup, { set: slot.id, root });
       return await proposeOrThrow(ctx, 'discard', { type: 'backup.drop', set: slot.id, roots: [root], all: false });
     },
   );

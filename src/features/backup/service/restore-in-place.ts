@@ -70,7 +70,7 @@ export function fetchDifference(
   const holders = holdersOf(ctx, difference);
   return withIndexes(ctx, difference, signal, async () => {
     for await (const chunks of ctx.trees.updateChunks(difference.from, difference.root, signal))
-      await ctx.blobs.get({ chunks, holders }, signal);
+      await ctx.blobs.get({ chunks, holders, isUnchecked: true }, signal);
   });
 }
 
@@ -138,7 +138,8 @@ export async function restoreInPlace(
   const report = (writtenBytes: number, totalBytes: number): void => {
     if (clock.mono() - reportedAt < PROGRESS_MS) return;
     reportedAt = clock.mono();
-    onProgress(`restoring its data, ${formatBytes(writtenBytes)} of ${formatBytes(totalBytes)}`);
+    const amount = totalBytes > 0 ? `, ${formatBytes(writtenBytes)} of ${formatBytes(totalBytes)}` : '';
+    onProgress(`restoring its data${amount}`);
   };
 
   async function update(from: ChunkId, root: ChunkId, isResumed: boolean): Promise<void> {

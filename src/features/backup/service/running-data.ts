@@ -41,7 +41,7 @@ export async function withRunningPart<T>(
     if (first === undefined || task?.desired !== 'running' || slot?.state.kind !== 'assigned') return false;
     const own = peer.replicas().find((one) => one.taskId === first.task.id && one.slot === slot.slot);
     const isSame = sameGeneration(slot.generation, first.slot.generation) && slot.state.node === peer.self;
-    return isSame && own?.state === 'running' && own.cause?.kind !== 'frozen';
+    return isSame && own?.state === 'running';
   };
   // Changes below a mounted overlay have undefined results, which rules out a container's layer.
   if (!runs() || !/^(work$|volume\/)/.test(name)) return undefined;

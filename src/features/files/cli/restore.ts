@@ -49,9 +49,8 @@ async function show(place: Place, plan: RestorePlan): Promise<void> {
 
 /** Asks, restores, and returns once the tasks run on the data. */
 async function carryOut(place: Place, text: string, plan: RestorePlan, request: Request, flags: Flags): Promise<void> {
-  // Any warning but the one about a database says that the plan may be incomplete.
-  const isCertain = plan.warnings.length === Number(splitsDatabase(plan));
-  if (flags.dryRun || (!changesAnything(plan) && isCertain)) return;
+  // A plan without changes has a warning only if it may be incomplete.
+  if (flags.dryRun || (!changesAnything(plan) && plan.warnings.length === 0)) return;
   await confirm('Go on?', flags.yes);
   note('Restoring...');
   const done = await post(place, request);

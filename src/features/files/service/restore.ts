@@ -63,7 +63,7 @@ export async function restorePath(
     .map(({ spec }) => spec.name);
   const isPresent = !changesAnything(plan) && unsaved.length === 0;
   const planned = { set, ...plan, restarts, nested, databases, warnings: [...unsaved, ...mixed] };
-  if (isPresent) return planned;
+  if (isPresent) return { ...planned, warnings: [] };
   if (request.dryRun) return { ...planned, cost: await costOfPath(ctx, set, plan) };
   const change = { ...query, root: await snapshots.call('extract', [source], query, signal) };
   const target = { set, ...(await graftOntoNewest(ctx, slot, [change], signal)) };

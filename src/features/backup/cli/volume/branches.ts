@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../../../model/errors.ts';
 import type { TreeChange } from '../../../../ports/data-trees.ts';
 import { clientAction, examples, formatOption, listOptions } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
-import { bytes, type ListOptions, print, printList } from '../../../../terminal/output.ts';
+import { bytes, type ListOptions, note, print, printList } from '../../../../terminal/output.ts';
 import { backupColumns, listBackups } from '../backup/ls.ts';
 import { restoreFrom } from '../backup/restore.ts';
 
@@ -63,8 +63,14 @@ export function branchCommands(volume: Command): void {
   clientAction(discard, async (client, task: string, ids: string[], options: { yes?: boolean }) => {
     await confirm(`Discard ${ids.length === 1 ? ids[0] : `${ids.length} states`} of ${task} permanently?`, options.yes);
     for (const id of ids) {
-      await client.json('DELETE', `/v1/volumes/${encodeURIComponent(task)}/backups/${encodeURIComponent(id)}`);
+      await client.json(
+        'DELETE',
+        `/v1/volumes/${encodeURIComponent(task)}/backups/${encodeURIComponent(id)}?keepManual=true`,
+      );
       print(id);
     }
+    const { items } = await listBackups(client, task).catch(() => ({ items: [] }));
+    for (const id of ids.filter((one) => items.some((kept) => kept.pinned && kept.id.endsWith(one))))
+      note(`${id} stays as a manual backup, until task-org backup rm ${task} ${id}`);
   });
 }
