@@ -40,6 +40,8 @@ export interface DataReplacement {
   readonly sets: readonly DataSetId[];
   /** The new data, as far as it is known while the tasks run. It is fetched beforehand, and refused if it does not fit. */
   readonly targets?: readonly RestoreTarget[];
+  /** The tasks serve no clients, so the work before the stop counts as downtime. */
+  readonly isDown?: boolean;
   /** Whether the new data is built from the present data. Writes that cannot be saved are then an error, and else a warning. */
   readonly readsData: boolean;
   /**
@@ -108,6 +110,7 @@ export async function replaceData(ctx: ApiContext, replacement: DataReplacement)
         ctx,
         set,
         targets.find((one) => one.set === set),
+        replacement.isDown,
       );
     for (const wave of stop) {
       if (id === undefined) await desire(wave, 'stopped');

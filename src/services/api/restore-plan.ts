@@ -173,17 +173,19 @@ function doesNotFit(
 
 /**
  * Stores a running slot's changes, so that its last backup has little left to do while it is down. With a target, it then fetches the
- * difference to the slot's machine. Throws refused if the target does not fit or cannot be read.
+ * difference to the slot's machine. Throws refused if the target does not fit or cannot be read. If the slot `isDown` for its
+ * clients already, its changes are left to the last backup, because a second one would only add to the downtime.
  */
 export async function prepareRestore(
   ctx: ApiContext,
   set: DataSetId,
   target: RestoreTarget | undefined,
+  isDown = false,
 ): Promise<void> {
   const { peer } = ctx.driver;
   const owner = ownerOf(peer.state(), set);
   if (owner?.task.spec.backup === undefined || !clusterSupports(peer.state(), IN_PLACE_VERSION)) return;
-  const backupError = await storeChanges(ctx, set, owner, LIMITS.dataWorkMs);
+  const backupError = isDown ? '' : await storeChanges(ctx, set, owner, LIMITS.dataWorkMs);
   if (target === undefined) return;
   const way = await wayOf(ctx, set, owner, backupError);
   const shortage = await shortageOf(ctx, target, owner, way).catch((cause: unknown) => {

@@ -1,9 +1,11 @@
 import { execFileSync } from 'node:child_process';
 import { hash } from 'node:crypto';
+import { once } from 'node:events';
 import * as fs from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { replacements } from '../../../src/core/state/replacements.ts';
 import { BackgroundGate, LIGHT_BYTES } from '../../../src/features/backup/service/background-gate.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
@@ -193,6 +195,38 @@ it('a test restore gives way to a failover, and records nothing', async () => {
   const { interrupted } = gate;
   await failOver();
   expect(interrupted.aborted).toBe(true);
+});
+
+it('a test restore gives way to a restore or update of its task', async () => {
+  fs.truncateSync(at('a', 'sparse'), 1024);
+  await append();
+  const open = new Map();
+  vi.spyOn(replacements, 'all').mockImplementation(() => open);
+  const replace = () => open.set('e'.repeat(32), { start: [cluster.records.task.id] });
+  const restore = vi.fn(async (_root: unknown, _parts: unknown, signal: AbortSignal) => {
+    replace();
+    await once(signal, 'abort');
+    throw signal.reason;
+  });
+  const trees = Object.create(holder.trees, {
+    restore: { value: restore },
+    parts: { value: holder.trees.parts.bind(holder.trees) },
+  });
+  const soon = (_due: MonoMs, run: () => void) => {
+    const timer = setTimeout(run, 10);
+    return () => clearTimeout(timer);
+  };
+  const attempt = async (context: BackupContext) => {
+    const trials = createTrials({ ...context, clock: { ...context.clock, at: soon } }, never);
+    trials.begin();
+    await trials.done;
+    return cluster.records.latest.dataSets.get(SET)?.verified?.error;
+  };
+  expect(await attempt({ ...holder, trees })).toBeUndefined();
+  expect(await attempt({ ...holder, trees })).toBeUndefined();
+  expect(restore).toHaveBeenCalledOnce();
+  open.clear();
+  expect(await attempt(holder)).toBe('');
 });
 
 describe('a large standby', () => {

@@ -160,6 +160,11 @@ describe('the check before the stop', () => {
     await expect(prepareRestore(contextFor(facts), SET, TARGET)).rejects.toMatchObject(refusal);
   });
 
+  test('takes no backup of a task that is down for its clients, and still checks the space', async () => {
+    await expect(prepareRestore(contextFor({ backupError: full }), SET, TARGET, true)).resolves.toBeUndefined();
+    await expect(prepareRestore(contextFor({ disks: { n2: 49 } }), SET, TARGET, true)).rejects.toThrow(/disk of n2/);
+  });
+
   test('expects a downtime that follows what is written', async () => {
     const [inPlace, anew] = [
       await restoreCost(contextFor({}), SET, TARGET.root),

@@ -1,8 +1,11 @@
 import { nextTrial } from '../../../core/backup/trials.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { replacementOf } from '../../../core/state/replacements.ts';
 import { type BackupRecord, type DataSetRecord, newestBackup, type VerifiedRestore } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { isThere } from '../../../services/api/task-data.ts';
+import { startRounds } from '../../../services/rounds.ts';
 import { unlessPostponed, untilInterrupted } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 
@@ -14,6 +17,7 @@ export const LOCAL_FAILURES = new Set(['disk_full', 'aborted', 'busy', 'unreacha
 const MAX_AUTOMATIC_BYTES = 8 * 1024 ** 3;
 /** After a trial, wait this many times its duration. */
 const IDLE_FACTOR = 20;
+const REPLACEMENT_POLL_MS = 500;
 
 /**
  * Restores the newest backup, compares the files with the snapshot and records the result. Throws if the trial could
@@ -81,13 +85,22 @@ export function createTrials(
   let idleUntil = 0;
   let running: Promise<void> | undefined;
 
+  /** The task of a restore or update is down until the holders have stored its last backup and sent the difference. */
+  function isBeingReplaced({ id }: DataSetRecord): boolean {
+    const owner = ownerOf(peer.state(), id);
+    return owner !== undefined && replacementOf(peer.state(), owner.task.id) !== undefined;
+  }
+
   async function next(): Promise<void> {
     // A standby shortens a failover, so it goes first.
     await ctx.reuse.background?.done;
     const set = nextTrial(peer.state(), peer.self, isThere(peer), clock.wall(), MAX_AUTOMATIC_BYTES);
-    if (set === undefined) return;
+    if (set === undefined || isBeingReplaced(set)) return;
     const begun = clock.mono();
-    const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+    const replaced = new AbortController();
+    const check = async (): Promise<void> => (isBeingReplaced(set) ? replaced.abort() : undefined);
+    const checks = startRounds({ clock, pauseMs: REPLACEMENT_POLL_MS }, check, () => {});
+    const signal = AbortSignal.any([closing, replaced.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
     try {
       const { availableBytes } = await ctx.blobs.usage(signal);
       const sizeBytes = newestBackup(set)?.sizeBytes ?? 0;
@@ -98,6 +111,7 @@ export function createTrials(
     } catch (error) {
       if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'trial restore postponed');
     } finally {
+      await checks.stop();
       idleUntil = clock.mono() + IDLE_FACTOR * (clock.mono() - begun);
     }
   }

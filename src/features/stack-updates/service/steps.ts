@@ -259,6 +259,7 @@ export async function rollBack(work: Work): Promise<string | undefined> {
     stop: stopWavesKeepingEnded(tasks),
     sets: backups.map(({ set }) => set),
     targets: backups,
+    isDown: update.applied.served === undefined,
     readsData: false,
     stage: () => [commandOf(work, { action: 'revert' })],
   });
