@@ -14,7 +14,7 @@ export interface OpenSnapshot {
   readonly reader: SnapshotReader;
 }
 
-interface Versions {
+export interface Versions {
   readonly items: Version[];
   readonly warnings: string[];
 }
