@@ -212,8 +212,8 @@ it('a test restore gives way to a restore or update of its task', async () => {
     restore: { value: restore },
     parts: { value: holder.trees.parts.bind(holder.trees) },
   });
-  const soon = (_due: MonoMs, run: () => void) => {
-    const timer = setTimeout(run, 10);
+  const soon = (due: MonoMs, run: (now: MonoMs) => void) => {
+    const timer = setTimeout(() => run(due), 10);
     return () => clearTimeout(timer);
   };
   const attempt = async (context: BackupContext) => {
