@@ -30,6 +30,7 @@ export function readBackup(
   return {
     everyMs: value.every === undefined ? everyMs : (parseDurationMs(value.every) ?? 0),
     copies: value.copies ?? DEFAULT_BACKUP.copies,
+    ...(value.history === undefined || value.history === 'cluster' ? {} : { history: value.history }),
     ...readKeep(value.keep, issues),
     ...(value.powerCutWait === undefined ? {} : { powerCutWaitMs: parseDurationMs(value.powerCutWait) ?? 0 }),
     before: readHook(value.before, 'backup.before', issues),

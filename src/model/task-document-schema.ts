@@ -166,6 +166,13 @@ const BackupDoc = Type.Union(
       {
         every: Type.Optional(Duration(500, 86_400_000, 'From one backup to the next; 10s by default.')),
         copies: Type.Optional(Whole(1, 7, 'Machines that hold it besides the one it runs on; 2 by default.')),
+        history: Type.Optional(
+          Type.Union([Type.Literal('cluster'), Type.Literal('one-machine'), Type.Literal('offsite')], {
+            description:
+              'Where the backups of a replicated volume are stored: cluster (the default), one-machine, or offsite, which takes no space in the cluster.',
+            expected: 'cluster, one-machine or offsite',
+          }),
+        ),
         keep: Type.Optional(KeepDoc),
         powerCutWait: Type.Optional(
           Duration(
@@ -192,7 +199,7 @@ const BackupDoc = Type.Union(
   {
     description:
       'Backups to other machines, restored at a failover: volumes, the work directory of a process, and optionally the writable layer. On by default with volumes.',
-    expected: 'off, an interval from 500ms to 1d such as 10s, or {every, copies, keep, before, after, what}',
+    expected: 'off, an interval from 500ms to 1d such as 10s, or {every, copies, history, keep, before, after, what}',
   },
 );
 

@@ -110,12 +110,17 @@ export const HealthCheck = Closed({
 /** Words of `backup.what`. `layer`: what a container changed in its own file system. `memory`: what runs in it. */
 export const BACKED_UP = ['volumes', 'layer', 'memory'] as const;
 
+/** Words of `backup.history`: where the backups of a task with a replicated volume are stored. */
+export const HISTORIES = ['cluster', 'one-machine', 'offsite'] as const;
+
 /** How a slot's data is kept elsewhere: its declared volumes, of a process task the work directory too, and what `what` adds. */
 export const BackupPolicy = Closed({
   /** From the end of one backup to the next. */
   everyMs: Int(500, 86_400_000),
   /** Machines besides the one that runs the replica. */
   copies: Int(1, 7),
+  /** Less than `copies` asks for. Absent: `cluster`. */
+  history: Type.Optional(Type.Union([Type.Literal('one-machine'), Type.Literal('offsite')])),
   /** Backups kept, the newest ones. */
   keep: Int(1, LIMITS.backupsPerSet),
   /** Older backups kept in addition. Absent: none. */

@@ -1,8 +1,8 @@
-import { Argument, type Command } from 'commander';
+import { Argument, type Command, Option } from 'commander';
 import { LIMITS } from '../../../../model/limits.ts';
 import { TIER_NAMES } from '../../../../model/retention.ts';
 import { quoteWord } from '../../../../model/shell-words.ts';
-import type { BackupPolicy } from '../../../../model/task-spec.ts';
+import { type BackupPolicy, HISTORIES } from '../../../../model/task-spec.ts';
 import type { TaskDetail } from '../../../../services/api/schemas.ts';
 import { clientAction, examples, whole } from '../../../../terminal/command.ts';
 import { type KeepOption, keepOption } from '../../../../terminal/keep-option.ts';
@@ -11,6 +11,7 @@ import { print } from '../../../../terminal/output.ts';
 interface Flags {
   readonly every?: string;
   readonly copies?: number;
+  readonly history?: string;
   readonly keep?: KeepOption;
   readonly powerCutWait?: string;
   readonly before?: string;
@@ -18,10 +19,11 @@ interface Flags {
   readonly what?: string;
 }
 
-function describe({ everyMs, copies, keep, tiers, powerCutWaitMs, before, after, what }: BackupPolicy): string {
+function describe(policy: BackupPolicy): string {
+  const { everyMs, copies, history, keep, tiers, powerCutWaitMs, before, after, what } = policy;
   const words = [
     `every ${everyMs / 1000} s`,
-    `copies ${copies}`,
+    history === undefined ? `copies ${copies}` : `history ${history}`,
     `keep ${keep}`,
     ...TIER_NAMES.flatMap((name) => (tiers?.[name] ? [`${name} ${tiers[name]}`] : [])),
     ...(powerCutWaitMs === undefined ? [] : [`power-cut wait ${powerCutWaitMs / 1000} s`]),
@@ -39,6 +41,9 @@ export function policyCommand(backup: Command): void {
     .addArgument(new Argument('[off]', 'stop taking backups; existing ones are kept').choices(['off']))
     .option('--every <duration>', 'from the end of one backup to the start of the next, 500ms to 1d')
     .option('--copies <n>', 'machines that hold them besides the one it runs on', whole(1, 7))
+    .addOption(
+      new Option('--history <where>', 'where the backups of a replicated volume are stored').choices(HISTORIES),
+    )
     .option(
       '--keep <n|tiers>',
       'only the newest n, tiered (the default), or e.g. last=5,minutely=10,hourly=24,daily=7,weekly=4',
@@ -69,12 +74,13 @@ export function policyCommand(backup: Command): void {
       client,
       task: string,
       off: string | undefined,
-      { every, copies, keep, powerCutWait, before, after, what }: Flags,
+      { every, copies, history, keep, powerCutWait, before, after, what }: Flags,
     ) => {
       const path = `/v1/tasks/${encodeURIComponent(task)}`;
       const asked = Object.entries({
         every,
         copies,
+        history,
         keep,
         powerCutWait,
         before,
