@@ -6,6 +6,8 @@ export interface DiskSpace {
   readonly blocks: number;
   /** Without the blocks that only root may use, because containers often run as other users. */
   readonly bavail: number;
+  /** Including those. */
+  readonly bfree?: number;
   /** 0 where inodes are allocated on demand. */
   readonly files: number;
   readonly ffree: number;

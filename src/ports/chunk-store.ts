@@ -5,7 +5,7 @@ import type { DirectChunks } from './direct-chunks.ts';
 export interface ChunkStore extends DirectChunks {
   /**
    * Reports which chunks are stored, and pins those against collection for `leaseMs`, even across a crash. A longer backup must
-   * ask again before the lease ends. At most LIMITS.chunkIdsPerCall ids.
+   * ask again before the lease ends. With 0 they are not pinned, and only their grace period begins anew. At most LIMITS.chunkIdsPerCall ids.
    */
   has(ids: readonly ChunkId[], leaseMs: number, signal: AbortSignal): Promise<readonly boolean[]>;
   /**
@@ -18,6 +18,11 @@ export interface ChunkStore extends DirectChunks {
   flush(signal: AbortSignal): Promise<void>;
   /** Verified stored forms in order, undefined if missing. Stops once `maxBytes` is reached; ask again for the rest. */
   raw(ids: readonly ChunkId[], maxBytes: number, signal: AbortSignal): Promise<StoredForms>;
+  /**
+   * Lets other machines fetch these chunks from memory while `work` runs. They are not stored, and `has` does not report them. The
+   * buffers are transferred.
+   */
+  serveFromMemory<T>(chunks: readonly StoredBytes[], signal: AbortSignal, work: () => Promise<T>): Promise<T>;
   usage(signal: AbortSignal): Promise<ChunkUsage>;
   /** Verifies about `maxBytes` of chunks, continuing from `after` (null: the start). The caller sets the pace. */
   scrub(after: string | null, maxBytes: number, signal: AbortSignal): Promise<Scrubbed>;

@@ -1,5 +1,6 @@
 import type { LiveFindings } from '../model/backup-checks.ts';
 import type { ChunkId, DataPart, DataSize } from '../model/backups.ts';
+import type { StoredBytes } from './chunk-store.ts';
 
 /**
  * Captures directory trees into the chunk store and restores them, on worker threads. A snapshot's root chunk and the index
@@ -144,6 +145,8 @@ export interface LiveRequest {
   /** The share of the content that is read, from 0 to 1. */
   readonly contentShare: number;
   readonly bytesPerSecond?: number;
+  /** For a snapshot of which only the index is here. It gives the stored form of a chunk that no hash shows to be equal. */
+  readonly fetch?: (id: ChunkId) => Promise<Uint8Array>;
 }
 
 /** In ms, by two kernel clocks: the one that file times come from, and the monotonic one that all threads share. */
@@ -239,17 +242,22 @@ export interface CaptureRequest {
    * goes on collecting events. Only for data that its writer cannot reach by another name.
    */
   readonly tracking?: 'use' | 'keep' | undefined;
-  /** Asks for `Capture.changes`. */
-  readonly listsChanges?: boolean | undefined;
+  /**
+   * Receives every chunk that the capture makes, and this machine stores only the index. The receiver must have the chunks of
+   * `previous` already; nothing here checks that. With `previous: null` it gets all chunks.
+   */
+  readonly send?: SendChunks | undefined;
+  /**
+   * After reading for this long, or longer if the scan was slow, the capture may end with a checkpoint (`Capture.unreadBytes`).
+   * It does so only between files.
+   */
+  readonly stepMs?: number | undefined;
   /** Undefined for data that nothing writes. After `maxMs` the replica is resumed by force and the capture fails with `busy`. */
   readonly freeze?: { pause(): Promise<void>; resume(): Promise<void>; readonly maxMs: number };
 }
 
-/** The chunks of a snapshot that the earlier snapshot `since` may lack. */
-export interface ChunkChanges {
-  readonly since: ChunkId;
-  readonly chunks: readonly ChunkId[];
-}
+/** Called for one batch at a time. The callee owns the buffers. */
+export type SendChunks = (batch: readonly StoredBytes[]) => Promise<void>;
 
 export interface Capture {
   readonly root: ChunkId;
@@ -262,8 +270,11 @@ export interface Capture {
   /** Stored size of the chunks that were new to this store. */
   readonly newBytes: number;
   readonly newChunks: number;
-  /** Absent unless requested, and if there are very many. */
-  readonly changes?: ChunkChanges | undefined;
+  /**
+   * Set if this is only a checkpoint: it lacks files, shows no one instant, and must never become a backup. A capture that has it
+   * as `previous` reads the rest. `sizeBytes` is the size of all the data, including this.
+   */
+  readonly unreadBytes?: number;
   /** Only the tracked changes were examined. */
   readonly isTracked?: boolean;
   /** The longest pause; 0 when nothing was written meanwhile, so that none was needed. */

@@ -2,6 +2,14 @@ import type { ChunkId, DataSetId } from '../model/backups.ts';
 import type { NodeId, WallMs } from '../model/ids.ts';
 import type { FreeSpace, RestoreNeeds, RestoreQuestion } from '../model/restore-needs.ts';
 
+/** Of a backup that takes long. */
+export interface BackupProgress {
+  readonly doneBytes: number;
+  readonly totalBytes: number;
+  /** All files are read, and `doneBytes` counts the compressed bytes that a holder has got. */
+  readonly isSending?: boolean;
+}
+
 export interface LastBackup {
   /** Everything written before this time is in the newest backup. Null until the first backup run. */
   readonly at: WallMs | null;
@@ -9,6 +17,7 @@ export interface LastBackup {
   readonly error: string;
   /** No replica runs, and the newest backup has everything that the last one wrote. */
   readonly isFinal?: boolean;
+  readonly progress?: BackupProgress | undefined;
   /** The holders that could take over: the time in ms to make their standby usable, or null if they have none. */
   readonly standbys?: ReadonlyMap<NodeId, number | null>;
 }

@@ -17,6 +17,11 @@ export interface StoreCandidate {
   readonly zone: string | undefined;
 }
 
+/** From this records version on, large backups are sent under a lease, and only to machines with room for them. */
+export const LEASES_VERSION = 13;
+/** Below this size, a further whole backup or a question about every chunk costs too little to matter. */
+export const isLargeData = (sizeBytes: number): boolean => sizeBytes >= 128 * 1024 * 1024;
+
 /** Extra weight of a current holder. A rival needs a quarter more free space than usual to replace it. */
 const HOLDER_BONUS = 1.25;
 

@@ -100,6 +100,7 @@ export async function createBackupService(
     }),
     unconfirmed: new UnconfirmedBackups(),
     trials: new Map(),
+    progress: new Map(),
     standbyBytes: deps.settings.data.standbyBytes,
     disk: { keepFreeBytes: deps.settings.data.keepFreeBytes, statfs },
     clock,

@@ -1,5 +1,5 @@
 import { Type } from 'typebox';
-import { takeChunks } from '../../storage/transfer/chunk-exchange.ts';
+import { takeChunks } from '../../storage/transfer/chunk-streams.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { blocksOf } from '../../ports/images.ts';
 import { currentPins, ImagePins } from '../../model/image-pin.ts';

@@ -2,6 +2,7 @@ import { replicationProblems, summarizeReplication, taskLosesNothing, worstRepli
 import { describeCopies } from '../../services/api/copies-text.ts';
 import { describeRecovery } from '../../services/api/outage-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
+import { formatBytes } from '../../model/human-units.ts';
 import { shortId } from '../../model/terminal-text.ts';
 import { replicaCauseOf } from '../../model/released/causes.ts';
 
@@ -16,6 +17,9 @@ export interface DataRisk {
   /** It needs attention, but no write is in danger. */
   readonly isSafe: boolean;
 }
+
+/** A later backup is shown while it has this much left, so that one of a busy database does not come and go. */
+const LONG_BACKUP_BYTES = 1024 ** 3;
 
 /** The API calls a frozen or recovering replica running, because its processes exist. */
 export function briefState(task: TaskView): string {
@@ -61,16 +65,31 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
       return risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`);
   }
   if (data === null) return undefined;
-  // From here on, a replicated volume is in sync, and does not depend on its backup.
+  // From here on, a replicated volume is in sync, and its failover does not depend on its backup.
   const isReplicated = worst !== undefined;
   const ofBackup = (label: string, problem: string, next: string): DataRisk => risk(label, problem, next, isReplicated);
   const failedCheck = data.verifiedError || data.comparedError;
   const copies = describeCopies(data.copies, data.copiesWanted, '/');
   if (failedCheck)
     return ofBackup('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `backup verify ${name}`);
-  if (data.error) return ofBackup('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`);
+  if (data.error && !data.progress)
+    return risk('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`, isReplicated && data.recoveryPointAt !== null);
+  const { progress } = data;
+  const done =
+    progress &&
+    `${formatBytes(progress.doneBytes)} of ${formatBytes(progress.totalBytes)} ${progress.isSending ? 'sent' : 'read'}`;
+  const percent = progress && Math.min(99, Math.floor((100 * progress.doneBytes) / Math.max(1, progress.totalBytes)));
+  // Replication copies a mistake at once, so a volume without a backup is at risk even while it is in sync.
   if (data.recoveryPointAt === null)
-    return isReplicated ? undefined : risk('NO BACKUP YET', 'no other machine has a backup yet', `backup ls ${name}`);
+    return done
+      ? risk(`FIRST BACKUP ${percent}%`, `its first backup is running: ${done}`, `backup ls ${name}`)
+      : risk(
+          'NO BACKUP YET',
+          isReplicated ? 'its first backup is not complete yet' : 'no other machine has a backup yet',
+          `backup ls ${name}`,
+        );
+  if (progress && progress.totalBytes - progress.doneBytes >= LONG_BACKUP_BYTES)
+    return ofBackup(`BACKUP ${percent}%`, `a long backup is running: ${done}`, `backup ls ${name}`);
   if (data.held?.[0]) return risk('BACKUP HELD', `a backup is held: ${data.held[0].reason}`, `backup ls ${name}`);
   if (data.drilledError)
     return ofBackup('DRILL FAILED', `its last drill failed: ${data.drilledError}`, `drill ${name}`);

@@ -21,6 +21,18 @@ export const TaskDataView = Type.Object({
       description: 'it does not run, and its last machine confirms that the backup has all that it wrote',
     }),
   ),
+  progress: Type.Optional(
+    Type.Object(
+      {
+        doneBytes: Type.Number(),
+        totalBytes: Type.Number(),
+        isSending: Type.Optional(
+          Type.Boolean({ description: 'all is read; `doneBytes` counts compressed bytes sent' }),
+        ),
+      },
+      { description: 'of a backup that is running and takes long' },
+    ),
+  ),
   copies: Type.Number({
     description: 'machines in reach that hold the newest backup, besides the one that runs the task',
   }),

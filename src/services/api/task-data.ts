@@ -1,12 +1,11 @@
 import {
-  copiesHeld,
-  DEFAULT_COPIES,
   expectedRecoveryMs,
   lastStartUp,
   leaseWaitMs,
   recoveryMs,
   runsOn,
 } from '../../core/backup/recovery-estimate.ts';
+import { copiesOf } from '../../core/backup/whole-backups.ts';
 import type { WhatIfView } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { dataSetLocation } from '../../core/state/data-location.ts';
@@ -20,7 +19,6 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { LastBackup } from '../../ports/task-backups.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
-import { copiesExpected } from '../../core/state/tie-breaker.ts';
 
 // What would survive if a slot's machine died now, from the records and the latest reports of the machines that run replicas.
 
@@ -77,10 +75,12 @@ export function viewSlotData(
   return {
     recoveryPointAt,
     ...(look?.isFinal && { final: true }),
-    copies: newest === undefined ? 0 : copiesHeld(newest, isThere(peer), known ? runsOn(peer.state(), known) : null),
-    copiesWanted: copiesExpected(
-      peer.state(),
-      task === undefined || (known && task.spec.group) ? DEFAULT_COPIES : (task.spec.backup?.copies ?? 0),
+    ...(look?.progress && { progress: look.progress }),
+    ...copiesOf(
+      { state: peer.state(), facts: peer.facts(), isAlive: isThere(peer) },
+      newest,
+      task === undefined || (known && task.spec.group) ? undefined : (task.spec.backup ?? { copies: 0 }),
+      known ? runsOn(peer.state(), known) : null,
     ),
     verifiedAt: known?.verified?.at ?? null,
     verifiedError: known?.verified?.error ?? '',
@@ -120,11 +120,13 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
     const all = views.map(of);
     return all.includes(null) ? null : pick(...(all as number[]));
   };
+  const progress = views.find((v) => v.progress)?.progress;
   return {
     recoveryPointAt: worst((v) => v.recoveryPointAt, Math.min),
     ...(views.every((v) => v.final) && { final: true }),
+    ...(progress && { progress }),
     copies: Math.min(...views.map((v) => v.copies)),
-    copiesWanted: copiesExpected(peer.state(), task.spec.backup.copies),
+    copiesWanted: Math.max(...views.map((v) => v.copiesWanted)),
     verifiedAt: worst((v) => v.verifiedAt, Math.min),
     verifiedError: views.map((v) => v.verifiedError).find((e) => e !== '') ?? '',
     ...checksOf(

@@ -1,5 +1,6 @@
 import { needOfTasks } from '../../model/needs.ts';
-import { copiesHeld, DEFAULT_COPIES, runsOn } from '../../core/backup/recovery-estimate.ts';
+import { runsOn } from '../../core/backup/recovery-estimate.ts';
+import { copiesOf } from '../../core/backup/whole-backups.ts';
 import { pinnedData, type WhatIf } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { dataSetsOf } from '../../core/state/apply-data.ts';
@@ -25,7 +26,6 @@ import { isPartOf } from './find-task.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
 import { dataOwner, findTask, named, nodeName } from './views.ts';
-import { copiesExpected } from '../../core/state/tie-breaker.ts';
 
 // Backups, branches and data sets as people and programs see them, and found by what they type.
 
@@ -108,10 +108,10 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
   if (set === undefined) return [];
   const { taskName } = partsOfDataSet(id);
   const runner = runsOn(peer.state(), set);
-  const copiesWanted = copiesExpected(peer.state(), task?.spec.backup?.copies ?? DEFAULT_COPIES);
+  const cluster = { state: peer.state(), facts: peer.facts(), isAlive: isThere(peer) };
   const all = [...set.backups.toReversed(), ...set.branches.toReversed()];
   const view = (b: BackupRecord | BranchRecord): BackupView => {
-    const copies = copiesHeld(b, isThere(peer), runner);
+    const { copies, copiesWanted } = copiesOf(cluster, b, task?.spec.backup, runner);
     return {
       id: b.root,
       set: id,

@@ -26,7 +26,7 @@ async function* liveChunks(
   for (const user of users) if (user.chunks) yield user.chunks();
   for (const user of users) {
     if (!user.snapshots) continue;
-    const { roots, held } = await user.snapshots();
+    const { roots, held, indexes = [] } = await user.snapshots();
     // Consecutive snapshots share most of their chunks, so only the difference from the previous one is listed.
     let previous: ChunkId | undefined;
     for (const root of roots) {
@@ -38,5 +38,11 @@ async function* liveChunks(
         if (toTaskOrgError(error).code !== 'not_found' || held.has(root)) throw error;
       }
     }
+    for (const root of indexes)
+      try {
+        yield* trees.indexChunksOf(root, signal);
+      } catch (error) {
+        if (toTaskOrgError(error).code !== 'not_found') throw error;
+      }
   }
 }

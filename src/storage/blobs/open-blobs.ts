@@ -65,8 +65,9 @@ export async function openBlobs(
     return { options, remove: () => rm(parent, { recursive: true, force: true }) };
   }
 
+  const leasesFile = join(dir, 'leases.json');
   const streamCapture = streamCaptureWith(dataKeys);
-  const service = createBlobService({ ...deps, store, trees, exchange, scratchDir, streamCapture });
+  const service = createBlobService({ ...deps, store, trees, exchange, scratchDir, leasesFile, streamCapture });
   const imports = createSnapshotImports(chunkOptions);
   service.register(imports);
   const paths = new SnapshotPaths(service, chunkOptions);

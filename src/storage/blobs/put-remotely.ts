@@ -1,22 +1,16 @@
 import { StartSlots } from '../../adapters/docker/start-slots.ts';
 import { holdersFor, storeCandidates } from '../../core/backup/holders.ts';
-import { peerName } from '../../core/state/peer-name.ts';
-import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
-import { LIMITS } from '../../model/limits.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
-import { PIN_MS, slices } from '../transfer/chunk-exchange.ts';
-import { notStored } from './replicate.ts';
+import { ChunkSender } from './chunk-sender.ts';
 import type { BlobDeps, BlobService } from './types.ts';
 
-/** A machine that takes longer for one batch is dropped, so that it does not hold up the others. */
-const BATCH_TIMEOUT_MS = 60_000;
 /** Each has a thread, and about 32 MiB of chunks in memory. */
 const MAX_CONCURRENT = 2;
 
 export function createPutRemotely(deps: BlobDeps): BlobService['putRemotely'] {
-  const { peer, exchange, clock, log, streamCapture } = deps;
+  const { peer, streamCapture } = deps;
   if (streamCapture === undefined) return undefined;
 
   const slots = new StartSlots(MAX_CONCURRENT);
@@ -34,42 +28,20 @@ export function createPutRemotely(deps: BlobDeps): BlobService['putRemotely'] {
       ({ freeBytes }) => freeBytes >= minFreeBytes,
     );
     const tried = new Set<NodeId>([peer.self]);
-    let failure = new TaskOrgError('disk_full', 'neither this machine nor any other can store the backup', {
+    let failure: unknown = new TaskOrgError('disk_full', 'neither this machine nor any other can store the backup', {
       retryable: true,
       hint: 'task-org node ls shows their condition',
     });
 
     /** Every chunk passes once, so a machine that fails midway cannot be replaced without starting again. */
     const sendTo = async (holders: Set<NodeId>) => {
-      const sent: ChunkId[] = [];
-      let pinnedAt = clock.mono();
-
-      async function push(ids: readonly ChunkId[], batch: readonly StoredBytes[]): Promise<void> {
+      const sender = new ChunkSender(deps, key, holders, signal);
+      async function send(batch: readonly StoredBytes[]): Promise<void> {
         const byId = new Map(batch.map(({ id, stored }) => [id, stored as Uint8Array<ArrayBuffer>]));
-        const source = { raw: async (wanted: readonly ChunkId[]) => wanted.map((id) => byId.get(id)) };
-        const bounded = AbortSignal.any([signal, AbortSignal.timeout(BATCH_TIMEOUT_MS)]);
-        const pushTo = (to: NodeId): Promise<unknown> =>
-          exchange.push(ids, to, bounded, source).catch((error: unknown) => {
-            holders.delete(to);
-            failure = notStored(peerName(peer.state(), to), error);
-            if (!signal.aborted) log.warn({ key, to, error: String(error) }, 'a machine did not store its copy');
-          });
-        await Promise.all([...holders].map(pushTo));
-        if (holders.size === 0) throw failure;
+        await sender.send([...byId.keys()], { raw: async (wanted) => wanted.map((id) => byId.get(id)) });
         onProgress?.();
         for (const listener of queued) listener();
       }
-
-      async function send(batch: readonly StoredBytes[]): Promise<void> {
-        const ids = [...new Set(batch.map(({ id }) => id))];
-        await push(ids, batch);
-        sent.push(...ids);
-        if (clock.mono() - pinnedAt < PIN_MS / 3) return;
-        // Asking for the chunks again renews their pins, and fails if one is gone.
-        pinnedAt = clock.mono();
-        for (const some of slices(sent, LIMITS.chunkIdsPerCall)) await push(some, []);
-      }
-
       return { ...(await streamCapture(parts, send, signal)), holders: [...holders] };
     };
 
@@ -82,6 +54,7 @@ export function createPutRemotely(deps: BlobDeps): BlobService['putRemotely'] {
         return await sendTo(holders);
       } catch (error) {
         if (signal.aborted || holders.size > 0) throw error;
+        failure = error;
       }
     }
   };

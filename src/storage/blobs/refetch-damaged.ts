@@ -8,7 +8,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { ChunkStore } from '../../ports/chunk-store.ts';
 import type { DataTrees } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
-import { readStored } from '../transfer/chunk-exchange.ts';
+import { readStored } from '../transfer/chunk-streams.ts';
 
 // Reading a chunk that is damaged on this disk sets it aside. The reader then fetches it from another machine and continues.
 
@@ -19,6 +19,7 @@ interface Deps {
   readonly trees: DataTrees;
   /** Fetches the missing chunks of a snapshot from its holders. */
   readonly fetch: (root: ChunkId, signal: AbortSignal) => Promise<unknown>;
+  readonly fetchIndex: Deps['fetch'];
   readonly log: Log;
 }
 
@@ -52,12 +53,18 @@ export async function withRefetch<T>(
  */
 export function refetchingTrees(deps: Deps): DataTrees {
   const { trees } = deps;
+  const indexOnly = { ...deps, fetch: deps.fetchIndex };
 
-  const retrying = <T>(root: ChunkId, signal: AbortSignal, work: () => Promise<T>): Promise<T> =>
-    retry(work, { beforeRetry: (error, tries) => refetch(deps, [root], error, tries, signal) });
+  const retrying = <T>(root: ChunkId, signal: AbortSignal, work: () => Promise<T>, via = deps): Promise<T> =>
+    retry(work, { beforeRetry: (error, tries) => refetch(via, [root], error, tries, signal) });
 
   /** A snapshot yields the same items each time, so those that were delivered are skipped. */
-  async function* resuming<T>(roots: readonly ChunkId[], signal: AbortSignal, open: () => AsyncIterable<T>) {
+  async function* resuming<T>(
+    roots: readonly ChunkId[],
+    signal: AbortSignal,
+    open: () => AsyncIterable<T>,
+    via = deps,
+  ) {
     for (let tries = 1, delivered = 0; ; tries++)
       try {
         let seen = 0;
@@ -68,17 +75,18 @@ export function refetchingTrees(deps: Deps): DataTrees {
         }
         return;
       } catch (error) {
-        await refetch(deps, roots, error, tries, signal);
+        await refetch(via, roots, error, tries, signal);
       }
   }
 
   const refetching: Partial<DataTrees> = {
-    list: (root, signal) => resuming([root], signal, () => trees.list(root, signal)),
+    list: (root, signal) => resuming([root], signal, () => trees.list(root, signal), indexOnly),
     read: (root, path, signal) => resuming([root], signal, () => trees.read(root, path, signal)),
     walk: (root, path, signal) => resuming([root], signal, () => trees.walk(root, path, signal)),
     changes: (older, newer, signal) => resuming([older, newer], signal, () => trees.changes(older, newer, signal)),
     difference: (root, parts, signal) => retrying(root, signal, () => trees.difference(root, parts, signal)),
-    compareLive: (request, signal) => retrying(request.root, signal, () => trees.compareLive(request, signal)),
+    compareLive: (request, signal) =>
+      retrying(request.root, signal, () => trees.compareLive(request, signal), request.fetch ? indexOnly : deps),
     // If chunks are lost, the files may be the last copy of their content and stay in use. Without the index none can be checked.
     repair: (root, parts, options, signal) =>
       retrying(root, signal, () => trees.repair(root, parts, options, signal))

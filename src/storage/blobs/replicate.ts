@@ -1,11 +1,12 @@
 import { holdersFor, storeCandidates } from '../../core/backup/holders.ts';
 import { peerName } from '../../core/state/peer-name.ts';
-import type { ChunkId } from '../../model/backups.ts';
-import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { hasCode, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { Clock } from '../../ports/clock.ts';
-import { type Content, PIN_MS } from '../transfer/chunk-exchange.ts';
-import type { BlobDeps, BlobService, Placement } from './types.ts';
+import type { Log } from '../../ports/log.ts';
+import { PIN_MS } from '../transfer/chunk-streams.ts';
+import type { LargeSnapshots } from './large-snapshots.ts';
+import type { BlobDeps, BlobService } from './types.ts';
 
 /**
  * Once a previous holder has the new version, new holders get only this long. They may need all of the data, and waiting for them would
@@ -13,19 +14,13 @@ import type { BlobDeps, BlobService, Placement } from './types.ts';
  */
 const NEW_HOLDER_WAIT_MS = 1_000;
 
-/** A holder is asked about every chunk at least this often. Less than PIN_MS / 2, at which `renewPins` asks all holders again. */
-export const ONLY_CHANGES_MS = 4 * 60_000;
-
-/** A machine has confirmed and pinned every chunk of `root`, none earlier than `since`, and has not restarted since. */
-interface Confirmed {
-  readonly root: ChunkId;
-  readonly since: MonoMs;
-  readonly incarnation: number | undefined;
-}
-
 type Replication = Pick<BlobService, 'keepCopies' | 'addHolders'>;
 
-export function createReplication({ peer, exchange, clock, log }: BlobDeps, get: BlobService['get']): Replication {
+export function createReplication(
+  { peer, exchange, clock, log }: BlobDeps,
+  get: BlobService['get'],
+  large: LargeSnapshots,
+): Replication {
   /** Transfers to machines that have none of the data yet. They can take long and must not be started twice. */
   const initialTransfers = new Set<string>();
   const isReceiving = (key: string, to: NodeId): boolean => initialTransfers.has(`${key} ${to}`);
@@ -37,33 +32,6 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
 
   const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
   const currentCandidates = () => storeCandidates(peer.state(), peer.facts(), isAlive);
-
-  /** By key and machine. */
-  const confirmed = new Map<string, Confirmed>();
-
-  /** Returns the time from which the machine's pins of the content run. */
-  async function pushVersion(
-    content: Content,
-    { key, changes }: Pick<Placement, 'key' | 'changes'>,
-    to: NodeId,
-    signal: AbortSignal,
-  ): Promise<MonoMs> {
-    const now = clock.mono();
-    for (const [other, { since }] of confirmed) if (now - since > ONLY_CHANGES_MS) confirmed.delete(other);
-    const last = confirmed.get(`${key} ${to}`);
-    confirmed.delete(`${key} ${to}`);
-    const incarnation = peer.members().get(to)?.incarnation;
-    const hasRest =
-      changes !== undefined &&
-      last?.root === changes.since &&
-      last.incarnation === incarnation &&
-      (await exchange.missingAt(to, [last.root], signal)).length === 0;
-    await exchange.push(hasRest ? changes.chunks : content, to, signal);
-    const since = hasRest ? last.since : now;
-    if (changes !== undefined && typeof content === 'string')
-      confirmed.set(`${key} ${to}`, { root: content, since, incarnation });
-    return since;
-  }
 
   /** While one holder was slow, the pins of the others may have run out. Repeats `renew` until all have confirmed recently. */
   async function renewPins(begun: MonoMs, renew: () => Promise<unknown>): Promise<void> {
@@ -79,18 +47,20 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
     const holders = new Set<NodeId>();
     const tried = new Set<NodeId>([peer.self]);
     let failure: TaskOrgError | undefined;
-    let pinnedAt = clock.mono();
-    let { changes } = placement;
+    const { sizeBytes, isUrgent, onBytes } = placement;
+    const snapshot = typeof content === 'string' && large.isLarge(sizeBytes) && { key, root: content, sizeBytes };
+    const begun = clock.mono();
     const push = async (to: NodeId): Promise<void> => {
       const bounded = attempts ? AbortSignal.any([signal, AbortSignal.timeout(attempts.timeoutMs)]) : signal;
       try {
-        const since = await pushVersion(content, { key, changes }, to, bounded);
-        pinnedAt = Math.min(pinnedAt, since) as MonoMs;
+        await (snapshot
+          ? large.push({ ...snapshot, isUrgent, onBytes: (bytes) => onBytes?.(to, bytes) }, to, bounded)
+          : exchange.push(content, to, bounded));
         holders.add(to);
       } catch (error) {
         failure = notStored(peerName(peer.state(), to), error);
         holders.delete(to);
-        if (!signal.aborted) log.warn({ key, to, error: String(error) }, 'a machine did not store its copy');
+        if (!signal.aborted) logRefusal(log, key, to, error);
       }
     };
     const successor = candidates.find(({ id }) => id === placement.successor)?.id;
@@ -111,40 +81,62 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
       pending += added.filter(isPending).length;
     }
     signal.throwIfAborted();
-    await renewPins(pinnedAt, async () => {
-      changes = undefined;
-      // The fetch renews the pins of this machine, which is a holder too.
-      await Promise.all([exchange.fetch(content, [...holders], signal), ...[...holders].map(push)]);
-      signal.throwIfAborted();
-    });
+    // A large snapshot has leases there, and its stamp keeps it here.
+    if (!snapshot)
+      await renewPins(begun, async () => {
+        // The fetch renews the pins of this machine, which is a holder too.
+        await Promise.all([exchange.fetch(content, [...holders], signal), ...[...holders].map(push)]);
+        signal.throwIfAborted();
+      });
     if (holders.size === 0 && failure !== undefined) throw failure;
     return [peer.self, ...holders];
   };
 
-  const addHolders: Replication['addHolders'] = async (snapshot, { key, missing, except, onFailure }, signal) => {
-    const exclude = new Set(except ? [...snapshot.holders, except] : snapshot.holders);
-    const targets = holdersFor(key, currentCandidates(), onFailure ? Number.POSITIVE_INFINITY : missing, exclude);
-    const push = (to: NodeId) => exchange.push(snapshot.root, to, signal);
+  const addHolders: Replication['addHolders'] = async (snapshot, shortage, signal) => {
+    const { key, missing, except, lastResort, onFailure } = shortage;
+    const { root, holders, sizeBytes } = snapshot;
+    const isLarge = large.isLarge(sizeBytes);
+    const exclude = new Set(except ? [...holders, except] : holders);
+    const count = onFailure || isLarge ? Number.POSITIVE_INFINITY : missing;
+    const targets = holdersFor(key, currentCandidates(), count, exclude);
+    const push = (to: NodeId) =>
+      isLarge
+        ? large.keepHere(root, 0, () => large.push({ key, root, sizeBytes, isRepair: true }, to, signal))
+        : exchange.push(root, to, signal);
     const added: NodeId[] = [];
+    let pending = 0;
     const begun = clock.mono();
-    for (const to of targets) {
-      if (added.length === missing || isReceiving(key, to)) continue;
+    for (const to of lastResort ? [...targets, lastResort] : targets) {
+      if (added.length + pending >= (to === lastResort ? 1 : missing)) continue;
+      if (isReceiving(key, to)) {
+        pending += Number(isLarge);
+        continue;
+      }
       try {
         // A failed push may have set a damaged chunk aside; this replaces it for the next attempt.
-        await get(snapshot, signal);
+        if (!isLarge) await get(snapshot, signal);
         await asInitialTransfer(key, to, () => push(to));
         added.push(to);
       } catch (error) {
+        if (isLarge && hasCode(error, 'too_large')) continue;
+        if (isLarge && hasCode(error, 'not_found')) await get(snapshot, signal);
         if (onFailure === undefined || signal.aborted) throw error;
         onFailure(to, error);
       }
     }
-    await renewPins(begun, () => Promise.all(added.map(push)));
+    if (!isLarge) await renewPins(begun, () => Promise.all(added.map(push)));
     return added;
   };
 
   return { keepCopies, addHolders };
 }
+
+/** A machine that is too small for the data refuses every backup of it, which is no fault. */
+export const logRefusal = (log: Log, key: string, to: NodeId, error: unknown): void =>
+  log[hasCode(error, 'too_large') ? 'debug' : 'warn'](
+    { key, to, error: String(error) },
+    'a machine did not store its copy',
+  );
 
 export function notStored(name: string, cause: unknown): TaskOrgError {
   const { code, message, retryable, hint = `check ${name}: task-org node ls` } = toTaskOrgError(cause);

@@ -3,9 +3,11 @@ import type { ChunkId, DataPart } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { ChunkStore, StoredBytes } from '../../ports/chunk-store.ts';
 import type { Clock } from '../../ports/clock.ts';
-import type { Capture, CaptureRequest, ChunkChanges, DataTrees } from '../../ports/data-trees.ts';
+import type { Capture, CaptureRequest, DataTrees } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type { ChunkExchange, Content } from '../transfer/chunk-exchange.ts';
+import type { Steps } from './capture-in-steps.ts';
+import type { LargeSnapshots } from './large-snapshots.ts';
 
 export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<ChunkExchange, 'read' | 'push'> {
   /** Captures, restores and reads snapshots in the local store. A read fetches a damaged chunk again and continues. */
@@ -26,6 +28,13 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<C
     | undefined;
   /** Makes the blob complete in the local store. Returns the bytes fetched. Throws not_found if no reachable machine has a chunk. */
   get(blob: StoredBlob, signal: AbortSignal, onBytes?: (bytes: number) => void): Promise<number>;
+  /** Like `get`, without the content of files. */
+  getIndex(snapshot: StoredSnapshot, signal: AbortSignal): Promise<void>;
+  readonly large: LargeSnapshots;
+  /** Like `trees.capture`, in steps that survive a restart and let other captures run in between. */
+  captureInSteps(request: CaptureRequest, steps: Steps, signal: AbortSignal): Promise<Capture>;
+  /** The machines that have the content of an unfinished `captureInSteps`. */
+  checkpointHolders(key: string): readonly NodeId[];
   /**
    * Copies local content to other machines, replacing those that fail with the next best. Returns the machines that hold it durably,
    * this one first; they may be fewer than requested. Throws only if machines were tried and all failed, with the last failure as `cause`.
@@ -57,7 +66,13 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<C
 }
 
 type Holders = { readonly holders: readonly NodeId[] };
-export type StoredSnapshot = Holders & { readonly root: ChunkId };
+export type StoredSnapshot = Holders & {
+  readonly root: ChunkId;
+  /** As in `Placement`. */
+  readonly sizeBytes?: number;
+  /** For `get` of a large snapshot: another that is known to be complete here. */
+  readonly than?: ChunkId | undefined;
+};
 /** `isUnchecked`: the chunks that are here already are not read, because their reader finds damage itself and asks again. */
 type StoredBlob = StoredSnapshot | (Holders & { readonly chunks: readonly ChunkId[]; readonly isUnchecked?: boolean });
 
@@ -70,8 +85,11 @@ export interface Placement {
   readonly previous?: readonly NodeId[] | undefined;
   /** The machine that would restore it. It becomes a holder, beside the previous ones until it has all the data. */
   readonly successor?: NodeId | undefined;
-  /** For frequent versions of a large snapshot: a machine that has just confirmed `since` is asked only about these chunks. */
-  readonly changes?: ChunkChanges | undefined;
+  /** For a data set's snapshot. If it is large, a holder needs room for it, and is asked only about what its last backup lacks. */
+  readonly sizeBytes?: number;
+  /** For a large snapshot, as in `LargePush`. */
+  readonly isUrgent?: boolean;
+  readonly onBytes?: (to: NodeId, bytes: number) => void;
   /** Limits how many machines are tried, and for how long each. */
   readonly attempts?: { readonly max: number; readonly timeoutMs: number };
 }
@@ -80,6 +98,8 @@ export interface Shortage extends Pick<Placement, 'key'> {
   readonly missing: number;
   /** A machine whose copy would not count. */
   readonly except?: NodeId | null;
+  /** A machine that gets it if no other does. */
+  readonly lastResort?: NodeId | undefined;
   /** With it, a machine that fails is replaced by the next best. Without it, the first failure is thrown. */
   readonly onFailure?: (to: NodeId, error: unknown) => void;
 }
@@ -90,8 +110,15 @@ export interface BlobUser {
   /** True while it stores chunks that it cannot list yet. */
   isWriting?(): boolean;
   chunks?(): readonly ChunkId[];
-  /** The snapshots that it needs, similar ones next to each other. `held` are those that must be complete on this machine. */
-  snapshots?(): Promise<{ readonly roots: Iterable<ChunkId>; readonly held: ReadonlySet<ChunkId> }>;
+  /**
+   * The snapshots that it needs, similar ones next to each other. `held` are those that must be complete on this machine. Of
+   * `indexes`, this machine keeps no content of files.
+   */
+  snapshots?(): Promise<{
+    readonly roots: Iterable<ChunkId>;
+    readonly held: ReadonlySet<ChunkId>;
+    readonly indexes?: Iterable<ChunkId>;
+  }>;
   /** The machines from which a damaged chunk of one of its snapshots can be fetched. */
   holdersOf?(root: ChunkId): readonly NodeId[];
 }
@@ -109,6 +136,8 @@ export interface BlobDeps {
     send: (batch: readonly StoredBytes[]) => Promise<void>,
     signal: AbortSignal,
   ) => Promise<Capture>;
+  /** Without it, the leases of snapshots end with the process. */
+  readonly leasesFile?: string;
   readonly scratchDir: string;
   readonly clock: Clock;
   readonly log: Log;

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto';
 import { LIMITS } from '../../model/limits.ts';
 import type { ChunkStore } from '../../ports/chunk-store.ts';
 import { WorkerLink } from '../../adapters/worker/worker-link.ts';
@@ -19,6 +20,16 @@ export const storeOnWorker = (worker: StoreWorker): ChunkStore => ({
   },
   flush: (signal) => worker.call('flush', undefined, signal),
   raw: (ids, maxBytes, signal) => worker.call('raw', { ids, maxBytes }, signal),
+  serveFromMemory: async (chunks, signal, work) => {
+    const { own, buffers } = toTransferable(chunks);
+    const batch = randomUUID();
+    try {
+      await worker.call('hold', { batch, chunks: own }, signal, buffers);
+      return await work();
+    } finally {
+      await worker.call('drop', batch, new AbortController().signal).catch(() => undefined);
+    }
+  },
   offerDirect: (signal) => worker.call('offerDirect', undefined, signal),
   takeConnection: (handover, signal) => worker.call('takeConnection', handover, signal),
   fetchDirect: (wanted, signal) => worker.stream('fetchDirect', wanted, signal),

@@ -12,6 +12,7 @@ import { DirectEnd } from '../transfer/direct-end.ts';
 import { type Moved, serve } from '../../adapters/worker/serve.ts';
 import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from './chunk-files.ts';
 import { DigestSet } from './digest-set.ts';
+import { free } from './free.ts';
 import { storedForms } from './transfer-buffers.ts';
 import { type StoreHost, THIS_MACHINE } from './host.ts';
 import { isChunkName, type Layout, layoutOf, pathOf, shardsOf } from './layout.ts';
@@ -36,6 +37,8 @@ export class StoreWorkerMethods {
   /** Accepted but not yet pinned. They are pinned in batches, because each pinning costs a disk sync. */
   #accepted: Uint8Array[] = [];
   #acceptedMs = 0;
+  /** Chunks that are served from memory, by batch. */
+  readonly #inMemory = new Map<string, ReadonlyMap<ChunkId, Uint8Array>>();
   /** The running collection's live chunks and start time. */
   #marks: { readonly live: DigestSet; readonly sinceMs: number } | undefined;
 
@@ -45,7 +48,7 @@ export class StoreWorkerMethods {
     this.#layout = layoutOf(options.dir, this.#host);
     this.#files = openChunkFiles(options, host);
     this.#pins = new Pins(host, join(options.dir, 'pins'), this.#host.wall());
-    this.#direct = new DirectEnd((id) => this.#files.unverified(id));
+    this.#direct = new DirectEnd((id) => this.#fromMemory(id) ?? this.#files.unverified(id));
   }
 
   has({ ids, leaseMs }: { readonly ids: readonly ChunkId[]; readonly leaseMs: number }): readonly boolean[] {
@@ -55,7 +58,7 @@ export class StoreWorkerMethods {
     // Touching before pinning protects the chunks from a collection between the two steps.
     const here = ids.map((id) => this.#files.has(id));
     const found = ids.filter((_, i) => here[i]);
-    this.#pins.pin(found.map(chunkDigest), leaseMs, this.#host.wall());
+    if (leaseMs !== 0) this.#pins.pin(found.map(chunkDigest), leaseMs, this.#host.wall());
     return here;
   }
 
@@ -91,7 +94,25 @@ export class StoreWorkerMethods {
 
   raw({ ids, maxBytes }: { readonly ids: readonly ChunkId[]; readonly maxBytes: number }): Moved<StoredForms> {
     checkCount(ids.length);
-    return storedForms(this.#files, ids, maxBytes);
+    return storedForms({ raw: (id) => this.#fromMemory(id) ?? this.#files.raw(id) }, ids, maxBytes);
+  }
+
+  hold({ batch, chunks }: { readonly batch: string; readonly chunks: readonly StoredBytes[] }): void {
+    this.#inMemory.set(batch, new Map(chunks.map(({ id, stored }) => [id, stored])));
+  }
+
+  drop(batch: string): void {
+    for (const stored of this.#inMemory.get(batch)?.values() ?? []) free(stored);
+    this.#inMemory.delete(batch);
+  }
+
+  /** A copy, because whoever sends it frees or transfers it. */
+  #fromMemory(id: ChunkId): Uint8Array<ArrayBuffer> | undefined {
+    for (const batch of this.#inMemory.values()) {
+      const stored = batch.get(id);
+      if (stored !== undefined) return new Uint8Array(stored);
+    }
+    return undefined;
   }
 
   offerDirect(): DirectKey {

@@ -2,8 +2,9 @@ import type { ChunkId, DataPart } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { bytesOfName, printable } from '../../model/file-names.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { Capture, CaptureRequest, ChunkChanges } from '../../ports/data-trees.ts';
+import type { Capture, CaptureRequest } from '../../ports/data-trees.ts';
 import type { ChangeTracker } from './change-tracker.ts';
+import { lengthOf, omitUnread } from './checkpoint.ts';
 import { closing, closingFd } from './closing.ts';
 import { type Contents, type ContentChunker, PACKED_BYTES } from './contents.ts';
 import { changesIn, flushChanges } from './flush-changes.ts';
@@ -12,7 +13,6 @@ import { type ScanCache, type Mounts, saveScanCache } from './scan-cache.ts';
 import type { PartWatch } from './part-watch.ts';
 import { PausedReader } from './paused-reader.ts';
 import { readerOf } from './read-at.ts';
-import { chunksOf } from './reading.ts';
 import { unchangedContents } from './restore-cache.ts';
 import { removeSegments, type SegmentedCache, saveSegmentedCache } from './segmented-cache.ts';
 import { type FileStat, flushFilesystem, openFile, statAt, textOf, writeDirtyPages, xattrsOf } from './system-calls.ts';
@@ -46,7 +46,8 @@ const COMPARED_BYTES = 256 * 1024 * 1024;
 const COMPARED_AGAIN_BYTES = 1536 * 1024 * 1024;
 /** Above this many files, one flush of the file system is cheaper than one per file. */
 const MANY_FILES = 64;
-const MAX_LISTED_CHANGES = 10_000;
+/** A step reads for at least this many times the duration of its scan, which the next step repeats. */
+const STEP_SCANS = 10;
 /** Of a marker in `StoredContents`. */
 const MARKER_BYTES = 36;
 
@@ -57,7 +58,7 @@ export interface CaptureJob {
   readonly stored?: CaptureRequest['stored'];
   readonly unchanged?: CaptureRequest['unchanged'];
   readonly tracking?: CaptureRequest['tracking'];
-  readonly listsChanges?: boolean | undefined;
+  readonly stepMs?: number | undefined;
   readonly cachePath: string;
   readonly stagingDir: string;
   readonly canPause: boolean;
@@ -85,6 +86,8 @@ export interface CaptureStart {
   readonly reused?: ReadonlySet<ChunkId>;
   /** The cache must be saved even if nothing has changed. */
   readonly isStale: boolean;
+  /** By `CaptureContext.clock`, before the cache was loaded. Absent: the capture makes no checkpoint. */
+  readonly begunAt?: number;
 }
 
 interface OpenPart extends PartTree {
@@ -112,6 +115,10 @@ export class CaptureRun {
   readonly #unchanged: ReadonlyMap<string, TreeNode['content']>;
   #files = 0;
   #readMs = 0;
+  /** When the reading ends for a checkpoint. It is set once the first file is about to be read. */
+  #stepEndsAt: number | undefined;
+  /** The files that a checkpoint leaves to the next step. */
+  readonly #unread = new Set<TreeNode>();
   #isFirst: boolean;
   /** Something was scanned again, so the cache is worth saving even if the snapshot is the same. */
   #isCacheStale: boolean;
@@ -137,7 +144,7 @@ export class CaptureRun {
     }));
   }
 
-  /** Reads while the replica runs. Returns true if the recorded tree is already consistent, so that no pause is needed. */
+  /** Reads while the replica runs. Returns true if no pause is needed: the recorded tree is consistent, or is a checkpoint. */
   readRunning(): boolean {
     this.#paused.forget();
     this.#seen = undefined;
@@ -150,6 +157,9 @@ export class CaptureRun {
       this.#readMs = 0;
       const { changed, unsure, seen, files } = this.#scan(read, false);
       this.#files = files;
+      if (this.#unread.size > 0) return true;
+      // What changes from now on must be caught up with, so further checkpoints might never end.
+      this.#stepEndsAt = Number.POSITIVE_INFINITY;
       // Without a writer, an entry with a very recent time cannot have been written again within the same tick.
       if (changed === 0 && (unsure === 0 || !this.#job.canPause)) return true;
       // In a first snapshot everything is new, which says nothing about what is being written now.
@@ -231,6 +241,10 @@ export class CaptureRun {
     const linked = new Map<number, TreeNode>();
     for (const node of todo) {
       this.#guard();
+      if (this.#isStepOver()) {
+        this.#unread.add(node);
+        continue;
+      }
       // A hard-linked file is read once.
       const twin = linked.get(node.stat.inode);
       if (twin?.known && sameStat(twin.stat, node.stat)) {
@@ -258,6 +272,15 @@ export class CaptureRun {
     }
   }
 
+  #isStepOver(): boolean {
+    const [{ stepMs }, { begunAt }] = [this.#job, this.#start];
+    if (stepMs === undefined || begunAt === undefined) return false;
+    const now = this.#ctx.clock();
+    if (this.#stepEndsAt !== undefined) return now >= this.#stepEndsAt;
+    this.#stepEndsAt = now + (stepMs && Math.max(stepMs, STEP_SCANS * (now - begunAt)));
+    return false;
+  }
+
   #contentNow(fd: number, node: TreeNode): TreeNode['content'] {
     const unchanged = this.#unchanged.size > 0 && this.#unchanged.get(printable(pathOf(node)));
     if (unchanged) return unchanged;
@@ -280,11 +303,14 @@ export class CaptureRun {
   }
 
   finish(): Omit<Capture, 'pauseMs'> {
-    const { job, mounts, chunks, tracker } = this.#ctx;
+    const { job, mounts, chunks } = this.#ctx;
     const { cache, tracked, reused = [] } = this.#start;
     const contents = this.#contents;
     this.#paused.store();
     contents.settle();
+    const unread = this.#unread.size > 0 ? omitUnread(this.#parts, this.#unread) : undefined;
+    // Events say nothing about the files that a checkpoint has not read, so the next capture must scan everything.
+    const tracker = unread ? undefined : this.#ctx.tracker;
     if (tracked === undefined) tracker?.afterFullScan(this.#parts, this.#guard);
     const index = new IndexWriter((bytes) => contents.store(bytes, job.previous), cache.leaves);
     const changes = this.#parts.map(changesIn);
@@ -307,14 +333,13 @@ export class CaptureRun {
     }
     tracker?.end(written.root, tracked !== undefined);
     const { newBytes, newChunks } = contents;
-    const listed = job.listsChanges && job.previous !== null && chunkChanges(chunks, written.root, job.previous);
     return {
       ...written,
       newBytes,
       newChunks,
       flushError,
       ...(tracked && { isTracked: true }),
-      ...(listed && { changes: listed }),
+      ...(unread && { unreadBytes: unread.bytes, sizeBytes: written.sizeBytes + unread.omittedBytes }),
     };
   }
 
@@ -322,15 +347,3 @@ export class CaptureRun {
     this.#paused.close();
   }
 }
-
-function chunkChanges(files: ChunkFiles, root: ChunkId, since: ChunkId): ChunkChanges | undefined {
-  const chunks: ChunkId[] = [];
-  try {
-    for (const batch of chunksOf(files, root, since)) if (chunks.push(...batch) > MAX_LISTED_CHANGES) return undefined;
-    return { since, chunks };
-  } catch {
-    return undefined; // The earlier index is damaged.
-  }
-}
-
-const lengthOf = (node: TreeNode): number => node.content?.pieces.reduce((sum, piece) => sum + piece.length, 0) ?? 0;

@@ -57,6 +57,7 @@ export function* captureTrees(
       if (!(error instanceof NeedsFullScan)) throw error;
       yield { ask: 'resume' };
     }
+  const begunAt = clock();
   tracker?.beforeFullScan(guard);
   const reused = new Set<ChunkId>();
   const hasChunk = (id: ChunkId): boolean => {
@@ -69,7 +70,7 @@ export function* captureTrees(
       : (loadScanCache(cachePath, previous, mounts, hasChunk) ??
         loadSegmentedCache(cachePath, previous, mounts, hasChunk));
   const cache = loaded ?? loadRestoreCache(job, chunks, guard) ?? emptyScanCache();
-  yield* captureFrom(ctx, { cache, reused, isStale: loaded === undefined });
+  yield* captureFrom(ctx, { cache, reused, isStale: loaded === undefined, begunAt });
 }
 
 function* captureFrom(ctx: CaptureContext, start: CaptureStart): Generator<Stage, void, undefined> {

@@ -2,13 +2,15 @@ import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { DataTrees, RestoreOptions, RestoreResult } from '../../ports/data-trees.ts';
+import type { Capture, CaptureRequest, DataTrees, RestoreOptions, RestoreResult } from '../../ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture-run.ts';
 import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { IntegrityJob } from './integrity.ts';
 import { type RestoreJob, restoreCost } from './restore.ts';
 import { Pause } from './pause.ts';
+import { type ChunkOutlet, withOutlet } from './posted-chunks.ts';
+import { type ChunkInlet, withInlet } from './remote-content.ts';
 import { IDLE_MS, newThread, type Thread, Threads } from './threads.ts';
 import type { Share } from './tree-worker.ts';
 
@@ -56,7 +58,16 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
   /** Hashed, because a set's name may not be a valid file name. */
   const cachePathOf = (set: string): string => join(dir, 'known', hash('sha256', set, 'hex').slice(0, 32));
 
-  const capture: DataTrees['capture'] = (request, signal) => {
+  const capture: DataTrees['capture'] = (request, signal) =>
+    request.send === undefined
+      ? captureTo(request, undefined, signal)
+      : withOutlet(request.send, signal, (outlet, until) => captureTo(request, outlet, until));
+
+  const captureTo = (
+    request: CaptureRequest,
+    outlet: ChunkOutlet | undefined,
+    signal: AbortSignal,
+  ): Promise<Capture> => {
     const job: CaptureJob = {
       parts: request.parts,
       previous: request.previous,
@@ -64,7 +75,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       stored: request.stored,
       unchanged: request.unchanged,
       tracking: request.tracking,
-      listsChanges: request.listsChanges,
+      stepMs: request.stepMs,
       cachePath: cachePathOf(request.set),
       stagingDir: dir,
       canPause: request.freeze !== undefined,
@@ -75,7 +86,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
         let pause: Pause | undefined;
         let pauseMs = 0;
         try {
-          for await (const stage of thread.stream('capture', { job, flag }, signal)) {
+          for await (const stage of thread.stream('capture', { job, flag, outlet }, signal, outlet && [outlet.port])) {
             if (stage.ask === 'nothing') return { ...stage.captured, pauseMs };
             if (stage.ask === 'pause' && request.freeze !== undefined) {
               pause = new Pause(request.freeze);
@@ -220,10 +231,15 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       standbys.run(signal, (thread) =>
         flagged(signal, (flag) => thread.call('difference', { job: { root, parts }, flag }, NEVER)),
       ),
-    compareLive: (request, signal) =>
-      comparisons.run(signal, (thread) =>
-        flagged(signal, (flag) => thread.call('compareLive', { request, flag }, signal)),
-      ),
+    compareLive: ({ fetch, ...request }, signal) => {
+      const compare = (inlet?: ChunkInlet) =>
+        comparisons.run(signal, (thread) =>
+          flagged(signal, (flag) =>
+            thread.call('compareLive', { request, flag, inlet }, signal, inlet && [inlet.port]),
+          ),
+        );
+      return fetch ? withInlet(fetch, compare) : compare();
+    },
     close: async () => {
       await Promise.all(
         [captures, restores, downloadRestores, largeChecks, standbys, longUpdates, comparisons, reader].map((one) =>

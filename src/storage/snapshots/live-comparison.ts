@@ -17,6 +17,7 @@ import { compareNames, type FileRows, fileRowsOf } from './comparing.ts';
 import { LoadedChunks, partNamed, piecesOf, readRoot } from './index-reader.ts';
 import { isDiskDamage } from '../../model/errors.ts';
 import { printable } from '../../model/file-names.ts';
+import type { RemoteContent } from './remote-content.ts';
 import { xattrsOf } from './system-calls.ts';
 import { isKeptXattr } from './tree.ts';
 
@@ -51,9 +52,14 @@ interface Directory {
 }
 
 /** `pace` is told the bytes of each step, and may block or throw. */
-export function compareLive(request: LiveRequest, chunks: ChunkLoader, pace: (bytes: number) => void): LiveFindings {
+export function compareLive(
+  request: LiveRequest,
+  chunks: ChunkLoader,
+  pace: (bytes: number) => void,
+  remote?: RemoteContent,
+): LiveFindings {
   const saved = readRoot(chunks, request.root).parts;
-  const comparison = new Comparison(request, new LoadedChunks(chunks), pace);
+  const comparison = new Comparison(request, new LoadedChunks(remote ?? chunks), pace, remote);
   for (const { name, path } of request.parts) comparison.part(name, path, fileRowsOf(chunks, partNamed(saved, name)));
   return comparison.found;
 }
@@ -74,6 +80,7 @@ class Comparison {
   readonly #request: LiveRequest;
   readonly #loaded: LoadedChunks;
   readonly #pace: (bytes: number) => void;
+  readonly #remote: RemoteContent | undefined;
   readonly #buffer = Buffer.allocUnsafe(READ_BYTES);
   readonly #mountPoints = mountPoints();
   #since: number;
@@ -81,7 +88,13 @@ class Comparison {
   #index: Iterator<FileRows, undefined> = [].values();
   #next: FileRows | undefined;
 
-  constructor(request: LiveRequest, loaded: LoadedChunks, pace: (bytes: number) => void) {
+  constructor(
+    request: LiveRequest,
+    loaded: LoadedChunks,
+    pace: (bytes: number) => void,
+    remote: RemoteContent | undefined,
+  ) {
+    this.#remote = remote;
     this.#request = request;
     this.#loaded = loaded;
     this.#pace = pace;
@@ -196,15 +209,19 @@ class Comparison {
     try {
       let position = 0;
       for (const row of rows)
-        for (const { chunk, from, length } of piecesOf(row)) {
+        for (const piece of piecesOf(row)) {
+          const { chunk, from, length } = piece;
           if (Math.random() >= this.#request.contentShare) this.found.unreadBytes += length;
           else
             for (let done = 0; done < length; done += READ_BYTES) {
               const size = Math.min(READ_BYTES, length - done);
               this.#pace(size);
               const live = this.#buffer.subarray(0, readSync(fd, this.#buffer, 0, size, position + done));
-              const saved = chunk === undefined ? Buffer.alloc(size) : this.#loaded.piece(chunk, from + done, size);
-              if (!live.equals(saved)) return 'has different content';
+              const saved = () =>
+                chunk === undefined ? Buffer.alloc(size) : this.#loaded.piece(chunk, from + done, size);
+              const isConfirmed =
+                chunk !== undefined && live.length === length && this.#remote?.confirms(live, piece, entry);
+              if (!isConfirmed && !live.equals(saved())) return 'has different content';
               this.found.comparedBytes += size;
             }
           position += length;

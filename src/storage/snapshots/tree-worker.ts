@@ -23,11 +23,13 @@ import { type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
 import { compareLive } from './live-comparison.ts';
 import { readRoot } from './index-reader.ts';
 import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
+import { type ChunkOutlet, postedChunks } from './posted-chunks.ts';
 import { withHighPriority } from './priority.ts';
 import { fill, finish, type RestoredTree, type RestoreJob, prepare, restoreCost } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
 import { recordRestored } from './restore-cache.ts';
 import { chunksOf, indexChunksOf, list, partsOf, read, walk } from './reading.ts';
+import { type ChunkInlet, RemoteContent } from './remote-content.ts';
 import { select } from './selection.ts';
 import { trimHeap } from './system-calls.ts';
 import { applyUpdate } from './update.ts';
@@ -54,18 +56,22 @@ export class TreeWorkerMethods {
   readonly #chunks: ChunkFiles;
   /** For restores, which may begin before all chunks have arrived. */
   readonly #loader: BlockingLoader;
+  readonly #dataKeys: readonly Uint8Array[];
   readonly #chunker: () => Chunker;
   readonly #trackers = new ChangeTrackers();
 
   constructor(options: ChunkFilesOptions) {
     this.#chunks = openChunkFiles(options);
     this.#loader = new BlockingLoader(this.#chunks);
+    this.#dataKeys = options.dataKeys;
     this.#chunker = chunkerFor(options.dataKeys);
   }
 
-  capture({ job, flag }: { readonly job: CaptureJob; readonly flag: Flag }): Generator<Stage, void, undefined> {
+  capture({ job, flag, outlet }: CaptureCall): Generator<Stage, void, undefined> {
     const tracker = this.#trackers.for(job.cachePath, job.tracking !== undefined);
-    return captureTrees(job, this.#chunks, this.#chunker(), guardOf(flag), undefined, tracker);
+    const guard = guardOf(flag);
+    const chunks = outlet ? postedChunks(outlet, this.#dataKeys, guard, this.#chunks) : this.#chunks;
+    return captureTrees(job, chunks, this.#chunker(), guard, undefined, tracker);
   }
 
   /** Returns as soon as the thread has started. */
@@ -191,8 +197,9 @@ export class TreeWorkerMethods {
     return repair(job, damaged, this.#chunks, guardOf(flag));
   }
 
-  compareLive({ request, flag }: { readonly request: LiveRequest; readonly flag: Flag }): LiveFindings {
-    return compareLive(request, this.#chunks, pacedGuardOf(flag, request.bytesPerSecond));
+  compareLive({ request, flag, inlet }: ComparisonCall): LiveFindings {
+    const remote = inlet && new RemoteContent(inlet, this.#chunks, this.#dataKeys, guardOf(flag));
+    return compareLive(request, this.#chunks, pacedGuardOf(flag, request.bytesPerSecond), remote);
   }
 
   close(): void {
@@ -202,6 +209,18 @@ export class TreeWorkerMethods {
 }
 
 type IntegrityShare = Pick<Share, 'share' | 'shares' | 'flag'> & { readonly job: IntegrityJob };
+
+interface CaptureCall {
+  readonly job: CaptureJob;
+  readonly flag: Flag;
+  readonly outlet?: ChunkOutlet | undefined;
+}
+
+interface ComparisonCall {
+  readonly request: LiveRequest;
+  readonly flag: Flag;
+  readonly inlet?: ChunkInlet | undefined;
+}
 
 interface UpdateCall {
   readonly job: UpdateJob;

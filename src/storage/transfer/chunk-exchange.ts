@@ -2,68 +2,96 @@ import { encode } from '@ipld/dag-cbor';
 import type { ChunkId } from '../../model/backups.ts';
 import { unreadableChunk } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
-import { type Frame, frame, splitFrames } from '../../model/framing.ts';
+import { frame, splitFrames } from '../../model/framing.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { ChunkStore, Ids, StoredBytes } from '../../ports/chunk-store.ts';
+import type { ChunkStore, Ids, StoredForms } from '../../ports/chunk-store.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { DataTrees } from '../../ports/data-trees.ts';
 import type { ArrivedChunk } from '../../ports/direct-chunks.ts';
 import type { ByteStream, StreamServer, Transport } from '../../ports/transport.ts';
 import { decodeChunk, writeChunk } from '../../driver/chunk-frames.ts';
-import { type Fetched, idsIn, readFetched } from './chunk-messages.ts';
+import {
+  type Fetched,
+  idsIn,
+  type Leased,
+  type LeaseRequest,
+  readFetched,
+  readLeased,
+  readLeaseRequest,
+} from './chunk-messages.ts';
+import {
+  framesIn,
+  IDS_PER_GET,
+  PIN_MS,
+  type RawChunks,
+  readStored,
+  storeChunks,
+  takeChunks,
+  writeStored,
+} from './chunk-streams.ts';
 import type { DirectChannel } from './direct-channel.ts';
 
 // Transfers chunks between peers in their stored form, so a peer that relays them needs no key. A transfer first asks which chunks
 // the receiver lacks, and the receiver sets its pace (the `BulkStream` protocol).
 
 const METHOD_MISSING = 'chunks.missing';
+/** Like `chunks.missing`, but pins nothing. Since records version 13. */
+const METHOD_MISSING_LEASED = 'chunks.missing-leased';
+const METHOD_LEASE = 'chunks.lease';
 export const METHOD_PUT = 'chunks.put';
 export const METHOD_GET = 'chunks.get';
 /** Asks the peer to fetch the listed chunks from the caller over a direct connection. */
 export const METHOD_FETCH = 'chunks.fetch';
 export const METHOD_DIRECT = 'chunks.direct';
 
-/** Received chunks are passed to the store in batches of this size. */
-const BATCH_BYTES = 8 * 1024 * 1024;
-/** Requests are small so that a fetch is spread over all holders. */
-const IDS_PER_GET = 64;
+/** A large snapshot is mostly not in the receiver's cache, and a hard disk must find these within `ASK_TIMEOUT_MS`. */
+const IDS_PER_LEASED_CALL = 256;
 /** Fewer chunks arrive sooner over a stream, which needs no new connection. */
 const MIN_DIRECT_CHUNKS = 16;
-/** Bytes read from the store in one call. */
-const READ_BYTES = 4 * 1024 * 1024;
 /** More concurrent streams gain nothing, because one already fills a link. */
 const STREAMS_PER_PEER = 2;
 const ASK_TIMEOUT_MS = 10_000;
+/** The peer may have to measure its store first. */
+const LEASE_TIMEOUT_MS = 60_000;
 const READ_TIMEOUT_MS = 60_000;
-/** A peer keeps the chunks that it reports or accepts for this long, so that the record that names them can be committed. */
-export const PIN_MS = 10 * 60_000;
 
 /** The root of a snapshot, which stands for every chunk below it, or an explicit list of chunks. */
 export type Content = ChunkId | readonly ChunkId[];
 
-type RawChunks = Pick<ChunkStore, 'raw'>;
+type ServeLease = (request: LeaseRequest, signal: AbortSignal) => Promise<Leased>;
+
+export interface TransferOptions {
+  /** For a snapshot: omits the chunks that it shares with this one, which the receiver is known to have. */
+  readonly than?: ChunkId | undefined;
+  /** A lease or a record protects the content at the receiver, so the chunks that it has already are not pinned. */
+  readonly isLeased?: boolean;
+  readonly onBytes?: ((bytes: number) => void) | undefined;
+}
+
+interface PushOptions extends TransferOptions {
+  /** Replaces the local store. */
+  readonly source?: RawChunks;
+  /** Machines from which the chunks that are not here are passed on. */
+  readonly others?: readonly NodeId[];
+}
 
 export interface ChunkExchange {
   /**
    * Stores the content durably on a peer, which keeps it for `PIN_MS`. Returns the bytes sent. The peer is asked about every chunk,
-   * whatever it held earlier, because it may have collected those that no record names. `source` replaces the local store.
+   * whatever it held earlier, because it may have collected those that no record names.
    */
-  push(content: Content, to: NodeId, signal: AbortSignal, source?: RawChunks): Promise<number>;
-  /** Those of the chunks that the peer lacks. It keeps the others for `PIN_MS`. */
-  missingAt(to: NodeId, ids: readonly ChunkId[], signal: AbortSignal): Promise<readonly ChunkId[]>;
+  push(content: Content, to: NodeId, signal: AbortSignal, options?: PushOptions): Promise<number>;
   /**
    * Fetches the chunks that are missing here from all of `from` in parallel. Returns the bytes fetched, and reports them to `onBytes`
    * as they arrive. Throws not_found with the number of chunks that no peer has.
    */
-  fetch(
-    content: Content,
-    from: readonly NodeId[],
-    signal: AbortSignal,
-    onBytes?: (bytes: number) => void,
-  ): Promise<number>;
+  fetch(content: Content, from: readonly NodeId[], signal: AbortSignal, options?: TransferOptions): Promise<number>;
   /** The stored forms of a few chunks, in order, from this store or else from `from` in turn. Stores nothing. Throws not_found. */
   read(ids: readonly ChunkId[], from: readonly NodeId[], signal: AbortSignal): Promise<Uint8Array[]>;
+  /** Asks a peer to keep a snapshot (`blobs/large-snapshots.ts`). Needs records version 13. */
+  lease(to: NodeId, request: LeaseRequest, signal: AbortSignal): Promise<Leased>;
+  serveLeases(serve: ServeLease): void;
   /** Returns undefined for other methods. */
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
   readonly onStream: StreamServer;
@@ -77,28 +105,33 @@ export function createChunkExchange(deps: {
   readonly direct?: DirectChannel;
 }): ChunkExchange {
   const { transport, store, trees, clock, direct } = deps;
-  const levelsOf = (content: Content, signal: AbortSignal): Ids =>
-    typeof content === 'string' ? trees.chunksOf(content, signal) : [content];
+  let onLease: ServeLease | undefined;
+  const levelsOf = (content: Content, signal: AbortSignal, than?: ChunkId): Ids =>
+    typeof content === 'string' ? trees.chunksOf(content, signal, than) : [content];
 
-  const missingAt: ChunkExchange['missingAt'] = async (to, ids, signal) =>
-    idsIn(await transport.request(to, METHOD_MISSING, encode(ids), { timeoutMs: ASK_TIMEOUT_MS, signal }));
-
-  async function push(content: Content, to: NodeId, signal: AbortSignal, source?: RawChunks): Promise<number> {
-    const batches = () => rebatched(levelsOf(content, signal), LIMITS.chunkIdsPerCall);
-    return await transferAll(batches, async (ids) => {
-      const missing = await missingAt(to, ids, signal);
+  const push: ChunkExchange['push'] = async (content, to, signal, options = {}) => {
+    const { than, isLeased = false, source, others, onBytes } = options;
+    const batches = () =>
+      rebatched(levelsOf(content, signal, than), isLeased ? IDS_PER_LEASED_CALL : LIMITS.chunkIdsPerCall);
+    const method = isLeased ? METHOD_MISSING_LEASED : METHOD_MISSING;
+    const passedOn = others && { raw: (ids: readonly ChunkId[]) => read(ids, others, signal) as Promise<StoredForms> };
+    return await transferAll(batches, isLeased, async (ids) => {
+      const missing = idsIn(await transport.request(to, method, encode(ids), { timeoutMs: ASK_TIMEOUT_MS, signal }));
       const isDirect = source === undefined && missing.length >= MIN_DIRECT_CHUNKS;
       const { bytes, left } = isDirect ? await requestFetch(missing, to, signal) : { bytes: 0, left: missing };
-      return bytes + (left.length > 0 ? await put(left, to, signal, source) : 0);
+      const sent = bytes + (left.length > 0 ? await put(left, to, signal, source ?? passedOn) : 0);
+      onBytes?.(sent);
+      return sent;
     });
-  }
+  };
 
   /**
    * Transfers the batches in order and returns the bytes. Before the pin of the first batch can expire, the finished batches are
-   * passed to `transfer` again, which renews their pins. A transfer may therefore take days.
+   * passed to `transfer` again, which renews their pins. A transfer with a lease needs none of that.
    */
   async function transferAll(
     batches: () => AsyncIterable<readonly ChunkId[]>,
+    isLeased: boolean,
     transfer: (ids: readonly ChunkId[]) => Promise<number>,
   ): Promise<number> {
     let bytes = 0;
@@ -107,7 +140,7 @@ export function createChunkExchange(deps: {
     for await (const ids of batches()) {
       bytes += await transfer(ids);
       count += 1;
-      while (clock.mono() - pinnedAt > PIN_MS / 2) {
+      while (!isLeased && clock.mono() - pinnedAt > PIN_MS / 2) {
         pinnedAt = clock.mono();
         let left = count;
         for await (const earlier of batches()) {
@@ -160,19 +193,24 @@ export function createChunkExchange(deps: {
     }
   }
 
-  async function missingHere(ids: readonly ChunkId[], signal: AbortSignal): Promise<readonly ChunkId[]> {
-    const here = await store.has(ids, PIN_MS, signal);
+  async function missingHere(
+    ids: readonly ChunkId[],
+    isLeased: boolean,
+    signal: AbortSignal,
+  ): Promise<readonly ChunkId[]> {
+    const here = await store.has(ids, isLeased ? 0 : PIN_MS, signal);
     return ids.filter((_, i) => here[i] !== true);
   }
 
-  const fetch: ChunkExchange['fetch'] = async (content, from, signal, onBytes = () => {}) => {
+  const fetch: ChunkExchange['fetch'] = async (content, from, signal, options = {}) => {
+    const { than, isLeased = false, onBytes = () => {} } = options;
     // A snapshot is fetched level by level, because an index chunk must be here before its children are known.
     async function* batches(): AsyncGenerator<readonly ChunkId[]> {
-      for await (const level of levelsOf(content, signal)) yield* slices(level, LIMITS.chunkIdsPerCall);
+      for await (const level of levelsOf(content, signal, than)) yield* slices(level, LIMITS.chunkIdsPerCall);
     }
     const tryDirect = typeof content === 'string';
     const fetchMissing = async (ids: readonly ChunkId[]): Promise<number> => {
-      const missing = await missingHere(ids, signal);
+      const missing = await missingHere(ids, isLeased, signal);
       if (missing.length > 0)
         bytes += await get(missing, from, tryDirect, signal, onBytes).finally(() => store.flush(signal));
       return 0;
@@ -181,7 +219,7 @@ export function createChunkExchange(deps: {
     // Reading a damaged index chunk sets it aside, so the next pass fetches it.
     for (const damaged = new Set<string>(); ; )
       try {
-        await transferAll(batches, fetchMissing);
+        await transferAll(batches, isLeased, fetchMissing);
         return bytes;
       } catch (error) {
         const chunk = unreadableChunk(error);
@@ -313,13 +351,19 @@ export function createChunkExchange(deps: {
 
   return {
     push,
-    missingAt,
+    lease: async (to, request, signal) =>
+      readLeased(await transport.request(to, METHOD_LEASE, encode(request), { timeoutMs: LEASE_TIMEOUT_MS, signal })),
+    serveLeases: (serve) => {
+      onLease = serve;
+    },
     fetch,
     read,
-    onRequest: (method, payload, signal) =>
-      method === METHOD_MISSING
-        ? missingHere(idsIn(payload), signal).then((ids) => encode([...ids]))
-        : direct?.onRequest(method, signal),
+    onRequest: (method, payload, signal) => {
+      if (method === METHOD_LEASE) return onLease?.(readLeaseRequest(payload), signal).then(encode);
+      return method === METHOD_MISSING || method === METHOD_MISSING_LEASED
+        ? missingHere(idsIn(payload), method === METHOD_MISSING_LEASED, signal).then((ids) => encode([...ids]))
+        : direct?.onRequest(method, signal);
+    },
     onStream: (from, method, payload, stream, signal) => {
       const abort = (error: unknown): void => stream.abort(toTaskOrgError(error));
       if (method === METHOD_PUT) return servePut(stream, signal).catch(abort);
@@ -340,70 +384,6 @@ function notFound(chunks: number, machines: number, lastError: unknown): TaskOrg
     cause: lastError,
     hint: 'start a machine that held this backup, or restore an older one: task-org backup ls',
   });
-}
-
-/** Yields the stored forms in order. `stored` is undefined for a chunk that is missing, or damaged and now set aside. */
-export async function* readStored(
-  store: RawChunks,
-  ids: readonly ChunkId[],
-  signal: AbortSignal,
-  perRead = IDS_PER_GET,
-) {
-  for (let at = 0; at < ids.length; ) {
-    const some = ids.slice(at, at + perRead);
-    const read = await store.raw(some, READ_BYTES, signal);
-    if (read.length === 0) throw new TaskOrgError('internal', 'the chunk store answered with nothing');
-    for (const [i, stored] of read.entries()) yield { id: some[i] as ChunkId, stored };
-    at += read.length;
-  }
-}
-
-/** Sends those of the chunks that the store has. */
-export async function writeStored(store: RawChunks, ids: readonly ChunkId[], to: ByteStream, signal: AbortSignal) {
-  for await (const { id, stored } of readStored(store, ids, signal))
-    if (stored !== undefined) await writeChunk(to, { id, stored });
-}
-
-export const framesIn = ({ source }: Pick<ByteStream, 'source'>): AsyncIterable<Frame> =>
-  splitFrames(source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes });
-
-/** Stores one chunk per frame (`writeChunk`) durably. Returns their bytes. */
-export async function takeChunks(
-  store: Pick<ChunkStore, 'accept' | 'flush'>,
-  frames: AsyncIterable<Frame>,
-  signal: AbortSignal,
-): Promise<number> {
-  const bytes = await storeChunks(store, frames, () => {}, signal);
-  await store.flush(signal);
-  return bytes;
-}
-
-/** Like `takeChunks`, but the chunks are durable only after the next flush. */
-async function storeChunks(
-  store: Pick<ChunkStore, 'accept'>,
-  frames: AsyncIterable<Frame>,
-  onStored: (id: ChunkId) => void,
-  signal: AbortSignal,
-): Promise<number> {
-  let batch: StoredBytes[] = [];
-  let size = 0;
-  let bytes = 0;
-  const storeBatch = async (): Promise<void> => {
-    if (batch.length === 0) return;
-    await store.accept(batch, PIN_MS, signal, true);
-    for (const { id } of batch) onStored(id);
-    batch = [];
-    size = 0;
-  };
-  for await (const { body } of frames) {
-    const chunk = decodeChunk(body);
-    batch.push(chunk);
-    size += chunk.stored.length;
-    bytes += chunk.stored.length;
-    if (size >= BATCH_BYTES) await storeBatch();
-  }
-  await storeBatch();
-  return bytes;
 }
 
 /** Regroups ids into as few batches of at most `size` as possible: each batch costs a request, and a disk write on the peer. */

@@ -6,9 +6,9 @@ const writer = (kind: string, everyMs = 10_000) => ({ runtime: { kind }, policy:
 const LARGE = { files: 4, sizeBytes: 1e9 };
 
 it('relies on tracked changes only in the frequent, routine backups of a large container', () => {
-  expect(shortcutsFor(writer('docker'), LARGE, true)).toEqual({ listsChanges: true, tracking: 'use' });
-  expect(shortcutsFor(writer('docker'), LARGE, false)).toEqual({ listsChanges: false, tracking: 'keep' });
-  expect(shortcutsFor(writer('process'), LARGE, true)).toEqual({ listsChanges: true });
-  expect(shortcutsFor(writer('docker', 60_000), LARGE, true)).toEqual({ listsChanges: true });
+  expect(shortcutsFor(writer('docker'), LARGE, true)).toEqual({ tracking: 'use' });
+  expect(shortcutsFor(writer('docker'), LARGE, false)).toEqual({ tracking: 'keep' });
+  expect(shortcutsFor(writer('process'), LARGE, true)).toEqual({});
+  expect(shortcutsFor(writer('docker', 60_000), LARGE, true)).toEqual({});
   expect(shortcutsFor(writer('docker'), { files: 100, sizeBytes: 1e6 }, true)).toEqual({});
 });

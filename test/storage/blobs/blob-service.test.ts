@@ -2,13 +2,12 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import type { ChunkId } from '../../../src/model/backups.ts';
-import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
-import { ONLY_CHANGES_MS } from '../../../src/storage/blobs/replicate.ts';
+import { nodeId } from '../../../src/model/ids.ts';
 import type { BlobService, StoredSnapshot } from '../../../src/storage/blobs/types.ts';
 import { type OpenChunkFiles, openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
 import { THIS_MACHINE } from '../../../src/storage/chunks/host.ts';
-import { DataCluster, REAL_CLOCK } from '../../fixtures/data-cluster.ts';
-import { chunkFilesOf, type DataMachine } from '../../fixtures/data-machines.ts';
+import { DataCluster } from '../../fixtures/data-cluster.ts';
+import { chunkFilesOf } from '../../fixtures/data-machines.ts';
 import { bytesOf } from '../../fixtures/random-trees.ts';
 import { all, chunksIn, never } from '../../fixtures/trees.ts';
 
@@ -149,43 +148,6 @@ it('replaces a machine that fails with the next, within the allowed attempts', a
   const once = { ...placement, attempts: { max: 1, timeoutMs: HOUR_MS } };
   await expect(a.keepCopies(chunks, once, never)).rejects.toMatchObject({ code: 'unreachable' });
   expect(await a.keepCopies(chunks, placement, never)).toEqual(['a', withoutCopy(['a', best as string])]);
-});
-
-it('asks a holder only about the changes while its pins last, and it has the version before', async () => {
-  let now = 0;
-  await Promise.all(NAMES.map((name) => cluster.machines.close(name)));
-  const [source, holder] = ['a', 'b'].map((name) => cluster.machines.add(name)) as [DataMachine, DataMachine];
-  cluster.machines.down.add(nodeId('c'));
-  const { blobs } = await cluster.ctx(source, { ...REAL_CLOCK, mono: () => now as MonoMs });
-  const path = join(dirOf('a'), 'input');
-  mkdirSync(path);
-  writeFileSync(join(path, 'large'), bytesOf(3_000_000, 1));
-  const has = vi.spyOn(holder.store, 'has');
-  let version = 0;
-  const parts = [{ name: 'work', path }];
-  let previous = (await source.trees.capture({ set: 'input', parts, previous: null }, never)).root;
-  async function askedAboutAll(): Promise<boolean> {
-    writeFileSync(join(path, 'small'), String(++version));
-    has.mockClear();
-    const { root, changes } = await source.trees.capture({ set: 'input', parts, previous, listsChanges: true }, never);
-    previous = root;
-    await blobs.keepCopies(root, { key: 'input', copies: 1, changes }, never);
-    const needed = (await all(source.trees.chunksOf(root, never))).flat();
-    expect(chunkFilesOf(holder).map(({ id }) => id)).toEqual(expect.arrayContaining(needed));
-    const asked = has.mock.calls.flatMap(([ids]) => ids);
-    return needed.every((id) => asked.includes(id));
-  }
-
-  expect([await askedAboutAll(), await askedAboutAll()]).toEqual([true, false]);
-  for (const chunk of chunkFilesOf(holder)) rmSync(chunk.path);
-  expect(await askedAboutAll(), 'after the holder lost its chunks').toBe(true);
-  writeFileSync(join(path, 'large'), bytesOf(1_000_000, 2));
-  previous = (await source.trees.capture({ set: 'input', parts, previous }, never)).root;
-  expect(await askedAboutAll(), 'after a version that it did not get').toBe(true);
-  now += ONLY_CHANGES_MS;
-  expect(await askedAboutAll()).toBe(false);
-  now += 1;
-  expect(await askedAboutAll(), 'the oldest pins count').toBe(true);
 });
 
 it('collects nothing while a user is writing or the records may be outdated', async () => {

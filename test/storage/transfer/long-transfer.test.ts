@@ -1,6 +1,7 @@
 import { decode, encode } from '@ipld/dag-cbor';
 import { expect, it } from 'vitest';
-import { createChunkExchange, METHOD_PUT, PIN_MS } from '../../../src/storage/transfer/chunk-exchange.ts';
+import { createChunkExchange, METHOD_PUT } from '../../../src/storage/transfer/chunk-exchange.ts';
+import { PIN_MS } from '../../../src/storage/transfer/chunk-streams.ts';
 import { type ChunkId, chunkId } from '../../../src/model/backups.ts';
 import { frame } from '../../../src/model/framing.ts';
 import { type MonoMs, monoMs, nodeId } from '../../../src/model/ids.ts';

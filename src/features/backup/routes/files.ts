@@ -60,7 +60,7 @@ export function fileRoutes(app: Routes, ctx: BackupApiContext): void {
       const signal = whileWaited(reply);
       const other = findBackup(slot, request.query.backup);
       const newest = findBackup(slot, undefined);
-      for (const backup of [newest, other]) await data.blobs.get(backup, signal);
+      for (const backup of [newest, other]) await data.blobs.getIndex(backup, signal);
       const changes = data.trees.changes(newest.root, other.root, signal);
       return await reply.type(NDJSON_TYPE).send(await streamOf(changes, (batch) => batch.map(jsonLine).join('')));
     },

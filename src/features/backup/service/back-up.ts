@@ -11,6 +11,8 @@ import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
 import { type StoredSnapshot, storeStoppedData } from './stopped-data.ts';
+import { storeBackup } from './store-backup.ts';
+import type { DataTrees } from '../../../ports/data-trees.ts';
 import type { Placement } from '../../../storage/blobs/types.ts';
 import { commit } from '../../../services/commit.ts';
 import { groupWriters } from './group-writers.ts';
@@ -50,43 +52,43 @@ export async function backUp(
   if (writer === undefined && !ctx.isSetAside) await groupWriters(ctx).untilStopped(group, signal);
   const generation = writer?.generation ?? found.generation;
   const sequence = nextSequence(ctx, found, generation);
-  const copies = writer?.policy.copies ?? peer.state().tasks.get(found.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
+  const policy = writer?.policy ?? peer.state().tasks.get(found.taskId)?.spec.backup;
+  const settled = writer === undefined;
   const placement = (): Placement => ({
     key: set,
-    copies,
+    copies: policy?.copies ?? DEFAULT_COPIES,
+    isUrgent: settled || writer.isUnrecorded === true,
     previous: newest()?.holders,
     successor:
       writer && activeVolume(peer.state(), set) === undefined
         ? successorsOf(ctx, peer.self).successorOf(set)
         : undefined,
   });
-  const settled = writer === undefined;
   let takenAt = begunAt;
 
-  async function throughLocalStore(s: AbortSignal): Promise<StoredSnapshot> {
+  async function take(trees: Pick<DataTrees, 'capture'>, s: AbortSignal): Promise<Omit<StoredSnapshot, 'holders'>> {
+    const deps = { trees, local: ctx.local };
     const snapshot = await (writer === undefined
-      ? takeSnapshot(ctx, currentStamp(), undefined, sequence, s)
+      ? takeSnapshot(deps, currentStamp(), undefined, sequence, s)
       : groupWriters(ctx).snapshot(group, s, (members) =>
-          takeSnapshot(ctx, currentStamp(), { ...writer, members }, sequence, s),
+          takeSnapshot(deps, currentStamp(), { ...writer, members }, sequence, s),
         ));
     takenAt = clock.mono();
-    const { root, changes } = snapshot.taken;
-    ctx.unconfirmed.snapshotTaken(set, root, ancestors);
-    const before = newest();
-    return {
-      ...snapshot,
-      holders:
-        before?.root === root ? before.holders : await ctx.blobs.keepCopies(root, { ...placement(), changes }, s),
-    };
+    ctx.unconfirmed.snapshotTaken(set, snapshot.taken.root, ancestors);
+    return snapshot;
   }
+
+  const isOnOneMachine = policy?.history === 'one-machine' && ctx.dataRoot !== undefined;
+  const incrementally = (s: AbortSignal): Promise<StoredSnapshot> =>
+    storeBackup(ctx, { set, isOnOneMachine, placement, previous: found.root, take: (trees) => take(trees, s) }, s);
 
   const {
     taken,
     holders,
     stamp: written,
   } = await (settled
-    ? storeStoppedData(ctx, { throughLocalStore, stamp: currentStamp, placement, sequence, onProgress }, signal)
-    : throughLocalStore(signal));
+    ? storeStoppedData(ctx, { incrementally, stamp: currentStamp, placement, sequence, onProgress }, signal)
+    : incrementally(signal));
   if (taken.flushError !== undefined)
     log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');
   if (writer?.isUnrecorded) return recordOf(ctx, written, { ...taken, generation, sequence, holders, at });
@@ -99,6 +101,7 @@ export async function backUp(
   if (before?.root === taken.root) {
     if (ctx.unconfirmed.last(set)?.root === taken.root) ctx.unconfirmed.confirmed(set);
     if (stamp.parent !== taken.root || stamp.recorded !== true) await markRecorded();
+    ctx.blobs.large.release(set, before.holders);
     return before;
   }
   const replicatedAt = clock.mono();
@@ -110,6 +113,7 @@ export async function backUp(
   // become a branch.
   await (settled ? unlessAborted(recorded, signal) : recorded);
   if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) ctx.unconfirmed.confirmed(set);
+  ctx.blobs.large.release(set, holders);
   const took = {
     snapshotMs: takenAt - begunAt,
     spreadMs: replicatedAt - takenAt,

@@ -1,9 +1,12 @@
+import { LEASES_VERSION } from '../../../core/backup/holders.ts';
+import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { backupsHeldBy, liveRoots } from '../../../core/backup/repair.ts';
 import { replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
-import { backupOf } from '../../../model/backups.ts';
+import { backupOf, type ChunkId, newestBackup } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { BlobUser } from '../../../storage/blobs/types.ts';
 import type { BackupContext } from './context.ts';
-import { allStamps } from './volume-context.ts';
+import { allStamps, isInVolume } from './volume-context.ts';
 
 /** Keeps every recorded backup and branch, and the last snapshot of all data on this machine. */
 export const backupBlobUser = (ctx: BackupContext, isWriting: () => boolean): BlobUser => ({
@@ -11,6 +14,7 @@ export const backupBlobUser = (ctx: BackupContext, isWriting: () => boolean): Bl
   isWriting,
   snapshots: async () => {
     const { peer, local } = ctx;
+    const indexOnly = await indexOnlyRoots(ctx);
     const roots = liveRoots(peer.state());
     const held = new Set(backupsHeldBy(peer.state(), peer.self).map((backup) => backup.root));
     for (const { root } of await allStamps(ctx)) if (root !== null) roots.add(root);
@@ -20,7 +24,27 @@ export const backupBlobUser = (ctx: BackupContext, isWriting: () => boolean): Bl
       .values())
       if (base !== undefined) roots.add(base);
     for (const { stamp } of await local.aside()) if (stamp.root !== null) roots.add(stamp.root);
-    return { roots, held };
+    const indexes = indexOnly.filter((root) => !held.has(root));
+    for (const root of indexes) roots.delete(root);
+    return { roots, held, indexes };
   },
   holdersOf: (root) => [...ctx.peer.state().dataSets.values()].flatMap((set) => backupOf(set, root)?.holders ?? []),
 });
+
+/**
+ * The backups of replicated volumes. A machine that does not hold one needs only its index, unless it is restoring it. A transfer to
+ * this machine has a lease or pins.
+ */
+async function indexOnlyRoots(ctx: BackupContext): Promise<ChunkId[]> {
+  const state = ctx.peer.state();
+  if (!clusterSupports(state, LEASES_VERSION)) return [];
+  const restored = new Set((await ctx.local.stamps()).map(({ root }) => root));
+  return [...state.dataSets.values()]
+    .filter(({ id }) => isInVolume(ctx, id))
+    .flatMap((set) => {
+      const isRestoring = newestBackup(set)?.chosen && runsOn(state, set) === ctx.peer.self;
+      return isRestoring ? [] : [...set.backups, ...set.branches];
+    })
+    .filter(({ root }) => !restored.has(root))
+    .map(({ root }) => root);
+}

@@ -10,6 +10,7 @@ import type { DataTrees } from '../../../ports/data-trees.ts';
 import type { LocalData } from '../../../ports/local-data.ts';
 import type { Log } from '../../../ports/log.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
+import type { BackupProgress } from '../../../ports/task-backups.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
 import type { BackgroundGate } from './background-gate.ts';
 import type { ReuseChecks } from './reuse-checks.ts';
@@ -47,6 +48,10 @@ export interface BackupContext {
   readonly reuse: ReuseChecks;
   readonly unconfirmed: UnconfirmedBackups;
   readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;
+  /** Of the backups that take long. */
+  readonly progress?: Map<DataSetId, BackupProgress>;
+  /** For tests: the time between the checkpoints of a capture. */
+  readonly stepMs?: number;
   /** The largest data set that is kept restored here as a standby. */
   readonly standbyBytes: number;
   /** Limits standbys to spare space. `keepFreeBytes` is the setting, where 0 means the default. */

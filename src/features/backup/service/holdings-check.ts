@@ -16,11 +16,14 @@ export function createHoldingsCheck(ctx: Context, signal: AbortSignal): (retry: 
   let rollbacks: number | undefined;
   let unchecked = new Set<ChunkId>();
   const failed = new Set<ChunkId>();
+  /** The last backup that was found complete. The next is checked only where it differs. */
+  let than: ChunkId | undefined;
   const held = () => backupsHeldBy(peer.state(), peer.self);
 
   return async (retry) => {
     if (rollbacks !== peer.rollbacks()) {
       rollbacks = peer.rollbacks();
+      than = undefined;
       unchecked = new Set(held().map(({ root }) => root));
     }
     if (retry) {
@@ -35,7 +38,8 @@ export function createHoldingsCheck(ctx: Context, signal: AbortSignal): (retry: 
       if (clock.mono() > until) return;
       if (!unchecked.delete(root)) continue;
       try {
-        const bytes = await ctx.blobs.get(backup, signal);
+        const bytes = await ctx.blobs.get({ ...backup, than }, signal);
+        than = root;
         if (bytes > 0) log.warn({ root, bytes }, 'chunks of a backup were missing on this disk and were fetched again');
       } catch (error) {
         signal.throwIfAborted();
@@ -44,5 +48,6 @@ export function createHoldingsCheck(ctx: Context, signal: AbortSignal): (retry: 
       }
     }
     unchecked.clear();
+    than = undefined;
   };
 }

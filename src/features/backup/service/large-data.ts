@@ -14,9 +14,9 @@ export function shortcutsFor(
   { runtime, policy }: Writer,
   last: Pick<BackupRecord, 'files' | 'sizeBytes'> | undefined,
   isRoutine: boolean,
-): Pick<Writer, 'tracking' | 'listsChanges'> {
+): Pick<Writer, 'tracking'> {
   if (last === undefined || last.files + last.sizeBytes / AVERAGE_CHUNK_BYTES < LARGE_ITEMS) return {};
   // A process could write through a hard link outside its volume, which causes no event. A container cannot make such a link.
   const isTracked = runtime.kind === 'docker' && policy.everyMs <= MAX_TRACKED_INTERVAL_MS;
-  return { listsChanges: isRoutine, ...(isTracked && { tracking: isRoutine ? 'use' : 'keep' }) };
+  return isTracked ? { tracking: isRoutine ? 'use' : 'keep' } : {};
 }

@@ -1,12 +1,19 @@
 import { realpath } from 'node:fs/promises';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import { backoffMs } from '../../../model/backoff.ts';
-import { BACKUP_CHECKS_VERSION, checkFailure, type LiveCheck, mayBeDamaged } from '../../../model/backup-checks.ts';
-import type { DataPart, DataSetId } from '../../../model/backups.ts';
+import {
+  BACKUP_CHECKS_VERSION,
+  checkFailure,
+  type LiveCheck,
+  type LiveFindings,
+  mayBeDamaged,
+} from '../../../model/backup-checks.ts';
+import { type BackupRecord, backupOf, type ChunkId, type DataPart, type DataSetId } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { startRounds } from '../../../services/rounds.ts';
 import { LIMITS } from '../../../model/limits.ts';
+import type { LiveRequest } from '../../../ports/data-trees.ts';
 import { commit } from '../../../services/commit.ts';
 import { recordLiveCheck } from '../core-checks.ts';
 import { backUp } from './back-up.ts';
@@ -67,8 +74,7 @@ export async function checkLive(
   };
   const check: LiveCheck = await ctx.blobs
     .withRefetch(backup.root, whileRunning, async () => {
-      await ctx.blobs.get(backup, whileRunning);
-      const found = await ctx.trees.compareLive(request, whileRunning);
+      const found = await compareWith(ctx, set, backup, request, whileRunning);
       return { ...found, root: backup.root, at: clock.wall(), by: peer.self };
     })
     .finally(requireRunning);
@@ -86,6 +92,23 @@ export async function checkLive(
     );
   if (failure !== '' && isSafeToRescan(ctx, set, check)) scheduler.rescan(set);
   return check;
+}
+
+/** The content of a backup that this machine does not hold is not fetched, because it may have no room for it. */
+async function compareWith(
+  { peer, blobs, trees }: BackupContext,
+  set: DataSetId,
+  backup: BackupRecord,
+  request: LiveRequest,
+  signal: AbortSignal,
+): Promise<LiveFindings> {
+  // The holders may have changed since the backup was taken.
+  const { holders } = backupOf(peer.state().dataSets.get(set), backup.root) ?? backup;
+  const fetch = async (id: ChunkId): Promise<Uint8Array> => (await blobs.read([id], holders, signal))[0] as Uint8Array;
+  if (!holders.includes(peer.self)) return await trees.compareLive({ ...request, fetch }, signal);
+  // A large backup is compared in parts, which fetch what they miss.
+  if (!blobs.large.isLarge(backup.sizeBytes)) await blobs.get(backup, signal);
+  return await trees.compareLive(request, signal);
 }
 
 /**

@@ -9,6 +9,7 @@ import { refillBackups, repairBackups } from './repair.ts';
 import type { BackupContext } from './context.ts';
 import { removeAbandonedStaging } from './running-data.ts';
 import { createStandbys, freeStandbySpace } from './standbys.ts';
+import { createSurplusRelease } from './surplus-holders.ts';
 import { createThinning } from './thinning.ts';
 import { createTrials } from './trial-restore.ts';
 import { isInVolume } from './volume-context.ts';
@@ -78,6 +79,7 @@ export function createRounds(
   const refreshStandbys = createStandbys(ctx, signal);
   const thin = createThinning(ctx, () => ctx.blobs.collect(signal), signal);
   const checkHoldings = createHoldingsCheck(ctx, signal);
+  const releaseSurplus = createSurplusRelease(ctx, signal);
   let scrubbed: string | null = null;
   let damaged = 0;
 
@@ -109,6 +111,7 @@ export function createRounds(
     await refreshStandbys();
     await checkHoldings(due.scrub);
     await repairBackups(ctx, signal);
+    await releaseSurplus();
     if (due.scrub || due.collect) await scrub(due.collect);
     if (due.collect && !isBackingUp()) await ctx.blobs.collect(signal);
     return true;

@@ -17,7 +17,7 @@ export interface MemoryCapture extends Pausable {
  * replica is paused while its memory is dumped and read.
  */
 export async function captureWithMemory(
-  trees: DataTrees,
+  trees: Pick<DataTrees, 'capture'>,
   request: CaptureRequest,
   { replicaId, runtime, onMemoryMissing }: MemoryCapture,
   signal: AbortSignal,

@@ -39,7 +39,7 @@ import {
 } from '../../../model/record-schemas.ts';
 import { FreeSpace, RestoreNeeds, RestoreQuestion } from '../../../model/restore-needs.ts';
 import type { Transport } from '../../../ports/transport.ts';
-import type { TaskBackups } from '../../../ports/task-backups.ts';
+import type { BackupProgress, TaskBackups } from '../../../ports/task-backups.ts';
 import { tryAsk } from '../../../services/remote/ask-peer.ts';
 
 // Peer requests for operations that must run on a particular machine: the one that runs the replica, or a holder.
@@ -54,7 +54,7 @@ const MAX_STATUSES = 5000;
 /** Stopped slots for which one listing asks the holders. Any others count as unconfirmed. */
 const MAX_CONFIRMED = 64;
 
-type Status = { set: DataSetId; agoMs: number | null; error: string; isFinal?: boolean };
+type Status = { set: DataSetId; agoMs: number | null; error: string; isFinal?: boolean; progress?: BackupProgress };
 
 const SetQuestion = checker(Type.Object({ set: DataSetIdSchema }));
 const StandbysAnswer = checker(
@@ -67,6 +67,9 @@ const StatusAnswer = checker(
       agoMs: Null(Whole()),
       error: Str(1024),
       isFinal: Type.Optional(Type.Boolean()),
+      progress: Type.Optional(
+        Type.Object({ doneBytes: Whole(), totalBytes: Whole(), isSending: Type.Optional(Type.Boolean()) }),
+      ),
     }),
     { maxItems: MAX_STATUSES },
   ),
@@ -138,7 +141,10 @@ export function createRemoteData(deps: {
       agoMs: at === null ? null : Math.max(0, Math.round(now - at)),
       error: error.slice(0, 1024),
     }));
-    return [...running, ...stopped].slice(0, MAX_STATUSES);
+    return [...running, ...stopped].slice(0, MAX_STATUSES).map((status) => {
+      const progress = ctx.progress?.get(status.set);
+      return progress === undefined ? status : { ...status, progress };
+    });
   }
 
   const ownStandbys = () => standbyTimes(ctx).slice(0, MAX_STATUSES);
@@ -261,12 +267,13 @@ export function createRemoteData(deps: {
       const [ofHolders, ...answers] = await Promise.all([standbys(), unconfirmed(), ...asked]);
       const now = clock.wall();
       return new Map(
-        answers.flat().map(({ set, agoMs, error, isFinal = false }) => [
+        answers.flat().map(({ set, agoMs, error, isFinal = false, progress }) => [
           set,
           {
             at: agoMs === null ? null : wallMs(now - agoMs),
             error,
             isFinal,
+            progress,
             standbys: ofHolders.get(set) ?? new Map(),
           },
         ]),

@@ -51,10 +51,7 @@ export async function withIndexes<T>(
   } catch (error) {
     if (unreadableChunk(error) === undefined) throw error;
     const holders = holdersOf(ctx, difference);
-    const fetchIndex = async (root: ChunkId): Promise<void> => {
-      for await (const chunks of ctx.trees.indexChunksOf(root, signal))
-        await ctx.blobs.get({ chunks, holders }, signal);
-    };
+    const fetchIndex = (root: ChunkId): Promise<void> => ctx.blobs.getIndex({ root, holders }, signal);
     await fetchIndex(difference.root);
     if (difference.from !== undefined) await fetchIndex(difference.from).catch(asRefusal);
     return await read();

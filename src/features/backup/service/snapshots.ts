@@ -23,7 +23,7 @@ export interface Writer extends Pausable {
   /** Read everything, without the scan cache. */
   readonly rescan?: boolean;
   readonly tracking?: CaptureRequest['tracking'];
-  readonly listsChanges?: boolean;
+  readonly send?: CaptureRequest['send'];
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
   /** If set, the replica's memory is captured too. Called with the reason if that fails. */
@@ -32,7 +32,7 @@ export interface Writer extends Pausable {
 
 /** Records the snapshot and its proposed `sequence` in the stamp. With no writer, the stamp becomes settled. */
 export async function takeSnapshot(
-  deps: { readonly trees: DataTrees; readonly local: LocalData },
+  deps: { readonly trees: Pick<DataTrees, 'capture'>; readonly local: LocalData },
   stamp: LocalStamp,
   writer: Writer | undefined,
   sequence: number,
@@ -51,7 +51,7 @@ export async function takeSnapshot(
     };
     await runHook(writer, 'before', policy.before, signal);
     try {
-      const request = { set, parts, previous, freeze, tracking: writer.tracking, listsChanges: writer.listsChanges };
+      const request = { set, parts, previous, freeze, tracking: writer.tracking, send: writer.send };
       const onMemoryMissing = writer.members?.length ? undefined : writer.onMemoryMissing;
       if (onMemoryMissing === undefined) writer.onMemoryMissing?.('other tasks share its volumes');
       taken = await (onMemoryMissing === undefined

@@ -19,7 +19,7 @@ export interface StoredSnapshot {
 }
 
 interface StoppedData {
-  throughLocalStore(signal: AbortSignal): Promise<StoredSnapshot>;
+  incrementally(signal: AbortSignal): Promise<StoredSnapshot>;
   stamp(): LocalStamp;
   placement(): Placement;
   readonly sequence: number;
@@ -48,11 +48,11 @@ export async function storeStoppedData(
   signal: AbortSignal,
 ): Promise<StoredSnapshot> {
   const { putRemotely } = ctx.blobs;
-  if (putRemotely === undefined) return await data.throughLocalStore(signal);
+  if (putRemotely === undefined) return await data.incrementally(signal);
   const late = data.onProgress && AbortSignal.timeout(UNREPORTED_MS);
   let isFull = false;
   try {
-    return await data.throughLocalStore(late ? AbortSignal.any([signal, late]) : signal);
+    return await data.incrementally(late ? AbortSignal.any([signal, late]) : signal);
   } catch (error) {
     if (signal.aborted || !(late?.aborted || isDiskError(error))) throw error;
     isFull = hasCode(error, 'disk_full');

@@ -42,6 +42,10 @@ export function inVolume(ctx: BackupContext, dataRoot: string): BackupContext {
   return { ...ctx, dataRoot, local, reuse, trees: withOwnScanCache(ctx.trees) };
 }
 
+/** A set's volume and its directories on this machine are different files. */
+export const scanCacheOf = ({ dataRoot }: BackupContext, set: string): string =>
+  dataRoot === undefined ? set : `${set} replicated`;
+
 function withOwnScanCache(trees: DataTrees): DataTrees {
   const own: Pick<DataTrees, 'capture' | 'restore' | 'update' | 'markUnchanged'> = {
     capture: (request, signal) => trees.capture({ ...request, set: `${request.set} replicated` }, signal),

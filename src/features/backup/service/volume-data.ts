@@ -230,7 +230,7 @@ export function createVolumeData(
       const slot = ownerOf(ctx.peer.state(), set)?.slot;
       const isPast = slot !== undefined && slot.generation.g > stamp.generation.g;
       const origin = isPast ? { ...stamp, root: null } : unknownStamp(set, stamp.taskId, stamp.parts);
-      await backUpSetAside({ ...ctx, local: volume.local }, origin, signal);
+      await backUpSetAside({ ...ctx, local: volume.local, dataRoot: root }, origin, signal);
     },
   };
 }

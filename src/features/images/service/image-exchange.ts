@@ -22,7 +22,8 @@ import {
 import type { Log } from '../../../ports/log.ts';
 import type { ByteStream, StreamServer, Transport } from '../../../ports/transport.ts';
 import type { FastConnections } from '../../../services/fast/fast-connections.ts';
-import { framesIn, slices, writeStored } from '../../../storage/transfer/chunk-exchange.ts';
+import { slices } from '../../../storage/transfer/chunk-exchange.ts';
+import { framesIn, writeStored } from '../../../storage/transfer/chunk-streams.ts';
 import { decodeChunk } from '../../../driver/chunk-frames.ts';
 import { idsIn } from '../../../storage/transfer/chunk-messages.ts';
 import { createDirectChannel } from '../../../storage/transfer/direct-channel.ts';
