@@ -19,7 +19,7 @@ const SLOW_UNITS = [
   'chaos/sim/{campaign,nat,overload,slow-disks,volumes,whole-home}',
   'cli/simulate',
   'features/{chains,strategies}/simulated',
-  'features/backup/{large-standby,restore-in-place,rolled-back,rot,system-calls}',
+  'features/backup/{large-standby,large-volumes,restore-in-place,rolled-back,rot,system-calls}',
   'features/domains/issuer',
   'storage/paths/paths',
   'features/images/update-checks',

@@ -80,11 +80,15 @@ export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases): La
   const baseAt = (key: string, to: NodeId): ChunkId | null =>
     setOf(key)?.backups.findLast(({ holders }) => holders.includes(to))?.root ?? null;
 
-  async function request(to: NodeId, asked: Omit<LeaseRequest, 'forMs'>, signal: AbortSignal) {
-    const name = `${asked.key} ${to}`;
+  function throwIfRefused(name: string): void {
     for (const [other, { until }] of refusals) if (until < clock.mono()) refusals.delete(other);
     const refusal = refusals.get(name);
     if (refusal !== undefined) throw refusal.error;
+  }
+
+  async function request(to: NodeId, asked: Omit<LeaseRequest, 'forMs'>, signal: AbortSignal): Promise<Leased> {
+    const name = `${asked.key} ${to}`;
+    throwIfRefused(name);
     try {
       unreleased.add(`${name} ${asked.sender}`);
       return await exchange.lease(to, { ...asked, forMs: MAX_LEASE_MS }, signal);
@@ -103,13 +107,14 @@ export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases): La
 
   const push: LargeSnapshots['push'] = async (snapshot, to, signal) => {
     const { key, root, sizeBytes, others = [], isUrgent, checksAll, isRepair, onBytes } = snapshot;
-    const base = baseAt(key, to);
+    const [name, base] = [`${key} ${to}`, baseAt(key, to)];
+    throwIfRefused(name);
     // Chunks are compressed, and a store that has all of them is at least as large as they are.
     const isWholeHere = base === null && others.length === 0;
     const needBytes = isWholeHere ? Math.min(sizeBytes, (await store.usage(signal)).usedBytes) : sizeBytes;
     const lease = () => request(to, { key, sender: senderOf(isRepair), root, base, needBytes }, signal);
     const { hasBase } = await lease();
-    const [name, now] = [`${key} ${to}`, clock.mono()];
+    const now = clock.mono();
     const lastAt = checkedAt.get(name) ?? now;
     const isCheckDue = !isUrgent && now - lastAt > Math.max(FULL_CHECK.minMs, FULL_CHECK.msPerByte * sizeBytes);
     const than = hasBase && !isCheckDue && !checksAll ? (base ?? undefined) : undefined;
