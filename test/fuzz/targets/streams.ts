@@ -9,6 +9,7 @@ import {
   secretKey,
 } from '../../../src/adapters/libp2p/admission.ts';
 import { AnswerReader } from '../../../src/storage/transfer/answer-reader.ts';
+import { MAX_LEASE_MS, readLeaseRequest } from '../../../src/storage/transfer/chunk-messages.ts';
 import { readIds, writeIds } from '../../../src/storage/transfer/wire.ts';
 import { BulkStream } from '../../../src/adapters/libp2p/bulk.ts';
 import { Counters } from '../../../src/adapters/libp2p/counters.ts';
@@ -238,6 +239,19 @@ const fastInvitation: FuzzTarget = {
   decode: (bytes) => (readInvitation(bytes).port > 0 ? 'accepted' : 'refused'),
 };
 
+const leaseRequest: FuzzTarget = {
+  name: 'lease-request',
+  grammar: 'cbor',
+  seeds: [encode({ key: 'db.0', sender: 'a', root: CHUNK, base: null, needBytes: 5, forMs: 1000 })],
+  weight: 1,
+  maxBytes: 8192,
+  limitMs: LIMIT_MS,
+  decode: (bytes) => {
+    if (readLeaseRequest(bytes).forMs > MAX_LEASE_MS) throw new FuzzFailure('it would keep chunks for too long');
+    return 'accepted';
+  },
+};
+
 const directAnswer: FuzzTarget = {
   name: 'direct-answer',
   grammar: 'bytes',
@@ -412,6 +426,7 @@ export const streamTargets = (): FuzzTarget[] => [
   directAnswer,
   fastGreeting,
   fastInvitation,
+  leaseRequest,
   replicaStream,
   wireError,
   admission,
