@@ -15,7 +15,7 @@ const Examples = Type.Array(Str(512), { maxItems: CHECK_EXAMPLES });
 const LiveFindings = Type.Object({
   compared: Whole(),
   comparedBytes: Whole(),
-  /** Content that a sampling check skipped. */
+  /** Content outside the part that was compared. */
   unreadBytes: Whole(),
   /** Not compared, because they may have changed since the backup. */
   changed: Whole(),

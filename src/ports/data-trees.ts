@@ -1,3 +1,4 @@
+import type { CheckPart } from '../model/background-checks.ts';
 import type { LiveFindings } from '../model/backup-checks.ts';
 import type { ChunkId, DataPart, DataSize } from '../model/backups.ts';
 import type { StoredBytes } from './chunk-store.ts';
@@ -121,7 +122,8 @@ export interface RepairOptions {
   readonly background: boolean;
   /** Content whose chunk cannot be loaded counts as unchecked, unless its hash shows it to be damaged. Otherwise either is an error. */
   readonly skipLostChunks?: boolean;
-  /** Compares only the content before this `RestoreResult.backgroundEnd` of the same snapshot. */
+  /** Compares only the files between these positions in the snapshot's restore cost, such as a `RestoreResult.backgroundEnd`. */
+  readonly start?: number;
   readonly end?: number;
 }
 
@@ -142,8 +144,9 @@ export interface LiveRequest {
   readonly parts: readonly DataPart[];
   /** Just before the capture began. */
   readonly since: Instant;
-  /** The share of the content that is read, from 0 to 1. */
-  readonly contentShare: number;
+  /** Of the files that the snapshot has, only those in this part of its restore cost are examined. Directories always are. */
+  readonly part?: CheckPart;
+  readonly skipsContent?: boolean;
   readonly bytesPerSecond?: number;
   /** For a snapshot of which only the index is here. It gives the stored form of a chunk that no hash shows to be equal. */
   readonly fetch?: (id: ChunkId) => Promise<Uint8Array>;

@@ -19,6 +19,7 @@ import type { MoveWatcher } from './moves/watcher.ts';
 import { ChangeList, Holders, LocalPeer, OriginalsList } from './schemas.ts';
 import { ORIGINAL_FAULTS } from '../../model/machine-faults.ts';
 import { findTaskOrContainer } from '../../services/api/find-task.ts';
+import type { BudgetContext } from '../../services/background-checks.ts';
 import type { OriginalsWatch } from './originals/watch.ts';
 
 const CHECK_MS = 10_000;
@@ -27,7 +28,7 @@ const Text = Type.String({ maxLength: 4096 });
 type WithDataRoot = (replica: DesiredReplica) => DesiredReplica;
 
 export function createAdoptService(
-  ctx: FeatureContext,
+  ctx: FeatureContext & BudgetContext,
   withDataRoot: WithDataRoot,
   blobs: BlobService,
   images: ImageService,

@@ -2,6 +2,7 @@ import { statfs } from 'node:fs/promises';
 import { isUnderPressure } from '../../adapters/host/pressure.ts';
 import { withDeferredStamps } from '../../adapters/data-dir/deferred-stamps.ts';
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
+import type { ReadingBudget } from '../../core/backup/reading-budget.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import type { ChunkId, DataSetId } from '../../model/backups.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
@@ -27,6 +28,8 @@ import { standbyFacts } from './service/standby-status.ts';
 import { type AgentDrills, type DrillDeps, openDrills } from './service/start-drills.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { resumeAbandoned } from '../../services/api/replace-data.ts';
+import { openReadingBudget } from '../../services/background-checks.ts';
+import { startRounds } from '../../services/rounds.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { StackLookups } from './routes/context.ts';
@@ -45,7 +48,12 @@ export type { MountedVolumes } from './service/context.ts';
 export type { VolumeData } from './service/volume-data.ts';
 export type { AgentDrills } from './service/start-drills.ts';
 
+/** A crash repeats the background reading of at most this time. */
+const SAVE_CHECKS_MS = 600_000;
+
 export interface BackupService extends FeatureService {
+  /** Shared by all background checks of this machine. */
+  readonly budget: ReadingBudget;
   readonly drills: AgentDrills;
   readonly remote: RemoteData;
   /** Counts the comparisons of local data with its backup, for the metrics. */
@@ -81,7 +89,11 @@ export async function createBackupService(
   stacks: StackLookups,
 ): Promise<BackupService> {
   const { dataDir, driver, transport, clock, log } = deps;
+  const { budget, save } = await openReadingBudget(dataDir);
+  const onUnsaved = (error: unknown): void => log.debug({ error: String(error) }, 'progress of checks not saved');
+  const saving = startRounds({ clock, pauseMs: SAVE_CHECKS_MS }, save, onUnsaved);
   const ctx: BackupContext = {
+    budget,
     peer: driver.peer,
     propose: driver.propose,
     catchUp: async () => (await driver.readCurrent()).ok,
@@ -121,6 +133,7 @@ export async function createBackupService(
   runPrefetches(deps, remote);
   const started = Promise.withResolvers<ApiContext>();
   return {
+    budget,
     drills,
     remote,
     dataChecks: ctx.reuse.counts,
@@ -144,7 +157,8 @@ export async function createBackupService(
     },
     stop: async () => {
       closing.abort();
-      await Promise.all([scheduler.stop(), maintenance.stop(), liveChecks.stop(), drills.stop()]);
+      await Promise.all([scheduler.stop(), maintenance.stop(), liveChecks.stop(), drills.stop(), saving.stop()]);
+      await save().catch(onUnsaved);
     },
   };
 }

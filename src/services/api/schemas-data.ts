@@ -126,6 +126,17 @@ export const VolumeView = Type.Object({
   backups: Type.Number(),
   ...TaskDataView.properties,
   replication: Type.Optional(ReplicationView),
+  checks: Type.Optional(
+    Type.Array(
+      Type.Object({
+        kind: Type.String({ description: 'what is compared: copies | backup | standby' }),
+        node: Type.String(),
+        finishedAt: Nullable(Type.Number({ description: 'epoch ms at which it last got through all of the data' })),
+        percent: Type.Optional(Type.Number({ description: 'of the pass that is under way' })),
+      }),
+      { description: 'the background checks that have begun while the task runs on its present machine' },
+    ),
+  ),
 });
 export type VolumeView = Static<typeof VolumeView>;
 

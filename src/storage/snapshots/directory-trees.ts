@@ -161,8 +161,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
   }
 
   const repair: DataTrees['repair'] = async (root, parts, options, signal) => {
-    const { keepEdits, background, skipLostChunks = false, end = Number.POSITIVE_INFINITY } = options;
-    const job = { root, parts, keepEdits, background, skipLostChunks, end };
+    const { keepEdits, background, skipLostChunks = false, start = 0, end = Number.POSITIVE_INFINITY } = options;
+    const job = { root, parts, keepEdits, background, skipLostChunks, start, end };
     const threads = background ? standbys : restores;
     const { files, sizeBytes } = await threads.run(signal, (thread) => thread.call('sizeOf', root, signal));
     const worthwhile = 1 + Math.floor(files / SMALL.files + sizeBytes / SMALL.bytes);

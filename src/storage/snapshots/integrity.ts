@@ -42,6 +42,7 @@ export interface IntegrityJob extends Pick<RestoreJob, 'root' | 'parts'> {
   readonly keepEdits: boolean;
   readonly background: boolean;
   readonly skipLostChunks: boolean;
+  readonly start: number;
   readonly end: number;
   /** Limits the comparison to the files that are too large for a pack, or to all other entries. */
   readonly only?: 'large' | 'small';
@@ -86,7 +87,11 @@ export function inspect(
         position += costOf(file.entry);
         check.visit(
           file,
-          (offset) => start + offset < job.end && (turn + Math.floor(offset / STRIPE_BYTES)) % shares === share,
+          (offset) =>
+            start + offset >= job.start &&
+            start + offset < job.end &&
+            (turn + Math.floor(offset / STRIPE_BYTES)) % shares === share,
+          position >= job.start && start < job.end,
         );
       }
       check.leaveUntil(undefined);
@@ -131,7 +136,7 @@ class PartCheck {
   }
 
   /** Call in tree order. `isMine` selects the offsets of the file that this thread reads. */
-  visit(file: FileRows, isMine: (offset: number) => boolean): void {
+  visit(file: FileRows, isMine: (offset: number) => boolean, isInRange: boolean): void {
     const { entry } = file;
     if (entry.path !== '') {
       this.leaveUntil(entry.directory);
@@ -139,7 +144,7 @@ class PartCheck {
       if (this.#open.at(-1)?.path !== entry.directory) return;
       this.#open.at(-1)?.unseen.delete(entry.name);
     }
-    const isWanted = this.#job.only !== (entry.size > PACKED_BYTES ? 'small' : 'large');
+    const isWanted = isInRange && this.#job.only !== (entry.size > PACKED_BYTES ? 'small' : 'large');
     if (entry.kind !== 'directory' && (!isWanted || (entry.size <= STRIPE_BYTES && !isMine(0)))) return;
     try {
       this.#compare(file, isMine);

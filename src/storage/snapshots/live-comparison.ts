@@ -18,6 +18,7 @@ import { LoadedChunks, partNamed, piecesOf, readRoot } from './index-reader.ts';
 import { isDiskDamage } from '../../model/errors.ts';
 import { printable } from '../../model/file-names.ts';
 import type { RemoteContent } from './remote-content.ts';
+import { costOf } from './restore.ts';
 import { xattrsOf } from './system-calls.ts';
 import { isKeptXattr } from './tree.ts';
 
@@ -87,6 +88,8 @@ class Comparison {
   #part = { name: '', path: '' };
   #index: Iterator<FileRows, undefined> = [].values();
   #next: FileRows | undefined;
+  /** The restore cost of the entries that have been taken from the index. */
+  #position = 0;
 
   constructor(
     request: LiveRequest,
@@ -116,8 +119,16 @@ class Comparison {
 
   #take(): FileRows {
     const taken = this.#next as FileRows;
+    this.#position += costOf(taken.entry);
     this.#next = this.#index.next().value;
     return taken;
+  }
+
+  /** Whether the part includes the piece at `offset` of the entry that was taken last. Without `offset`, any of that entry. */
+  #isInPart({ entry }: Pick<FileRows, 'entry'>, offset?: number): boolean {
+    const { start = 0, end = Number.POSITIVE_INFINITY } = this.#request.part ?? {};
+    const from = this.#position - costOf(entry) + (offset ?? 0);
+    return from < end && (offset === undefined ? this.#position : from) >= start;
   }
 
   #isUnchanged({ ctimeNs }: BigIntStats): boolean {
@@ -150,8 +161,13 @@ class Comparison {
     for (const name of names) {
       const child = prefix + name;
       skipWhile((other) => compareNames(other, child) < 0);
-      this.#pace(ENTRY_BYTES);
       const file = this.#next?.entry.path === child ? this.#take() : undefined;
+      const isSkipped = file !== undefined && file.entry.kind !== 'directory' && !this.#isInPart(file);
+      this.#pace(isSkipped ? 0 : ENTRY_BYTES);
+      if (isSkipped) {
+        if (file.entry.kind === 'file') this.found.unreadBytes += file.entry.size;
+        continue;
+      }
       try {
         this.#entry(directory, name, child, file);
       } catch (error) {
@@ -211,7 +227,7 @@ class Comparison {
       for (const row of rows)
         for (const piece of piecesOf(row)) {
           const { chunk, from, length } = piece;
-          if (Math.random() >= this.#request.contentShare) this.found.unreadBytes += length;
+          if (this.#request.skipsContent || !this.#isInPart({ entry }, position)) this.found.unreadBytes += length;
           else
             for (let done = 0; done < length; done += READ_BYTES) {
               const size = Math.min(READ_BYTES, length - done);

@@ -5,6 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { adoptions } from '../../../src/core/state/adoptions.ts';
 import { readOriginals, writeOriginals } from '../../../src/features/adopt/originals/record.ts';
+import { ReadingBudget } from '../../../src/core/backup/reading-budget.ts';
 import { OriginalsWatch } from '../../../src/features/adopt/originals/watch.ts';
 import { prepareMounts } from '../../../src/features/mounts/client.ts';
 import { composeLabels } from '../../fixtures/docker-project.ts';
@@ -45,6 +46,7 @@ async function adopted() {
     ...{
       dataDir: dir,
       self: 'n1',
+      budget: new ReadingBudget(),
       state: () => ({ cluster, tasks, dataSets: new Map() }),
       listContainers: async () => containers,
     },

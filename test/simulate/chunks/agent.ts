@@ -11,6 +11,7 @@ import { type ChunkExchange, createChunkExchange } from '../../../src/storage/tr
 import { type BackupScheduler, createBackupScheduler } from '../../../src/features/backup/service/backup-scheduler.ts';
 import { backupBlobUser } from '../../../src/features/backup/service/blob-user.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
+import { ReadingBudget } from '../../../src/core/backup/reading-budget.ts';
 import { createRounds } from '../../../src/features/backup/service/maintenance.ts';
 import { ReuseChecks } from '../../../src/features/backup/service/reuse-checks.ts';
 import { createSetLocks } from '../../../src/features/backup/service/set-locks.ts';
@@ -99,6 +100,7 @@ export class Agent implements Endpoint {
     this.ctx = {
       ...{ peer, trees, clock, log },
       locks: createSetLocks(),
+      budget: new ReadingBudget(),
       reuse: new ReuseChecks(),
       unconfirmed: new UnconfirmedBackups(),
       catchUp: current,

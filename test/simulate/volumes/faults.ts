@@ -83,6 +83,13 @@ const FAULTS: Readonly<Record<string, readonly [weight: number, inject: Fault]>>
   'expired lease': [2, (world) => world.closeSlot()],
   move: [2, (world) => (world.moveTo = world.rng.pick(world.machines)?.id)],
   scrub: [1, (_, { mount }) => mount?.primary?.post({ type: 'scrub' })],
+  'scrub-part': [
+    2,
+    ({ rng }, { mount }) => {
+      const extents = [...(mount?.primary?.state?.stamps.keys() ?? [])].filter(() => rng.next() < 0.5);
+      mount?.primary?.post({ type: 'scrub', extents });
+    },
+  ],
   pressure: [2, ({ rng }, { mount }) => mount?.primary?.post({ type: 'pressure', isBusy: rng.next() < 0.8 })],
   snapshot: [2, (_, machine) => (machine.snapshot = new Disk(machine.disk))],
   'disk rollback': [2, (world, machine, until) => replaceDisk(world, machine, until, new Disk(machine.snapshot))],

@@ -52,7 +52,7 @@ export class World {
     this.config = {
       ...{ ...PRIMARY_CONFIG, ...GEOMETRY, windowBytes: 96, flushBytes: 24, piecesInFlight: rng.int(1, 4) },
       ...{ periodMs: oneOf(50, 2000), memberWaitMs: oneOf(0, 3000) },
-      ...{ checkpointMs: oneOf(300, 3000, 30_000), firstScrubMs: oneOf(2000, 600_000), scrubEveryMs: 20_000 },
+      checkpointMs: oneOf(300, 3000, 30_000),
     };
     const nodes = Array.from({ length: rng.int(3, 5) }, (_, i) => `m${i}` as NodeId);
     this.records = new Records(nodes);

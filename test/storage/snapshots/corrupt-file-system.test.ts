@@ -53,9 +53,7 @@ it.for([
   expect.soft(damageOf(disk.error)).toBe(`its disk fails: ${name}`);
   // As `writeSync` reports it.
   if (name !== 'EIO') expect.soft(damageOf({ code: 'UNKNOWN', errno: -errno })).toBeDefined();
-  await expect
-    .soft(trees.compareLive({ root, parts, since, contentShare: 1 }, never))
-    .resolves.toMatchObject({ unreadable: 1 });
+  await expect.soft(trees.compareLive({ root, parts, since }, never)).resolves.toMatchObject({ unreadable: 1 });
   await expect
     .soft(trees.repair(root, parts, { keepEdits: false, background: false }, never))
     .resolves.toMatchObject({ mismatch: expect.stringContaining('victim is unreadable') });

@@ -32,7 +32,7 @@ async function backUp(source: string) {
   const since = instantNow();
   const { root } = await trees.capture({ set: source, parts: parts(source), previous: null }, never);
   return (volume: string, more: Partial<LiveRequest> = {}) =>
-    trees.compareLive({ root, parts: parts(volume), since, contentShare: 1, ...more }, never);
+    trees.compareLive({ root, parts: parts(volume), since, ...more }, never);
 }
 
 it('compares every entry of any tree, and finds no difference', async () => {
@@ -61,7 +61,7 @@ it('finds what is missing, extra or different, although sizes and times agree', 
     'work/sub is missing from the backup',
     'work/sub/lost? is missing from the backup',
   ]);
-  expect(await compare(volume, { contentShare: 0 })).toMatchObject({ comparedBytes: 0, unreadBytes: 3_000_005 });
+  expect(await compare(volume, { skipsContent: true })).toMatchObject({ comparedBytes: 0, unreadBytes: 3_000_005 });
 });
 
 it('finds missing files in a directory that is being written, and lists only the first ten', async () => {

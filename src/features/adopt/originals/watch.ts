@@ -12,7 +12,7 @@ import { type CheckResult, FAULT_LIMITS } from '../../../model/machine-faults.ts
 import { quoteWord } from '../../../model/shell-words.ts';
 import { SEED_CONTENT } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import type { Clock } from '../../../ports/clock.ts';
+import { type BudgetContext, stepIfDue } from '../../../services/background-checks.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { mayHangAt } from '../../host-access/client.ts';
 import { isPartOfDatabase } from '../../live-folders/client.ts';
@@ -36,10 +36,9 @@ const WAIT_MS = 2000;
 const EDIT_GRACE_MS = 60_000;
 const LIMITS = { quickEntries: 2000, listed: 1000, copiedIn: 1000 };
 
-export interface WatchDeps {
+export interface WatchDeps extends BudgetContext {
   readonly dataDir: string;
   readonly self: NodeId;
-  readonly clock: Pick<Clock, 'mono' | 'wall'>;
   state(): ClusterState;
   listContainers(): Promise<Docker.ContainerInfo[]>;
 }
@@ -217,13 +216,16 @@ export class OriginalsWatch {
       const top = mayHangAt(folder.path, mounts) ? undefined : await stat(folder.path).catch(() => undefined);
       const [key, last] = [`${folder.sinceMs} ${folder.seed} ${top?.ctimeMs}`, this.#scans.get(folder.path)];
       if (last?.key === key && clock.mono() < last.dueAt) continue;
-      const walk = { examined: 0, limit: Infinity, signal: this.#closing.signal };
-      const [change] = await this.#find(folder, walk, 1);
-      const pauseMs = Math.min(
-        MAX_PAUSE_MS,
-        (1000 * (WALK_COST + walk.examined) * folders.length) / ENTRIES_PER_SECOND,
-      );
-      this.#scans.set(folder.path, { key, change, dueAt: clock.mono() + pauseMs });
+      await stepIfDue(this.#deps, `originals ${folder.path}`, async () => {
+        const walk = { examined: 0, limit: Infinity, signal: this.#closing.signal };
+        const [change] = await this.#find(folder, walk, 1);
+        const pauseMs = Math.min(
+          MAX_PAUSE_MS,
+          (1000 * (WALK_COST + walk.examined) * folders.length) / ENTRIES_PER_SECOND,
+        );
+        this.#scans.set(folder.path, { key, change, dueAt: clock.mono() + pauseMs });
+        return undefined;
+      });
     }
   }
 

@@ -15,12 +15,13 @@ import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import { restoreCost } from '../../../services/api/restore-plan.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView } from '../../../services/api/schemas-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
-import { findTask, listing } from '../../../services/api/views.ts';
+import { findTask, listing, nodeName } from '../../../services/api/views.ts';
 import {
   allSlotData,
   findBackup,
   findSlot,
   findSlots,
+  type SlotData,
   viewBackups,
   viewDrill,
   viewVolume,
@@ -43,6 +44,18 @@ export function dataRoutes(app: Routes, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   const slots = (task: string | undefined) => (task === undefined ? allSlotData(peer) : findSlots(peer, task));
 
+  async function volumeViewer(): Promise<(slot: SlotData) => VolumeView> {
+    const [looks, views, all] = await Promise.all([ctx.data.looks(), ctx.views.ask(), ctx.data.checks()]);
+    const bySet = Map.groupBy(all, ({ set }) => set);
+    return (slot) => {
+      const checks = bySet.get(slot.id)?.map(({ kind, node, finishedAt, doneBytes, totalBytes }) => ({
+        ...{ kind, node: nodeName(peer, node), finishedAt },
+        ...(doneBytes > 0 && { percent: Math.floor((100 * doneBytes) / totalBytes) }),
+      }));
+      return { ...viewVolume(peer, looks, views, slot), ...(checks && { checks }) };
+    };
+  }
+
   app.get(
     '/backups',
     route('viewer', 'Backups and branches, newest first', listOf(BackupView), { querystring: OfTask }),
@@ -57,11 +70,8 @@ export function dataRoutes(app: Routes, ctx: BackupApiContext): void {
     '/volumes',
     route('viewer', 'The data of every slot, also of removed tasks', listOf(VolumeView), { querystring: OfTask }),
     async (request) => {
-      const [looks, views] = await Promise.all([ctx.data.looks(), ctx.views.ask()]);
-      return listing(
-        ctx,
-        slots(request.query.task).map((s) => viewVolume(peer, looks, views, s)),
-      );
+      const view = await volumeViewer();
+      return listing(ctx, slots(request.query.task).map(view));
     },
   );
 
@@ -72,7 +82,7 @@ export function dataRoutes(app: Routes, ctx: BackupApiContext): void {
       const slot = findSlot(peer, request.params.volume);
       const { id, set } = slot;
       return {
-        ...viewVolume(peer, await ctx.data.looks(), await ctx.views.ask(), slot),
+        ...(await volumeViewer())(slot),
         drill: set?.drilled === undefined ? null : viewDrill(peer, id, set.drilled),
         kept: viewBackups(peer, slot),
       };

@@ -1,6 +1,9 @@
+import { nextPart } from '../../../core/backup/reading-budget.ts';
+import type { CheckPart } from '../../../model/background-checks.ts';
 import type { DataSetId, DataSize } from '../../../model/backups.ts';
 import { isSmallMachine } from '../../../model/facts.ts';
 import type { Clock } from '../../../ports/clock.ts';
+import { restoreCost } from '../../../storage/snapshots/restore.ts';
 
 /** Work on less data than this is over too soon to matter. */
 export const LIGHT_BYTES = 64 * 1024 * 1024;
@@ -9,6 +12,14 @@ const MAX_POSTPONED_MS = 300_000;
 /** A backup protects data, so its interval grows to this at most. */
 const MAX_BACKUP_REST_MS = 60_000;
 const FORGOTTEN_MS = 86_400_000;
+/** Each part of a comparison with a backup walks all of its index and directories, so parts are large. */
+const PART_BYTES = 8 * 1024 ** 3;
+
+/** The next part of a comparison with a backup. */
+export function partOfBackup(backup: DataSize, doneBytes: number): CheckPart & { readonly totalBytes: number } {
+  const totalBytes = restoreCost(backup);
+  return { ...nextPart(doneBytes, totalBytes, PART_BYTES), totalBytes };
+}
 
 interface GateDeps {
   readonly clock: Pick<Clock, 'mono'>;

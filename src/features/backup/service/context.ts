@@ -1,6 +1,8 @@
+import type { ReadingBudget } from '../../../core/backup/reading-budget.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { ClientResult } from '../../../core/peer/types.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
+import type { CheckPart } from '../../../model/background-checks.ts';
 import { type BackupRecord, type DataSetId, newestBackup, type VerifiedRestore } from '../../../model/backups.ts';
 import type { Command, CommandMeta } from '../../../model/commands.ts';
 import type { DiskSpace } from '../../../model/disk-space.ts';
@@ -45,6 +47,9 @@ export interface BackupContext {
   readonly locks: SetLocks;
   /** Absent: no work is postponed. */
   readonly gate?: BackgroundGate;
+  readonly budget: ReadingBudget;
+  /** Set during the scrub of a standby, which reads only this part. */
+  readonly scrubbed?: CheckPart;
   readonly reuse: ReuseChecks;
   readonly unconfirmed: UnconfirmedBackups;
   readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;

@@ -1,6 +1,7 @@
 import { realpath } from 'node:fs/promises';
+import { type Check, DAY_MS } from '../../../core/backup/reading-budget.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
-import { backoffMs } from '../../../model/backoff.ts';
+import type { CheckPart } from '../../../model/background-checks.ts';
 import {
   BACKUP_CHECKS_VERSION,
   checkFailure,
@@ -14,11 +15,12 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { startRounds } from '../../../services/rounds.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { LiveRequest } from '../../../ports/data-trees.ts';
+import { stepIfDue } from '../../../services/background-checks.ts';
 import { commit } from '../../../services/commit.ts';
 import { recordLiveCheck } from '../core-checks.ts';
 import { backUp } from './back-up.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
-import { unlessPostponed } from './background-gate.ts';
+import { partOfBackup, unlessPostponed } from './background-gate.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { dataOf } from './volume-context.ts';
 import { instantNow } from './instant.ts';
@@ -28,12 +30,9 @@ import { isHeldFor } from '../../../model/released/causes.ts';
 // Compares backups with the volumes on this machine: on request, and in the background.
 
 const ROUND_MS = 60_000;
-const AGAIN_MS = 24 * 3_600_000;
-/** Delay after a check that failed, could not run, or found every file changed. Doubles each time, up to AGAIN_MS. */
-const RETRY_MS = 10 * 60_000;
+/** A check is retried if it failed, could not run, or found every file changed. */
+const SCHEDULE = { firstMs: 0, everyMs: DAY_MS, retryMs: 10 * 60_000 };
 const BACKGROUND_BYTES_PER_SECOND = 32 * 1024 * 1024;
-/** A background check of a larger volume reads a random sample of this size. Names and metadata are always compared. */
-const BACKGROUND_BYTES = 8 * 1024 ** 3;
 
 type Scheduler = Pick<BackupScheduler, 'statuses' | 'lastCapture' | 'rescan'>;
 
@@ -43,13 +42,16 @@ const livePartsOf = ({ parts }: LocalStamp): Promise<DataPart[]> =>
     parts.filter(({ name }) => name !== 'memory').map(async ({ name, path }) => ({ name, path: await realpath(path) })),
   );
 
-/** Compares the last backup of a replica that runs here with its volumes, and records the result. Throws if it cannot compare. */
+/**
+ * Compares the last backup of a replica that runs here with its volumes, and records the result. Throws if it cannot compare.
+ * In the `background` it compares one part, whose success is recorded only if it `isConclusive`.
+ */
 export async function checkLive(
   ctx: BackupContext,
   scheduler: Scheduler,
   set: DataSetId,
   signal: AbortSignal,
-  inBackground = false,
+  background?: { readonly part: CheckPart; readonly isConclusive: boolean },
 ): Promise<LiveCheck> {
   const { peer, clock, log } = ctx;
   const capture = scheduler.lastCapture(set);
@@ -63,8 +65,7 @@ export async function checkLive(
     root: backup.root,
     parts: await livePartsOf(stamp),
     since,
-    contentShare: inBackground ? BACKGROUND_BYTES / Math.max(BACKGROUND_BYTES, backup.sizeBytes) : 1,
-    ...(inBackground && { bytesPerSecond: BACKGROUND_BYTES_PER_SECOND }),
+    ...(background && { part: background.part, bytesPerSecond: BACKGROUND_BYTES_PER_SECOND }),
   };
   // After a stop, a restore may replace the volume, and open files would keep a replicated one from being unmounted.
   const whileRunning = AbortSignal.any([signal, capture.stopped]);
@@ -81,7 +82,8 @@ export async function checkLive(
 
   const failure = checkFailure(check);
   if (failure !== '') log.error({ set, root: check.root, failure }, 'a backup differs from its volume');
-  if (clusterSupports(peer.state(), BACKUP_CHECKS_VERSION))
+  if (background === undefined) ctx.budget.finishedOnRequest('backup', set, backup.sizeBytes, Math.round(check.at));
+  if (clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) && (failure !== '' || background?.isConclusive !== false))
     await commit(
       ctx,
       `the check of ${set}`,
@@ -134,7 +136,7 @@ export async function completeStoppedBackup(ctx: BackupContext, set: DataSetId, 
     if (newest?.root !== stamp.root || stamp.parent !== stamp.root || newest.source !== ctx.peer.self) return;
     // Only releases that do not record `leftOut` could omit files from a backup unnoticed.
     if (newest.leftOut !== undefined) return;
-    const request = { root: newest.root, parts: await livePartsOf(stamp), since: instantNow(), contentShare: 0 };
+    const request = { root: newest.root, parts: await livePartsOf(stamp), since: instantNow(), skipsContent: true };
     const found = await ctx.trees.compareLive(request, s);
     if (found.missing === 0 || mayBeDamaged(found)) return;
     ctx.log.warn(
@@ -145,10 +147,11 @@ export async function completeStoppedBackup(ctx: BackupContext, set: DataSetId, 
   });
 }
 
-/** Compares each replica's data soon after the replica or the agent starts and then daily, one at a time. */
+/** Compares each replica's data soon after the replica or the agent starts and then daily, or less often if it is large. */
 export function startLiveChecks(ctx: BackupContext, scheduler: Scheduler): { stop(): Promise<void> } {
   const { peer, clock, log } = ctx;
-  const schedule = new Map<DataSetId, { readonly dueAt: number; readonly retries: number }>();
+  /** By data set: the time of the last comparison that has failed in the background. Its part is the next to be compared. */
+  const failedAt = new Map<DataSetId, number>();
   /** Data found on this disk at the start that has not been examined yet. */
   let unexamined: Set<DataSetId> | undefined;
   const { signal: closing, stop } = startRounds({ clock, pauseMs: ROUND_MS }, round, (error) =>
@@ -171,22 +174,29 @@ export function startLiveChecks(ctx: BackupContext, scheduler: Scheduler): { sto
       for (const set of unexamined)
         if (await attempt(set, (signal) => completeStoppedBackup(ctx, set, signal).then(() => true)))
           unexamined.delete(set);
-    const running = scheduler.statuses();
-    for (const set of schedule.keys()) if (!running.has(set)) schedule.delete(set);
     if (!clusterSupports(peer.state(), BACKUP_CHECKS_VERSION)) return;
-    for (const set of running.keys()) {
-      const sizeBytes = scheduler.lastCapture(set)?.backup.sizeBytes;
-      if (sizeBytes !== undefined && clock.mono() >= (schedule.get(set)?.dueAt ?? 0))
-        await unlessPostponed(ctx.gate, { kind: 'comparison', set, sizeBytes }, () => compare(set));
-    }
+    for (const set of scheduler.statuses().keys()) await compareIfDue(set);
   }
 
-  async function compare(set: DataSetId): Promise<void> {
-    const retries = schedule.get(set)?.retries ?? 0;
-    const check = await attempt(set, (signal) => checkLive(ctx, scheduler, set, signal, true));
-    const hasPassed = check !== undefined && check.compared > 0 && checkFailure(check) === '';
-    const waitMs = hasPassed ? AGAIN_MS : backoffMs(RETRY_MS, AGAIN_MS, retries);
-    schedule.set(set, { dueAt: clock.mono() + waitMs, retries: hasPassed ? 0 : retries + 1 });
+  async function compareIfDue(set: DataSetId): Promise<void> {
+    const { backup, stopped } = scheduler.lastCapture(set) ?? {};
+    if (backup === undefined) return;
+    const check: Check = { kind: 'backup', set, ...SCHEDULE, occasion: stopped };
+    const compare = async (doneBytes: number) => {
+      const part = partOfBackup(backup, doneBytes);
+      // A part that passes says nothing about a failure in another.
+      const isRetry = failedAt.has(set) && failedAt.get(set) === peer.state().dataSets.get(set)?.compared?.at;
+      const isLast = part.end >= part.totalBytes;
+      const background = { part, isConclusive: isLast || isRetry };
+      const found = await attempt(set, (signal) => checkLive(ctx, scheduler, set, signal, background));
+      if (found === undefined) return undefined;
+      if (checkFailure(found) !== '') return void failedAt.set(set, found.at);
+      failedAt.delete(set);
+      // Files that change all the time must not keep the later parts from being compared.
+      return found.compared > 0 || part.start > 0 || !isLast ? part : undefined;
+    };
+    const work = { kind: 'comparison', set, sizeBytes: backup.sizeBytes } as const;
+    await stepIfDue(ctx, check, compare, (run) => unlessPostponed(ctx.gate, work, run));
   }
 
   return { stop };

@@ -1,5 +1,6 @@
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { newestBackup } from '../../../model/backups.ts';
+import { stepIfDue } from '../../../services/background-checks.ts';
 import { startRounds } from '../../../services/rounds.ts';
 import { backUpBetweenRuns } from './between-runs.ts';
 import { handOverOwed } from './hand-over.ts';
@@ -80,13 +81,12 @@ export function createRounds(
   const thin = createThinning(ctx, () => ctx.blobs.collect(signal), signal);
   const checkHoldings = createHoldingsCheck(ctx, signal);
   const releaseSurplus = createSurplusRelease(ctx, signal);
-  let scrubbed: string | null = null;
   let damaged = 0;
 
   /** With `again`, also retries damaged chunks that could not be refetched earlier. */
-  async function scrub(again: boolean): Promise<void> {
-    const { next, spoiled } = await ctx.blobs.scrub(scrubbed, SCRUB_BYTES, signal);
-    scrubbed = next;
+  async function scrub(again: boolean): Promise<undefined> {
+    const { next, spoiled } = await ctx.blobs.scrub(ctx.budget.lastChunk, SCRUB_BYTES, signal);
+    ctx.budget.lastChunk = next;
     if (spoiled.length > damaged)
       ctx.log.error({ chunks: spoiled.length }, 'damaged chunks were found on this disk; they are fetched again');
     if (spoiled.length > damaged || (again && spoiled.length > 0)) await refillBackups(ctx, signal);
@@ -112,8 +112,12 @@ export function createRounds(
     await checkHoldings(due.scrub);
     await repairBackups(ctx, signal);
     await releaseSurplus();
-    if (due.scrub || due.collect) await scrub(due.collect);
-    if (due.collect && !isBackingUp()) await ctx.blobs.collect(signal);
+    // The budget must not delay the repair of damaged chunks.
+    if (due.collect) await scrub(true);
+    else if (due.scrub) await stepIfDue(ctx, 'chunks', () => scrub(false));
+    if (due.collect && !isBackingUp())
+      await stepIfDue(ctx, 'collection', async () => void (await ctx.blobs.collect(signal)));
+    ctx.budget.forgetUnless((set) => ctx.peer.state().dataSets.has(set));
     return true;
   };
 }

@@ -21,6 +21,7 @@ import {
   newestBackup,
   type VerifiedRestore,
 } from '../../../model/backups.ts';
+import { CheckProgress } from '../../../model/background-checks.ts';
 import { type LiveCheck, LiveCheckSchema } from '../../../model/backup-checks.ts';
 import { decodeCbor, readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -47,6 +48,7 @@ import { tryAsk } from '../../../services/remote/ask-peer.ts';
 export const METHOD_COMPARE = 'data.compare-live';
 const METHOD_STATUSES = 'data.looks';
 const METHOD_STANDBYS = 'data.standbys';
+const METHOD_CHECKS = 'data.checks';
 const STATUS_TIMEOUT_MS = 400;
 /** Limit on the data sets in one response, at about 100 bytes each. */
 const MAX_STATUSES = 5000;
@@ -74,6 +76,7 @@ const StatusAnswer = checker(
     { maxItems: MAX_STATUSES },
   ),
 );
+const ChecksAnswer = checker(Type.Array(CheckProgress, { maxItems: MAX_STATUSES }));
 const BackedUpAnswer = checker(Type.Object({ root: ChunkIdSchema }));
 const DoneAnswer = checker(Type.Object({}));
 
@@ -83,6 +86,8 @@ export interface RemoteData extends TaskBackups {
   /** Compares the last backup with the live volumes, on the machine that runs the replica. */
   compareLive(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<LiveCheck>;
   drill(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<Drill>;
+  /** The background checks of running replicas and their standbys, from the machines that answer in time. */
+  checks(): Promise<(CheckProgress & { readonly node: NodeId })[]>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
 }
 
@@ -151,6 +156,15 @@ export function createRemoteData(deps: {
   const statusesOf = (node: NodeId) =>
     node === peer.self ? ownStatuses() : listOf(node, METHOD_STATUSES, StatusAnswer);
 
+  /** A machine remembers its checks of a task that has left, in case the task returns. */
+  function ownChecks(): CheckProgress[] {
+    const isCurrent = ({ kind, set }: CheckProgress): boolean => {
+      if (kind === 'standby') return ctx.reuse.candidates.has(set);
+      return kind === 'copies' ? ctx.volumes?.sizeBytesOf(set) !== undefined : scheduler.lastCapture(set) !== undefined;
+    };
+    return ctx.budget.progress().filter(isCurrent).slice(0, MAX_STATUSES);
+  }
+
   /** Asks the holders of the running replicas' newest backups. */
   async function standbys(): Promise<Map<DataSetId, Map<NodeId, number | null>>> {
     const holders = new Set<NodeId>();
@@ -196,6 +210,7 @@ export function createRemoteData(deps: {
   const handlers = new Map<string, (payload: Uint8Array, signal: AbortSignal) => Promise<unknown>>([
     [METHOD_STATUSES, ownStatuses],
     [METHOD_STANDBYS, async () => ownStandbys()],
+    [METHOD_CHECKS, async () => ownChecks()],
   ]);
 
   /** Serves `method` with `work`, and returns the function that runs it on any machine. */
@@ -278,6 +293,16 @@ export function createRemoteData(deps: {
           },
         ]),
       );
+    },
+    checks: async () => {
+      const holders = [...peer.state().dataSets.values()].flatMap((set) => newestBackup(set)?.holders ?? []);
+      const asked = [...new Set([...machinesWithBackups(), ...holders.filter(isAlive)])].map(async (node) =>
+        (node === peer.self ? ownChecks() : await listOf(node, METHOD_CHECKS, ChecksAnswer)).map((one) => ({
+          ...one,
+          node,
+        })),
+      );
+      return (await Promise.all(asked)).flat();
     },
     backUpNow: async (set, on, signal, memory = false) => (await (memory ? checkpoint : backUp)(set, on, signal)).root,
     keepMemory: action('data.keep-memory', (set) => scheduler.keepMemory(set)),

@@ -11,6 +11,7 @@ import {
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { RepairOptions, RepairResult, RestoreResult } from '../../../ports/data-trees.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
+import { restoreCost } from '../../../storage/snapshots/restore.ts';
 import { inForeground } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
 
@@ -144,7 +145,7 @@ export async function restoreAndConfirm<T extends RestoreResult>(
 }
 
 async function check(
-  { peer, trees, reuse, gate, clock, log }: BackupContext,
+  { peer, trees, reuse, gate, scrubbed, clock, log }: BackupContext,
   { set, root, parts }: Restored,
   options: RepairOptions,
   signal: AbortSignal,
@@ -152,11 +153,15 @@ async function check(
   const begun = clock.mono();
   const known = peer.state().dataSets.get(set);
   const backup = backupOf(known, root) ?? newestBackup(known);
-  const repair = () => trees.repair(root, parts, options, signal);
+  const repair = () => trees.repair(root, parts, options.background ? { ...options, ...scrubbed } : options, signal);
   const result = await (options.background ? repair() : inForeground(gate, backup, repair));
   const { bytes, readMs, repaired, uncheckedFiles, mismatch } = result;
-  if (options.background && mismatch === '' && backup !== undefined)
-    reuse.scrubs.set(set, { sizeBytes: backup.sizeBytes, readBytes: bytes, readMs });
+  if (options.background && mismatch === '' && backup !== undefined) {
+    const { start = 0, end = Number.POSITIVE_INFINITY } = scrubbed ?? {};
+    const totalBytes = Math.max(1, restoreCost(backup));
+    const share = (Math.min(end, totalBytes) - start) / totalBytes;
+    if (share > 0) reuse.scrubs.set(set, { sizeBytes: share * backup.sizeBytes, readBytes: bytes, readMs });
+  }
   reuse.counts.checked_bytes += bytes;
   reuse.counts.repaired_files += repaired.length;
   reuse.counts.unchecked_files += uncheckedFiles;

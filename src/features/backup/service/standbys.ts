@@ -1,7 +1,9 @@
+import type { Check } from '../../../core/backup/reading-budget.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { backupOf, type DataSetId, newestBackup } from '../../../model/backups.ts';
-import { unlessPostponed, untilInterrupted } from './background-gate.ts';
+import { stepIfDue } from '../../../services/background-checks.ts';
+import { partOfBackup, unlessPostponed, untilInterrupted } from './background-gate.ts';
 import { type BackupContext, newestOf } from './context.ts';
 import { isInUse, removeData } from './orphaned-data.ts';
 import { prefetchData } from './restore.ts';
@@ -17,7 +19,7 @@ import { isCloseTo } from './standby-status.ts';
 const REFRESH_MS = 30_000;
 /** After a refresh, wait this many times its duration. */
 const IDLE_FACTOR = 20;
-/** How often a standby is compared with its backup. The first is sooner, or frequent restarts would prevent it. */
+/** How often a small standby is compared with its backup. The first is sooner, or frequent restarts would prevent it. */
 const SCRUB_MS = 3_600_000;
 const FIRST_SCRUB_MS = 300_000;
 /** How long a standby stays after this machine last could have taken over. */
@@ -32,9 +34,6 @@ function isAwaited(ctx: BackupContext, set: DataSetId): boolean {
 export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
   const { peer, clock, reuse, log } = ctx;
   const idleUntil = new Map<DataSetId, number>();
-  const scrubsAt = new Map<DataSetId, number>();
-  /** Scrubs of all standbys together take a twentieth of the time at most. */
-  let scrubsIdleUntil = 0;
 
   async function refresh(set: DataSetId, s: AbortSignal): Promise<void> {
     const backup = newestOf(ctx, set);
@@ -54,23 +53,18 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
     if (candidate !== undefined) candidate.refreshed = refreshed;
     const now = clock.mono();
     idleUntil.set(set, now + Math.max(REFRESH_MS, IDLE_FACTOR * (refreshed?.ms ?? now - begun)));
-    if (!scrubsAt.has(set)) scrubsAt.set(set, begun + FIRST_SCRUB_MS);
-    if (refreshed === undefined) return;
-    // A scrub caches the hashes that make the check before a failover cheap, and measures the disk for its estimate.
+    if (refreshed === undefined || backup === undefined) return;
+    const scrub = async (doneBytes: number) => {
+      const scrubbed = partOfBackup(backup, doneBytes);
+      await prefetchData({ ...ctx, scrubbed }, set, untilInterrupted(ctx.gate, s), 'scrub');
+      return scrubbed;
+    };
     if (isNew) reuse.scrubs.delete(set);
-    const isUnchecked = isLarge(backup) && !reuse.scrubs.has(set);
-    const scrubAt = isUnchecked ? 0 : (scrubsAt.get(set) ?? 0);
-    if ((isUnchecked && isNew) || now >= Math.max(scrubAt, scrubsIdleUntil)) await scrub(set, s);
-  }
-
-  async function scrub(set: DataSetId, s: AbortSignal): Promise<void> {
-    const begun = clock.mono();
-    try {
-      await prefetchData(ctx, set, untilInterrupted(ctx.gate, s), 'scrub');
-      scrubsAt.set(set, clock.mono() + SCRUB_MS);
-    } finally {
-      scrubsIdleUntil = clock.mono() + IDLE_FACTOR * (clock.mono() - begun);
-    }
+    const firstMs = isLarge(backup) ? 0 : FIRST_SCRUB_MS;
+    const check: Check = { kind: 'standby', set, everyMs: SCRUB_MS, firstMs, retryMs: 0 };
+    await stepIfDue(ctx, check, scrub);
+    // The estimate of a failover needs the disk's speed, which any part measures.
+    if (isNew && isLarge(backup) && !reuse.scrubs.has(set)) await scrub(0);
   }
 
   const refreshLogged = (set: DataSetId, s: AbortSignal): Promise<void> =>
@@ -90,7 +84,7 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
   return async () => {
     const { dataSets } = peer.state();
     for (const [set, { until }] of reuse.candidates) if (clock.mono() >= until) reuse.candidates.delete(set);
-    for (const bySet of [idleUntil, scrubsAt, reuse.valid, reuse.scrubs])
+    for (const bySet of [idleUntil, reuse.valid, reuse.scrubs])
       for (const set of bySet.keys()) if (!dataSets.has(set)) bySet.delete(set);
     const sets = [...dataSets.keys()].filter((set) => couldTakeOver(ctx, set));
     for (const set of sets) {

@@ -5,6 +5,7 @@ import { type BackupRecord, type DataSetRecord, newestBackup, type VerifiedResto
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { isThere } from '../../../services/api/task-data.ts';
+import { stepIfDue } from '../../../services/background-checks.ts';
 import { startRounds } from '../../../services/rounds.ts';
 import { unlessPostponed, untilInterrupted } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
@@ -15,8 +16,6 @@ import type { BackupContext } from './context.ts';
 export const LOCAL_FAILURES = new Set(['disk_full', 'aborted', 'busy', 'unreachable', 'timeout']);
 /** Larger backups are tried only on request. */
 const MAX_AUTOMATIC_BYTES = 8 * 1024 ** 3;
-/** After a trial, wait this many times its duration. */
-const IDLE_FACTOR = 20;
 const REPLACEMENT_POLL_MS = 500;
 
 /**
@@ -82,7 +81,6 @@ export function createTrials(
   closing: AbortSignal,
 ): { begin(): void; readonly done: Promise<void> } {
   const { peer, clock, log } = ctx;
-  let idleUntil = 0;
   let running: Promise<void> | undefined;
 
   /** The task of a restore or update is down until the holders have stored its last backup and sent the difference. */
@@ -96,7 +94,6 @@ export function createTrials(
     await ctx.reuse.background?.done;
     const set = nextTrial(peer.state(), peer.self, isThere(peer), clock.wall(), MAX_AUTOMATIC_BYTES);
     if (set === undefined || isBeingReplaced(set)) return;
-    const begun = clock.mono();
     const replaced = new AbortController();
     const check = async (): Promise<void> => (isBeingReplaced(set) ? replaced.abort() : undefined);
     const checks = startRounds({ clock, pauseMs: REPLACEMENT_POLL_MS }, check, () => {});
@@ -105,20 +102,22 @@ export function createTrials(
       const { availableBytes } = await ctx.blobs.usage(signal);
       const sizeBytes = newestBackup(set)?.sizeBytes ?? 0;
       if (sizeBytes < availableBytes)
-        await unlessPostponed(ctx.gate, { kind: 'trial', set: set.id, sizeBytes }, () =>
-          tryRestore(ctx, set, untilInterrupted(ctx.gate, signal)),
+        await stepIfDue(
+          ctx,
+          'trials',
+          async () => void (await tryRestore(ctx, set, untilInterrupted(ctx.gate, signal))),
+          (run) => unlessPostponed(ctx.gate, { kind: 'trial', set: set.id, sizeBytes }, run),
         );
     } catch (error) {
       if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'trial restore postponed');
     } finally {
       await checks.stop();
-      idleUntil = clock.mono() + IDLE_FACTOR * (clock.mono() - begun);
     }
   }
 
   return {
     begin: () => {
-      if (running !== undefined || clock.mono() < idleUntil || closing.aborted) return;
+      if (running !== undefined || closing.aborted) return;
       running = next().finally(() => {
         running = undefined;
       });

@@ -28,7 +28,6 @@ export const createLink = (node: NodeId, phase: Link['phase'], now: number): Lin
   blockingSince: undefined,
   silentSince: undefined,
   scan: undefined,
-  scrubAt: Number.POSITIVE_INFINITY,
   differing: new Set(),
   isBehind: false,
   toFetch: new Set(),

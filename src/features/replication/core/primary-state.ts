@@ -30,10 +30,6 @@ export interface PrimaryConfig extends Geometry {
   readonly memberWaitMs: number;
   /** Pieces whose digests may be outstanding on one connection. */
   readonly piecesInFlight: number;
-  /** From the moment that a copy is in sync to its first comparison, between comparisons, and between their batches of pieces. */
-  readonly firstScrubMs: number;
-  readonly scrubEveryMs: number;
-  readonly scrubPauseMs: number;
   /** On a busy machine, a resync that no write waits for works and rests for this long in turn. */
   readonly resyncRestMs: number;
 }
@@ -50,9 +46,6 @@ export const PRIMARY_CONFIG: PrimaryConfig = {
   periodMs: 2000,
   memberWaitMs: 15_000,
   piecesInFlight: 8,
-  firstScrubMs: 600_000,
-  scrubEveryMs: 86_400_000,
-  scrubPauseMs: 125,
   resyncRestMs: 500,
 };
 
@@ -78,6 +71,8 @@ export interface Proposal {
 /** A pass over extents that compares two copies piece by piece. */
 export interface Scan {
   readonly kind: 'resync' | 'scrub';
+  /** A scrub of only some extents. */
+  readonly isPart: boolean;
   readonly extents: readonly number[];
   /** Counts pieces of `extents`. */
   asked: number;
@@ -87,7 +82,7 @@ export interface Scan {
   readonly inFlight: Map<number, boolean>;
   /** Those of `inFlight` that are compared a second time, after the primary has fetched them to repair its own. */
   readonly fetched: Set<number>;
-  /** No piece is requested before this time. Undefined: as fast as possible. */
+  /** Set while a resync rests. */
   resumeAt: number | undefined;
 }
 
@@ -112,7 +107,6 @@ export interface Link {
   /** Since when an answer has been outstanding. */
   silentSince: number | undefined;
   scan: Scan | undefined;
-  scrubAt: number;
   /** Pieces that differ, of which neither copy is known to be the good one. */
   readonly differing: Set<number>;
   /** It lacks acknowledged writes, and has not been resynced since. For a member that means damage, or a rollback. */
@@ -225,8 +219,8 @@ export type PrimaryEvent =
   | { readonly type: 'record'; readonly record: PrimaryState['record'] }
   | { readonly type: 'plan'; readonly plan: CopyPlan }
   | { readonly type: 'pressure'; readonly isBusy: boolean }
-  /** Compare all copies now, at full speed. */
-  | { readonly type: 'scrub' }
+  /** Compare all copies now. With `extents`, only those, and only on copies that are not being compared already. */
+  | { readonly type: 'scrub'; readonly extents?: readonly number[] }
   | { readonly type: 'tick' };
 
 export type PrimaryEffect =

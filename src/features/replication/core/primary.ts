@@ -122,7 +122,7 @@ function handle(step: Step, event: PrimaryEvent): void {
       state.isBusy = event.isBusy;
       break;
     case 'scrub':
-      for (const link of state.links.values()) startScrub(step, link, 'fast');
+      for (const link of state.links.values()) startScrub(step, link, event.extents);
       break;
     case 'tick':
       break;
@@ -284,7 +284,7 @@ export function nextTick(state: PrimaryState, now: number): number {
     consider(stalledAt(state, link));
     consider(downAt(state, link));
     consider(link.silentSince === undefined ? undefined : link.silentSince + state.config.silenceMs);
-    consider(link.phase === 'down' ? link.retryAt : (link.scan?.resumeAt ?? link.scrubAt));
+    consider(link.phase === 'down' ? link.retryAt : link.scan?.resumeAt);
   }
   return at;
 }

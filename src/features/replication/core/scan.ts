@@ -17,9 +17,18 @@ const piecesPerExtent = ({ extentBytes, pieceBytes }: PrimaryConfig): number => 
 
 export const piecesOf = (config: PrimaryConfig, scan: Scan): number => scan.extents.length * piecesPerExtent(config);
 
-function scanOf(kind: Scan['kind'], extents: Iterable<number>, resumeAt: number | undefined): Scan {
+function scanOf(kind: Scan['kind'], extents: Iterable<number>, isPart = false): Scan {
   const sorted = [...new Set(extents)].sort((a, b) => a - b);
-  return { kind, extents: sorted, asked: 0, extra: 0, inFlight: new Map(), fetched: new Set(), resumeAt };
+  return {
+    kind,
+    isPart,
+    extents: sorted,
+    asked: 0,
+    extra: 0,
+    inFlight: new Map(),
+    fetched: new Set(),
+    resumeAt: undefined,
+  };
 }
 
 const staysMember = ({ record, proposal }: PrimaryState, { node }: Link): boolean =>
@@ -52,18 +61,16 @@ function startResync({ state, effects }: Step, link: Link, theirs: CopyReport): 
   link.scan = scanOf(
     'resync',
     [...stamps, ...theirs.changed].map(([extent]) => extent),
-    undefined,
   );
 }
 
-export function startScrub({ state, now }: Step, link: Link, pace: 'slow' | 'fast'): void {
-  if (link.phase !== 'streaming') return;
-  const resumeAt = pace === 'slow' ? now : undefined;
+export function startScrub({ state }: Step, link: Link, part?: readonly number[]): void {
+  if (link.phase !== 'streaming' || (part !== undefined && link.scan !== undefined)) return;
   // Answers to its requests may still arrive.
   const inFlight = link.scan?.inFlight ?? new Map();
-  link.scan = { ...scanOf('scrub', state.stamps.keys(), resumeAt), inFlight };
-  link.differing.clear();
-  link.scrubAt = Number.POSITIVE_INFINITY;
+  link.scan = { ...scanOf('scrub', part ?? state.stamps.keys(), part !== undefined), inFlight };
+  for (const piece of link.differing)
+    if (part?.includes(Math.floor(piece / piecesPerExtent(state.config))) ?? true) link.differing.delete(piece);
 }
 
 export function noteWrite({ pieceBytes }: PrimaryConfig, { scan }: Link, { offset, length }: Write): void {
@@ -80,10 +87,9 @@ function restEndsAt({ state, now }: Step, { node }: Link): number | undefined {
 }
 
 export function advanceScan(step: Step, link: Link): void {
-  const { state, now, effects } = step;
+  const { state, effects } = step;
   const { config } = state;
-  if (link.scan === undefined && state.suspects.has(link.node)) startScrub(step, link, 'fast');
-  if (link.scan === undefined && now >= link.scrubAt) startScrub(step, link, 'slow');
+  if (link.scan === undefined && state.suspects.has(link.node)) startScrub(step, link);
   const { scan } = link;
   if (scan === undefined) return;
   const total = piecesOf(config, scan);
@@ -92,10 +98,7 @@ export function advanceScan(step: Step, link: Link): void {
     return;
   }
   if (scan.kind === 'resync') scan.resumeAt = restEndsAt(step, link);
-  if (scan.resumeAt !== undefined) {
-    if (now < scan.resumeAt) return;
-    scan.resumeAt = now + config.scrubPauseMs;
-  }
+  if (scan.resumeAt !== undefined) return;
   const perExtent = piecesPerExtent(config);
   while (scan.asked < total && scan.inFlight.size < config.piecesInFlight + scan.extra && hasRoom(state, link)) {
     const piece = (scan.extents[Math.floor(scan.asked / perExtent)] ?? 0) * perExtent + (scan.asked % perExtent);
@@ -106,12 +109,13 @@ export function advanceScan(step: Step, link: Link): void {
   }
 }
 
-function finish(step: Step, link: Link, { kind }: Scan): void {
+function finish(step: Step, link: Link, { kind, isPart }: Scan): void {
   const { state, now } = step;
   link.scan = undefined;
-  link.scrubAt = now + (kind === 'resync' ? state.config.firstScrubMs : state.config.scrubEveryMs);
   if (kind === 'scrub') {
-    state.suspects.delete(link.node);
+    // A copy on which a part has found damage is now scrubbed whole.
+    if (!isPart) state.suspects.delete(link.node);
+    else if (state.suspects.has(link.node)) advanceScan(step, link);
     return;
   }
   link.phase = 'streaming';
@@ -153,7 +157,6 @@ export function onCompared(step: Step, link: Link, { piece, ours, theirs }: Comp
   } else if (theirs.isDamaged && !ours.isDamaged) {
     state.counts.repairedPieces++;
     state.suspects.add(node);
-    scan.resumeAt = undefined;
     effects.push({ type: 'repaired', node, piece });
     sendPiece(step, link, piece, 'repair');
   } else if (!ours.isDamaged && !wasWritten && link.differing.size < MAX_DIFFERING) link.differing.add(piece);

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import type { Reached } from '../../../core/backup/reading-budget.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
@@ -111,6 +112,8 @@ export interface ServerCalls {
   flush(request: { readonly set: DataSetId }): Promise<void>;
   /** Compares every copy that is in sync, and resolves when that is done, with the counts of this pass. */
   scrub(request: { readonly set: DataSetId }): Promise<VolumeStatus>;
+  /** Compares the part that follows `doneBytes` of the written extents. Rejects if another comparison is in its way. */
+  scrubPart(request: { readonly set: DataSetId; readonly doneBytes: number }): Promise<Reached>;
   /** Returns the key. */
   grant(request: Grant): Promise<string>;
   take: TakeConnection;

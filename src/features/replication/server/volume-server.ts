@@ -3,8 +3,10 @@ import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { TLSSocket } from 'node:tls';
 import { readMounts } from '../../../adapters/host/mounts.ts';
+import { nextPart } from '../../../core/backup/reading-budget.ts';
 import type { DataSetId } from '../../../model/backups.ts';
-import type { Range } from '../core/messages.ts';
+import { GEOMETRY, type Range } from '../core/messages.ts';
+import { piecesOf } from '../core/scan.ts';
 import { ReplicaListener, serveCopy } from './connections.ts';
 import type { AgentCalls, Grant, MountView, OpenRequest, ServerCalls } from './control.ts';
 import { copyDir, damageOf, removeCopyDir } from './copy-layout.ts';
@@ -13,9 +15,11 @@ import { DivergedCopy } from './copy-runner.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { flush } from './file-system.ts';
 import { type MountDependencies, MountedVolume } from './mounted-volume.ts';
-import { describeDiskError } from './primary-runner.ts';
+import { describeDiskError, type PrimaryRunner } from './primary-runner.ts';
 
-const SCRUB_POLL_MS = 100;
+const SCRUB_POLL_MS = 20;
+/** A hard disk reads this in about a second, during which the application shares it. */
+const SCRUB_PART_BYTES = 128 * 1024 ** 2;
 
 /** Whoever has a copy open. */
 interface User {
@@ -189,6 +193,23 @@ export class VolumeServer {
       const differingPieces = links.reduce((sum, link) => sum + link.differing.size, lost?.size ?? 0);
       const comparedBytes = after.comparedBytes - before.comparedBytes;
       return { ...after, differingPieces, comparedBytes, repairedPieces: after.repairedPieces - before.repairedPieces };
+    },
+    scrubPart: async ({ set, doneBytes }) => {
+      const volume = this.#mounted(set);
+      const runner = volume.runner as PrimaryRunner;
+      const { stamps, config } = runner.state;
+      const links = [...runner.state.links.values()].filter(({ phase }) => phase === 'streaming');
+      if (links.length === 0 || links.some(({ scan }) => scan)) throw new Error('no copy can be compared now');
+      const totalBytes = stamps.size * GEOMETRY.extentBytes;
+      const { start, end } = nextPart(doneBytes, totalBytes, SCRUB_PART_BYTES);
+      const all = [...stamps.keys()].sort((a, b) => a - b);
+      runner.post({ type: 'scrub', extents: all.slice(start / GEOMETRY.extentBytes, end / GEOMETRY.extentBytes) });
+      const scans = links.map(({ scan }) => scan);
+      while (volume.phase === 'mounted' && links.some(({ scan }, i) => scan && scan === scans[i]))
+        await delay(SCRUB_POLL_MS);
+      if (runner.diskError || scans.some((scan) => scan && scan.asked - scan.inFlight.size < piecesOf(config, scan)))
+        throw new Error('the comparison was interrupted');
+      return { end: Math.min(end, totalBytes), totalBytes };
     },
     grant: async (grant) => {
       const error = this.#errors.get(grant.id);

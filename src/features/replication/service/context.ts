@@ -1,3 +1,4 @@
+import type { ReadingBudget } from '../../../core/backup/reading-budget.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import type { ReplicationPolicy } from '../../../model/task-replication.ts';
 import type { VolumeData } from '../../backup/service.ts';
@@ -9,6 +10,7 @@ export interface ReplicationContext extends FeatureContext {
   readonly link: ServerLink;
   readonly mounter: Mounter;
   readonly data: VolumeData;
+  readonly budget: ReadingBudget;
   /** Slots whose replica is being started. Their mounts are left alone. */
   readonly starting: Set<DataSetId>;
   /** Conversions that have been prepared, and when they are given up. Without `policy`, the data leaves its volume. */

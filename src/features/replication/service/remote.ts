@@ -65,10 +65,12 @@ export const METHODS = {
     Closed({ set: SetSchema }),
     VolumeStatus,
     LIMITS.dataWorkMs,
-    async ({ link, mounter }, { set }) => {
+    async ({ link, mounter, budget, clock }, { set }) => {
       if (mounter.mountOf(set) === undefined)
         throw refusal(`${set} has no mounted replicated volume; task-org volume ls shows its state`);
-      return await link.call('scrub', { set }).catch(({ message }: Error) => Promise.reject(refusal(message)));
+      const status = await link.call('scrub', { set }).catch(({ message }: Error) => Promise.reject(refusal(message)));
+      budget.finishedOnRequest('copies', set, status.usedBytes, Math.round(clock.wall()));
+      return status;
     },
   ),
   /** Fills the other form of a running slot's data in advance. */

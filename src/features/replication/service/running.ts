@@ -6,6 +6,7 @@ import { startRounds } from '../../../services/rounds.ts';
 import type { BackupService } from '../../backup/service.ts';
 import type { FeatureContext } from '../../context.ts';
 import { changeMembers } from '../core/commands.ts';
+import { compareCopies } from './comparisons.ts';
 import type { ReplicationContext } from './context.ts';
 import { createIdleCopyCheck } from './idle-copies.ts';
 import { Leftovers } from './leftovers.ts';
@@ -21,7 +22,7 @@ import { prepareVolume, type Start } from './start.ts';
 const RECONCILE_MS = 1000;
 /** Changes within this time are handled together. */
 const DEBOUNCE_MS = 5;
-const LEFTOVERS_MS = 10_000;
+const ROUND_MS = 10_000;
 
 export function startReplication(deps: FeatureContext, link: ServerLink, backup: BackupService) {
   const { driver, clock, fast, log } = deps;
@@ -31,6 +32,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
     link,
     mounter: new Mounter(deps, link),
     data: backup.volumeData,
+    budget: backup.budget,
     starting: new Set(),
     prepared: new Map(),
     closing: closing.signal,
@@ -86,12 +88,17 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
     if (type === 'records-changed' || type === 'replicas-changed' || type === 'member') reconcileIn(DEBOUNCE_MS);
   });
   const rounds = startRounds(
-    { clock, pauseMs: LEFTOVERS_MS },
+    { clock, pauseMs: ROUND_MS },
     async () => {
       await leftovers.run();
       if (records === 'current') await checkIdleCopies();
     },
     (error) => log.warn({ error: String(error) }, 'cleanup of replicated volumes failed; retrying later'),
+  );
+  const comparisons = startRounds(
+    { clock, pauseMs: ROUND_MS },
+    () => compareCopies(ctx),
+    () => {},
   );
   reconcileIn(0);
 
@@ -132,7 +139,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
       clearTimeout(timer?.handle);
       if (driver.peer.state().peers.get(driver.peer.self)?.maintenance === 'shutdown') await reconciler.closeUnused();
       link.close();
-      await rounds.stop();
+      await Promise.all([rounds.stop(), comparisons.stop()]);
     },
   };
 }

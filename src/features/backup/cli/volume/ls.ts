@@ -7,6 +7,14 @@ import { SEED_PATTERN } from '../../../../model/task-spec.ts';
 
 const trial = (at: number | null, error: string): string => (error === '' ? age(at) : `FAILED ${age(at)}`);
 
+/** The age of the check that finished longest ago, and the progress of those that are under way. */
+function checked({ checks = [] }: VolumeView): string {
+  const times = checks.map(({ finishedAt }) => finishedAt ?? 0);
+  const running = checks.flatMap(({ kind, percent }) => (percent === undefined ? [] : `${kind} ${percent}%`));
+  const last = times.length === 0 ? '' : times.includes(0) ? 'not yet' : age(Math.min(...times));
+  return running.length === 0 ? last : `${last} (${running.join(', ')})`;
+}
+
 /** What a feature that keeps further copies of a volume adds to its row. */
 export interface VolumeListHook {
   /** Shown if any row has a value. */
@@ -57,6 +65,7 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
           priority: 'low',
           value: (v) => trial(v.verifiedAt, v.verifiedError || (v.comparedError ?? '')),
         },
+        ...(listing.items.some(checked) ? [{ title: 'CHECKED', value: checked }] : []),
         { title: 'DRILLED', priority: 'low', value: (v) => trial(v.drilledAt, v.drilledError) },
         { title: 'ERROR', value: errorOf, width: 48 },
       ],
