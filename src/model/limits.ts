@@ -57,8 +57,10 @@ export const LIMITS = {
   holdersPerBackup: 64,
   /** Room on disk that a container's writable layer may take to be backed up: caches and logs grow there unseen. */
   layerBytes: 8 * 1024 ** 3,
-  /** One backup, transfer or restore of a data set, ms: a day moves some terabytes, and 800 GB at 10 MB/s. */
-  dataWorkMs: 24 * 3_600_000,
+  /** One backup, transfer or restore of a data set may make no progress for this long, ms. That includes waiting for others. */
+  dataStallMs: 24 * 3_600_000,
+  /** The wait for such work by whoever cannot see its progress, ms. It is about the longest delay that a timer takes. */
+  dataWorkMs: 24 * 86_400_000,
   /** Largest chunk of data, bytes. Sealed, and with what a frame says beside it, it still fits `rpcFrameBytes`. */
   chunkBytes: 1020 * 1024,
   /** Chunks asked for, sent or answered in one call of a chunk store. */

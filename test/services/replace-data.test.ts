@@ -61,7 +61,7 @@ function cluster(version = 11, onNodeLoss: 'reschedule' | 'wait' = 'reschedule')
   const ctx = {
     self: 'n1',
     driver: { peer, propose, readCurrent: async () => ({ ok: true, result: { ok: true } }) },
-    data: { saveStopped, isFinal },
+    data: { saveStopped, isFinal, isSaving: async () => false },
     views: { dataWarnings: () => [] },
     // Every reading is 20 s later, so that timeouts pass quickly.
     clock: { wall: () => START, mono: () => (now += 20_000) },

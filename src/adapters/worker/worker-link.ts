@@ -3,6 +3,7 @@ import { hasErrno, TaskOrgError } from '../../model/errors.ts';
 import { dataWorkerFile, type WorkerStart } from './data-worker-file.ts';
 import { type FromWorker, type ToWorker, unpackError } from './messages.ts';
 import type { WorkerMethods, Moved } from './serve.ts';
+import { noteProgress } from './stall-timeout.ts';
 
 /** Limit on unanswered requests to one worker. */
 const WAITING = 1024;
@@ -48,6 +49,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
   ): Promise<Result<D[K]>> {
     const id = ++this.#lastId;
     const answer = await this.#ask({ id, do: method, argument, stream: false }, signal, moved);
+    noteProgress();
     return answer.value as Result<D[K]>;
   }
 
@@ -64,6 +66,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     try {
       let answer = await this.#ask({ id, do: method, argument, stream: true }, signal, moved);
       while (!answer.done) {
+        noteProgress();
         yield answer.value as Item<D[K]>;
         answer = await this.#ask({ id, do: null }, signal, []);
       }

@@ -8,8 +8,9 @@ import { type ApiContext, proposeOrThrow } from './context.ts';
 import { saveLastWrites } from './last-writes.ts';
 
 const LOOK_MS = 50;
-/** A replica counts as stopped only once its final backup is on other machines. */
+/** A replica counts as stopped only once its final backup is on other machines. The wait is repeated while that backup runs. */
 const LAST_BACKUP_MS = 150_000;
+const ASK_MS = 10_000;
 
 /**
  * Stops a task before its removal, so that its last writes are backed up. With `isChecked`, it throws or returns a warning if they
@@ -51,20 +52,29 @@ export async function checkFinalBackups(
 
 /** Waits until no reachable machine has a replica of the task. Their final backups are recorded by then. */
 export async function untilGone(
-  { driver, clock }: ApiContext,
+  { driver, clock, data }: ApiContext,
   task: TaskRecord,
   hint = 'task-org ps -a; then the same again',
 ): Promise<void> {
   const { peer } = driver;
   // A busy machine is often suspected, and soon counts as alive or as dead.
   const mayAnswer = (status: MemberStatus | undefined): boolean => status === 'alive' || status === 'suspect';
-  const isLeft = (): boolean =>
-    [...peer.facts()].some(
-      ([node, { copies }]) =>
-        (node === peer.self || mayAnswer(peer.members().get(node)?.status)) &&
-        copies.some((c) => c.taskId === task.id && c.state !== 'finished' && c.state !== 'failed'),
-    );
+  const left = () =>
+    [...peer.facts()]
+      .filter(([node]) => node === peer.self || mayAnswer(peer.members().get(node)?.status))
+      .flatMap(([node, { copies }]) =>
+        copies.flatMap(({ taskId, slot, state }) =>
+          taskId === task.id && state !== 'finished' && state !== 'failed'
+            ? { node, set: dataSetOf(task.spec.name, slot) }
+            : [],
+        ),
+      );
   const timeoutMs = longestGraceMs(peer.state().tasks.get(task.id) ?? task) + LAST_BACKUP_MS;
-  if (!(await pollUntil(() => !isLeft(), { everyMs: LOOK_MS, timeoutMs, clock })))
-    throw new TaskOrgError('timeout', `task ${task.spec.name} does not stop`, { hint });
+  while (!(await pollUntil(() => left().length === 0, { everyMs: LOOK_MS, timeoutMs, clock }))) {
+    const asked = left().map(({ node, set }) =>
+      data.isSaving(set, node, AbortSignal.timeout(ASK_MS)).catch(() => false),
+    );
+    if (!(await Promise.all(asked)).includes(true) && left().length > 0)
+      throw new TaskOrgError('timeout', `task ${task.spec.name} does not stop`, { hint });
+  }
 }

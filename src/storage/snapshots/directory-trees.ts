@@ -1,11 +1,12 @@
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
+import { noteProgress } from '../../adapters/worker/stall-timeout.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { Capture, CaptureRequest, DataTrees, RestoreOptions, RestoreResult } from '../../ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture-run.ts';
-import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
+import { endDownload, type DownloadFlag, type Flag, hasAdvanced, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { IntegrityJob } from './integrity.ts';
 import { type RestoreJob, restoreCost } from './restore.ts';
 import { Pause } from './pause.ts';
@@ -258,9 +259,11 @@ async function flagged<T>(signal: AbortSignal, work: (flag: Flag) => Promise<T>)
   const abort = (): void => raise(flag, 'aborted');
   signal.addEventListener('abort', abort, { once: true });
   if (signal.aborted) abort();
+  const watch = setInterval(() => hasAdvanced(flag) && noteProgress(), PROGRESS_MS).unref();
   try {
     return await work(flag);
   } finally {
+    clearInterval(watch);
     signal.removeEventListener('abort', abort);
   }
 }

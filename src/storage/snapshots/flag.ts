@@ -12,16 +12,19 @@ export function endDownload(downloadFlag: DownloadFlag): void {
 export const awaitDownload = (downloadFlag: DownloadFlag, ms: number): boolean =>
   Atomics.wait(downloadFlag, 0, DOWNLOAD.yes, ms) === 'timed-out';
 
-/** Tells a worker in the middle of synchronous work to stop. */
+/** Tells a worker in the middle of synchronous work to stop. In its second element, the worker shows that it makes progress. */
 export type Flag = Int32Array<SharedArrayBuffer>;
 const FLAG = { running: 0, aborted: 1, pauseOver: 2 } as const;
-export const newFlag = (): Flag => new Int32Array(new SharedArrayBuffer(4));
+export const newFlag = (): Flag => new Int32Array(new SharedArrayBuffer(8));
+/** Whether a guard has been called since the last time that this was asked. */
+export const hasAdvanced = (flag: Flag): boolean => Atomics.exchange(flag, 1, 0) === 1;
 export const raise = (flag: Flag, why: 'aborted' | 'pauseOver'): void =>
   void Atomics.compareExchange(flag, 0, FLAG.running, FLAG[why]);
 
 /** A guard is called between small steps of work, and throws once the flag is raised. */
 export function guardOf(flag: Flag): () => void {
   return () => {
+    flag[1] = 1;
     const why = Atomics.load(flag, 0);
     if (why === FLAG.running) return;
     if (why === FLAG.aborted)

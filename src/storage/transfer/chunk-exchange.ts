@@ -1,4 +1,5 @@
 import { encode } from '@ipld/dag-cbor';
+import { noteProgress } from '../../adapters/worker/stall-timeout.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { unreadableChunk } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
@@ -54,6 +55,8 @@ const STREAMS_PER_PEER = 2;
 const ASK_TIMEOUT_MS = 10_000;
 /** The peer may have to measure its store first. */
 const LEASE_TIMEOUT_MS = 60_000;
+/** The sender sees nothing of a direct transfer, so it asks this often whether more chunks have arrived. */
+const PROGRESS_MS = 30_000;
 const READ_TIMEOUT_MS = 60_000;
 
 /** The root of a snapshot, which stands for every chunk below it, or an explicit list of chunks. */
@@ -155,6 +158,12 @@ export function createChunkExchange(deps: {
   /** Asks the peer to fetch the chunks over a direct connection. Throws disk_full. */
   async function requestFetch(ids: readonly ChunkId[], to: NodeId, signal: AbortSignal): Promise<Fetched> {
     const nothing = { bytes: 0, left: ids };
+    let leftCount = ids.length;
+    const watch = setInterval(async () => {
+      const { length } = await missingAt(to, ids, signal).catch(() => ids);
+      if (length < leftCount) noteProgress();
+      leftCount = Math.min(leftCount, length);
+    }, PROGRESS_MS).unref();
     try {
       const stream = await transport.openStream(to, METHOD_FETCH, encode([...ids]), signal);
       await stream.end();
@@ -164,6 +173,8 @@ export function createChunkExchange(deps: {
       signal.throwIfAborted();
       if (toTaskOrgError(error).code === 'disk_full') throw error;
       return nothing; // The peer may run a version without this method.
+    } finally {
+      clearInterval(watch);
     }
   }
 

@@ -66,6 +66,8 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     for (const [i, damaged] of [primary, replica].entries()) {
       onImage(damaged, (fd) => writeSync(fd, 'damage', offset + 4096 * i));
       expect(await db.cli('volume', 'verify', 'db')).toContain('1 pieces repaired, 0 still differ');
+      const { checks } = JSON.parse(await db.cli('volume', 'inspect', 'db'))[0];
+      expect(checks).toContainEqual({ kind: 'copies', node: expect.any(String), finishedAt: expect.any(Number) });
       await db.counts();
       for (const node of [primary, replica]) {
         const found = Buffer.alloc(content.length);

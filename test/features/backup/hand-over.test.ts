@@ -1,8 +1,9 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { partDirectory } from '../../../src/adapters/data-dir/data-root.ts';
 import { openLocalData } from '../../../src/adapters/data-dir/local-data.ts';
+import { noteProgress } from '../../../src/adapters/worker/stall-timeout.ts';
 import { replicatedVolumes, type VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { handOverOwed } from '../../../src/features/backup/service/hand-over.ts';
@@ -72,6 +73,25 @@ it.each([true, false])(
     expect(await foundByNextReplica()).toBe('last');
   },
 );
+
+it.each([true, false])('a final backup of ten minutes is handed over if it makes progress: %s', async (advances) => {
+  move();
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+  onTestFinished(() => void vi.useRealTimers());
+  const saving: boolean[] = [];
+  const keepCopies: typeof running.blobs.keepCopies = (...args) => {
+    for (let minute = 0; minute < 10; minute++) {
+      if (advances) noteProgress();
+      vi.advanceTimersByTime(60_000);
+    }
+    saving.push(scheduler.isSaving(SET));
+    return running.blobs.keepCopies(...args);
+  };
+  const scheduler = cluster.scheduler({ ...running, blobs: { ...running.blobs, keepCopies } });
+  await scheduler.beforeStop(replicaId);
+  await scheduler.afterStop(replicaId, true);
+  expect([isReleased(), ...saving, scheduler.isSaving(SET)]).toEqual([advances, advances, false]);
+});
 
 it('one whose replica has written nothing new is released without a backup', async () => {
   const { root } = await cluster.scheduler(running).backUpNow(SET);

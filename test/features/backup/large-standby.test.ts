@@ -5,6 +5,7 @@ import * as fs from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { ReadingBudget } from '../../../src/core/backup/reading-budget.ts';
 import { replacements } from '../../../src/core/state/replacements.ts';
 import { BackgroundGate, LIGHT_BYTES } from '../../../src/features/backup/service/background-gate.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
@@ -227,6 +228,23 @@ it('a test restore gives way to a restore or update of its task', async () => {
   expect(restore).toHaveBeenCalledOnce();
   open.clear();
   expect(await attempt(holder)).toBe('');
+});
+
+it('a standby of several parts is scrubbed to its end, across a restart', async () => {
+  fs.truncateSync(at('a', 'sparse'), 9 * GIB);
+  fs.writeFileSync(at('a', 'z-last'), 'last');
+  await append();
+  await refresh();
+  expect(ctx.budget.progress()).toMatchObject([{ doneBytes: 8 * GIB, finishedAt: null }]);
+  for (const file of ['kept', 'z-last']) rot(at('b', file), 0);
+  pass = createStandbys({ ...ctx, budget: new ReadingBudget(ctx.budget.progress()) }, never);
+  await refresh();
+  const isIntact = (file: string) => fs.readFileSync(at('b', file)).equals(fs.readFileSync(at('a', file)));
+  expect(['kept', 'z-last'].map(isIntact)).toEqual([false, true]);
+  await refresh(3_600_000);
+  expect(isIntact('kept')).toBe(false);
+  await refresh(6 * 3_600_000);
+  expect(isIntact('kept')).toBe(true);
 });
 
 describe('a large standby', () => {

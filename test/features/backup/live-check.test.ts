@@ -1,16 +1,25 @@
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { readCacheFile, writeCacheFile } from '../../../src/storage/snapshots/scan-cache.ts';
 import { thinnable } from '../../../src/core/state/backup-retention.ts';
 import { describeTrial } from '../../../src/features/backup/cli/backup/verify.ts';
 import { releaseHolds } from '../../../src/features/backup/core-checks.ts';
-import { checkLive, completeStoppedBackup } from '../../../src/features/backup/service/live-check.ts';
+import { checkLive, completeStoppedBackup, startLiveChecks } from '../../../src/features/backup/service/live-check.ts';
 import { backupAlerts } from '../../../src/features/webhooks/conditions.ts';
 import { eventsOf, FIRST_ALERT_TYPES } from '../../../src/features/webhooks/model.ts';
 import type { ChunkId, DataSetRecord } from '../../../src/model/backups.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
-import { nodeId } from '../../../src/model/ids.ts';
+import { monoMs, nodeId } from '../../../src/model/ids.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
 import { never, untilTimesAreOld } from '../../fixtures/trees.ts';
 
@@ -99,6 +108,37 @@ it('the only good copy of a damaged live file outlasts retention, until it is re
   await bed.ctx.propose(releaseHolds.create({ by: nodeId('n1'), at: bed.ctx.clock.wall() }, { set: SET }));
   await bed.rotate();
   expect([bed.set().backups.length, bed.alerts()]).toEqual([2, []]);
+});
+
+it('the background check reaches damage in a later part, and a part that passes records nothing', async () => {
+  const bed = await setUp();
+  await damageFile(bed);
+  // The damaged file comes after 8 GiB of holes.
+  writeFileSync(join(bed.volume, 'a-hole'), '');
+  truncateSync(join(bed.volume, 'a-hole'), 8 * 1024 ** 3);
+  await bed.scheduler.backUpNow(SET);
+  const { trees, budget } = bed.ctx;
+  // Reading the holes would take minutes.
+  const compareLive: typeof trees.compareLive = (request, signal) =>
+    trees.compareLive({ ...request, skipsContent: request.part?.start === 0 }, signal);
+  const timers: (() => void)[] = [];
+  const clock = {
+    ...bed.ctx.clock,
+    mono: () => monoMs(0),
+    at: (_: unknown, run: () => void) => (timers.push(run), () => {}),
+  };
+  const checks = startLiveChecks(
+    { ...bed.ctx, clock, trees: { compareLive } as typeof trees } as typeof bed.ctx,
+    bed.scheduler,
+  );
+  onTestFinished(checks.stop);
+  const round = async () => {
+    timers.pop()?.();
+    await vi.waitUntil(() => timers.length > 0, { timeout: 20_000 });
+    return [budget.progress()[0]?.doneBytes, bed.set().compared?.different];
+  };
+  expect(await round()).toEqual([8 * 1024 ** 3, undefined]);
+  expect(await round()).toEqual([8 * 1024 ** 3, 1]);
 });
 
 it('in a cluster of version 8 nothing new is recorded, and a damaged file is not forced into the backups', async () => {

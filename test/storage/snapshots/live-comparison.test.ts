@@ -64,6 +64,21 @@ it('finds what is missing, extra or different, although sizes and times agree', 
   expect(await compare(volume, { skipsContent: true })).toMatchObject({ comparedBytes: 0, unreadBytes: 3_000_005 });
 });
 
+it('reads each byte in exactly one part, wherever the parts end', async () => {
+  const files = { a: 'a', large: bytesOf(5_000_000, 1), 'sub/empty': '', 'sub/z': bytesOf(20_000, 2) };
+  const volume = volumeWith(files);
+  const compare = await backUp(volume);
+  const bounds = [0, 1, 16_385, 2_000_000, 4_000_000, 5_040_000, Number.POSITIVE_INFINITY];
+  const read: number[] = [];
+  for (const [i, end] of bounds.slice(1).entries()) {
+    const found = await compare(volume, { part: { start: bounds[i] as number, end } });
+    expect([found.examples, found.comparedBytes + found.unreadBytes]).toEqual([[], 5_020_001]);
+    read.push(found.comparedBytes);
+  }
+  expect(read.reduce((sum, bytes) => sum + bytes)).toBe(5_020_001);
+  expect(Math.max(...read)).toBeLessThan(5_000_000);
+});
+
 it('finds missing files in a directory that is being written, and lists only the first ten', async () => {
   const volume = volumeWith(Object.fromEntries(Array.from({ length: 30 }, (_, i) => [`file-${i}`, ''])));
   const compare = await backUp(volumeWith({}));

@@ -1,3 +1,4 @@
+import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
 import { owedAfter } from '../../../core/backup/hand-over.ts';
 import { type LocalStamp, withNewestBase } from '../../../core/backup/start.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
@@ -22,6 +23,7 @@ import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
 import { type BackupContext, epochIdFor } from './context.ts';
 import { dataOf, isInVolume } from './volume-context.ts';
+import type { SetLocks } from './set-locks.ts';
 import type { Writer } from './snapshots.ts';
 import type { Instant } from '../../../ports/data-trees.ts';
 import type { DataHooks } from '../../../ports/replica-hooks.ts';
@@ -41,8 +43,8 @@ const RECOVERY_POLL_MS = 500;
 const MAX_POSTPONED_MS = 30_000;
 /** Limit on concurrent backups on one machine, because each reads the disk at full speed. */
 const MAX_CONCURRENT = 2;
-/** Timeout of a stopped replica's final backup. If it expires during a move, the slot resumes on this machine. */
-const FINAL_BACKUP_TIMEOUT_MS = 120_000;
+/** A stopped replica's final backup fails after this time without progress. A slot that was moving then resumes on this machine. */
+const FINAL_BACKUP_STALL_MS = 120_000;
 /** How long a `keepMemory` request stays valid. The move has started or been abandoned by then. */
 const MEMORY_WANTED_MS = 300_000;
 
@@ -69,6 +71,8 @@ export interface BackupScheduler extends DataHooks {
   rescan(set: DataSetId): void;
   /** Whether the slot's last replica under this agent got its final backup. Not known of one that was handed over. */
   wasSavedAtStop(set: DataSetId): boolean;
+  /** Whether the slot's final backup is running, and so has made progress lately. */
+  isSaving(set: DataSetId): boolean;
   isBackingUp(): boolean;
   stop(): Promise<void>;
 }
@@ -108,6 +112,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   /** Replicas that were told to stop. They get no more periodic backups, but the final backup needs their details. */
   const stopping = new Map<ReplicaId, RunningReplica>();
   const savedAtStop = new Set<DataSetId>();
+  const finalBackups = new Map<DataSetId, AbortSignal>();
   /** Replicas whose memory is to be saved, and the deadline by which they must be stopped for that. */
   const withMemory = new Map<ReplicaId, MonoMs>();
   /** Replicas whose replicated volume an adoption fills. A backup would slow the copy down, and a final one the service's start. */
@@ -213,46 +218,47 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     memory = entry.of.policy.what?.includes('memory'),
   ): Promise<BackupRecord> {
     const cancel = new AbortController();
-    const signal = AbortSignal.any([cancel.signal, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+    const signal = AbortSignal.any([cancel.signal, closing.signal]);
     /** Stays 0 after a failure, which is retried at the usual interval. */
     let restMs = 0;
-    const done = ctx.locks
-      .run(entry.of.set, signal, async (s) => {
-        const at = clock.wall();
-        const begunAt = clock.mono();
-        const since = instantNow();
-        const { of, needsRescan: rescan = false } = entry;
-        let error = '';
-        const onMemoryMissing = (why: string): void => {
-          error = `its memory is not in the backup: ${why}`;
-        };
-        const shortcuts = shortcutsFor(
-          of,
-          entry.capture?.backup,
-          occasion === 'due' && !rescan && entry.status.error === '',
-        );
-        const writer = {
-          ...of,
-          ...shortcuts,
-          rescan,
-          isUnrecorded: occasion === 'ahead',
-          generation: of.replica.generation,
-          ...(memory ? { onMemoryMissing } : {}),
-        };
-        const stamp = await stampOf(of, s);
-        const backup = await backUp(dataOf(ctx, of.set), stamp, writer, s);
-        if (occasion === 'ahead') return backup;
-        if (stamp.parts.length === 0) {
-          error = NOTHING_TO_BACK_UP;
-          if (entry.status.error !== error) log.warn({ set: of.set }, error);
-        }
-        entry.status = { at, error };
-        entry.capture = { backup, since, stopped: entry.removed.signal };
-        if (rescan) entry.needsRescan = false;
-        reporter?.backedUp(of.replica, backup, begunAt, false);
-        restMs = ctx.gate?.restAfterBackupMs(clock.mono() - begunAt) ?? 0;
-        return backup;
-      })
+    const run: SetLocks['run'] = (set, outer, work) =>
+      withStallTimeout(LIMITS.dataStallMs, [outer], (s) => ctx.locks.run(set, s, work));
+    const done = run(entry.of.set, signal, async (s) => {
+      const at = clock.wall();
+      const begunAt = clock.mono();
+      const since = instantNow();
+      const { of, needsRescan: rescan = false } = entry;
+      let error = '';
+      const onMemoryMissing = (why: string): void => {
+        error = `its memory is not in the backup: ${why}`;
+      };
+      const shortcuts = shortcutsFor(
+        of,
+        entry.capture?.backup,
+        occasion === 'due' && !rescan && entry.status.error === '',
+      );
+      const writer = {
+        ...of,
+        ...shortcuts,
+        rescan,
+        isUnrecorded: occasion === 'ahead',
+        generation: of.replica.generation,
+        ...(memory ? { onMemoryMissing } : {}),
+      };
+      const stamp = await stampOf(of, s);
+      const backup = await backUp(dataOf(ctx, of.set), stamp, writer, s);
+      if (occasion === 'ahead') return backup;
+      if (stamp.parts.length === 0) {
+        error = NOTHING_TO_BACK_UP;
+        if (entry.status.error !== error) log.warn({ set: of.set }, error);
+      }
+      entry.status = { at, error };
+      entry.capture = { backup, since, stopped: entry.removed.signal };
+      if (rescan) entry.needsRescan = false;
+      reporter?.backedUp(of.replica, backup, begunAt, false);
+      restMs = ctx.gate?.restAfterBackupMs(clock.mono() - begunAt) ?? 0;
+      return backup;
+    })
       .catch((error: unknown) => {
         if (!signal.aborted) entry.status = { ...entry.status, error: toTaskOrgError(error).message };
         throw error;
@@ -309,9 +315,9 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     try {
       if (set === undefined) return;
       // An evacuated slot cannot resume here, so its backup continues for as long as it takes.
-      const timeoutMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataWorkMs : FINAL_BACKUP_TIMEOUT_MS;
-      const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(timeoutMs)]);
-      await ctx.locks.urgent(set, signal, async (s) => {
+      const stallMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataStallMs : FINAL_BACKUP_STALL_MS;
+      const save = async (s: AbortSignal): Promise<void> => {
+        finalBackups.set(set, s);
         if (owed !== undefined && isInVolume(ctx, set)) return await handOverVolume(ctx, owed, s);
         // Its data may never have been restored. An empty or partial backup would take the place of the newest.
         const found = await dataOf(ctx, set).local.stamp(set);
@@ -324,11 +330,13 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
           savedAtStop.add(set);
         }
         await noteStopped(dataOf(ctx, set), set);
-      });
+      };
+      await withStallTimeout(stallMs, [closing.signal], (signal) => ctx.locks.urgent(set, signal, save));
     } catch (error) {
       log.warn({ set, error: String(error) }, 'the last backup of a stopped replica failed; its data stays here');
     } finally {
       stopping.delete(replicaId);
+      if (set !== undefined) finalBackups.delete(set);
     }
   }
 
@@ -353,12 +361,11 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const set = dataSetOf(replica.spec.name, replica.slot);
     const entry = entries.get(set);
     if (entry !== undefined) {
-      const signal = AbortSignal.any([outer, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+      const save = async (s: AbortSignal) => await backUp(dataOf(ctx, set), await stampOf(entry.of, s), undefined, s);
       // This backup cancels a periodic one, and is itself cancelled by a stop.
-      const backup = await ctx.locks.soon(set, signal, async (s) => {
-        const stamp = await stampOf(entry.of, s);
-        return await backUp(dataOf(ctx, set), stamp, undefined, s);
-      });
+      const backup = await withStallTimeout(LIMITS.dataStallMs, [outer, closing.signal], (s) =>
+        ctx.locks.soon(set, s, save),
+      );
       requireNotBranch(ctx, set, backup);
     } else if (peer.state().tasks.get(replica.taskId)?.spec.backup !== undefined)
       throw new TaskOrgError('busy', `replica ${replicaId} is being stopped`, { retryable: true });
@@ -419,6 +426,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       entry.dueAt = clock.mono();
       arm();
     },
+    isSaving: (set) => finalBackups.get(set)?.aborted === false,
     isBackingUp: () => inProgress.size > 0 || stopping.size > 0,
     stop: async () => {
       closing.abort();

@@ -53,7 +53,7 @@ export async function runDrill(
   ctx: BackupContext,
   tools: DrillTools,
   set: DataSetRecord,
-  closing: AbortSignal,
+  signal: AbortSignal,
 ): Promise<Drill> {
   const { peer, clock, log } = ctx;
   const owner = ownerOf(peer.state(), set.id);
@@ -71,7 +71,6 @@ export async function runDrill(
     spec: task.spec,
     exclusive: false,
   };
-  const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
   const times = { restoreMs: 0, startMs: 0 };
   let error = '';
   try {

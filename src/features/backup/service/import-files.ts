@@ -1,3 +1,4 @@
+import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
 import { DEFAULT_COPIES } from '../../../core/backup/recovery-estimate.ts';
 import {
   type BackupRecord,
@@ -24,8 +25,8 @@ import type { Content } from '../../../storage/transfer/chunk-exchange.ts';
 
 // The one way to change paths in a slot's data. Its cost follows the change. storage/paths/README.md has the steps.
 
-/** The longest time for the new index, during which the tasks are stopped. */
-const STAGE_MS = 10 * 60_000;
+/** The longest time without progress on the new index, during which the tasks are stopped. */
+const STAGE_STALL_MS = 10 * 60_000;
 
 export interface WriterContext extends ApiContext {
   readonly blobs: AgentBlobs;
@@ -88,8 +89,10 @@ export async function graftOntoNewest(
   ctx: WriterContext,
   slot: Slot,
   changes: readonly PathChange[],
-  signal: AbortSignal = AbortSignal.timeout(STAGE_MS),
+  signal?: AbortSignal,
 ): Promise<Grafted> {
+  if (signal === undefined)
+    return await withStallTimeout(STAGE_STALL_MS, [], (s) => graftOntoNewest(ctx, slot, changes, s));
   const { paths } = ctx.blobs;
   const present = newestIn(ctx, slot);
   const plan: PathPlan = { counts: { added: 0, changed: 0, removed: 0 }, items: [], writeBytes: 0, warnings: [] };

@@ -1,4 +1,5 @@
 import { realpath } from 'node:fs/promises';
+import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
 import { type Check, DAY_MS } from '../../../core/backup/reading-budget.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { CheckPart } from '../../../model/background-checks.ts';
@@ -161,7 +162,7 @@ export function startLiveChecks(ctx: BackupContext, scheduler: Scheduler): { sto
   async function attempt<T>(set: DataSetId, work: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
     try {
       closing.throwIfAborted();
-      return await work(AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]));
+      return await withStallTimeout(LIMITS.dataStallMs, [closing], work);
     } catch (error) {
       if (!closing.aborted) log.debug({ set, error: String(error) }, 'comparison with the volume postponed');
       return undefined;

@@ -1,5 +1,6 @@
 import { encode } from '@ipld/dag-cbor';
 import { Type } from 'typebox';
+import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
 import { missingMs } from '../../../core/backup/missing-writes.ts';
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
@@ -96,7 +97,7 @@ export function createRemoteData(deps: {
   readonly dataDir: string;
   readonly scheduler: Pick<
     BackupScheduler,
-    'statuses' | 'backUpNow' | 'backUpAhead' | 'keepMemory' | 'lastCapture' | 'rescan'
+    'statuses' | 'backUpNow' | 'backUpAhead' | 'keepMemory' | 'lastCapture' | 'rescan' | 'isSaving'
   >;
   readonly drills: { run(set: DataSetId): Promise<Drill> };
   readonly coverage: BackupCoverage;
@@ -220,12 +221,14 @@ export function createRemoteData(deps: {
     check: (value: unknown) => Checked<T>,
     work: (question: NoInfer<Question>, signal: AbortSignal) => Promise<NoInfer<T>>,
   ) {
+    const run = (question: Question, signal: AbortSignal): Promise<T> =>
+      withStallTimeout(LIMITS.dataStallMs, [signal], (s) => work(question, s));
     handlers.set(method, (payload, signal) =>
-      work(readMessage(payload, checkQuestion, 'a request about a data set', LIMITS.rpcFrameBytes), signal),
+      run(readMessage(payload, checkQuestion, 'a request about a data set', LIMITS.rpcFrameBytes), signal),
     );
     return async (question: Question, on: NodeId, signal: AbortSignal): Promise<T> => {
-      if (on === peer.self) return await work(question, signal);
-      // Large data takes long. A dead machine is detected sooner, when its connection closes.
+      if (on === peer.self) return await run(question, signal);
+      // That machine gives up if the work stalls. A dead one is detected when its connection closes.
       const bytes = await transport.request(on, method, encode(question), { timeoutMs: LIMITS.dataWorkMs, signal });
       const decoded = decodeCbor(bytes, LIMITS.rpcFrameBytes);
       const checked = decoded.ok ? check(decoded.value) : decoded;
@@ -316,6 +319,7 @@ export function createRemoteData(deps: {
       checkLive(ctx, scheduler, set, signal),
     ),
     drill: operation('data.drill', checker(DrillSchema), (set) => drills.run(set)),
+    isSaving: operation('data.is-saving', checker(Type.Boolean()), async (set) => scheduler.isSaving(set)),
     saveStopped: action('data.save-stopped', saveHere),
     backUpAhead: action('data.back-up-ahead', (set) => scheduler.backUpAhead(set)),
     measureRestore: remote(

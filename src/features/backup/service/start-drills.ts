@@ -1,3 +1,5 @@
+import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
+import { LIMITS } from '../../../model/limits.ts';
 import { join } from 'node:path';
 import { openDockerSandbox } from '../../../adapters/docker/docker-sandbox.ts';
 import { checkInside } from '../../../adapters/process/check-inside.ts';
@@ -49,7 +51,7 @@ export function openDrills(
         });
       const set = ctx.peer.state().dataSets.get(id);
       if (set === undefined) throw new TaskOrgError('not_found', `nothing is kept of ${id}`);
-      return await runDrill(ctx, tools, set, closing.signal);
+      return await withStallTimeout(LIMITS.dataStallMs, [closing.signal], (s) => runDrill(ctx, tools, set, s));
     },
     stop: async () => {
       closing.abort();

@@ -1,3 +1,4 @@
+import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
 import { nextTrial } from '../../../core/backup/trials.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { replacementOf } from '../../../core/state/replacements.ts';
@@ -97,7 +98,7 @@ export function createTrials(
     const replaced = new AbortController();
     const check = async (): Promise<void> => (isBeingReplaced(set) ? replaced.abort() : undefined);
     const checks = startRounds({ clock, pauseMs: REPLACEMENT_POLL_MS }, check, () => {});
-    const signal = AbortSignal.any([closing, replaced.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+    const signal = AbortSignal.any([closing, replaced.signal]);
     try {
       const { availableBytes } = await ctx.blobs.usage(signal);
       const sizeBytes = newestBackup(set)?.sizeBytes ?? 0;
@@ -105,7 +106,10 @@ export function createTrials(
         await stepIfDue(
           ctx,
           'trials',
-          async () => void (await tryRestore(ctx, set, untilInterrupted(ctx.gate, signal))),
+          async () =>
+            void (await withStallTimeout(LIMITS.dataStallMs, [untilInterrupted(ctx.gate, signal)], (s) =>
+              tryRestore(ctx, set, s),
+            )),
           (run) => unlessPostponed(ctx.gate, { kind: 'trial', set: set.id, sizeBytes }, run),
         );
     } catch (error) {

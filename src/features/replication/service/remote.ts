@@ -1,4 +1,5 @@
 import { type Static, type TSchema, Type } from 'typebox';
+import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { activeVolume, RandomIdSchema } from '../../../core/state/replicated-volumes.ts';
 import { encodeCbor, readMessage } from '../../../model/cbor.ts';
@@ -87,11 +88,14 @@ export const METHODS = {
         return {};
       // The task will move to a machine that can.
       if (missingForReplication().length > 0) return {};
-      ctx.prepared.set(set, { policy: policy ?? undefined, until: ctx.clock.mono() + LIMITS.dataWorkMs + PREPARED_MS });
-      if (policy !== null) await mountUnused(ctx, set, signal);
-      await ctx.data.prefetch(set, policy === null ? undefined : dataRootOf(ctx.dataDir, set), signal);
-      if (ctx.prepared.has(set))
-        ctx.prepared.set(set, { policy: policy ?? undefined, until: ctx.clock.mono() + PREPARED_MS });
+      ctx.prepared.set(set, { policy: policy ?? undefined, until: Number.POSITIVE_INFINITY });
+      await withStallTimeout(LIMITS.dataStallMs, [signal], async (s) => {
+        if (policy !== null) await mountUnused(ctx, set, s);
+        await ctx.data.prefetch(set, policy === null ? undefined : dataRootOf(ctx.dataDir, set), s);
+      }).finally(() => {
+        if (ctx.prepared.has(set))
+          ctx.prepared.set(set, { policy: policy ?? undefined, until: ctx.clock.mono() + PREPARED_MS });
+      });
       return {};
     },
   ),

@@ -182,6 +182,22 @@ describe('a scrub', () => {
     expect(differing).toEqual([]);
   });
 
+  test('of a part keeps the differences elsewhere, and turns into a whole one if it finds damage', () => {
+    const { state, post, flushed } = openPrimary();
+    const link = state.links.get(REPLICA);
+    (state.stamps as Map<number, number>).set(5, 1);
+    link?.differing.add(0).add(41);
+    expect(sent(post({ type: 'scrub', extents: [5] }), 'digest')).toHaveLength(1);
+    expect([...(link?.differing ?? [])]).toEqual([0]);
+    for (let piece = 40; piece < 48; piece++) {
+      expect(link?.scan?.extents).toEqual([5]);
+      post({ type: 'compared', node: REPLICA, piece, ours: good('a'), theirs: { hash: 'a', isDamaged: piece === 41 } });
+      flushed(REPLICA);
+    }
+    post({ type: 'scrub', extents: [5] });
+    expect([link?.scan?.extents, [...state.suspects]]).toEqual([[0, 5], [REPLICA]]);
+  });
+
   test('only reports a difference if no checksum tells which copy is good', () => {
     expect(compare(good('b'))).toMatchObject({ pieces: [], differing: [0] });
   });
