@@ -5,7 +5,7 @@ import { expect, test } from 'vitest';
 import { type Check, DAY_MS, nextPart, ReadingBudget } from '../../../src/core/backup/reading-budget.ts';
 import type { CheckProgress } from '../../../src/model/background-checks.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
-import { openReadingBudget } from '../../../src/services/background-checks.ts';
+import { openReadingBudget } from '../../../src/features/backup/service/saved-checks.ts';
 import { temporaryDirectory } from '../../features/logs/bed.ts';
 
 const [MIB, GIB, TIB] = [1024 ** 2, 1024 ** 3, 1024 ** 4];

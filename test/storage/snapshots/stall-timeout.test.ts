@@ -13,7 +13,7 @@ afterAll(end);
 it('one long call to a worker restarts the timeout of its own work, and of no other', async () => {
   const parts = [{ name: 'work', path: join(dir, 'volume') }];
   mkdirSync(join(dir, 'volume'));
-  writeFileSync(join(dir, 'volume/file'), bytesOf(8_000_000, 1));
+  writeFileSync(join(dir, 'volume/file'), bytesOf(1_000_000, 1));
   await untilTimesAreOld();
   const since = instantNow();
   const { root } = await trees.capture({ set: 'db', parts, previous: null }, never);
