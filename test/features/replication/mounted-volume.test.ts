@@ -1,10 +1,14 @@
 import { mkdirSync } from 'node:fs';
 import { expect, test, vi } from 'vitest';
 import * as mounts from '../../../src/adapters/host/mounts.ts';
+import { createLink } from '../../../src/features/replication/core/links.ts';
+import { createPrimary, stepPrimary } from '../../../src/features/replication/core/primary.ts';
+import { PRIMARY_CONFIG, type PrimaryEvent } from '../../../src/features/replication/core/primary-state.ts';
 import type { AgentCalls } from '../../../src/features/replication/server/control.ts';
 import { MountedVolume } from '../../../src/features/replication/server/mounted-volume.ts';
 import { VolumeServer } from '../../../src/features/replication/server/volume-server.ts';
 import type { DataSetId } from '../../../src/model/backups.ts';
+import { nodeId } from '../../../src/model/ids.ts';
 import { temporaryDirectory } from '../logs/bed.ts';
 
 test('a failure of the periodic work is logged, and does not end the server of all volumes', async () => {
@@ -33,4 +37,50 @@ test("one reading of the mount table gives every volume's fault", () => {
   expect(server.views().map(({ fault }) => fault)).toEqual([undefined, 'read-only', 'errors']);
   expect(read).toHaveBeenCalledOnce();
   read.mockRestore();
+});
+
+test('the parts of a comparison cover each written piece once, and one that is interrupted does not count', async () => {
+  const [self, node, set] = [nodeId('a'), nodeId('b'), 'db.0' as DataSetId];
+  const extents = Array.from({ length: 20 }, (_, i) => 3 * (19 - i));
+  const state = createPrimary(
+    {
+      ...{ config: PRIMARY_CONFIG, term: 1, self, hasCrashed: false, damaged: [] },
+      record: { revision: 1, inSync: [self, node], checkpoint: 1 },
+      plan: { copies: 2, minCopies: 1, targets: [node], lost: [] },
+      stamps: new Map(extents.map((extent) => [extent, 1])),
+      own: { type: 'state', period: 0, checkpoint: 1, confirmed: 0, changed: [] } as never,
+    },
+    0,
+  );
+  state.links.set(node, createLink(node, 'streaming', 0));
+  const asked: number[] = [];
+  let isConnected = true;
+  function post(event: PrimaryEvent): void {
+    for (const effect of stepPrimary(state, event, 0)) {
+      if (effect.type !== 'send' || effect.message.type !== 'digest') continue;
+      const [{ piece }, digest] = [effect.message, { hash: 'a', isDamaged: false }];
+      asked.push(piece);
+      const compared = { type: 'compared', node, piece, ours: digest, theirs: digest } as const;
+      setImmediate(post, isConnected ? compared : { type: 'disconnected', node, error: 'reset' });
+    }
+  }
+  const volume = { set, id: 'a', phase: 'mounted', runner: { state, post, diskError: '' } };
+  vi.spyOn(MountedVolume, 'adoptAll').mockResolvedValueOnce([volume as never]);
+  const server = new VolumeServer(temporaryDirectory(), {} as AgentCalls, () => {});
+  await server.adoptMounts();
+  const MIB = 1024 ** 2;
+  for (const [done, end] of [
+    [0, 128],
+    [128, 256],
+    [256, 320],
+  ] as const)
+    expect(await server.calls.scrubPart({ set, doneBytes: done * MIB })).toEqual({
+      end: end * MIB,
+      totalBytes: 320 * MIB,
+    });
+  expect(asked).toEqual(
+    extents.toReversed().flatMap((extent) => Array.from({ length: 64 }, (_, i) => 64 * extent + i)),
+  );
+  isConnected = false;
+  await expect(server.calls.scrubPart({ set, doneBytes: 0 })).rejects.toThrow('interrupted');
 });
