@@ -1,4 +1,3 @@
-import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
 import { owedAfter } from '../../../core/backup/hand-over.ts';
 import { type LocalStamp, withNewestBase } from '../../../core/backup/start.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
@@ -23,7 +22,7 @@ import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
 import { type BackupContext, epochIdFor } from './context.ts';
 import { dataOf, isInVolume } from './volume-context.ts';
-import type { SetLocks } from './set-locks.ts';
+import { untilStalled } from './set-locks.ts';
 import type { Writer } from './snapshots.ts';
 import type { Instant } from '../../../ports/data-trees.ts';
 import type { DataHooks } from '../../../ports/replica-hooks.ts';
@@ -221,44 +220,43 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const signal = AbortSignal.any([cancel.signal, closing.signal]);
     /** Stays 0 after a failure, which is retried at the usual interval. */
     let restMs = 0;
-    const run: SetLocks['run'] = (set, outer, work) =>
-      withStallTimeout(LIMITS.dataStallMs, [outer], (s) => ctx.locks.run(set, s, work));
-    const done = run(entry.of.set, signal, async (s) => {
-      const at = clock.wall();
-      const begunAt = clock.mono();
-      const since = instantNow();
-      const { of, needsRescan: rescan = false } = entry;
-      let error = '';
-      const onMemoryMissing = (why: string): void => {
-        error = `its memory is not in the backup: ${why}`;
-      };
-      const shortcuts = shortcutsFor(
-        of,
-        entry.capture?.backup,
-        occasion === 'due' && !rescan && entry.status.error === '',
-      );
-      const writer = {
-        ...of,
-        ...shortcuts,
-        rescan,
-        isUnrecorded: occasion === 'ahead',
-        generation: of.replica.generation,
-        ...(memory ? { onMemoryMissing } : {}),
-      };
-      const stamp = await stampOf(of, s);
-      const backup = await backUp(dataOf(ctx, of.set), stamp, writer, s);
-      if (occasion === 'ahead') return backup;
-      if (stamp.parts.length === 0) {
-        error = NOTHING_TO_BACK_UP;
-        if (entry.status.error !== error) log.warn({ set: of.set }, error);
-      }
-      entry.status = { at, error };
-      entry.capture = { backup, since, stopped: entry.removed.signal };
-      if (rescan) entry.needsRescan = false;
-      reporter?.backedUp(of.replica, backup, begunAt, false);
-      restMs = ctx.gate?.restAfterBackupMs(clock.mono() - begunAt) ?? 0;
-      return backup;
-    })
+    const done = untilStalled(ctx.locks, LIMITS.dataStallMs)
+      .run(entry.of.set, signal, async (s) => {
+        const at = clock.wall();
+        const begunAt = clock.mono();
+        const since = instantNow();
+        const { of, needsRescan: rescan = false } = entry;
+        let error = '';
+        const onMemoryMissing = (why: string): void => {
+          error = `its memory is not in the backup: ${why}`;
+        };
+        const shortcuts = shortcutsFor(
+          of,
+          entry.capture?.backup,
+          occasion === 'due' && !rescan && entry.status.error === '',
+        );
+        const writer = {
+          ...of,
+          ...shortcuts,
+          rescan,
+          isUnrecorded: occasion === 'ahead',
+          generation: of.replica.generation,
+          ...(memory ? { onMemoryMissing } : {}),
+        };
+        const stamp = await stampOf(of, s);
+        const backup = await backUp(dataOf(ctx, of.set), stamp, writer, s);
+        if (occasion === 'ahead') return backup;
+        if (stamp.parts.length === 0) {
+          error = NOTHING_TO_BACK_UP;
+          if (entry.status.error !== error) log.warn({ set: of.set }, error);
+        }
+        entry.status = { at, error };
+        entry.capture = { backup, since, stopped: entry.removed.signal };
+        if (rescan) entry.needsRescan = false;
+        reporter?.backedUp(of.replica, backup, begunAt, false);
+        restMs = ctx.gate?.restAfterBackupMs(clock.mono() - begunAt) ?? 0;
+        return backup;
+      })
       .catch((error: unknown) => {
         if (!signal.aborted) entry.status = { ...entry.status, error: toTaskOrgError(error).message };
         throw error;
@@ -316,7 +314,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       if (set === undefined) return;
       // An evacuated slot cannot resume here, so its backup continues for as long as it takes.
       const stallMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataStallMs : FINAL_BACKUP_STALL_MS;
-      const save = async (s: AbortSignal): Promise<void> => {
+      await untilStalled(ctx.locks, stallMs).urgent(set, closing.signal, async (s) => {
         finalBackups.set(set, s);
         if (owed !== undefined && isInVolume(ctx, set)) return await handOverVolume(ctx, owed, s);
         // Its data may never have been restored. An empty or partial backup would take the place of the newest.
@@ -330,8 +328,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
           savedAtStop.add(set);
         }
         await noteStopped(dataOf(ctx, set), set);
-      };
-      await withStallTimeout(stallMs, [closing.signal], (signal) => ctx.locks.urgent(set, signal, save));
+      });
     } catch (error) {
       log.warn({ set, error: String(error) }, 'the last backup of a stopped replica failed; its data stays here');
     } finally {
@@ -361,11 +358,12 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const set = dataSetOf(replica.spec.name, replica.slot);
     const entry = entries.get(set);
     if (entry !== undefined) {
-      const save = async (s: AbortSignal) => await backUp(dataOf(ctx, set), await stampOf(entry.of, s), undefined, s);
+      const signal = AbortSignal.any([outer, closing.signal]);
       // This backup cancels a periodic one, and is itself cancelled by a stop.
-      const backup = await withStallTimeout(LIMITS.dataStallMs, [outer, closing.signal], (s) =>
-        ctx.locks.soon(set, s, save),
-      );
+      const backup = await untilStalled(ctx.locks, LIMITS.dataStallMs).soon(set, signal, async (s) => {
+        const stamp = await stampOf(entry.of, s);
+        return await backUp(dataOf(ctx, set), stamp, undefined, s);
+      });
       requireNotBranch(ctx, set, backup);
     } else if (peer.state().tasks.get(replica.taskId)?.spec.backup !== undefined)
       throw new TaskOrgError('busy', `replica ${replicaId} is being stopped`, { retryable: true });

@@ -1,3 +1,4 @@
+import { withStallTimeout } from '../../../adapters/worker/stall-timeout.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 
 /** `hurry` aborts when `soon` or `urgent` work with the same aim starts to wait. */
@@ -14,6 +15,15 @@ export interface SetLocks {
   /** Runs beside `run` work, one at a time. `soon` or `urgent` work cancels it, and waits for its end. */
   beside<T>(set: DataSetId, signal: AbortSignal, work: Work<T>): Promise<T>;
   hasBeside(set: DataSetId): boolean;
+}
+
+/** The same locks, for work that is aborted after `stallMs` without progress. The wait for the lock counts as such time. */
+export function untilStalled(locks: SetLocks, stallMs: number): Pick<SetLocks, 'run' | 'soon' | 'urgent'> {
+  const limited =
+    (enter: SetLocks['run']): SetLocks['run'] =>
+    (set, signal, ...rest) =>
+      withStallTimeout(stallMs, [signal], (s) => enter(set, s, ...rest));
+  return { run: limited(locks.run), soon: limited(locks.soon), urgent: limited(locks.urgent) };
 }
 
 interface Holder {
