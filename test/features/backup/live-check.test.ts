@@ -125,7 +125,10 @@ it('the background check reaches damage in a later part, and a part that passes 
   const clock = {
     ...bed.ctx.clock,
     mono: () => monoMs(0),
-    at: (_: unknown, run: () => void) => (timers.push(run), () => {}),
+    at: (_: unknown, run: () => void) => {
+      timers.push(run);
+      return () => {};
+    },
   };
   const checks = startLiveChecks(
     { ...bed.ctx, clock, trees: { compareLive } as typeof trees } as typeof bed.ctx,
