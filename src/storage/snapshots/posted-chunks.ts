@@ -1,5 +1,6 @@
 import { hash } from 'node:crypto';
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
+import { noteProgress } from '../../adapters/worker/stall-timeout.ts';
 import { chunkDigest, chunkIdOf } from '../../model/chunk-id.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
@@ -39,6 +40,7 @@ export async function withOutlet<T>(
   port1.on('message', (batch: StoredBytes[]) => {
     sending = sending.then(async () => {
       await send(batch);
+      noteProgress();
       Atomics.sub(unsent, 0, 1);
       Atomics.notify(unsent, 0);
     });

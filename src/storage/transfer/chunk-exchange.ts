@@ -117,11 +117,15 @@ export function createChunkExchange(deps: {
     const batches = () =>
       rebatched(levelsOf(content, signal, than), isLeased ? IDS_PER_LEASED_CALL : LIMITS.chunkIdsPerCall);
     const method = isLeased ? METHOD_MISSING_LEASED : METHOD_MISSING;
+    const missingOf = async (ids: readonly ChunkId[]) =>
+      idsIn(await transport.request(to, method, encode(ids), { timeoutMs: ASK_TIMEOUT_MS, signal }));
     const passedOn = others && { raw: (ids: readonly ChunkId[]) => read(ids, others, signal) as Promise<StoredForms> };
     return await transferAll(batches, isLeased, async (ids) => {
-      const missing = idsIn(await transport.request(to, method, encode(ids), { timeoutMs: ASK_TIMEOUT_MS, signal }));
+      const missing = await missingOf(ids);
       const isDirect = source === undefined && missing.length >= MIN_DIRECT_CHUNKS;
-      const { bytes, left } = isDirect ? await requestFetch(missing, to, signal) : { bytes: 0, left: missing };
+      const { bytes, left } = isDirect
+        ? await requestFetch(missing, to, missingOf, signal)
+        : { bytes: 0, left: missing };
       const sent = bytes + (left.length > 0 ? await put(left, to, signal, source ?? passedOn) : 0);
       onBytes?.(sent);
       return sent;
@@ -156,11 +160,16 @@ export function createChunkExchange(deps: {
   }
 
   /** Asks the peer to fetch the chunks over a direct connection. Throws disk_full. */
-  async function requestFetch(ids: readonly ChunkId[], to: NodeId, signal: AbortSignal): Promise<Fetched> {
+  async function requestFetch(
+    ids: readonly ChunkId[],
+    to: NodeId,
+    missingOf: (ids: readonly ChunkId[]) => Promise<readonly ChunkId[]>,
+    signal: AbortSignal,
+  ): Promise<Fetched> {
     const nothing = { bytes: 0, left: ids };
     let leftCount = ids.length;
     const watch = setInterval(async () => {
-      const { length } = await missingAt(to, ids, signal).catch(() => ids);
+      const { length } = await missingOf(ids).catch(() => ids);
       if (length < leftCount) noteProgress();
       leftCount = Math.min(leftCount, length);
     }, PROGRESS_MS).unref();
