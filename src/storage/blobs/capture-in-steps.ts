@@ -3,25 +3,13 @@ import type { NodeId } from '../../model/ids.ts';
 import type { Capture, CaptureRequest } from '../../ports/data-trees.ts';
 import { MAX_LEASE_MS } from '../transfer/chunk-messages.ts';
 import { ChunkSender } from './chunk-sender.ts';
-import { CHECKPOINT, type LargeSnapshots } from './large-snapshots.ts';
+import { CHECKPOINT } from './large-snapshots.ts';
+import type { LargeSnapshots } from './large-types.ts';
 import type { SnapshotLeases } from './snapshot-leases.ts';
 import type { BlobDeps, BlobService } from './types.ts';
 
 /** Other data sets wait for their captures for this long. */
 const STEP_MS = 15_000;
-
-export interface Steps {
-  /** The data set. */
-  readonly key: string;
-  /**
-   * With it, the content goes to these machines and is not stored here. They must have accepted a lease or hold a backup of the
-   * set. One that fails is removed. Nothing confirms that they have all of the snapshot: `large.push` does that.
-   */
-  readonly receivers?: Set<NodeId> | undefined;
-  readonly onProgress?: (doneBytes: number, totalBytes: number) => void;
-  /** Default: `STEP_MS`. */
-  readonly stepMs?: number | undefined;
-}
 
 export function createCaptureInSteps(
   deps: BlobDeps,

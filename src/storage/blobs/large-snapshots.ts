@@ -7,6 +7,7 @@ import type { NodeId } from '../../model/ids.ts';
 import { startRounds } from '../../services/rounds.ts';
 import { type Leased, type LeaseRequest, MAX_LEASE_MS } from '../transfer/chunk-messages.ts';
 import { PIN_MS } from '../transfer/chunk-streams.ts';
+import type { LargeSnapshots } from './large-types.ts';
 import type { SnapshotLeases } from './snapshot-leases.ts';
 import type { BlobDeps } from './types.ts';
 
@@ -17,37 +18,6 @@ import type { BlobDeps } from './types.ts';
 const REFUSED_MS = 5 * 60_000;
 /** A holder is asked about every chunk after this long for each byte: 4 minutes for 0.7 GB, and 4 days for a terabyte. */
 const FULL_CHECK = { msPerByte: 0.35 / 1000, minMs: 4 * 60_000 } as const;
-
-export interface LargePush {
-  /** The data set. */
-  readonly key: string;
-  readonly root: ChunkId;
-  readonly sizeBytes: number;
-  /** Machines that have the chunks that are not here. */
-  readonly others?: readonly NodeId[] | undefined;
-  /** A task is down meanwhile, so the periodic check of all chunks is postponed. */
-  readonly isUrgent?: boolean | undefined;
-  /** Asks about every chunk, as the periodic check does. */
-  readonly checksAll?: boolean;
-  /** It gives a recorded backup a further holder, under a lease that new backups do not replace. */
-  readonly isRepair?: boolean;
-  readonly onBytes?: ((bytes: number) => void) | undefined;
-}
-
-export interface LargeSnapshots {
-  isLarge(sizeBytes: number | undefined): sizeBytes is number;
-  /**
-   * Asks a machine to keep `root` for a day, or to accept the data if there is no snapshot yet. Throws too_large if it has nothing of
-   * the data, and less room than `needBytes`.
-   */
-  lease(to: NodeId, key: string, root: ChunkId | null, needBytes: number, signal: AbortSignal): Promise<Leased>;
-  /** Makes the snapshot complete on that machine, which keeps it for a day or until `release`. */
-  push(snapshot: LargePush, to: NodeId, signal: AbortSignal): Promise<void>;
-  /** Call once the records name these machines as holders. A failure only delays the collection. */
-  release(key: string, holders: readonly NodeId[], isRepair?: boolean): void;
-  /** Keeps a snapshot on this machine while `work` runs, and for `afterMs` more. */
-  keepHere<T>(root: ChunkId, afterMs: number, work: () => Promise<T>): Promise<T>;
-}
 
 export function createLargeSnapshots(deps: BlobDeps, leases: SnapshotLeases): LargeSnapshots {
   const { peer, store, exchange, clock } = deps;

@@ -5,7 +5,7 @@ import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { PIN_MS } from '../transfer/chunk-streams.ts';
-import type { LargeSnapshots } from './large-snapshots.ts';
+import type { LargeSnapshots } from './large-types.ts';
 import type { BlobDeps, BlobService } from './types.ts';
 
 /**

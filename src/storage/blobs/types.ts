@@ -6,8 +6,7 @@ import type { Clock } from '../../ports/clock.ts';
 import type { Capture, CaptureRequest, DataTrees } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type { ChunkExchange, Content } from '../transfer/chunk-exchange.ts';
-import type { Steps } from './capture-in-steps.ts';
-import type { LargeSnapshots } from './large-snapshots.ts';
+import type { LargeSnapshots, Steps } from './large-types.ts';
 
 export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<ChunkExchange, 'read' | 'push'> {
   /** Captures, restores and reads snapshots in the local store. A read fetches a damaged chunk again and continues. */

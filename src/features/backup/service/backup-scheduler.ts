@@ -4,6 +4,7 @@ import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica } from '../../../core/reconcile/types.ts';
 import { isQueued } from '../../../core/starts/start-times.ts';
 import { adoptionPhase } from '../../../core/state/adoptions.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { formatGeneration, sameGeneration } from '../../../model/generation.ts';
@@ -314,7 +315,12 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       if (set === undefined) return;
       // An evacuated slot cannot resume here, so its backup continues for as long as it takes.
       const stallMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataStallMs : FINAL_BACKUP_STALL_MS;
-      await untilStalled(ctx.locks, stallMs).urgent(set, closing.signal, async (s) => {
+      // A replicated task that starts again has its data in the volume, and must not stay down for a backup that takes hours.
+      const isWaiting = isInVolume(ctx, set) && ownerOf(peer.state(), set)?.task.desired === 'running';
+      const until = isWaiting
+        ? AbortSignal.any([closing.signal, AbortSignal.timeout(FINAL_BACKUP_STALL_MS)])
+        : closing.signal;
+      await untilStalled(ctx.locks, stallMs).urgent(set, until, async (s) => {
         finalBackups.set(set, s);
         if (owed !== undefined && isInVolume(ctx, set)) return await handOverVolume(ctx, owed, s);
         // Its data may never have been restored. An empty or partial backup would take the place of the newest.
