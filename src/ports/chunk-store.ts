@@ -68,4 +68,6 @@ export interface Collected {
   readonly deleted: number;
   readonly freedBytes: number;
   readonly kept: number;
+  /** The size of the chunks that were not live, but stay because they are pinned or were used recently. */
+  readonly deferredBytes: number;
 }

@@ -33,6 +33,7 @@ import { startRounds } from '../../services/rounds.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { StackLookups } from './routes/context.ts';
+import { watchRemovals } from './service/removals.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { moveForShutdown } from './service/shutdown.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
@@ -122,14 +123,15 @@ export async function createBackupService(
   const coverage = createBackupCoverage(ctx, transport);
   const reporter = createRestoreReporter(ctx, coverage, closing.signal);
   const scheduler = createBackupScheduler(ctx, reporter);
-  blobs.register(backupBlobUser(ctx, scheduler.isBackingUp));
-  const maintenance = startMaintenance(ctx, scheduler.isBackingUp);
+  blobs.register(backupBlobUser(ctx, scheduler.backingUpSince));
+  const maintenance = startMaintenance(ctx);
   const liveChecks = startLiveChecks(ctx, scheduler);
   const drills = openDrills(deps, ctx, drillDeps);
   const remote = createRemoteData({ ctx, dataDir, scheduler, drills, coverage, transport });
   deps.notices.subscribe(({ type }) => {
     if (type === 'replicas-changed' || type === 'tasks-changed') scheduler.replicasChanged();
   });
+  watchRemovals(deps.notices, ctx);
   runPrefetches(deps, remote);
   const started = Promise.withResolvers<ApiContext>();
   return {

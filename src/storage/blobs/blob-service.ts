@@ -3,7 +3,7 @@ import { toTaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TransferOptions } from '../transfer/chunk-exchange.ts';
 import { createCaptureInSteps } from './capture-in-steps.ts';
-import { collectChunks } from './garbage-collection.ts';
+import { createCollector } from './collection-schedule.ts';
 import { CHECKPOINT, createLargeSnapshots } from './large-snapshots.ts';
 import { createPutRemotely } from './put-remotely.ts';
 import { refetchingTrees, setDamagedAside, withRefetch } from './refetch-damaged.ts';
@@ -85,8 +85,7 @@ export function createBlobService(deps: BlobDeps): BlobService {
     read: (ids, holders, signal) => exchange.read(ids, reachable(holders), signal),
     push: (...args) => exchange.push(...args),
     register: (user) => void users.push(user),
-    inUse: () => [leased, ...users].some((user) => user.inUse()),
-    collect: (signal) => collectChunks(deps, [leased, ...users, leased], signal),
+    ...createCollector(deps, () => [leased, ...users, leased]),
     withRefetch: (...args) => withRefetch(refetch, ...args),
     inScratch: (names, work) => inScratch(deps.scratchDir, names, work),
     usage: (signal) => store.usage(signal),

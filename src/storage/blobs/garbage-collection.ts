@@ -1,23 +1,41 @@
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import type { Collected } from '../../ports/chunk-store.ts';
 import type { BlobDeps, BlobUser } from './types.ts';
 
-/** Longer than stored chunks wait for their record. A backup can take longer, so nothing is collected during one. */
+/** Longer than stored chunks wait for their record. */
 const GRACE_MS = 15 * 60_000;
+/** Time for the store to begin the collection. */
+const BEGIN_MS = 60_000;
 
-export async function collectChunks(deps: BlobDeps, users: readonly BlobUser[], signal: AbortSignal): Promise<void> {
-  const { deleted, freedBytes } = await deps.store.collect(liveChunks(deps, users, signal), GRACE_MS, signal);
-  if (deleted > 0) deps.log.info({ deleted, freedBytes }, 'chunks that no backup needs any more are gone');
+const oldestWriteMs = ({ clock }: BlobDeps, users: readonly BlobUser[]): number =>
+  Math.max(0, ...users.map((user) => clock.mono() - (user.writingSince?.() ?? Number.POSITIVE_INFINITY)));
+
+/** A backup can take longer than the grace period, which then extends to its start. */
+export const graceMsOf = (deps: BlobDeps, users: readonly BlobUser[]): number =>
+  Math.max(GRACE_MS, oldestWriteMs(deps, users) + BEGIN_MS);
+
+export async function collectChunks(
+  deps: BlobDeps,
+  users: readonly BlobUser[],
+  signal: AbortSignal,
+): Promise<Collected> {
+  const graceMs = graceMsOf(deps, users);
+  const collected = await deps.store.collect(liveChunks(deps, users, graceMs, signal), graceMs, signal);
+  if (collected.deleted > 0) deps.log.info({ ...collected }, 'chunks that no backup needs any more are gone');
+  return collected;
 }
 
 /** Runs after the store has fixed the start of the grace period, so a record committed later names chunks used within that period. */
 async function* liveChunks(
-  { trees, isCurrent }: BlobDeps,
+  deps: BlobDeps,
   users: readonly BlobUser[],
+  graceMs: number,
   signal: AbortSignal,
 ): AsyncGenerator<readonly ChunkId[]> {
+  const { trees, isCurrent } = deps;
   // A write that began while the store was busy may have stored chunks before the grace period, and nothing names them yet.
-  if (users.some((user) => user.isWriting?.()))
+  if (users.some((user) => user.isWriting?.()) || oldestWriteMs(deps, users) >= graceMs)
     throw new TaskOrgError('busy', 'no chunks are collected during a backup', { retryable: true });
   if (!(await isCurrent()))
     throw new TaskOrgError('no_quorum', 'no chunks are collected while the current list of backups is unavailable', {

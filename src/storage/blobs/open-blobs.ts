@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -9,6 +10,7 @@ import type { FastConnections } from '../../services/fast/fast-connections.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import { openChunkStore } from '../chunks/chunk-store.ts';
+import { layoutOf, shardsOf } from '../chunks/layout.ts';
 import { steadyTime } from '../chunks/steady-time.ts';
 import { openImageStore } from '../images/image-store.ts';
 import { SnapshotPaths } from '../paths/snapshot-paths.ts';
@@ -67,7 +69,17 @@ export async function openBlobs(
 
   const leasesFile = join(dir, 'leases.json');
   const streamCapture = streamCaptureWith(dataKeys);
-  const service = createBlobService({ ...deps, store, trees, exchange, scratchDir, leasesFile, streamCapture });
+  const hadChunks = existsSync(dir) && shardsOf(layoutOf(dir)).length > 0;
+  const service = createBlobService({
+    ...deps,
+    store,
+    trees,
+    exchange,
+    scratchDir,
+    leasesFile,
+    streamCapture,
+    hadChunks,
+  });
   const imports = createSnapshotImports(chunkOptions);
   service.register(imports);
   const paths = new SnapshotPaths(service, chunkOptions);

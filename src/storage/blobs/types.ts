@@ -1,6 +1,6 @@
 import type { Peer } from '../../core/peer/peer.ts';
 import type { ChunkId, DataPart } from '../../model/backups.ts';
-import type { NodeId } from '../../model/ids.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { ChunkStore, StoredBytes } from '../../ports/chunk-store.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Capture, CaptureRequest, DataTrees } from '../../ports/data-trees.ts';
@@ -8,7 +8,10 @@ import type { Log } from '../../ports/log.ts';
 import type { ChunkExchange, Content } from '../transfer/chunk-exchange.ts';
 import type { LargeSnapshots, Steps } from './large-types.ts';
 
-export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<ChunkExchange, 'read' | 'push'> {
+export interface BlobService
+  extends Collector,
+    Pick<ChunkStore, 'usage' | 'scrub'>,
+    Pick<ChunkExchange, 'read' | 'push'> {
   /** Captures, restores and reads snapshots in the local store. A read fetches a damaged chunk again and continues. */
   readonly trees: DataTrees;
   /** Captures directories as a snapshot, then calls `keepCopies`. */
@@ -43,13 +46,6 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<C
   addHolders(snapshot: StoredSnapshot, shortage: Shortage, signal: AbortSignal): Promise<NodeId[]>;
   /** Declares what a feature still needs. A blob is released when no user lists it any more. */
   register(user: BlobUser): void;
-  /** Whether any user has data, so that collecting is worthwhile. */
-  inUse(): boolean;
-  /**
-   * Deletes released chunks. Throws busy while a user is writing and no_quorum without current records. Also throws if the index of a
-   * snapshot held here is damaged, because the chunks below it would look like garbage.
-   */
-  collect(signal: AbortSignal): Promise<void>;
   /**
    * Repeats `work` after it met a damaged chunk, and verifies the whole snapshot before each retry. It is for work that calls `get`
    * itself and must be redone as a whole, such as the start of a replica with its stamps.
@@ -62,6 +58,20 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'>, Pick<C
   ): Promise<T>;
   /** Runs `work` with a path for each part in a temporary directory, which is removed afterwards or, after a crash, at the next start. */
   inScratch<T>(names: readonly string[], work: (parts: readonly DataPart[], dir: string) => Promise<T>): Promise<T>;
+}
+
+export interface Collector {
+  /**
+   * Deletes released chunks. Throws busy while a user `isWriting` and no_quorum without current records. Also throws if the index of a
+   * snapshot held here is damaged, because the chunks below it would look like garbage.
+   */
+  collect(signal: AbortSignal): Promise<void>;
+  /** Whether to call `collect` now. It is cheap enough to ask every few seconds. */
+  isCollectionDue(signal: AbortSignal): Promise<boolean>;
+  /** Somebody has removed data and waits for its space. A collection is due now, and another once recently used chunks can go too. */
+  noteRemoval(): void;
+  /** The chunks that no record names and that a later collection will delete. `bytes` is null until one has counted them. */
+  pendingRelease(): { readonly bytes: number | null; readonly inMs: number } | undefined;
 }
 
 type Holders = { readonly holders: readonly NodeId[] };
@@ -105,9 +115,12 @@ export interface Shortage extends Pick<Placement, 'key'> {
 
 /** A feature that keeps blobs. */
 export interface BlobUser {
+  /** Whether it has data, so that collecting is worthwhile. */
   inUse(): boolean;
-  /** True while it stores chunks that it cannot list yet. */
+  /** True while it stores chunks that it cannot list yet. Nothing is collected meanwhile. */
   isWriting?(): boolean;
+  /** For writes that may never pause: when the oldest running one began. Chunks that were used since then are not collected. */
+  writingSince?(): MonoMs | undefined;
   chunks?(): readonly ChunkId[];
   /**
    * The snapshots that it needs, similar ones next to each other. `held` are those that must be complete on this machine. Of
@@ -137,6 +150,8 @@ export interface BlobDeps {
   ) => Promise<Capture>;
   /** Without it, the leases of snapshots end with the process. */
   readonly leasesFile?: string;
+  /** Whether the store was in use before this agent started. */
+  readonly hadChunks?: boolean;
   readonly scratchDir: string;
   readonly clock: Clock;
   readonly log: Log;

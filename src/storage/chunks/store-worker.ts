@@ -181,7 +181,8 @@ export class StoreWorkerMethods {
     try {
       this.#pins.expire(this.#host.wall());
       const steps = sweep(this.#layout, {
-        isKept: (digest) => marks.live.has(digest) || this.#pins.has(digest),
+        isLive: (digest) => marks.live.has(digest),
+        isPinned: (digest) => this.#pins.has(digest),
         beforeMs: marks.sinceMs - graceMs,
       });
       for (;;) {

@@ -17,7 +17,8 @@ const STEP_FILES = 256;
 const DAY_MS = 86_400_000;
 
 export interface SweepRules {
-  readonly isKept: (digest: Uint8Array) => boolean;
+  readonly isLive: (digest: Uint8Array) => boolean;
+  readonly isPinned: (digest: Uint8Array) => boolean;
   /** Only chunks last used before this time are deleted. */
   readonly beforeMs: number;
 }
@@ -27,13 +28,20 @@ export function* sweep(layout: Layout, rules: SweepRules): Generator<void, Colle
   let deleted = 0;
   let freedBytes = 0;
   let kept = 0;
+  let deferredBytes = 0;
   let seen = 0;
+  const isKept = (digest: Uint8Array): boolean => rules.isLive(digest) || rules.isPinned(digest);
   for (const shard of shardsOf(layout)) {
     for (const name of host.readdirSync(join(layout.dir, shard))) {
       if (!isChunkName(name)) continue;
-      const freed = rules.isKept(chunkDigest(name)) ? undefined : sweepOne(layout, name, rules.beforeMs);
-      if (freed === undefined) kept += 1;
-      else {
+      const digest = chunkDigest(name);
+      const isLive = rules.isLive(digest);
+      const freed = isLive || rules.isPinned(digest) ? undefined : sweepOne(layout, name, rules.beforeMs);
+      if (freed === undefined) {
+        kept += 1;
+        if (!isLive)
+          deferredBytes += diskBytes(host.statSync(pathOf(layout, name), { throwIfNoEntry: false })?.size ?? 0);
+      } else {
         deleted += 1;
         freedBytes += freed;
       }
@@ -45,11 +53,11 @@ export function* sweep(layout: Layout, rules: SweepRules): Generator<void, Colle
     // Until a good chunk replaces it, a damaged one is kept as long as a good one would be. It may hold the only remains of the
     // data, and its name records that the chunk is missing.
     const isMissing = isChunkName(name) && timeOf(host, pathOf(layout, name)) === undefined;
-    if (isMissing && (rules.isKept(chunkDigest(name)) || (stat?.mtimeMs ?? 0) >= rules.beforeMs)) continue;
+    if (isMissing && (isKept(chunkDigest(name)) || (stat?.mtimeMs ?? 0) >= rules.beforeMs)) continue;
     freedBytes += diskBytes(stat?.size ?? 0);
     host.rmSync(join(layout.spoiled, name), { force: true });
   }
-  return { deleted, freedBytes, kept };
+  return { deleted, freedBytes, kept, deferredBytes };
 }
 
 /** Returns the bytes freed, or undefined if the chunk is kept. */

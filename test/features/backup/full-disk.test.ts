@@ -96,7 +96,7 @@ it('the hand-over needs no local space, and gives the master more time while it 
   expect(readFileSync(join(cluster.volume('target'), 'large')).equals(LARGE)).toBe(true);
 
   isFull = false;
-  await createRounds({ ...source, catchUp: async () => false }, () => false, never)({ scrub: false, collect: false });
+  await createRounds({ ...source, catchUp: async () => false }, never)({ scrub: false, collect: false });
   expect(await onDisk.stamp(SET)).toMatchObject({ root: cluster.newest?.root, settled: true, recorded: true });
 });
 

@@ -112,12 +112,11 @@ export class Agent implements Endpoint {
       local: simLocalData(turns, this, machine.memory, machine.data),
     };
     this.scheduler = createBackupScheduler(this.ctx);
-    const { isBackingUp } = this.scheduler;
     const maintenance = world.isPlanted('repair-names-early')
       ? { ...this.ctx, blobs: earlyPushBlobs() }
       : this.#maintenanceContext();
-    maintenance.blobs.register(backupBlobUser(maintenance, isBackingUp));
-    this.maintain = createRounds(maintenance, isBackingUp, NEVER);
+    maintenance.blobs.register(backupBlobUser(maintenance, this.scheduler.backingUpSince));
+    this.maintain = createRounds(maintenance, NEVER);
     this.scheduler.replicasChanged();
   }
 

@@ -30,7 +30,7 @@ export function maintain(world: World, { agent }: SimMachine, collect = world.rn
   if (agent === undefined || agent.isMaintaining) return;
   agent.isMaintaining = true;
   void agent
-    .maintain({ scrub: world.rng.next() < 0.3, collect })
+    .maintain({ scrub: world.rng.next() < 0.3, refetch: collect, collect })
     .catch(() => false)
     .finally(() => {
       agent.isMaintaining = false;

@@ -118,6 +118,7 @@ describe('chunk store', () => {
     const done = await store.collect([live], HOUR, signal);
     expect(done).toMatchObject({ deleted: 20, kept: 60 });
     expect(done.freedBytes).toBe(20 * 4096);
+    expect(done.deferredBytes).toBe(40 * 4096);
     expect(dead.some((id) => files.has(id))).toBe(false);
     expect([...live, ...young, ...pinned].every((id) => files.has(id))).toBe(true);
   });

@@ -74,6 +74,8 @@ export interface BackupScheduler extends DataHooks {
   /** Whether the slot's final backup is running, and so has made progress lately. */
   isSaving(set: DataSetId): boolean;
   isBackingUp(): boolean;
+  /** When the oldest backup that still runs began. */
+  backingUpSince(): MonoMs | undefined;
   stop(): Promise<void>;
 }
 
@@ -122,6 +124,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   let cancelTimer: (() => void) | undefined;
   /** Kept apart from the entries, because a backup outlives its entry if the replica's generation changes. */
   const inProgress = new Map<DataSetId, { readonly done: Promise<BackupRecord>; readonly cancel: AbortController }>();
+  /** Of the running backups, oldest first. A final one is listed under its replica. */
+  const startTimes = new Map<DataSetId | ReplicaId, MonoMs>();
   const isAtLimit = (): boolean => inProgress.size >= (ctx.gate?.isSmallMachine ? 1 : MAX_CONCURRENT);
   const isIdle = (e: Entry): boolean => e.isRunning && !inProgress.has(e.of.set);
 
@@ -264,10 +268,12 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       })
       .finally(() => {
         inProgress.delete(entry.of.set);
+        startTimes.delete(entry.of.set);
         if (occasion !== 'ahead') entry.dueAt = (clock.mono() + Math.max(entry.of.policy.everyMs, restMs)) as MonoMs;
         arm();
       });
     inProgress.set(entry.of.set, { done, cancel });
+    startTimes.set(entry.of.set, clock.mono());
     return done;
   }
 
@@ -313,6 +319,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const set = owed?.set ?? (inOrder ? of?.set : undefined);
     try {
       if (set === undefined) return;
+      startTimes.set(replicaId, clock.mono());
       // An evacuated slot cannot resume here, so its backup continues for as long as it takes.
       const stallMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataStallMs : FINAL_BACKUP_STALL_MS;
       // A replicated task that starts again has its data in the volume, and must not stay down for a backup that takes hours.
@@ -340,6 +347,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     } finally {
       stopping.delete(replicaId);
       if (set !== undefined) finalBackups.delete(set);
+      startTimes.delete(replicaId);
     }
   }
 
@@ -432,6 +440,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     },
     isSaving: (set) => finalBackups.get(set)?.aborted === false,
     isBackingUp: () => inProgress.size > 0 || stopping.size > 0,
+    backingUpSince: () => startTimes.values().next().value,
     stop: async () => {
       closing.abort();
       cancelTimer?.();

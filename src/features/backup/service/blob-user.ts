@@ -4,14 +4,15 @@ import { backupsHeldBy, liveRoots } from '../../../core/backup/repair.ts';
 import { replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
 import { backupOf, type ChunkId, newestBackup } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
+import type { MonoMs } from '../../../model/ids.ts';
 import type { BlobUser } from '../../../storage/blobs/types.ts';
 import type { BackupContext } from './context.ts';
 import { allStamps, isInVolume } from './volume-context.ts';
 
 /** Keeps every recorded backup and branch, and the last snapshot of all data on this machine. */
-export const backupBlobUser = (ctx: BackupContext, isWriting: () => boolean): BlobUser => ({
+export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | undefined): BlobUser => ({
   inUse: () => ctx.peer.state().dataSets.size > 0,
-  isWriting,
+  writingSince,
   snapshots: async () => {
     const { peer, local } = ctx;
     const indexOnly = await indexOnlyRoots(ctx);

@@ -18,17 +18,17 @@ import { isInVolume } from './volume-context.ts';
 // Periodic background work on this machine's data, one step at a time.
 
 const ROUND_MS = 10_000;
-const ROUNDS_PER_COLLECTION = 60;
+const ROUNDS_PER_REFETCH = 60;
 const ROUNDS_PER_SCRUB = 6;
 /** Bytes verified per scrub. At this rate a terabyte takes about six weeks, and the disk stays mostly idle. */
 const SCRUB_BYTES = 16 * 1024 * 1024;
 
-export function startMaintenance(ctx: BackupContext, isBackingUp: () => boolean): { stop(): Promise<void> } {
+export function startMaintenance(ctx: BackupContext): { stop(): Promise<void> } {
   const { signal, stop } = startRounds({ clock: ctx.clock, pauseMs: ROUND_MS }, work, (error) =>
     ctx.log.warn({ error: String(error) }, 'data maintenance failed; retrying later'),
   );
   const trials = createTrials(ctx, signal);
-  const runRound = createRounds(ctx, isBackingUp, signal);
+  const runRound = createRounds(ctx, signal);
   let round = 0;
 
   async function work(): Promise<void> {
@@ -38,7 +38,11 @@ export function startMaintenance(ctx: BackupContext, isBackingUp: () => boolean)
         ctx.log.warn({ error: String(error) }, 'the files of an interrupted restore could not be removed'),
       );
     if (isRestoreTarget(ctx)) await ctx.trees.prewarm();
-    const due = { scrub: round % ROUNDS_PER_SCRUB === 0, collect: round % ROUNDS_PER_COLLECTION === 0 };
+    const due = {
+      scrub: round % ROUNDS_PER_SCRUB === 0,
+      refetch: round % ROUNDS_PER_REFETCH === 0,
+      collect: await ctx.blobs.isCollectionDue(signal),
+    };
     if (await runRound(due)) trials.begin();
   }
 
@@ -74,9 +78,8 @@ async function writeDeferredStamps({ local, locks }: BackupContext, signal: Abor
 /** Returns a function that runs one round. It yields false if there is no data or the records may be stale. */
 export function createRounds(
   ctx: BackupContext,
-  isBackingUp: () => boolean,
   signal: AbortSignal,
-): (due: { readonly scrub: boolean; readonly collect: boolean }) => Promise<boolean> {
+): (due: { readonly scrub: boolean; readonly refetch?: boolean; readonly collect: boolean }) => Promise<boolean> {
   const refreshStandbys = createStandbys(ctx, signal);
   const thin = createThinning(ctx, () => ctx.blobs.collect(signal), signal);
   const checkHoldings = createHoldingsCheck(ctx, signal);
@@ -99,24 +102,27 @@ export function createRounds(
       ctx.log.debug({ error: String(error) }, 'the space of standbys was not checked'),
     );
     await writeDeferredStamps(ctx, signal);
-    const keepsData =
-      (due.collect && ctx.blobs.inUse()) || ctx.peer.state().dataSets.size > 0 || (await ctx.local.stamps()).length > 0;
+    const keepsData = due.collect || ctx.peer.state().dataSets.size > 0 || (await ctx.local.stamps()).length > 0;
     // Move or delete data only on current records: a holder that has just returned does not know about its successor
     // yet.
     if (!keepsData || !(await ctx.catchUp())) return false;
     // First, because the other steps may fail for lack of space.
     await thin().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));
     await reconcileOrphanedData(ctx, signal);
+    // After the stamps of removed data are gone, and before the steps that can take hours.
+    if (due.collect)
+      await ctx.blobs.collect(signal).catch((error: unknown) => {
+        signal.throwIfAborted();
+        ctx.log.warn({ error: String(error) }, 'the collection of unused chunks failed; retrying later');
+      });
     await backUpBetweenRuns(ctx, signal);
     await refreshStandbys();
     await checkHoldings(due.scrub);
     await repairBackups(ctx, signal);
     await releaseSurplus();
     // The budget must not delay the repair of damaged chunks.
-    if (due.collect) await scrub(true);
+    if (due.refetch) await scrub(true);
     else if (due.scrub) await stepIfDue(ctx, 'chunks', () => scrub(false));
-    if (due.collect && !isBackingUp())
-      await stepIfDue(ctx, 'collection', async () => void (await ctx.blobs.collect(signal)));
     ctx.budget.forgetUnless((set) => ctx.peer.state().dataSets.has(set));
     return true;
   };
