@@ -203,6 +203,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'list and cancel long operations',
       async () => (await import('../features/operations/cli.ts')).operationCommands,
     ],
+    ['df', "show what uses each machine's disk", async () => (await import('../features/disk/cli.ts')).dfCommand],
     [
       'what-if',
       'show what the loss of a machine would cost',

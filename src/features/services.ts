@@ -18,7 +18,12 @@ import { createImageService, type ImageService } from './images/service.ts';
 import { SidecarService } from './sidecar/service.ts';
 import { seedPrefix } from './mounts/document.ts';
 import { createMountService } from './mounts/service.ts';
-import { createReplicationService, openMountedVolumes, type ReplicationService } from './replication/service.ts';
+import {
+  createReplicationService,
+  localCopies,
+  openMountedVolumes,
+  type ReplicationService,
+} from './replication/service.ts';
 import { createRolloutService } from './rollout/service.ts';
 import { dataOwnersOf, isStackData, movedVolumes, stacks } from './compose/model.ts';
 import { createComposeService, createOneOffService } from './compose/service.ts';
@@ -114,7 +119,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       },
       publishedPageOf(ctx),
     ),
-    createDiskService(ctx),
+    createDiskService(ctx, { blobs, copies: () => localCopies(ctx.dataDir) }),
     telemetry,
     logs,
     capacity,

@@ -1,16 +1,31 @@
 import { statfs } from 'node:fs/promises';
 import { join } from 'node:path';
+import { Type } from 'typebox';
 import { currentStoreLog, preallocateStoreLog, releaseReserve, takeReserve } from '../../adapters/data-dir/reserve.ts';
 import { isReadOnly } from '../../adapters/host/read-only.ts';
+import { encodeCbor } from '../../model/cbor.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { checker } from '../../model/record-schemas.ts';
+import { fields, route } from '../../services/api/openapi.ts';
+import { itemsOf } from '../../services/api/schemas.ts';
+import { findNode, nodeName } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
+import { tryAsk } from '../../services/remote/ask-peer.ts';
 import type { FeatureContext } from '../context.ts';
 import { createDiskChecks } from './checks.ts';
+import { DiskUsage, MachineUsage } from './schemas.ts';
+import type { UsageSources } from './usage.ts';
 
 /** How often the engine is asked for its directory: while that is unknown, and afterwards. */
 const ASK_ENGINE_MS = { unknown: 10_000, known: 600_000 } as const;
 const ENGINE_TIMEOUT_MS = 5_000;
+const METHOD_USAGE = 'disk.usage';
+const USAGE_TIMEOUT_MS = 8_000;
+const checkUsage = checker(DiskUsage);
 
-export function createDiskService({ dataDir, driver, runtime, clock, log }: FeatureContext): FeatureService {
+export function createDiskService(ctx: FeatureContext, sources: UsageSources): FeatureService {
+  const { dataDir, driver, transport, runtime, clock, log } = ctx;
+  let report: Promise<() => Promise<DiskUsage>> | undefined;
   let engineDirs: readonly string[] = [];
   let askAt = 0;
 
@@ -41,5 +56,36 @@ export function createDiskService({ dataDir, driver, runtime, clock, log }: Feat
     log,
   });
   driver.onStoreStall(onStoreStall);
-  return { checks };
+
+  async function ownUsage(): Promise<DiskUsage> {
+    report ??= import('./usage.ts').then(({ createUsageReport }) => createUsageReport(ctx, sources));
+    return await (await report)();
+  }
+
+  async function usageOf(id: NodeId): Promise<MachineUsage> {
+    const { peer } = driver;
+    const machine = { id, name: nodeName(peer, id) };
+    if (id === peer.self) return { ...machine, usage: await ownUsage() };
+    if (peer.members().get(id)?.status !== 'alive') return { ...machine, usage: null };
+    const usage = await tryAsk<DiskUsage>(transport, id, METHOD_USAGE, checkUsage, { timeoutMs: USAGE_TIMEOUT_MS });
+    return { ...machine, usage: usage ?? null };
+  }
+
+  return {
+    checks,
+    views: { backupRoomBytes: async (node) => (await usageOf(node)).usage?.backupRoomBytes },
+    onRequest: (method) => (method === METHOD_USAGE ? ownUsage().then(encodeCbor) : undefined),
+    routes: (app) => {
+      app.get(
+        '/disk-usage',
+        route('viewer', "What uses each machine's disk, and what is about to be freed", itemsOf(MachineUsage), {
+          querystring: fields({ node: Type.Optional(Type.String({ description: 'only this machine' })) }),
+        }),
+        async ({ query: { node } }) => {
+          const ids = node === undefined ? [...driver.peer.state().peers.keys()] : [findNode(driver.peer, node)];
+          return { items: (await Promise.all(ids.map(usageOf))).sort((a, b) => a.name.localeCompare(b.name)) };
+        },
+      );
+    },
+  };
 }

@@ -155,3 +155,9 @@ export function createReplicationService(
     stop: async () => (await loading)?.stop(),
   };
 }
+
+/** The directories of the copies on this disk. */
+export async function localCopies(dataDir: string): Promise<{ set: DataSetId | undefined; dir: string }[]> {
+  const { copyDir, listCopies } = await import('./server/copy-layout.ts');
+  return (await listCopies(dataDir)).map(({ id, set }) => ({ set, dir: copyDir(dataDir, id) }));
+}

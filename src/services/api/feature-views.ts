@@ -1,4 +1,5 @@
 import type { Rejection } from '../../core/scheduling/types.ts';
+import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { SlotView, TaskList, TaskView, WhyView } from './schemas.ts';
@@ -30,6 +31,8 @@ export interface ViewHook<Report = unknown> {
   creationWarnings?(specs: readonly TaskSpec[]): Promise<string[]>;
   /** About a data set that has just been restored. */
   dataWarnings?(set: DataSetId): string[];
+  /** What a machine's chunk store may still take. It asks that machine. */
+  backupRoomBytes?(node: NodeId): Promise<number | undefined>;
   /** Prometheus text. */
   metrics?(): Promise<string>;
 }
@@ -82,6 +85,10 @@ export class FeatureViews {
 
   dataWarnings(set: DataSetId): string[] {
     return this.#hooks.flatMap((hook) => hook.dataWarnings?.(set) ?? []);
+  }
+
+  async backupRoomBytes(node: NodeId): Promise<number | undefined> {
+    return await this.#hooks.find((hook) => hook.backupRoomBytes)?.backupRoomBytes?.(node);
   }
 
   async metrics(): Promise<string> {

@@ -14,6 +14,7 @@ import { TaskList } from './tasks.tsx';
 import { lazy } from '../components/lazy.tsx';
 
 const AllowLists = lazy(() => import('../components/allow.tsx'), 'AllowLists');
+const DiskUsage = lazy(() => import('../components/disk-usage.tsx'), 'DiskUsage');
 
 function Pending() {
   const query = useQuery<PendingNodes>('/v1/pending-nodes', { everyMs: 5000 });
@@ -74,6 +75,7 @@ export function Machines() {
           }}
         />
       </Card>
+      <DiskUsage />
       {nodes.length > 1 && <Paths />}
       <AllowLists />
       <Pending />
@@ -133,6 +135,7 @@ export function Machine({ name }: { name: string }) {
         />
       </Card>
       <MachineCharts node={node.id} />
+      <DiskUsage node={node.id} />
       <TaskList tasks={tasks.filter(({ slots }) => slots.some(({ nodeId }) => nodeId === node.id))} />
       {node.status === 'alive' && (
         <Card title="If it died now">

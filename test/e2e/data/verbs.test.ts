@@ -5,6 +5,7 @@ import { request } from 'node:http';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { apiSocket } from '../../../src/chaos/scenario/peer-command.ts';
+import type { MachineUsage } from '../../../src/features/disk/schemas.ts';
 import type { BackupView, VolumeView } from '../../../src/services/api/schemas-data.ts';
 import type { TaskView } from '../../../src/services/api/schemas.ts';
 import { decodeFrames, encodeFrame, FRAME } from '../../../src/services/remote/stream-frames.ts';
@@ -219,11 +220,19 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     expect(await rows<VolumeView>('volume', 'ls')).toMatchObject([{ id: 'notes.0', removed: true }]);
     await run();
     expect(await list()).toBe('last');
-    await ok('rm', '-f', '--volumes', 'notes');
+    expect(await ok('df', '-v')).toMatch(/^MACHINE +SIZE +FREE .*\nnotes\.0 +node\d /s);
+    expect((await cluster.cli(1, ['rm', '-f', '--volumes', 'notes'])).stderr).toContain('freeing the space begins');
+    expect(await ok('df', 'node1')).toMatch(/node1 (begins to free|frees) /);
     expect(await rows('volume', 'ls')).toEqual([]);
     expect(await refused('backup', 'ls', 'notes')).toContain('no task notes');
     await run();
     expect(await ok('exec', 'notes', 'sh', '-c', 'ls data')).toBe('');
+  });
+
+  it('has an unknown size on a machine that is down', async () => {
+    await cluster.kill(3);
+    expect(await ok('df')).toMatch(/^node3( +unknown){10} *$/m);
+    expect((await rows<MachineUsage>('df')).map(({ usage }) => usage !== null)).toEqual([true, true, false]);
   });
 });
 

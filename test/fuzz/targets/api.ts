@@ -134,6 +134,7 @@ export function apiTargets(): FuzzTarget[] {
         call('GET', '/v1/volumes'),
         call('GET', '/v1/volumes/web.0'),
         call('GET', '/v1/nodes/node1/what-if'),
+        call('GET', '/v1/disk-usage?node=node1'),
         call('PUT', '/v1/tasks/web/backup', { backup: { every: '5s', copies: 1 } }),
         call('PUT', '/v1/tasks/web/replication?dryRun=true', { replication: { copies: 3, size: '1g' } }),
         call('POST', '/v1/volumes/web.1/restore', { backup: 'bafkrei', stop: true }),

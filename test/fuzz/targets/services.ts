@@ -7,12 +7,16 @@ import {
   METHOD_COVERAGE,
   METHOD_COVERED,
 } from '../../../src/features/backup/service/backup-coverage.ts';
+import { DiskUsage } from '../../../src/features/disk/schemas.ts';
+import { MACHINE_COLUMNS, usageNotes } from '../../../src/features/disk/text.ts';
 import { testReachability } from '../../../src/features/network/reachability/dial-back.ts';
 import { gatherPaths } from '../../../src/features/network/reachability/paths.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import type { TaskId } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
+import { checker } from '../../../src/model/record-schemas.ts';
 import type { ByteStream, Transport } from '../../../src/ports/transport.ts';
+import { tryAsk } from '../../../src/services/remote/ask-peer.ts';
 import { createPeerViews } from '../../../src/services/remote/peer-views.ts';
 import { createRemoteReplicas, METHOD_EXEC, METHOD_LOGS } from '../../../src/services/remote/remote-replicas.ts';
 import { createWaitingTasks } from '../../../src/services/remote/waiting.ts';
@@ -169,4 +173,28 @@ const reachability: FuzzTarget = {
   },
 };
 
-export const serviceTargets = (): FuzzTarget[] => [answers, questions, backupCoverage, reachability];
+const amounts = { liveBytes: 1, volumeBytes: 2, unmeasuredVolumes: 0, backupBytes: 3, standbyBytes: 0, branchBytes: 0 };
+const checkUsage = checker(DiskUsage);
+
+const diskUsage: FuzzTarget = {
+  name: 'disk-usage',
+  grammar: 'cbor',
+  seeds: [
+    encode({
+      ...{ ...amounts, sizeBytes: 90, freeBytes: 9, backupRoomBytes: 4, imageBytes: null, logBytes: 1, otherBytes: 1 },
+      ...{ isPartial: false, ageMs: 5, freeing: { bytes: 7, inMs: 90_000 }, dataSets: [{ id: 'db.0', ...amounts }] },
+    }),
+  ],
+  weight: 1,
+  maxBytes: LIMITS.rpcFrameBytes,
+  limitMs: LIMIT_MS,
+  decode: async (bytes): Promise<Verdict> => {
+    const usage = await tryAsk<DiskUsage>(answering(bytes), N1, 'disk.usage', checkUsage, { timeoutMs: 1000 });
+    const machine = { id: N1, name: 'n1', usage: usage ?? null };
+    const shown = [...Object.values(MACHINE_COLUMNS).map((cell) => cell(machine)), ...usageNotes([machine])];
+    if (shown.some((text) => /NaN|undefined/.test(text))) throw new FuzzFailure('df shows a figure that is no number');
+    return usage === undefined ? 'refused' : 'accepted';
+  },
+};
+
+export const serviceTargets = (): FuzzTarget[] => [answers, questions, backupCoverage, reachability, diskUsage];

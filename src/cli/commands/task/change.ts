@@ -2,6 +2,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ChangeView, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples } from '../../../terminal/command.ts';
+import { noteFreedSpace } from '../../../terminal/freed-space.ts';
 import { note, print, printError, printWarnings } from '../../../terminal/output.ts';
 import { warnOfChanges } from '../../../terminal/unapplied-changes.ts';
 
@@ -41,6 +42,7 @@ export function changeCommands(program: Command): void {
       const change = await client.json<ChangeView>('DELETE', `/v1/tasks/${encodeURIComponent(t)}?${query}`);
       if (data !== null && options.volumes !== true)
         note(`the data of ${name} is kept; to remove it too: task-org volume rm ${name}`);
+      else if (data !== null) noteFreedSpace();
       return change;
     }),
   );

@@ -2,6 +2,7 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { queryString } from '../../../client/query-string.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
+import { noteFreedSpace } from '../../../terminal/freed-space.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
 import { mountedHere, unmountCommand, unmountFolder } from '../../live-folders/client.ts';
 import { locate, projectVolumes, removeProjectFiles } from '../../mounts/client.ts';
@@ -40,6 +41,7 @@ export async function down(
   printWarnings(warnings);
   if (volumes) await removeProjectFiles(client, name);
   for (const task of tasks) print(`${task} removed`);
+  if (volumes) noteFreedSpace();
   for (const { directory } of (await mountedHere(client)).filter(({ stack }) => stack === name))
     if (volumes) await unmountFolder(client, directory, 'its files were deleted with the volumes');
     else

@@ -3,6 +3,7 @@ import { TaskOrgError } from '../../../../model/errors.ts';
 import type { VolumeDetail } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
+import { noteFreedSpace } from '../../../../terminal/freed-space.ts';
 import { print, shortId } from '../../../../terminal/output.ts';
 import { backupById } from './select.ts';
 
@@ -31,5 +32,6 @@ export function rmCommand(backup: Command): void {
       await client.json('DELETE', `${path}/backups/${encodeURIComponent(id)}`);
       print(shortId(id));
     }
+    noteFreedSpace();
   });
 }

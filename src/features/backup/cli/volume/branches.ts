@@ -4,6 +4,7 @@ import { TaskOrgError } from '../../../../model/errors.ts';
 import type { TreeChange } from '../../../../ports/data-trees.ts';
 import { clientAction, examples, formatOption, listOptions } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
+import { noteFreedSpace } from '../../../../terminal/freed-space.ts';
 import { bytes, type ListOptions, note, print, printList } from '../../../../terminal/output.ts';
 import { backupColumns, listBackups } from '../backup/ls.ts';
 import { restoreFrom } from '../backup/restore.ts';
@@ -70,7 +71,8 @@ export function branchCommands(volume: Command): void {
       print(id);
     }
     const { items } = await listBackups(client, task).catch(() => ({ items: [] }));
-    for (const id of ids.filter((one) => items.some((kept) => kept.pinned && kept.id.endsWith(one))))
-      note(`${id} stays as a manual backup, until task-org backup rm ${task} ${id}`);
+    const manual = ids.filter((one) => items.some((kept) => kept.pinned && kept.id.endsWith(one)));
+    for (const id of manual) note(`${id} stays as a manual backup, until task-org backup rm ${task} ${id}`);
+    if (manual.length < ids.length) noteFreedSpace();
   });
 }

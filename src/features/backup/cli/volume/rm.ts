@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
+import { noteFreedSpace } from '../../../../terminal/freed-space.ts';
 import { print } from '../../../../terminal/output.ts';
 import { listVolumes } from '../backup/ls.ts';
 
@@ -19,5 +20,6 @@ export function rmCommand(volume: Command): void {
         print(id);
       }
     }
+    noteFreedSpace();
   });
 }

@@ -1,0 +1,156 @@
+import { lstat, opendir, statfs } from 'node:fs/promises';
+import { join } from 'node:path';
+import { localDataIn } from '../../adapters/data-dir/local-data.ts';
+import { runsOn } from '../../core/backup/recovery-estimate.ts';
+import type { LocalStamp } from '../../core/backup/start.ts';
+import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import { backupOf, type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { BlobService } from '../../storage/blobs/types.ts';
+import type { FeatureContext } from '../context.ts';
+import { type DataSetUsage, type DiskUsage, MAX_LISTED_SETS } from './schemas.ts';
+
+// Reports what uses this machine's disk. Tasks' files and chunks are never listed: their sizes come from the records and from a sample.
+
+/** The limit of one walk. */
+const MAX_ENTRIES = 10_000;
+const REUSE_MS = 60_000;
+const ENGINE_TIMEOUT_MS = 4_000;
+/** An older engine cannot report its images without walking all volumes too. */
+const ENGINE_API_VERSION = 1.42;
+const LOGS = ['logs', 'job-logs', 'peer.log', 'peer.log.1'];
+/** These are counted in another way, or have mount points, which can hang. */
+const NOT_WALKED = ['chunks', 'replicated', 'volumes', 'work', 'branches', 'mounts', 'run'];
+
+export interface UsageSources {
+  readonly blobs: Pick<BlobService, 'usage' | 'pendingRelease'>;
+  /** The copies of replicated volumes on this disk. */
+  copies(): Promise<readonly { readonly set: DataSetId | undefined; readonly dir: string }[]>;
+}
+
+type Amounts = Omit<DataSetUsage, 'id'>;
+const NOTHING: Amounts = {
+  liveBytes: 0,
+  volumeBytes: 0,
+  unmeasuredVolumes: 0,
+  backupBytes: 0,
+  standbyBytes: 0,
+  branchBytes: 0,
+};
+
+export function createUsageReport(ctx: FeatureContext, sources: UsageSources): () => Promise<DiskUsage> {
+  const { dataDir, driver, clock, log } = ctx;
+  let slow: { readonly at: number; readonly figures: ReturnType<typeof measureRest> } | undefined;
+
+  return async () => {
+    if (slow === undefined || clock.mono() - slow.at > REUSE_MS) slow = { at: clock.mono(), figures: measureRest(ctx) };
+    const { at, figures } = slow;
+    const [disk, store, stamps, copies] = await Promise.all([
+      statfs(dataDir),
+      sources.blobs.usage(new AbortController().signal),
+      localDataIn(dataDir, log).stamps(),
+      sources.copies(),
+    ]);
+    const entries = [...recordedAmounts(driver.peer.state(), driver.peer.self, stamps)];
+    for (const { set = '(unknown)', dir } of copies) entries.push([set, { liveBytes: (await walk([dir])).bytes }]);
+    const dataSets = [...Map.groupBy(entries, ([id]) => id)].map(([id, own]) => ({ id, ...sum(own) }));
+    const total = sum(entries);
+    const freeing = sources.blobs.pendingRelease() ?? null;
+    const storedBytes = Math.max(0, store.usedBytes - (freeing?.bytes ?? 0));
+    const branchBytes = Math.min(total.branchBytes, storedBytes);
+    return {
+      sizeBytes: disk.blocks * disk.bsize,
+      freeBytes: disk.bavail * disk.bsize,
+      backupRoomBytes: store.availableBytes,
+      ...total,
+      backupBytes: storedBytes - branchBytes,
+      branchBytes,
+      ...(await figures),
+      ageMs: Math.round(clock.mono() - at),
+      freeing,
+      dataSets: dataSets.sort((a, b) => sizeOf(b) - sizeOf(a)).slice(0, MAX_LISTED_SETS),
+    };
+  };
+}
+
+type Entry = readonly [set: string, Partial<Amounts>];
+
+function sum(entries: readonly Entry[]): Amounts {
+  const total = { ...NOTHING };
+  for (const [, amounts] of entries)
+    for (const field of Object.keys(amounts) as (keyof Amounts)[]) total[field] += amounts[field] ?? 0;
+  return total;
+}
+
+const sizeOf = (one: Amounts): number =>
+  one.liveBytes + one.volumeBytes + one.backupBytes + one.standbyBytes + one.branchBytes;
+
+function* recordedAmounts(state: ClusterState, self: NodeId, stamps: readonly LocalStamp[]): Generator<Entry> {
+  for (const id of state.heldData.get(self) ?? []) {
+    const { backups = [], branches = [] } = state.dataSets.get(id) ?? {};
+    const [oldest, ...later] = backups.filter(({ holders }) => holders.includes(self));
+    if (oldest) yield [id, { backupBytes: later.reduce((bytes, { newBytes }) => bytes + newBytes, oldest.sizeBytes) }];
+    for (const { holders, newBytes } of branches) if (holders.includes(self)) yield [id, { branchBytes: newBytes }];
+  }
+  const measured = new Set<DataSetId>();
+  for (const { set: id, root, partial } of stamps) {
+    const set = state.dataSets.get(id);
+    const backup = (root && backupOf(set, root)) || newestBackup(set);
+    if (set === undefined || backup === undefined) continue;
+    measured.add(id);
+    const isStandby = partial === true || (runsOn(state, set) ?? self) !== self;
+    yield [id, isStandby ? { standbyBytes: backup.sizeBytes } : { volumeBytes: backup.sizeBytes }];
+  }
+  for (const { spec, slots } of state.tasks.values())
+    for (const { slot, state: held } of spec.volumes.length > 0 && spec.group === undefined ? slots : []) {
+      const id = dataSetOf(spec.name, slot);
+      const isCounted = measured.has(id) || replicatedVolumes.get(state, id) !== undefined;
+      if (held.kind === 'assigned' && held.node === self && !isCounted) yield [id, { unmeasuredVolumes: 1 }];
+    }
+}
+
+async function measureRest({ dataDir, runtime, log }: FeatureContext) {
+  const paths = (names: readonly string[]): string[] => names.map((name) => join(dataDir, name));
+  const [logs, other, imageBytes] = await Promise.all([
+    walk(paths(LOGS)),
+    walk([dataDir], paths([...LOGS, ...NOT_WALKED])),
+    runtime('docker') === undefined
+      ? 0
+      : engineImageBytes().catch((error: unknown) => {
+          log.debug({ error: String(error) }, 'the engine did not report the size of its images');
+          return null;
+        }),
+  ]);
+  return { imageBytes, logBytes: logs.bytes, otherBytes: other.bytes, isPartial: logs.isPartial || other.isPartial };
+}
+
+async function engineImageBytes(): Promise<number | null> {
+  const { EngineApi } = await import('../../adapters/docker/engine-api.ts');
+  const [engine, call] = [new EngineApi(), { method: 'GET', signal: AbortSignal.timeout(ENGINE_TIMEOUT_MS) } as const];
+  const { ApiVersion } = await engine.call<{ ApiVersion: string }>({ ...call, path: '/version' });
+  if (!(Number(ApiVersion) >= ENGINE_API_VERSION)) return null;
+  const usage = await engine.call<{ LayersSize?: number; ImageUsage?: { TotalSize?: number } }>({
+    ...call,
+    path: '/system/df',
+    query: { type: 'image' },
+  });
+  return usage.LayersSize ?? usage.ImageUsage?.TotalSize ?? null;
+}
+
+/** Adds up the allocated blocks, breadth first. It skips what vanishes or cannot be read. */
+async function walk(roots: readonly string[], skipped: readonly string[] = []) {
+  const paths = [...roots];
+  let [bytes, isPartial] = [0, false];
+  for (const path of paths)
+    try {
+      const found = await lstat(path);
+      bytes += found.blocks * 512;
+      for await (const { name } of found.isDirectory() && !isPartial ? await opendir(path) : []) {
+        isPartial = paths.length >= MAX_ENTRIES;
+        if (isPartial) break;
+        if (!skipped.includes(join(path, name))) paths.push(join(path, name));
+      }
+    } catch {}
+  return { bytes, isPartial };
+}
