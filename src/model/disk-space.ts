@@ -19,6 +19,9 @@ const LOW_INODES = 1000;
 /** A disk that was full needs this many times the minimum, so that a few deleted files do not bring tasks back. */
 const RECOVERY_FACTOR = 4;
 
+/** Plans show the space of data of this size: always, or only if it does not fit. */
+export const PLANNED_BYTES = { always: 2 ** 30, ifShort: 64 * 2 ** 20 } as const;
+
 const RESERVE_SHARE = 0.04;
 const RESERVE_BYTES = 32 * 2 ** 20;
 

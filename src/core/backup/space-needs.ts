@@ -20,6 +20,8 @@ export interface SpaceMachine {
   readonly runsTask: boolean;
   /** Whether it stores a backup of this data already, so that the next one takes no further space. */
   readonly hasBackup?: boolean;
+  /** Likewise for a live copy. */
+  readonly hasLiveCopy?: boolean;
 }
 
 export interface SpaceRequest {
@@ -67,14 +69,20 @@ export function spaceNeeds(request: SpaceRequest, machines: readonly SpaceMachin
 function place(request: SpaceRequest, machines: readonly SpaceMachine[]): Pick<SpaceNeeds, 'machines' | 'shortage'> {
   const { bytes, replication, backup } = request;
   const own = machines.filter(({ runsTask }) => runsTask);
-  const others = machines.filter(({ runsTask }) => !runsTask).sort((a, b) => b.freeBytes - a.freeBytes);
+  const liveBytes = ({ hasLiveCopy }: SpaceMachine): number => (hasLiveCopy ? 0 : bytes);
+  const others = machines
+    .filter(({ runsTask }) => !runsTask)
+    .sort((a, b) => liveBytes(a) - liveBytes(b) || b.freeBytes - a.freeBytes);
   const copies = others.filter(({ canReplicate }) => canReplicate).slice(0, (replication?.copies ?? 1) - 1);
   const live = [...own, ...copies];
-  const lacksLiveRoom = ({ freeBytes }: SpaceMachine): boolean => bytes + LIVE_RESERVE_BYTES > freeBytes;
+  const lacksLiveRoom = (machine: SpaceMachine): boolean =>
+    !machine.hasLiveCopy && bytes + LIVE_RESERVE_BYTES > machine.freeBytes;
   const backupRoom = (machine: SpaceMachine): number => {
     const { freeBytes, backupRoomBytes = freeBytes, keepFreeBytes = LIVE_RESERVE_BYTES } = machine;
     if (machine.hasBackup) return Number.MAX_SAFE_INTEGER;
-    return live.includes(machine) ? Math.min(backupRoomBytes, freeBytes - bytes - keepFreeBytes) : backupRoomBytes;
+    return live.includes(machine)
+      ? Math.min(backupRoomBytes, freeBytes - liveBytes(machine) - keepFreeBytes)
+      : backupRoomBytes;
   };
   const withRoom = (candidates: readonly SpaceMachine[]): SpaceMachine[] =>
     candidates.filter((machine) => backupRoom(machine) >= bytes).sort((a, b) => backupRoom(b) - backupRoom(a));
@@ -98,7 +106,7 @@ function place(request: SpaceRequest, machines: readonly SpaceMachine[]): Pick<S
     return {
       machine: machine.name,
       holds: [...(isLive ? ['live' as const] : []), ...(isHolder ? ['backup' as const] : [])],
-      neededBytes: (isLive ? bytes : 0) + (isHolder && !machine.hasBackup ? bytes : 0),
+      neededBytes: (isLive ? liveBytes(machine) : 0) + (isHolder && !machine.hasBackup ? bytes : 0),
       freeBytes: machine.freeBytes,
     };
   };
@@ -111,7 +119,7 @@ function place(request: SpaceRequest, machines: readonly SpaceMachine[]): Pick<S
 const HOLDS = { live: 'a live copy', backup: 'backups' } as const;
 
 const SHORTAGES = {
-  data: 'The data does not fit on the machine that runs the task.',
+  data: `The data does not fit on the machine that runs the task, with ${formatBytes(LIVE_RESERVE_BYTES)} to spare.`,
   copies: 'Too few machines have room for a live copy.',
   backups: 'Too few machines have room for the backups, within their data.quota and data.keepFree.',
 } as const;
@@ -138,3 +146,16 @@ export function describeSpaceNeeds(needs: SpaceNeeds, wording: Partial<Record<Sp
     ...needs.choices.map((choice) => `  ${wording[choice] ?? CHOICES[choice]}`),
   ];
 }
+
+const UPLOAD =
+  'Whatever the policy, an upload is stored like a backup, and first needs twice its size on the machine that receives it.';
+
+/** Describes the needs of several data sets, each under a heading. */
+export const describeSpacePlan = (
+  plan: readonly (SpaceNeeds & { readonly set: string; readonly bytes: number; readonly isUpload: boolean })[] = [],
+): string[] =>
+  plan.flatMap((needs) => [
+    `${needs.fits ? 'Space for' : 'warning: there may be too little space for'} ${needs.set}, which has at most ${formatBytes(needs.bytes)}:`,
+    ...describeSpaceNeeds(needs).map((line) => `  ${line}`),
+    ...(needs.isUpload ? [`  ${UPLOAD}`] : []),
+  ]);

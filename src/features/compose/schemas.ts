@@ -3,6 +3,7 @@ import { Closed, ReplacementId, Str } from '../../model/record-schemas.ts';
 import { SecretName } from '../../model/task-secrets.ts';
 import { PortSpec } from '../../model/task-spec.ts';
 import { MissingGrants, TaskView } from '../../services/api/schemas.ts';
+import { SpacePlan } from '../../services/api/schemas-data.ts';
 import { StartAdopted } from './core/adoption.ts';
 import { StoredProject } from './files-schemas.ts';
 import { STACK_LIMITS, StackName } from './model.ts';
@@ -51,6 +52,12 @@ export const DeployRequest = Closed({
     Type.Record(Type.String(), Type.String({ pattern: '^sha256:[0-9a-f]{64}$' }), {
       maxProperties: STACK_LIMITS.services,
       description: "by service: the image of this peer's engine to run, until its tag is pulled or rebuilt",
+    }),
+  ),
+  uploads: Type.Optional(
+    Type.Array(Closed({ task: Type.String(), volume: Type.String(), bytes: Type.Number({ minimum: 0 }) }), {
+      maxItems: 1024,
+      description: 'for the space in a dry run: the files that volumes will start with',
     }),
   ),
   reuseBuilds: Flag('after down: run the built images that ran before, unless their tags name newer ones'),
@@ -104,6 +111,7 @@ export const DeployView = Type.Object({
   ),
   notAllowed: Flag('it is blocked by the allow-lists'),
   missingGrants: Type.Optional(MissingGrants),
+  space: Type.Optional(SpacePlan),
   warnings: Type.Array(Type.String()),
   mounts: Type.Optional(
     Type.Array(

@@ -34,6 +34,7 @@ export {
   isCopiedIn,
   isLiveFolder,
 } from './host-files.ts';
+export { bytesIn } from './manifest.ts';
 export { Shipment } from './shipment.ts';
 export { expectCopyable, expectImportable, hasImportRoute, importVolumes } from './volume-import.ts';
 

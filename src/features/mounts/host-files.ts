@@ -7,7 +7,7 @@ import { isWithin } from '../../model/host-access.ts';
 import { overlaps } from '../../model/host-paths.ts';
 import { quoteWord } from '../../model/shell-words.ts';
 import { mayHang, mayHangAt, resolveLocalLinks } from '../host-access/client.ts';
-import { directoryTree, readManifest } from './manifest.ts';
+import { bytesIn, directoryTree, readManifest } from './manifest.ts';
 
 // Checks of this machine's files before and while they are copied into the cluster.
 
@@ -34,13 +34,13 @@ export async function isLiveFolder(path: string): Promise<boolean> {
   return mounts.length > 0 && mounts.includes(await realpath(path).catch(() => path));
 }
 
-/** Throws unless every file can be read, and a copy of `path` would serve each of the binds `sources` in it. */
-export async function checkImportable(path: string, sources: readonly string[]): Promise<void> {
+/** Throws unless every file can be read, and a copy of `path` would serve each of the binds `sources` in it. Returns their size. */
+export async function checkImportable(path: string, sources: readonly string[]): Promise<number> {
   const refusal = (why: string, hint: string, cause?: unknown) =>
     new TaskOrgError('refused', `${path} cannot be imported: ${why}`, { hint, cause });
   try {
     const root = await resolveSource(path);
-    if (root === undefined) return;
+    if (root === undefined) return 0;
     for (const source of sources) {
       const target = await resolveSource(source);
       if (target === undefined) continue;
@@ -50,7 +50,7 @@ export async function checkImportable(path: string, sources: readonly string[]):
       if (!found.isFile() && !found.isDirectory())
         throw refusal(`the bind ${source} in it is a socket or device`, 'bind its directory instead');
     }
-    await readManifest(directoryTree(root), root);
+    return bytesIn(await readManifest(directoryTree(root), root));
   } catch (cause) {
     if (cause instanceof TaskOrgError) throw cause;
     throw refusal((cause as Error).message, 'files that a container wrote may need sudo', cause);

@@ -27,6 +27,9 @@ export const Entries = Type.Array(Type.Tuple([RelativePath, Entry]), { maxItems:
 /** By relative path, parents first; '' is the root, which may be a file. */
 export type Manifest = Map<string, Entry>;
 
+export const bytesIn = (manifest: Manifest | undefined): number =>
+  [...(manifest?.values() ?? [])].reduce((sum, { sizeBytes = 0 }) => sum + sizeBytes, 0);
+
 /** Files on a disk or in a snapshot. */
 export interface Tree {
   /** Undefined if nothing is there, or a socket, pipe or device. Without `hashed`, a file's content is just `file:`. */

@@ -303,3 +303,24 @@ export const RestoreReportView = Type.Object(
   { description: 'what the replica started from after a failover or a move' },
 );
 export type RestoreReportView = Static<typeof RestoreReportView>;
+
+export const SpacePlan = Type.Array(
+  Type.Object({
+    set: Type.String({ description: 'TASK.SLOT' }),
+    bytes: Type.Number({ description: 'an upper bound: holes in files count, and compression does not' }),
+    isUpload: Type.Boolean({ description: 'false if the cluster has the data already' }),
+    machines: Type.Array(
+      Type.Object({
+        machine: Type.String(),
+        holds: Type.Array(Type.Enum(['live', 'backup'])),
+        neededBytes: Type.Number(),
+        freeBytes: Type.Number({ description: 'after the data sets before this one' }),
+      }),
+    ),
+    fits: Type.Boolean(),
+    shortage: Type.Union([Type.Enum(['data', 'copies', 'backups']), Type.Null()]),
+    choices: Type.Array(Type.Enum(['history-one-machine', 'history-offsite', 'no-replication', 'backup-off'])),
+  }),
+  { description: 'the disk space that large data will need on each machine' },
+);
+export type SpacePlan = Static<typeof SpacePlan>;

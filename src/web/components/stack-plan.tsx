@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks';
+import { describeSpacePlan } from '../../core/backup/space-needs.ts';
 import type { DeployFiles, FilesDeployed } from '../../features/compose/schemas.ts';
 import type { FieldIssue } from '../../model/errors.ts';
 import { NONE } from '../format.ts';
@@ -99,6 +100,7 @@ function PlanForm({ label, plan, deployed, planAgain, setDeploying, onDeployed }
     <Form label={label} onSubmit={submit}>
       {plan.blocked && <Notice tone="bad">{plan.notAllowed ? 'No machine allows this yet.' : plan.blocked}</Notice>}
       {plan.warnings.length > 0 && <Notice>{plan.warnings.join('\n')}</Notice>}
+      {plan.space && <Notice>{describeSpacePlan(plan.space).join('\n')}</Notice>}
       <Table
         rows={steps}
         columns={{

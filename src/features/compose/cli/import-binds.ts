@@ -27,6 +27,8 @@ export interface BindImport extends ImportSource {
   /** The binds at and below its path. */
   readonly sources: readonly string[];
   readonly isMissing: boolean;
+  /** Absent if its files could not be read. */
+  readonly bytes?: number;
 }
 
 /** The project as the cluster runs it, with its imported paths as volumes. */
@@ -122,10 +124,10 @@ export async function planImports(
       continue;
     }
     const binds = specs.flatMap((spec) => spec.binds ?? []).filter((bind) => isWithin(bind.source, source.path));
-    const one = { ...source, sources: binds.map((bind) => bind.source), isMissing: local.kind === 'missing' };
+    let one: BindImport = { ...source, sources: binds.map((bind) => bind.source), isMissing: local.kind === 'missing' };
     try {
       expectSource(one, local.identity, isSelected);
-      await checkImportable(one.path, one.sources);
+      one = { ...one, bytes: await checkImportable(one.path, one.sources) };
     } catch (error) {
       if (isStrict(flags) || !(error instanceof TaskOrgError)) throw error;
       printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);

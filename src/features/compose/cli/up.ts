@@ -21,6 +21,7 @@ import { printNotices } from './up-notices.ts';
 import { stopsOnExit } from './up-overrides.ts';
 import { describeAction, offlinePlan, type Preview, printAllWarnings, printPlan } from './up-plan.ts';
 import { prepare } from './up-prepare.ts';
+import { printSpace, withUploadSpace } from './up-space.ts';
 import { waitForStack } from './wait.ts';
 
 export async function up(
@@ -59,7 +60,9 @@ export async function up(
     );
   };
   const preview = async (): Promise<Preview> => {
-    const plan = await send(true);
+    const plan = await withUploadSpace(await send(true), mountPlan, imports, (uploads) =>
+      client.json('PUT', route, { ...request, project: undefined, tasks, dryRun: true, uploads }),
+    );
     const mayAbandon =
       !flags.yes &&
       plan.steps.some(({ action }) => action !== 'unchanged') &&
@@ -100,6 +103,7 @@ export async function up(
     );
     for (const line of describeImports(draft, imports, flags, plan.shares))
       (flags.format === 'json' ? note : print)(line);
+    printSpace(plan);
     if (!flags.check) return;
     if (plan.blocked) throw new TaskOrgError('refused', 'up would refuse this plan');
     return expectDeployable(plan);
@@ -118,6 +122,7 @@ export async function up(
   const existing = await findExistingData(client, { project, draft, imports, steps: plan.steps, withheld }, flags);
   if (plan.abandoned) printWarnings([plan.abandoned]);
   await expectDeployable(plan);
+  printSpace(plan);
   const own = ownSteps(plan);
   const { built, mayHaveChanged } = await provideImages(client, project, own, flags);
   // A build from the cache leaves the tag as it was. Earlier releases hold no images, and would refuse the field.

@@ -13,6 +13,7 @@ import { hasEnded, type TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
 import { replaceData } from '../../../services/api/replace-data.ts';
+import { planSpace, type SpaceChange } from '../../../services/api/space-plan.ts';
 import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
 import type { Transfer } from '../../mounts/core.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
@@ -170,6 +171,7 @@ export async function deploy(
     ...(request.imageIds?.[spec.service ?? ''] !== undefined && { pinnedImage: imageFor(spec, process.arch) }),
     ...(action !== 'remove' && spec.imagePins?.some(({ held }) => held) && { imageHeld: true }),
   }));
+  const space = request.dryRun ? await planSpace(api, spaceChanges(peer.state(), plan.steps, request)) : [];
   const missingGrants = missingGrantsOf(api, specs);
   const needs = missingGrants.length > 0 && { missingGrants, notAllowed: notAllowed !== undefined };
   return {
@@ -180,8 +182,23 @@ export async function deploy(
     ...needs,
     ...(blocked && { blocked }),
     ...(shares.length > 0 && { shares }),
+    ...(space.length > 0 && { space }),
   };
 }
+
+/** A volume that exists receives only the files that have changed, so its upload does not count. */
+const spaceChanges = (
+  state: ClusterState,
+  steps: readonly PlanStep[],
+  { uploads = [] }: DeployRequest,
+): SpaceChange[] =>
+  steps.flatMap(({ action, task, spec }) => {
+    const isNew = (volume: string): boolean =>
+      task ? !task.spec.volumes.some(({ name }) => name === volume) : dataSetsOf(state, spec.name).length === 0;
+    const own = uploads.filter((upload) => upload.task === spec.name && isNew(upload.volume));
+    const uploadBytes = own.reduce((sum, { bytes }) => sum + bytes, 0);
+    return action === 'remove' ? [] : { before: task?.spec, spec, uploadBytes };
+  });
 
 /** Data is kept by task name, and the service `db-main` of `shop` has the same one as `main` of `shop-db`. */
 function expectNoForeignData(state: ClusterState, stack: string, { name }: TaskSpec): void {

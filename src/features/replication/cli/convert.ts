@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
+import { describeSpacePlan } from '../../../core/backup/space-needs.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { REPLICATED_BACKUP_EVERY_MS, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
@@ -50,6 +51,7 @@ export async function convert(client: ApiClient, named: string, options: Convert
   // A refusal should come before minutes of copying.
   const plan = await change(named, true);
   printWarnings(plan.warnings);
+  for (const line of describeSpacePlan(plan.space)) note(line);
   const task = await client.get<TaskView & { spec: TaskSpec }>(`/v1/tasks/${plan.id}`);
   const isRunning = task.desired === 'running' && task.slots.length > 0;
   if (plan.action === 'convert' && isRunning) await prepare(client, task.spec, plan);

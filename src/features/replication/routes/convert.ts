@@ -15,6 +15,8 @@ import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/c
 import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { fields, flag, route, type Routes, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { SpacePlan } from '../../../services/api/schemas-data.ts';
+import { planSpace } from '../../../services/api/space-plan.ts';
 import { copyHolders, replicationWarnings } from '../service/warnings.ts';
 import { findTask } from '../../../services/api/views.ts';
 
@@ -27,6 +29,7 @@ export const ConvertView = Type.Object({
   replication: Type.Optional(ReplicationPolicy),
   machines: Type.Number({ description: 'machines that can hold a copy' }),
   warnings: Type.Array(Type.String()),
+  space: Type.Optional(SpacePlan),
 });
 export type ConvertView = Static<typeof ConvertView>;
 
@@ -51,6 +54,7 @@ export function convertRoutes(app: Routes, ctx: ApiContext): void {
       const { name, replication } = spec;
       const converts = (before.replication === undefined) !== (replication === undefined);
       const action = converts ? 'convert' : sameValue(before.replication, replication) ? 'unchanged' : 'adjust';
+      const space = request.query.dryRun ? await planSpace(ctx, [{ before, spec }]) : [];
       if (action !== 'unchanged' && request.query.dryRun !== true)
         await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...metaOf(ctx), taskId: id, spec });
       const warnings = replicationWarnings(peer, spec);
@@ -61,7 +65,16 @@ export function convertRoutes(app: Routes, ctx: ApiContext): void {
         );
       if (action === 'adjust' && sizeOf(spec) < sizeOf(before))
         warnings.push('an existing file system never shrinks; to apply a lower size, convert to none and back');
-      return { id, name, action, ...(replication && { replication }), machines: copyHolders(peer).length, warnings };
+      const machines = copyHolders(peer).length;
+      return {
+        id,
+        name,
+        action,
+        ...(replication && { replication }),
+        machines,
+        warnings,
+        ...(space.length > 0 && { space }),
+      };
     },
   );
 }
