@@ -101,6 +101,8 @@ export const E2E_IN_SOAK = [
   // data/commands restores, imports, regroups and rolls back data under faults. data/moves, data/mounts, hosts/compose-failover,
   // and the unit tests of features/backup, features/mounts and features/rollout.
   'data/{drill,moving-in,preemption,regrouping,replace-data,rollout,verbs}',
+  // data/offsite, and the unit tests of features/export.
+  'data/offsite-only',
   // data/restore-in-place and data/offsite-restore restore paths. The unit tests of storage/paths.
   'data/one-path',
   // jobs/inputs, jobs/outputs and network-api, and the unit tests of features/jobs.

@@ -134,6 +134,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
       blobs,
       replaceParts: mounts.replaceParts,
       upload: jobFiles.upload,
+      takeLiveSnapshot: backup.takeLiveSnapshot,
       transport: ctx.transport,
       needs: () => exportNeeds(driver.peer.state(), ctx.dataKeys),
     }),

@@ -41,7 +41,7 @@ const OR_NONE = 'or set replication to none';
 /** The fields of a task's spec that can conflict with replication. */
 interface ReplicationFields {
   readonly replication?: ReplicationPolicy;
-  readonly backup?: { readonly what?: readonly string[] };
+  readonly backup?: { readonly what?: readonly string[]; readonly history?: string };
   readonly group?: string;
   readonly mode?: string;
   readonly onPartition: 'stop' | 'keep';
@@ -70,4 +70,11 @@ export function replicationIssues(spec: ReplicationFields): FieldIssue[] {
     ],
   ];
   return rules.filter(([broken]) => broken).map(([, path, message]) => ({ path, message }));
+}
+
+/** Apart from `replicationIssues`, because a document may leave replication to the task's present setting or the cluster's default. */
+export function historyIssues({ replication, backup }: ReplicationFields): FieldIssue[] {
+  if (backup?.history === undefined || replication !== undefined) return [];
+  const message = `${backup.history} needs a replicated volume; set replication to sync, or first run task-org backup policy TASK --history cluster`;
+  return [{ path: 'backup.history', message }];
 }

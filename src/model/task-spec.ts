@@ -220,5 +220,8 @@ export type TaskSpec = Static<typeof TaskSpec>;
 /** What its container changed in its own file system is part of its data. */
 export const keepsLayer = (spec: TaskSpec): boolean => spec.backup?.what?.includes('layer') === true;
 
+/** Its replicated volume is backed up only by off-site runs and exports. The cluster takes a backup only to replace its data. */
+export const isOffsiteOnly = (spec: TaskSpec | undefined): boolean => spec?.backup?.history === 'offsite';
+
 /** Exclusive: at most one replica at any time, lease-fenced. */
 export const isExclusive = (spec: TaskSpec): boolean => spec.onPartition === 'stop';

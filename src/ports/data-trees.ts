@@ -250,6 +250,8 @@ export interface CaptureRequest {
    * `previous` already; nothing here checks that. With `previous: null` it gets all chunks.
    */
   readonly send?: SendChunks | undefined;
+  /** On a thread that no backup waits for, because `send` may take days. */
+  readonly background?: boolean;
   /**
    * After reading for this long, or longer if the scan was slow, the capture may end with a checkpoint (`Capture.unreadBytes`).
    * It does so only between files.

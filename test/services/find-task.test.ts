@@ -7,6 +7,7 @@ const ids = Object.entries({ nightly: 'backup-2026-12-25', web: `bafyrei${'a'.re
 const state = {
   taskNames: new Map(ids),
   tasks: new Map(ids.map(([name, id]) => [id, { id, spec: { name }, slots: [{ slot: 0 }] }])),
+  tables: new Map(),
   dataSets: new Map([['backup.0', { id: 'backup.0' }]]),
 };
 const peer = { state: () => state } as unknown as Peer;

@@ -1,5 +1,6 @@
-import type { BackupRecord, ChunkId, DataSetRecord } from '../../model/backups.ts';
+import { type BackupRecord, type ChunkId, dataSetOf, type DataSetRecord } from '../../model/backups.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
+import { isOffsiteOnly } from '../../model/task-spec.ts';
 import type { MemberView } from '../membership/types.ts';
 import type { ClusterState } from '../state/types.ts';
 
@@ -59,7 +60,10 @@ export function liveRoots(state: Pick<ClusterState, 'dataSets' | 'openSlots' | '
   const roots = new Set<ChunkId>();
   for (const set of state.dataSets.values()) for (const { root } of [...set.backups, ...set.branches]) roots.add(root);
   for (const { taskId, slot } of state.openSlots.values()) {
-    const assigned = state.tasks.get(taskId)?.slots[slot]?.state;
+    const task = state.tasks.get(taskId);
+    // Its backups can all be removed only once its replicated volume has the data.
+    if (task && isOffsiteOnly(task.spec) && !state.dataSets.has(dataSetOf(task.spec.name, slot))) continue;
+    const assigned = task?.slots[slot]?.state;
     if (assigned?.kind === 'assigned' && assigned.base !== undefined) roots.add(assigned.base.root);
   }
   return roots;

@@ -20,7 +20,7 @@ import { type NodeId, wallMs } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { RETENTION_VERSION } from '../../model/retention.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
+import { isOffsiteOnly, type TaskSpec } from '../../model/task-spec.ts';
 import { shrinkage, withHold, withoutHold } from './backup-holds.ts';
 import { type Retention, retained } from './backup-retention.ts';
 import { addEvent, deleteDataSet, putDataSet } from './change.ts';
@@ -29,6 +29,7 @@ import { epochIdOf } from './epoch-id.ts';
 import { peerName } from './peer-name.ts';
 import { isOpenProvisional } from './provisional.ts';
 import { backupsBeingRestored } from './replacement-record.ts';
+import { activeVolume, discardVolume, IN_PLACE_VERSION } from './replicated-volumes.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import { taskNamed } from './task-named.ts';
 import type { Change, ClusterState, CommandOf, TaskSlot } from './types.ts';
@@ -282,6 +283,12 @@ const noSuch = (set: DataSetId, root: string): ApplyResult => refused('not_found
 
 export function backupDrop(change: Change, { set, roots, all }: CommandOf<'backup.drop'>): ApplyResult {
   const known = change.state.dataSets.get(set);
+  const isInVolume = activeVolume(change.state, set) !== undefined && clusterSupports(change.state, IN_PLACE_VERSION);
+  const owner = ownerOf(change.state, set);
+  if (known === undefined && all && isInVolume && owner === undefined) {
+    discardVolume(change, set);
+    return OK;
+  }
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
   for (const { spec } of change.state.tasks.values())
     if (spec.volumes.some(({ seed }) => seed !== undefined && dataSetOf(seed, 0) === set))
@@ -296,9 +303,11 @@ export function backupDrop(change: Change, { set, roots, all }: CommandOf<'backu
   const unknown = roots.find((root) => find(known, root) === undefined);
   if (unknown !== undefined) return noSuch(set, unknown);
   const newest = newestBackup(known);
-  if (newest !== undefined && roots.includes(newest.root) && ownerOf(change.state, set) !== undefined)
-    return refused('refused', `${newest.root} is the newest backup of an existing task: choose another one first`);
   const left = roots.reduce(without, known);
+  // The newest goes last: an older one that an operator once chose would take the place of the volume's data.
+  const needsNone = isOffsiteOnly(owner?.task.spec) && isInVolume && left.backups.length === 0;
+  if (newest !== undefined && roots.includes(newest.root) && owner !== undefined && !needsNone)
+    return refused('refused', `${newest.root} is the newest backup of an existing task: choose another one first`);
   if (left.backups.length + left.branches.length === 0) deleteDataSet(change, known);
   else putDataSet(change, left);
   addEvent(change, 'backup.dropped', set, `${roots.length} backup${roots.length === 1 ? '' : 's'} of ${set} discarded`);

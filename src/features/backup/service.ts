@@ -13,6 +13,7 @@ import { createBackupScheduler } from './service/backup-scheduler.ts';
 import { backupBlobUser } from './service/blob-user.ts';
 import { groupWriters } from './service/group-writers.ts';
 import { createBackupCoverage } from './service/backup-coverage.ts';
+import { createLiveSnapshots, type TakeLiveSnapshot } from './service/live-snapshots.ts';
 import { createRestoreReporter } from './service/restore-reporter.ts';
 import type { BackupContext, MountedVolumes } from './service/context.ts';
 import { createVolumeData, type VolumeData } from './service/volume-data.ts';
@@ -44,7 +45,7 @@ export { importIntoSlot } from './routes/import-slot.ts';
 export { captureArchive } from './routes/uploads.ts';
 export { graftOntoNewest, partsIn, planOnNewest, storeCopies, type WriterContext } from './service/import-files.ts';
 export { VolumeParam } from './routes/volumes.ts';
-export type { StackLookups };
+export type { StackLookups, TakeLiveSnapshot };
 export type { MountedVolumes } from './service/context.ts';
 export type { VolumeData } from './service/volume-data.ts';
 export type { AgentDrills } from './service/start-drills.ts';
@@ -64,6 +65,7 @@ export interface BackupService extends FeatureService {
   /** Copies the data of this machine's replicas while they run, and moves those that can move. Never throws. */
   moveForShutdown(signal: AbortSignal, isAlone?: boolean): Promise<void>;
   readonly volumeData: VolumeData;
+  readonly takeLiveSnapshot: TakeLiveSnapshot;
   readonly groupWriters: Pick<ReturnType<typeof groupWriters>, 'start' | 'untilStopped'>;
   /** Takes a data set's lock, cancelling background work that holds it. */
   readonly withLock: SetLocks['urgent'];
@@ -142,6 +144,7 @@ export async function createBackupService(
     hooks: scheduler,
     moveForShutdown: async (signal, isAlone) => await moveForShutdown(await started.promise, signal, isAlone),
     volumeData: createVolumeData(ctx, scheduler, reporter),
+    takeLiveSnapshot: createLiveSnapshots(ctx, scheduler, dataDir),
     groupWriters: groupWriters(ctx),
     withLock: ctx.locks.urgent,
     withRunningPart: (...args) => withRunningPart(ctx, ...args),

@@ -12,7 +12,7 @@ import type { StoredBytes } from '../../ports/chunk-store.ts';
 import { DIRECT_OFFER_MS, type DirectOffer } from '../../ports/direct-chunks.ts';
 import type { Transport } from '../../ports/transport.ts';
 import { layoutOf, pathOf } from '../../storage/chunks/layout.ts';
-import { METHOD_DIRECT, METHOD_GET, slices } from '../../storage/transfer/chunk-exchange.ts';
+import { METHOD_DIRECT, METHOD_GET } from '../../storage/transfer/chunk-exchange.ts';
 import { framesIn } from '../../storage/transfer/chunk-streams.ts';
 import { DirectClient } from '../../storage/transfer/direct-client.ts';
 import { METHOD_BLOCKS, METHOD_DIRECT as METHOD_DIRECT_BLOCKS } from '../images/client.ts';
@@ -36,7 +36,7 @@ type OnChunk = (chunk: StoredBytes) => void;
 
 export interface ChunkReader {
   /** Yields the chunks in order. Throws not_found if no holder has one of them. The caller owns the bytes. */
-  read(ids: readonly ChunkId[], holders: readonly string[]): AsyncIterable<StoredBytes>;
+  read(ids: Iterable<ChunkId>, holders: readonly string[]): AsyncIterable<StoredBytes>;
   close(): void;
 }
 
@@ -120,7 +120,9 @@ export function openChunkReader(
   return {
     read: async function* (ids, holders) {
       const ahead: Promise<StoredBytes[]>[] = [];
-      for (const batch of slices(ids, BATCH_CHUNKS)) {
+      const left = Iterator.from(ids);
+      const next = (): ChunkId[] => Array.from({ length: BATCH_CHUNKS }).flatMap(() => left.next().value ?? []);
+      for (let batch = next(); batch.length > 0; batch = next()) {
         const reading = readBatch(batch, holders);
         reading.catch(() => {}); // Thrown below, when its turn comes.
         if (ahead.push(reading) > BATCHES_AHEAD) yield* (await ahead.shift()) ?? [];

@@ -1,6 +1,7 @@
-import { createHash } from 'node:crypto';
+import { createHash, hash } from 'node:crypto';
 import type { ApiClient } from '../../client/api-client.ts';
 import type { ChunkId } from '../../model/backups.ts';
+import { encodeCbor } from '../../model/cbor.ts';
 import { chunkDigest, chunkIdOf } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { nodeId } from '../../model/ids.ts';
@@ -9,6 +10,8 @@ import { Sealing } from '../../storage/chunks/sealing.ts';
 import { decodeIndex, idsOf } from '../../storage/snapshots/snapshot-format.ts';
 import { describeImage, wholeImage } from '../images/client.ts';
 import { type ChunkReader, openChunkReader, relayOf } from './chunk-reader.ts';
+import { IdList } from './id-list.ts';
+import { METHOD_LIVE, readLiveSnapshot, type Taken } from './live-stream.ts';
 import type { ExportedImage } from './manifest.ts';
 import type { RepositoryWriter } from './repository/types.ts';
 
@@ -23,12 +26,16 @@ export interface ChunkCopier {
   /** Whether the repository has this chunk list and all of its chunks. */
   has(list: ChunkId): Promise<boolean>;
   snapshot(root: ChunkId, holders: readonly string[]): Promise<Unavailable | undefined>;
+  /** Has the machine that runs a slot take a snapshot, and copies it. `previous` is an earlier one, which spares it reading. */
+  live(set: string, node: string, previous: ChunkId | undefined): Promise<Taken | Unavailable>;
   /** Copies an image from the first machine that can supply it. */
   image(name: string, nodes: readonly string[]): Promise<Omit<ExportedImage, 'name' | 'id'> | Unavailable>;
   close(): void;
 }
 
 export interface CopierOptions {
+  /** Names the repository. */
+  readonly receiver: string;
   readonly dataKeys: readonly Uint8Array[];
   readonly dataDir: string | undefined;
   readonly signal: AbortSignal | undefined;
@@ -57,14 +64,14 @@ export function openCopier(client: ApiClient, writer: RepositoryWriter, options:
   }
 
   /** Copies the index and returns the ids of all chunks. Depth first, so that it holds a few index chunks per level. */
-  async function copyIndex(root: ChunkId, holders: readonly string[]): Promise<Set<ChunkId>> {
-    const all = new Set<ChunkId>();
+  async function copyIndex(root: ChunkId, holders: readonly string[]): Promise<IdList> {
+    const all = new IdList();
     const visited = new Set<ChunkId>();
     async function visit(ids: readonly ChunkId[], onPlain: (plain: Uint8Array, id: ChunkId) => Promise<void>) {
       const fresh = ids.filter((id) => !visited.has(id) && visited.add(id));
       for await (const chunk of data.read(fresh, holders)) {
         const plain = sealing.open(chunk.stored);
-        all.add(chunk.id);
+        all.add(chunkDigest(chunk.id));
         await writing(writer.add(chunk));
         await onPlain(plain, chunk.id);
         free(plain);
@@ -74,7 +81,7 @@ export function openCopier(client: ApiClient, writer: RepositoryWriter, options:
     const visitLevel = (below: readonly Uint8Array[], level: number): Promise<void> =>
       visit(idsOf(below), async (plain, id) => {
         if (level > 0) await visitLevel(decodeIndex('branch', plain, id).below, level - 1);
-        else for (const content of idsOf(decodeIndex('leaf', plain, id).chunks)) all.add(content);
+        else for (const content of decodeIndex('leaf', plain, id).chunks) all.add(content);
       });
     await visit([root], async (plain) => {
       for (const { below, level } of decodeIndex('root', plain, root).parts) await visitLevel(below, level);
@@ -82,15 +89,16 @@ export function openCopier(client: ApiClient, writer: RepositoryWriter, options:
     return all;
   }
 
-  async function copyList(list: ChunkId, ids: readonly ChunkId[], from: ChunkReader, holders: readonly string[]) {
-    const missing = ids.filter((id) => !writer.has(id));
+  async function copyList(list: ChunkId, ids: Iterable<ChunkId>, from: ChunkReader, holders: readonly string[]) {
+    const missing = new IdList();
+    for (const id of ids) if (!writer.has(id)) missing.add(chunkDigest(id));
     let [count, bytes] = [0, 0];
     for await (const chunk of from.read(missing, holders)) {
       count += 1;
       bytes += chunk.stored.length;
       await writing(writer.add(chunk));
       freeAnySize(chunk.stored);
-      options.onChunk(Math.round(((missing.length - count) * bytes) / count));
+      options.onChunk(Math.round(((missing.size - count) * bytes) / count));
     }
     await writing(writer.addList(list, ids));
     complete.add(list);
@@ -112,19 +120,43 @@ export function openCopier(client: ApiClient, writer: RepositoryWriter, options:
     };
   }
 
+  async function snapshot(root: ChunkId, holders: readonly string[]): Promise<Unavailable | undefined> {
+    if (await has(root)) return undefined;
+    try {
+      await copyList(root, await copyIndex(root, holders), data, holders);
+      return undefined;
+    } catch (error) {
+      signal.throwIfAborted();
+      if (!(error instanceof TaskOrgError) || error.code !== 'not_found') throw error;
+      return { reason: error.message };
+    }
+  }
+
+  async function live(set: string, node: string, previous: ChunkId | null): Promise<Taken | Unavailable> {
+    let taken: Taken;
+    try {
+      const request = encodeCbor({ set, receiver: options.receiver, previous });
+      const stream = await relayOf(client).openStream(nodeId(node), METHOD_LIVE, request, signal);
+      taken = await readLiveSnapshot(stream, async (chunk) => {
+        if (chunk && hash('sha256', chunk.stored, 'buffer').equals(chunkDigest(chunk.id)))
+          await writing(writer.add(chunk));
+        options.onChunk(0);
+      });
+    } catch (error) {
+      signal.throwIfAborted();
+      return {
+        reason: error instanceof TaskOrgError ? error.message : `the stream from its machine broke off: ${error}`,
+      };
+    }
+    // The machine only assumes what the repository has. The walk of the index proves that every chunk is there.
+    const unavailable = await snapshot(taken.root, [node]);
+    return unavailable === undefined ? taken : previous === null ? unavailable : await live(set, node, null);
+  }
+
   return {
     has,
-    snapshot: async (root, holders) => {
-      if (await has(root)) return undefined;
-      try {
-        await copyList(root, [...(await copyIndex(root, holders))], data, holders);
-        return undefined;
-      } catch (error) {
-        signal.throwIfAborted();
-        if (!(error instanceof TaskOrgError) || error.code !== 'not_found') throw error;
-        return { reason: error.message };
-      }
-    },
+    snapshot,
+    live: async (set, node, previous) => await live(set, node, previous && (await has(previous)) ? previous : null),
     image: async (name, nodes) => {
       let reason = `no machine in reach has the image ${name}`;
       // A machine drops its cached blocks after ten minutes, so a slow upload asks again for as long as it makes progress.

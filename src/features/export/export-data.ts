@@ -27,6 +27,8 @@ export interface Work {
   readonly failedBackups: ReadonlyMap<string, string>;
   readonly problems: string[];
   readonly gaps: Gap[];
+  /** Data sets whose streamed snapshot may have arrived in part. */
+  readonly unfinished: string[];
   /** `root` is the snapshot that is copied next. */
   step(text: string, root?: ChunkId): void;
   /** Announces a root that was not known at the start. */
@@ -45,10 +47,26 @@ export async function exportSlots(
 ): Promise<ExportedData[]> {
   const all: ExportedData[] = [];
   for (const one of data) {
+    const set = `${name}.${one.slot}`;
+    const older = olderData(work.last, name, one.slot);
+    let reason = one.isBehind ? 'its replicated volume has newer data' : work.failedBackups.get(set);
+    if (one.liveOn !== undefined) {
+      work.step(set);
+      const taken = await work.copier.live(set, one.liveOn, older?.root);
+      if (!('reason' in taken)) {
+        all.push({ ...taken, slot: one.slot, at: wallMs(taken.at) });
+        continue;
+      }
+      reason = taken.reason;
+    } else if (one.isOffsiteOnly && one.isBehind) reason = 'it does not run, and is backed up only while it does';
+    if (one.isOffsiteOnly && reason !== undefined && (one.runs || older === undefined)) work.unfinished.push(set);
+    // With `history: offsite`, the last export is newer than any backup that the cluster still has.
+    if (reason !== undefined && (older ? older.at > (one.backup?.at ?? 0) : one.isOffsiteOnly && !one.backup)) {
+      all.push(...[(await keepOlder(work, name, one.slot, reason)) ?? []].flat());
+      continue;
+    }
     const exported = await exportSlot(work, id, name, one);
     if (exported !== undefined) all.push(exported);
-    const set = `${name}.${one.slot}`;
-    const reason = one.isBehind ? 'its replicated volume has newer data' : work.failedBackups.get(set);
     if (reason === undefined) continue;
     work.problems.push(`${set}: as of its last backup: ${reason}`);
     work.gaps.push({ task: name, dataAt: exported?.at ?? null, reason });
@@ -70,15 +88,19 @@ async function exportSlot(work: Work, id: string | undefined, name: string, { sl
     const now = id === undefined ? undefined : await work.client.get<ExportView>(`/v1/export?task=${id}`, work.signal);
     wanted = now?.tasks[0]?.data.find((one) => one.slot === slot)?.backup ?? null;
     if (wanted !== null && wanted.root !== root && attempt < ATTEMPTS) continue;
-    const older = olderData(work.last, name, slot);
-    const instead = older === undefined ? 'without its data' : `as of ${new Date(older.at).toISOString()}`;
-    // Damaged data stays in the manifest, so that a restore refuses the task instead of starting it empty.
-    const isDamaged = older !== undefined && !(await work.copier.has(older.root));
-    work.problems.push(`${set}: ${instead}${isDamaged ? ', and damaged in this export' : ''}: ${unavailable.reason}`);
-    work.gaps.push({ task: name, dataAt: isDamaged ? null : (older?.at ?? null), ...unavailable });
-    return older;
+    return await keepOlder(work, name, slot, unavailable.reason);
   }
   return undefined;
+}
+
+async function keepOlder(work: Work, name: string, slot: number, reason: string): Promise<ExportedData | undefined> {
+  const older = olderData(work.last, name, slot);
+  const instead = older === undefined ? 'without its data' : `as of ${new Date(older.at).toISOString()}`;
+  // Damaged data stays in the manifest, so that a restore refuses the task instead of starting it empty.
+  const isDamaged = older !== undefined && !(await work.copier.has(older.root));
+  work.problems.push(`${name}.${slot}: ${instead}${isDamaged ? ', and damaged in this export' : ''}: ${reason}`);
+  work.gaps.push({ task: name, dataAt: isDamaged ? null : (older?.at ?? null), reason });
+  return older;
 }
 
 /** A seed is named after its content, so the last export's copy is as good as the cluster's. */

@@ -42,7 +42,8 @@ export async function exportToDirectory(client: ApiClient, options: DirectoryOpt
       await options.onKey(key, initialise !== undefined);
       await initialise?.();
       const exported = await writeExport(client, repository, { ...options, key });
-      await repository.prune({ clusterId: view.clusterId, key, keep: (snapshots) => snapshots.slice(0, keep) });
+      if (!exported.isUnfinished)
+        await repository.prune({ clusterId: view.clusterId, key, keep: (snapshots) => snapshots.slice(0, keep) });
       return exported;
     } finally {
       await release();

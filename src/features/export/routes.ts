@@ -18,6 +18,7 @@ import { METHOD_BLOCKS, METHOD_DESCRIBE, METHOD_DIRECT as METHOD_DIRECT_BLOCKS }
 import { guardRoutes } from './guard-routes.ts';
 import { FRAMES_TYPE } from './import-frames.ts';
 import { type ExportApiContext, importRoutes } from './import-routes.ts';
+import { METHOD_LIVE } from './live-stream.ts';
 import { ExportedRecord, ExportView, type Needs, viewExport } from './view.ts';
 
 export interface ViewDeps {
@@ -91,7 +92,7 @@ export function exportRoutes(app: Routes, ctx: ExportApiContext & ViewDeps): voi
     route('admin', "Stream a machine's stored chunks and images", bytesOf(FRAMES_TYPE, 'frames'), {
       params: NodeParam,
       body: fields({
-        method: Type.Union([METHOD_GET, METHOD_DESCRIBE, METHOD_BLOCKS].map((m) => Type.Literal(m))),
+        method: Type.Union([METHOD_GET, METHOD_DESCRIBE, METHOD_BLOCKS, METHOD_LIVE].map((m) => Type.Literal(m))),
         payload: Type.String({ description: 'base64url' }),
       }),
     }),

@@ -5,6 +5,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { DataSetIdSchema, SlotNumber } from '../../model/record-schemas.ts';
+import { isOffsiteOnly } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
 import { bytesOf, fields, route, type Routes, TaskParam } from '../../services/api/openapi.ts';
 import { whileWaited, withBody } from '../../services/api/streaming.ts';
@@ -119,8 +120,8 @@ async function importSnapshot(
   const task = findTask(ctx.driver.peer, taskName);
   const { name, backup: policy } = task.spec;
   if (task.slots[slot] === undefined) throw new TaskOrgError('not_found', `task ${name} has no slot ${slot}`);
-  const stage = async () =>
-    replicate(ctx, dataSetOf(name, slot), await load(), policy?.copies ?? DEFAULT_COPIES, signal);
+  const copies = isOffsiteOnly(task.spec) ? 0 : (policy?.copies ?? DEFAULT_COPIES);
+  const stage = async () => replicate(ctx, dataSetOf(name, slot), await load(), copies, signal);
   return await importIntoSlot(ctx, task, slot, { readsData: false, stage });
 }
 

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { dataLocation } from '../../core/state/data-location.ts';
 import { imagesIn } from '../../core/state/image-references.ts';
-import { hasUnsavedWrites } from '../../core/state/replicated-volumes.ts';
+import { hasUnsavedWrites, replicatedVolumes } from '../../core/state/replicated-volumes.ts';
 import { taskNamed } from '../../core/state/task-named.ts';
 import { withoutHold } from '../../core/state/volume-holds.ts';
 import { type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
@@ -12,6 +12,7 @@ import { ImagePins } from '../../model/image-pin.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { holdsSharedVolumes } from '../../model/shared-volumes.ts';
 import { documentOf } from '../../model/task-document-of.ts';
+import { isOffsiteOnly } from '../../model/task-spec.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { replicatesByDefault } from '../../services/api/default-replication.ts';
 import { Nullable } from '../../services/api/schemas-data.ts';
@@ -41,6 +42,8 @@ const SlotData = Type.Object({
   slot: Type.Number(),
   runs: Type.Boolean({ description: 'it may have written more than is in the backup' }),
   isBehind: Type.Optional(Type.Boolean({ description: 'it does not run, and its replicated volume has newer data' })),
+  isOffsiteOnly: Type.Optional(Type.Boolean({ description: 'the cluster takes no backups of it' })),
+  liveOn: Type.Optional(Type.String({ description: 'the machine that runs such a slot, and streams its snapshots' })),
   isOwn: Type.Boolean({ description: 'the backup is of this very task, not left by an earlier one of its name' }),
   backup: Nullable(
     Type.Object({
@@ -174,8 +177,14 @@ function viewSlot({ driver: { peer } }: ApiContext, id: DataSetId): SlotData {
   const task = taskNamed(state, taskName);
   const set = state.dataSets.get(id);
   const newest = newestBackup(set);
-  const runs = task?.slots[slot]?.state.kind === 'assigned';
-  const view = { slot, runs, ...(!runs && hasUnsavedWrites(state, id) && { isBehind: true }) };
+  const held = task?.slots[slot]?.state;
+  const runs = held?.kind === 'assigned';
+  const view = {
+    slot,
+    runs,
+    ...(!runs && hasUnsavedWrites(state, id) && { isBehind: true }),
+    ...(isOffsiteOnly(task?.spec) && { isOffsiteOnly: true, ...(runs && { liveOn: held.node }) }),
+  };
   if (newest === undefined) return { ...view, isOwn: false, backup: null };
   const { root, at, files, sizeBytes } = newest;
   const backup = { root, at, files, sizeBytes, holders: newest.holders.filter(isThere(peer)) };
@@ -185,10 +194,10 @@ function viewSlot({ driver: { peer } }: ApiContext, id: DataSetId): SlotData {
 function viewKeptData(ctx: ApiContext, owners: readonly string[]): NonNullable<ExportView['keptData']> {
   const state = ctx.driver.peer.state();
   const kept = new Map(owners.map((name) => [name, [] as SlotData[]]));
-  for (const [id, set] of state.dataSets) {
+  for (const id of new Set([...state.dataSets.keys(), ...replicatedVolumes.all(state).keys()] as DataSetId[])) {
     const { taskName, slot } = partsOfDataSet(id);
-    if (set.backups.length > 0 && taskNamed(state, taskName)?.slots[slot] === undefined)
-      kept.get(taskName)?.push(viewSlot(ctx, id));
+    const hasData = newestBackup(state.dataSets.get(id)) !== undefined || hasUnsavedWrites(state, id);
+    if (hasData && taskNamed(state, taskName)?.slots[slot] === undefined) kept.get(taskName)?.push(viewSlot(ctx, id));
   }
   return [...kept].flatMap(([name, data]) => (data.length === 0 ? [] : { name, data }));
 }

@@ -59,6 +59,8 @@ export interface Exported {
   readonly dataAt: number;
   /** At most one per task. */
   readonly gaps: readonly Gap[];
+  /** A part of a streamed snapshot may have arrived. No manifest names it, so pruning would make the next export send it again. */
+  readonly isUnfinished: boolean;
 }
 
 type TaskView = ExportView['tasks'][number];
@@ -102,14 +104,14 @@ export async function writeExport(
       totalBytes = writer.addedBytes + remaining + laterBytes;
       report();
     };
-    copier = openCopier(client, writer, { dataKeys, dataDir, signal, onChunk });
+    copier = openCopier(client, writer, { receiver: repository.label, dataKeys, dataDir, signal, onChunk });
     const waiting = await rootsToCopy(now, last, copier);
     for (const { newBytes } of waiting.values()) laterBytes += newBytes;
     const announce = async (...more: HeldRoot[]) =>
       await options.onRoots?.([...more, ...[...waiting].map(([root, { holders }]) => ({ root, holders }))]);
     await announce();
     const work: Work = {
-      ...{ client, signal, copier, last, failedBackups, problems: [], gaps: [] },
+      ...{ client, signal, copier, last, failedBackups, problems: [], gaps: [], unfinished: [] },
       step: (text, root) => {
         progress.step(text);
         if (root === undefined) return;
@@ -138,7 +140,8 @@ export async function writeExport(
     const { at, tasks, images, sizeBytes } = snapshot.about;
     const { problems } = work;
     const gaps = worstOf([...work.gaps, ...unprotected]);
-    return { at, tasks, images, sizeBytes, copiedBytes: writer.addedBytes, problems, leftOut, dataAt: before.at, gaps };
+    const [copiedBytes, isUnfinished] = [writer.addedBytes, work.unfinished.length > 0];
+    return { at, tasks, images, sizeBytes, copiedBytes, problems, leftOut, dataAt: before.at, gaps, isUnfinished };
   } finally {
     copier?.close();
     await writer.close();
@@ -152,7 +155,7 @@ const slotsOf = (tasks: readonly TaskView[]) =>
 
 /** Backs up running slots and the last writes of stopped ones. Returns each failure's reason by data set; the older backup is then used. */
 async function backUpNow(client: ApiClient, tasks: readonly TaskView[], { progress, signal }: ExportOptions) {
-  const slots = slotsOf(tasks);
+  const slots = slotsOf(tasks).filter(({ isOffsiteOnly }) => !isOffsiteOnly);
   const running = slots.filter(({ runs }) => runs);
   if (running.length > 0) progress.step(`backing up ${running.length} running`);
   const failed = new Map<string, string>();
@@ -177,8 +180,10 @@ async function backUpNow(client: ApiClient, tasks: readonly TaskView[], { progre
 /** The snapshots that the repository lacks. `newBytes` is how much each has grown since the last export. */
 async function rootsToCopy(now: ExportView, last: Manifest | undefined, copier: ChunkCopier) {
   const backups = [...now.tasks, ...(now.keptData ?? [])].flatMap(({ name, data }) =>
-    data.flatMap(({ slot, backup }) =>
-      backup ? { ...backup, newBytes: backup.sizeBytes - (olderData(last, name, slot)?.sizeBytes ?? 0) } : [],
+    data.flatMap(({ slot, backup, liveOn }) =>
+      backup && liveOn === undefined
+        ? { ...backup, newBytes: backup.sizeBytes - (olderData(last, name, slot)?.sizeBytes ?? 0) }
+        : [],
     ),
   );
   const files = [...[now, ...now.tasks].flatMap(({ seeds = [] }) => seeds), ...(now.jobInputs ?? [])];

@@ -65,6 +65,15 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
       return risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`);
   }
   if (data === null) return undefined;
+  if (data.history === 'offsite') {
+    const { state = 'none', reason = 'there is no off-site target' } = task.offsite ?? {};
+    const problem = `its backups are only off-site, and ${state === 'stale' ? 'the newest is stale' : 'it has no backup'}`;
+    const next = task.offsite ? 'offsite now' : 'offsite add NAME URL --key-file FILE';
+    if (state !== 'ok')
+      return risk(state === 'stale' ? 'BACKUP STALE' : 'NO BACKUP', reason ? `${problem}: ${reason}` : problem, next);
+    // What remains concerns backups in the cluster, of which only branches need attention.
+    if (data.branches === 0) return undefined;
+  }
   // From here on, a replicated volume is in sync, and its failover does not depend on its backup.
   const isReplicated = worst !== undefined;
   const ofBackup = (label: string, problem: string, next: string): DataRisk => risk(label, problem, next, isReplicated);
@@ -80,7 +89,7 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     `${formatBytes(progress.doneBytes)} of ${formatBytes(progress.totalBytes)} ${progress.isSending ? 'sent' : 'read'}`;
   const percent = progress && Math.min(99, Math.floor((100 * progress.doneBytes) / Math.max(1, progress.totalBytes)));
   // Replication copies a mistake at once, so a volume without a backup is at risk even while it is in sync.
-  if (data.recoveryPointAt === null)
+  if (data.recoveryPointAt === null && data.history !== 'offsite')
     return done
       ? risk(`FIRST BACKUP ${percent}%`, `its first backup is running: ${done}`, `backup ls ${name}`)
       : risk(

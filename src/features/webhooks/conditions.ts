@@ -51,7 +51,8 @@ export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): 
     alerts.push(alert('task.failing', name, `task ${name} is failing on ${failing.node}: ${reason}`));
   }
   const ageMs = now - Math.max(data?.recoveryPointAt ?? 0, startedAt ?? now);
-  if (data && slots.some(({ state }) => state === 'running') && ageMs > Math.max(MIN_STALE_MS, 3 * backupEveryMs)) {
+  const isDue = data && data.history !== 'offsite' && slots.some(({ state }) => state === 'running');
+  if (isDue && ageMs > Math.max(MIN_STALE_MS, 3 * backupEveryMs)) {
     const message = `task ${name} has had no backup for ${Math.round(ageMs / 60_000)} minutes`;
     alerts.push(alert('backup.stale', name, data.error ? `${message}: ${data.error}` : message));
   }

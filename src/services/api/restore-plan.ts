@@ -16,6 +16,7 @@ import { hasCode, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { formatBytes } from '../../model/human-units.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
+import { offsiteOnlyError } from '../../model/offsite-only.ts';
 import type {
   FreeSpace,
   RestoreCost,
@@ -24,7 +25,7 @@ import type {
   RestoreTarget,
 } from '../../model/restore-needs.ts';
 import type { PathPlan } from '../../model/snapshot-paths.ts';
-import { keepsLayer } from '../../model/task-spec.ts';
+import { isOffsiteOnly, keepsLayer } from '../../model/task-spec.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { ApiContext } from './context.ts';
 import { isThere } from './task-data.ts';
@@ -110,8 +111,9 @@ export async function restoreCost(
     (typeof change === 'string' ? backupOf(known, change) : newestBackup(known)) ?? {};
   if (owner === undefined)
     return { inPlace: false, reason: 'its task was removed', writeBytes: sizeBytes, downtimeMs: null };
+  const storesChanges = typeof change === 'string' && !isOffsiteOnly(owner.task.spec);
   const way = clusterSupports(state, IN_PLACE_VERSION)
-    ? await wayOf(ctx, set, owner, typeof change === 'string' ? await storeChanges(ctx, set, owner, PLAN_WAIT_MS) : '')
+    ? await wayOf(ctx, set, owner, storesChanges ? await storeChanges(ctx, set, owner, PLAN_WAIT_MS) : '')
     : { machines: [], spaces: new Map(), reason: 'some machines run an older release' };
   const { reason } = way;
   let needs = { entries: files, writeBytes: sizeBytes };
@@ -186,6 +188,8 @@ export async function prepareRestore(
   const owner = ownerOf(peer.state(), set);
   if (owner?.task.spec.backup === undefined || !clusterSupports(peer.state(), IN_PLACE_VERSION)) return;
   const backupError = isDown ? '' : await storeChanges(ctx, set, owner, LIMITS.dataWorkMs);
+  if (backupError !== '' && isOffsiteOnly(owner.task.spec))
+    throw offsiteOnlyError(owner.task.spec.name, `this needs a whole backup first, which failed: ${backupError}`);
   if (target === undefined) return;
   const way = await wayOf(ctx, set, owner, backupError);
   const shortage = await shortageOf(ctx, target, owner, way).catch((cause: unknown) => {

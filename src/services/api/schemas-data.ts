@@ -37,6 +37,9 @@ export const TaskDataView = Type.Object({
     description: 'machines in reach that hold the newest backup, besides the one that runs the task',
   }),
   copiesWanted: Type.Number(),
+  history: Type.Optional(
+    Type.String({ description: 'one-machine | offsite, with which the cluster takes no backups; absent for cluster' }),
+  ),
   verifiedAt: Nullable(Type.Number({ description: 'epoch ms of the last trial restore' })),
   verifiedError: Type.String({ description: 'empty: it was as saved' }),
   comparedAt: Type.Optional(Type.Number({ description: 'epoch ms of the last comparison with the live volume' })),
@@ -235,6 +238,7 @@ export const LossView = Type.Object({
   hostPaths: Type.Optional(Type.Array(Type.String(), { description: 'written on the lost machine, and in no backup' })),
   dataOwner: Type.Optional(Type.String({ description: 'the task with which the loss of its volumes is reported' })),
   recoveryPointAt: Nullable(Type.Number()),
+  isOffsiteOnly: Type.Optional(Type.Boolean({ description: 'its backup.history is offsite' })),
   expectedMs: Nullable(Type.Number()),
   needBytes: Type.Optional(Type.Number({ description: 'its reserved or measured memory; absent if unknown' })),
   replacement: Type.Optional(

@@ -16,6 +16,7 @@ import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup, partsOfDat
 import { type ReplicaFact, standbyPercent } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import { isOffsiteOnly } from '../../model/task-spec.ts';
 import type { LastBackup } from '../../ports/task-backups.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
@@ -41,6 +42,11 @@ const checksOf = (comparedAt: number | null, comparedError: string, held: NonNul
   ...(comparedError !== '' && { comparedError }),
   ...(held.length > 0 && { held }),
 });
+
+function historyOf(task: TaskRecord | undefined): Partial<TaskDataView> {
+  const history = task?.spec.backup?.history;
+  return { ...(history && { history }), ...(isOffsiteOnly(task?.spec) && { copiesWanted: 0 }) };
+}
 
 /** A replicated volume is not restored: another in-sync copy takes over, or the task waits. */
 function recoveryMsOf(
@@ -82,6 +88,7 @@ export function viewSlotData(
       task === undefined || (known && task.spec.group) ? undefined : (task.spec.backup ?? { copies: 0 }),
       known ? runsOn(peer.state(), known) : null,
     ),
+    ...historyOf(task),
     verifiedAt: known?.verified?.at ?? null,
     verifiedError: known?.verified?.error ?? '',
     ...checksOf(
@@ -127,6 +134,7 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
     ...(progress && { progress }),
     copies: Math.min(...views.map((v) => v.copies)),
     copiesWanted: Math.max(...views.map((v) => v.copiesWanted)),
+    ...historyOf(task),
     verifiedAt: worst((v) => v.verifiedAt, Math.min),
     verifiedError: views.map((v) => v.verifiedError).find((e) => e !== '') ?? '',
     ...checksOf(

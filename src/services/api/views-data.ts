@@ -1,3 +1,4 @@
+import { activeVolume, replicatedVolumes } from '../../core/state/replicated-volumes.ts';
 import { needOfTasks } from '../../model/needs.ts';
 import { runsOn } from '../../core/backup/recovery-estimate.ts';
 import { copiesOf } from '../../core/backup/whole-backups.ts';
@@ -19,8 +20,10 @@ import {
 import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { volumesOf } from '../../model/image-volumes.ts';
+import { offsiteOnlyError } from '../../model/offsite-only.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
+import { isOffsiteOnly } from '../../model/task-spec.ts';
 import type { FeatureViews } from './feature-views.ts';
 import { isPartOf } from './find-task.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
@@ -44,9 +47,13 @@ function slotData(peer: Peer, id: DataSetId): SlotData {
   return { id, set: peer.state().dataSets.get(id), task: task?.slots[slot] === undefined ? undefined : task, slot };
 }
 
+/** With `history: offsite`, a removed task leaves a replicated volume and no data set. */
+const volumesInUse = (peer: Peer): DataSetId[] =>
+  ([...replicatedVolumes.all(peer.state()).keys()] as DataSetId[]).filter((id) => activeVolume(peer.state(), id));
+
 /** Data sets, and slots of living tasks that have data but no backup yet. */
 export function allSlotData(peer: Peer): SlotData[] {
-  const ids = new Set(peer.state().dataSets.keys());
+  const ids = new Set([...peer.state().dataSets.keys(), ...volumesInUse(peer)]);
   for (const { spec, slots, imageVolumes } of peer.state().tasks.values())
     if (spec.backup !== undefined || ownDataVolumes(spec).length > 0 || imageVolumes !== undefined)
       for (const { slot } of slots) ids.add(dataSetOf(spec.name, slot));
@@ -63,9 +70,10 @@ export function findSlots(peer: Peer, text: string): SlotData[] {
   const namedId = state.taskNames.get(text);
   if (namedId !== undefined) return slotsOf(findTask(peer, namedId));
   const one = slotData(peer, text as DataSetId);
-  if (one.set !== undefined || one.task !== undefined) return [one];
-  const removed = dataSetsOf(state, text).map((set) => slotData(peer, set.id));
-  if (removed.length > 0) return removed;
+  if (one.set !== undefined || one.task !== undefined || activeVolume(state, one.id)) return [one];
+  const left = volumesInUse(peer).filter((id) => partsOfDataSet(id).taskName === text);
+  const removed = new Set([...dataSetsOf(state, text).map(({ id }) => id), ...left]);
+  if (removed.size > 0) return [...removed].map((id) => slotData(peer, id));
   try {
     return slotsOf(findTask(peer, text));
   } catch (error) {
@@ -91,6 +99,7 @@ export function findBackup({ id, set, task }: SlotData, text: string | undefined
   const newest = newestBackup(set);
   if (text === undefined) {
     if (newest !== undefined) return newest;
+    if (task !== undefined && isOffsiteOnly(task.spec)) throw offsiteOnlyError(task.spec.name);
     throw new TaskOrgError('not_found', `${id} has no backup yet`, { hint: 'task-org backup now TASK' });
   }
   const exact = all.find((b) => b.root === text);
@@ -204,6 +213,7 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
         ...(hostPaths.length > 0 && { hostPaths }),
         ...(owner && { dataOwner: owner.spec.name }),
         recoveryPointAt: viewSlotData(peer, looks, id, peer.state().dataSets.get(id), l.task).recoveryPointAt,
+        ...(isOffsiteOnly(l.task.spec) && { isOffsiteOnly: true }),
         expectedMs: l.expectedMs,
         ...(needBytes > 0 && { needBytes }),
         ...(l.replacement !== undefined && { replacement: l.replacement }),

@@ -41,6 +41,8 @@ const MIXED = { files: 2048, bytes: 128 * 1024 * 1024 } as const;
 
 export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: DirectoryTreesOptions): DataTrees {
   const captures = new Threads(chunks, limits.captures);
+  /** For captures that wait for an upload. Further ones queue. */
+  const uploads = new Threads(chunks, 2);
   const restores = new Threads(chunks, restorers);
   /** For the one restore that runs during its download, and so blocks on the network. */
   const downloadRestores = new Threads(chunks, restorers);
@@ -82,7 +84,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       canPause: request.freeze !== undefined,
       layerBytes: limits.layerBytes ?? LIMITS.layerBytes,
     };
-    return captures.run(signal, (thread) =>
+    return (request.background ? uploads : captures).run(signal, (thread) =>
       flagged(signal, async (flag) => {
         let pause: Pause | undefined;
         let pauseMs = 0;
@@ -243,8 +245,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
     },
     close: async () => {
       await Promise.all(
-        [captures, restores, downloadRestores, largeChecks, standbys, longUpdates, comparisons, reader].map((one) =>
-          one.close(),
+        [captures, uploads, restores, downloadRestores, largeChecks, standbys, longUpdates, comparisons, reader].map(
+          (one) => one.close(),
         ),
       );
     },

@@ -1,6 +1,8 @@
 import { hash, randomBytes } from 'node:crypto';
 import { Readable } from 'node:stream';
 import type { ApiClient } from '../../../src/client/api-client.ts';
+import type { TakeLiveSnapshot } from '../../../src/features/backup/service.ts';
+import { METHOD_LIVE, serveLiveSnapshot } from '../../../src/features/export/live-stream.ts';
 import type { ExportView } from '../../../src/features/export/view.ts';
 import type { ImageView } from '../../../src/features/images/client.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
@@ -8,6 +10,7 @@ import { encodeCbor } from '../../../src/model/cbor.ts';
 import { chunkIdOf } from '../../../src/model/chunk-id.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
 import { frame } from '../../../src/model/framing.ts';
+import type { ByteStream } from '../../../src/ports/transport.ts';
 import { Sealing } from '../../../src/storage/chunks/sealing.ts';
 import { digestsOf, encodeIndex } from '../../../src/storage/snapshots/snapshot-format.ts';
 import { idsIn } from '../../../src/storage/transfer/chunk-messages.ts';
@@ -56,6 +59,16 @@ export function fakeCluster() {
     return [frame(encodeCbor({ config: Buffer.from('{}'), layers, others: [] })), frame(encodeCbor([block]))];
   }
 
+  /** The answer to a request for a snapshot of a running task. A test replaces it. */
+  const live: { take: TakeLiveSnapshot } = { take: () => Promise.reject(new Error('no task runs')) };
+  async function streamLive(payload: Uint8Array) {
+    const frames: Uint8Array[] = [];
+    const write = async (bytes: Uint8Array) => void frames.push(bytes);
+    const stream = { write, end: async () => {} } as unknown as ByteStream;
+    await serveLiveSnapshot(live.take, payload, stream, new AbortController().signal);
+    return Readable.from(frames);
+  }
+
   const client = {
     get: async (path: string) => structuredClone(path === '/v1/images' ? { items: images } : view),
     json: async (_method: string, path: string) => {
@@ -66,10 +79,11 @@ export function fakeCluster() {
       if (path.includes('/down/')) throw new TaskOrgError('unreachable', 'no connection');
       const { method, payload } = JSON.parse(body) as { method: string; payload: string };
       if (method === 'image.describe') return Readable.from(describeImage());
+      if (method === METHOD_LIVE) return await streamLive(Buffer.from(payload, 'base64url'));
       const ids = idsIn(Buffer.from(payload, 'base64url')).filter((id) => chunks.has(id));
       asked.push(...ids);
       return Readable.from(ids.map((id) => encodeChunk({ id, stored: chunks.get(id) as Uint8Array })));
     },
   } as unknown as ApiClient;
-  return { client, view, chunks, images, asked, failingBackups, content, backup, addTask };
+  return { client, view, chunks, images, asked, failingBackups, content, backup, addTask, live };
 }

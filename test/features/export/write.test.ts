@@ -1,10 +1,13 @@
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { Readable } from 'node:stream';
+import fc from 'fast-check';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
 import { exportToDirectory } from '../../../src/features/export/export-to-directory.ts';
+import { readLiveSnapshot } from '../../../src/features/export/live-stream.ts';
 import { newRecoveryKey } from '../../../src/features/export/recovery-key.ts';
 import { directoryStore } from '../../../src/features/export/repository/directory-store.ts';
 import { openRepository } from '../../../src/features/export/repository/repository.ts';
@@ -12,6 +15,7 @@ import type { Snapshot } from '../../../src/features/export/repository/types.ts'
 import { type ExportOptions, writeExport } from '../../../src/features/export/write-export.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
+import { frame } from '../../../src/model/framing.ts';
 import { layoutOf, pathOf } from '../../../src/storage/chunks/layout.ts';
 import { memoryStore } from '../../fixtures/memory-store.ts';
 import { DATA_KEY, fakeCluster, MONDAY } from './fake-cluster.ts';
@@ -111,6 +115,91 @@ describe('chunks', () => {
       [[newer.root, other.root], 0],
     ]);
     expect((await manifest()).tasks[0]?.data[0]?.root).toBe(newer.root);
+  });
+});
+
+describe('a task whose history is off-site', () => {
+  async function library() {
+    const all = await begin();
+    const slot = Object.assign(all.addTask('lib'), { backup: null, isOffsiteOnly: true, liveOn: 'up' });
+    /** A chunk that no machine stores. */
+    const photo = () => {
+      const id = all.content(1000);
+      const stored = all.chunks.get(id) as Uint8Array;
+      all.chunks.delete(id);
+      return { id, stored };
+    };
+    const snapshotOf = (...photos: { id: ChunkId }[]) => ({
+      ...all.backup(photos.map(({ id }) => id)),
+      ...{ newBytes: 0, newChunks: 0, pauseMs: 0 },
+    });
+    const [a, b] = [photo(), photo()];
+    const first = snapshotOf(a);
+    all.live.take = (_request, send) => send([a]).then(() => first);
+    return { ...all, slot, a, b, first, photo, snapshotOf };
+  }
+
+  it('is read again in full if its machine has wrongly assumed that the repository has a chunk', async () => {
+    const { run, live, a, b, first, snapshotOf, chunksOf } = await library();
+    expect(await run()).toMatchObject({ problems: [], isUnfinished: false });
+    const [second, asked] = [snapshotOf(a, b), [] as (ChunkId | null)[]];
+    live.take = async ({ previous }, send) => {
+      asked.push(previous);
+      await send(previous === null ? [a, b] : []);
+      return second;
+    };
+    expect((await run()).problems).toEqual([]);
+    expect(asked).toEqual([first.root, null]);
+    expect((await chunksOf(second.root)).get(b.id)).toEqual(Buffer.from(b.stored));
+  });
+
+  it('has no data if a chunk is missing or damaged in the stream', async () => {
+    const { run, live, a, b, snapshotOf, manifest } = await library();
+    live.take = (_request, send) => send([a, { id: b.id, stored: a.stored }]).then(() => snapshotOf(a, b));
+    expect(await run()).toMatchObject({ gaps: [{ task: 'lib', dataAt: null }], isUnfinished: true });
+    expect((await manifest()).tasks[0]?.data).toEqual([]);
+  });
+
+  it('keeps its last copy, not an older backup, while it is stopped', async () => {
+    const { run, slot, first, backup, manifest } = await library();
+    await run();
+    const old = { ...backup(), at: MONDAY - DAY };
+    Object.assign(slot, { runs: false, isBehind: true, liveOn: undefined, backup: old });
+    expect(await run()).toMatchObject({ gaps: [{ task: 'lib', dataAt: MONDAY }], isUnfinished: false });
+    expect((await manifest()).tasks[0]?.data[0]?.root).toBe(first.root);
+  });
+
+  it('does not send again what an interrupted export has stored', async () => {
+    const { client, live, a, b, snapshotOf } = await library();
+    const options = {
+      dir: temporary(),
+      keep: 1,
+      key: newRecoveryKey(),
+      images: false,
+      progress,
+      onKey: async () => {},
+    };
+    const whole = snapshotOf(a, b);
+    live.take = (_request, send) => send([a]).then(() => Promise.reject(new TaskOrgError('busy', 'it moved')));
+    expect(await exportToDirectory(client, options)).toMatchObject({
+      problems: ['lib.0: without its data: it moved'],
+      copiedBytes: a.stored.length,
+    });
+    live.take = (_request, send) => send([a, b]).then(() => whole);
+    const resumed = await exportToDirectory(client, options);
+    const fresh = await exportToDirectory(client, { ...options, dir: temporary() });
+    expect(resumed).toMatchObject({ problems: [], copiedBytes: fresh.copiedBytes - a.stored.length });
+  });
+
+  it('takes no other bytes for the end of a snapshot', async () => {
+    const frames = fc.array(
+      fc.uint8Array({ maxLength: 80 }).chain((body) => fc.constantFrom(body, Uint8Array.of(0, ...body))),
+    );
+    const isRefused = fc.asyncProperty(frames, async (bodies) => {
+      const source = Readable.from(bodies.map((body) => frame(body)));
+      await expect(readLiveSnapshot({ source }, async () => {})).rejects.toBeInstanceOf(TaskOrgError);
+    });
+    await fc.assert(isRefused, { seed: 1 });
   });
 });
 

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
+import { replicationRefusal } from '../../../src/core/state/replication-refusal.ts';
 import { createState } from '../../../src/core/state/snapshot.ts';
 import { applyEntry } from '../../../src/core/state/state.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
@@ -12,6 +13,8 @@ import * as commands from '../../../src/features/offsite/core/commands.ts';
 import { attemptOf, type Check, type Snapshot, targets } from '../../../src/features/offsite/model.ts';
 import { offsiteViews } from '../../../src/features/offsite/service/views.ts';
 import { repairedDamage } from '../../../src/features/offsite/core.ts';
+import { dataSetsIn, whyDataIsUncovered } from '../../../src/features/stack-updates/core/plan.ts';
+import { dataRiskOf } from '../../../src/features/status/text.ts';
 import { offsiteAlerts } from '../../../src/features/webhooks/conditions.ts';
 import { whatIfSite } from '../../../src/features/what-if/core.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
@@ -19,6 +22,7 @@ import { encodeCommand } from '../../../src/model/command-codec.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import { logIndex, nodeId, wallMs } from '../../../src/model/ids.ts';
 import { parseTaskDocument } from '../../../src/model/task-document.ts';
+import type { TaskView } from '../../../src/services/api/schemas.ts';
 import { type Draft, HOUR, init, remove, START, submit } from '../../core/state/fixtures.ts';
 
 const KEEP = { last: 3, minutely: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0 };
@@ -274,4 +278,41 @@ it('has the metrics that the manual lists, for the targets that exist', async ()
   );
   s.apply(commands.removeTarget.create({ by: nodeId('n1'), at: wallMs(s.clock.now) }, { name: 'b' }));
   expect(await s.views.metrics?.()).not.toContain('target="b"');
+});
+
+describe('a task with history: offsite', () => {
+  const library = { volumes: ['photos:/photos'], replication: 'sync', backup: { history: 'offsite' } };
+
+  it('needs replication', () => {
+    const parsed = parseTaskDocument({ name: 'lib', image: 'busybox', ...library, replication: 'none' });
+    expect(parsed.ok && replicationRefusal(parsed.spec)?.reason).toMatch(/^backup.history: .* --history cluster$/);
+  });
+
+  it('is at risk until a snapshot has its data, and once that is stale', () => {
+    const { state, clock, views, task, target, backUp } = site(13);
+    task('lib', library);
+    const label = () => {
+      const [record] = state.tasks.values();
+      const data = { history: 'offsite', recoveryPointAt: null, copies: 0, copiesWanted: 0, branches: 0 };
+      const fields = record && views.taskFields?.()?.(record);
+      return dataRiskOf({ name: 'lib', slots: [], data, ...fields } as unknown as TaskView)?.label;
+    };
+    expect(label()).toBe('NO BACKUP');
+    target('cloud');
+    backUp('cloud', { gaps: [{ task: 'lib', dataAt: null, reason: 'interrupted' }] });
+    expect(label()).toBe('NO BACKUP');
+    backUp('cloud');
+    expect(label()).toBeUndefined();
+    clock.now += 2 * HOUR;
+    expect(label()).toBe('BACKUP STALE');
+  });
+
+  it("is left out of an update's backups, so a failed update does not roll back", () => {
+    const { state, task } = site(13);
+    task('lib', library);
+    task('db', { volumes: ['rows:/rows'] });
+    const tasks = [...state.tasks.values()];
+    expect(dataSetsIn(tasks)).toEqual(['db.0']);
+    expect(whyDataIsUncovered(state, tasks)).toContain('only off-site snapshots hold /photos of lib');
+  });
 });

@@ -31,8 +31,9 @@ const name = (l: Pick<LossView, 'task' | 'slot'>): string => `${l.task}.${l.slot
 
 const isReplicated = ({ data }: LossView): boolean => data === 'in-sync' || data === 'backup-only';
 
-function asOf({ data, recoveryPointAt }: LossView): string {
+function asOf({ data, recoveryPointAt, isOffsiteOnly }: LossView): string {
   if (data === 'none') return '-';
+  if (isOffsiteOnly && data === 'only-there') return 'off-site only';
   return data === 'in-sync' || data === 'shared' ? 'now' : age(recoveryPointAt) || 'never backed up';
 }
 
@@ -142,6 +143,8 @@ export function printLosses(found: WhatIfView, { format, stack }: Options): void
   for (const l of found.items)
     if (l.hostPaths)
       print(`  ${name(l)}: only ${found.node} has ${l.hostPaths.join(', ')}; host paths are not backed up`);
+  for (const l of found.items)
+    if (l.isOffsiteOnly) print(`  ${name(l)}: its backups are only off-site; see task-org what-if --site`);
   for (const y of found.yields ?? []) {
     const then = y.runsOn === null ? `wait: ${y.reason}` : `run on ${y.runsOn}`;
     print(`${name(y)} on ${y.node} would yield to ${y.yieldsTo}, and ${then}`);

@@ -47,7 +47,12 @@ const DATA_COLUMNS: readonly Column<TaskView>[] = [
   {
     title: 'COPIES',
     priority: 'low',
-    value: ({ data }) => (data === null ? '' : describeCopies(data.copies, data.copiesWanted, '/')),
+    value: ({ data }) =>
+      data === null
+        ? ''
+        : data.history === 'offsite'
+          ? 'off-site'
+          : describeCopies(data.copies, data.copiesWanted, '/'),
   },
   { title: 'VERIFIED', priority: 'low', value: verifiedOf },
   {

@@ -2,7 +2,9 @@ import type { ChunkId, DataSetId } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { offsiteOnlyError } from '../../../model/offsite-only.ts';
 import { RETENTION_VERSION } from '../../../model/retention.ts';
+import { isOffsiteOnly } from '../../../model/task-spec.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
 import type { BackupView } from '../../../services/api/schemas-data.ts';
 import { findSlot, type SlotData, viewBackups } from '../../../services/api/views-data.ts';
@@ -51,6 +53,7 @@ function runningOn({ id, task, slot }: SlotData): NodeId {
     throw new TaskOrgError('refused', `task ${task.spec.name} has no backup`, {
       hint: `task-org backup policy ${task.spec.name} --every 10s`,
     });
+  if (task !== undefined && isOffsiteOnly(task.spec)) throw offsiteOnlyError(task.spec.name);
   const state = task?.slots[slot]?.state;
   if (state?.kind === 'assigned') return state.node;
   throw new TaskOrgError('refused', `${id} does not run, so no new backup can be taken`, {

@@ -2,8 +2,10 @@ import { Type } from 'typebox';
 import type { BackupRecord, ChunkId } from '../../../model/backups.ts';
 import { inBackup } from '../../../model/data-paths.ts';
 import { ignoreNotFound, TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { wholeBackupWarning } from '../../../model/offsite-only.ts';
 import { isActive } from '../../../model/records.ts';
 import { setNewest } from '../../../model/set-newest.ts';
+import { isOffsiteOnly } from '../../../model/task-spec.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { bytesOf, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
@@ -142,6 +144,7 @@ export async function checkNewest(ctx: ApiContext, { id, task }: SlotData): Prom
 
 /** Brings the newest backup up to date for a plan. Returns a warning if that fails. */
 export async function refreshNewest(ctx: ApiContext, slot: SlotData): Promise<string[]> {
+  if (slot.task !== undefined && isOffsiteOnly(slot.task.spec)) return [wholeBackupWarning(slot.task.spec.name)];
   const saved = isActive(slot.task) ? backUpSlot(ctx, slot, {}).then(() => undefined) : checkNewest(ctx, slot);
   const unsaved = await saved.catch((error: unknown) => toTaskOrgError(error).message);
   return unsaved ? [`files that changed since the newest backup may be replaced too: ${unsaved}`] : [];

@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { hasUnsavedWrites } from '../../../core/state/replicated-volumes.ts';
 import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { volumesOf } from '../../../model/image-volumes.ts';
@@ -236,6 +237,11 @@ function changeRoutes(app: Routes, ctx: BackupApiContext): void {
       const slot = findSlot(peer, request.params.volume);
       const backup = findBackup(slot, request.params.backup);
       const { root } = backup;
+      // The volume of a removed task is deleted with its last backup.
+      if (slot.task === undefined && backup === newestBackup(slot.set) && hasUnsavedWrites(peer.state(), slot.id))
+        throw new TaskOrgError('refused', `the replicated volume of ${slot.id} has newer data than this backup`, {
+          hint: `deploy its task again first, or delete all of its data with task-org volume rm ${slot.id}`,
+        });
       if (request.query.keepManual && backup.pinned && 'reason' in backup)
         return await proposeCommand(ctx, 'discard', unbranchBackup, { set: slot.id, root });
       return await proposeOrThrow(ctx, 'discard', { type: 'backup.drop', set: slot.id, roots: [root], all: false });

@@ -5,11 +5,14 @@ import type { ReplicaId, DesiredReplica } from '../../../core/reconcile/types.ts
 import { isQueued } from '../../../core/starts/start-times.ts';
 import { adoptionPhase } from '../../../core/state/adoptions.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
+import { replacementOf } from '../../../core/state/replacements.ts';
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { formatGeneration, sameGeneration } from '../../../model/generation.ts';
-import type { MonoMs } from '../../../model/ids.ts';
+import type { MonoMs, TaskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
+import { offsiteOnlyError } from '../../../model/offsite-only.ts';
+import { isOffsiteOnly } from '../../../model/task-spec.ts';
 import { backUp } from './back-up.ts';
 import { requireNotBranch, unsavedGroupData } from './final-backup.ts';
 import { instantNow } from './instant.ts';
@@ -63,6 +66,11 @@ export interface BackupScheduler extends DataHooks {
    * could make an old one expire. Throws not_found if the replica does not run here.
    */
   backUpAhead(set: DataSetId): Promise<void>;
+  /** For a snapshot that does not become a backup. Throws not_found if the replica does not run here. */
+  running(
+    set: DataSetId,
+    signal: AbortSignal,
+  ): Promise<{ readonly writer: Writer; readonly stamp: LocalStamp; readonly stopped: AbortSignal }>;
   /** The status of the last backup run of each local replica that has a backup policy. */
   statuses(): ReadonlyMap<DataSetId, LastBackup>;
   /** Undefined if the replica does not run here, or has had no backup since it or the agent started. */
@@ -127,7 +135,13 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   /** Of the running backups, oldest first. A final one is listed under its replica. */
   const startTimes = new Map<DataSetId | ReplicaId, MonoMs>();
   const isAtLimit = (): boolean => inProgress.size >= (ctx.gate?.isSmallMachine ? 1 : MAX_CONCURRENT);
-  const isIdle = (e: Entry): boolean => e.isRunning && !inProgress.has(e.of.set);
+  const isIdle = (e: Entry): boolean => e.isRunning && !inProgress.has(e.of.set) && !skipsBackups(e.of.replica.taskId);
+  const skipsBackups = (id: TaskId): boolean => isOffsiteOnly(peer.state().tasks.get(id)?.spec);
+  /** An update and an eject also stop a task through a replacement, but they change none of such data. */
+  const isBeingReplaced = (id: TaskId): boolean =>
+    ['restore', 'import', 'rollout'].includes(replacementOf(peer.state(), id)?.kind ?? '');
+  /** Data with `history: offsite` for which a restore has asked for a backup. Only such data gets a final one. */
+  const neededForRestore = new Set<DataSetId>();
 
   /** The running or stopping replicas on this machine that have a backup policy. */
   function presentReplicas(): Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }> {
@@ -175,6 +189,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         // A changed policy applies from the next backup. A shorter interval brings that backup forward.
         if (known.of.policy.everyMs !== of.policy.everyMs)
           known.dueAt = Math.min(known.dueAt, clock.mono() + of.policy.everyMs) as MonoMs;
+        if (of.policy.history === 'offsite' && known.of.policy.history !== 'offsite')
+          inProgress.get(set)?.cancel.abort();
         known.of = of;
         known.isRunning = isRunning;
         continue;
@@ -320,6 +336,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     try {
       if (set === undefined) return;
       startTimes.set(replicaId, clock.mono());
+      const isNeeded = neededForRestore.delete(set) && of !== undefined && isBeingReplaced(of.replica.taskId);
+      if (owed === undefined && of?.policy.history === 'offsite' && !isNeeded) return;
       // An evacuated slot cannot resume here, so its backup continues for as long as it takes.
       const stallMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataStallMs : FINAL_BACKUP_STALL_MS;
       // A replicated task that starts again has its data in the volume, and must not stay down for a backup that takes hours.
@@ -353,6 +371,11 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
 
   async function backUpNow(set: DataSetId, memory?: boolean, isAhead = false): Promise<BackupRecord> {
     const requested = need(set);
+    const { taskId, spec } = requested.of.replica;
+    if (skipsBackups(taskId)) {
+      if (!isBeingReplaced(taskId)) throw offsiteOnlyError(spec.name);
+      neededForRestore.add(set);
+    }
     // A backup in progress may have read the files before the caller's last write.
     while (inProgress.has(set)) await inProgress.get(set)?.done.catch(() => {});
     const entry = entries.get(set) ?? requested;
@@ -368,6 +391,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   }
 
   async function afterCompletion(replicaId: ReplicaId, replica: DesiredReplica, outer: AbortSignal): Promise<void> {
+    if (skipsBackups(replica.taskId)) return;
     replicasChanged();
     const set = dataSetOf(replica.spec.name, replica.slot);
     const entry = entries.get(set);
@@ -429,6 +453,10 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     replicasChanged,
     backUpNow,
     backUpAhead: async (set) => void (await backUpNow(set, false, true)),
+    running: async (set, signal) => {
+      const { of, removed } = need(set);
+      return { writer: of, stamp: await ctx.locks.run(set, signal, (s) => stampOf(of, s)), stopped: removed.signal };
+    },
     wasSavedAtStop: (set) => savedAtStop.has(set),
     statuses: () => new Map([...entries].map(([set, { status }]) => [set, status])),
     lastCapture: (set) => entries.get(set)?.capture,

@@ -2,6 +2,7 @@ import type { LocalStamp } from '../../../core/backup/start.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { newestBackup, partsOfDataSet } from '../../../model/backups.ts';
 import { sameGeneration } from '../../../model/generation.ts';
+import { isOffsiteOnly } from '../../../model/task-spec.ts';
 import { backUp } from './back-up.ts';
 import type { BackupContext } from './context.ts';
 import { allStamps, dataOf } from './volume-context.ts';
@@ -28,7 +29,7 @@ export async function backUpBetweenRuns(ctx: BackupContext, signal: AbortSignal)
 function isDue({ peer, clock }: BackupContext, stamp: LocalStamp): boolean {
   const state = peer.state();
   const spec = state.tasks.get(stamp.taskId)?.spec;
-  if (spec?.backup === undefined || stamp.partial === true) return false;
+  if (spec?.backup === undefined || isOffsiteOnly(spec) || stamp.partial === true) return false;
   if (stamp.settled && stamp.parent === stamp.root) return false;
   // Members of its group still write to the volumes, and a container's layer moves when the engine removes the container.
   if (membersOf(state, spec.name).length > 0 || stamp.parts.some(({ name }) => name === 'layer')) return false;

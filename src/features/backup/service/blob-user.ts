@@ -5,6 +5,7 @@ import { replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
 import { backupOf, type ChunkId, newestBackup } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { MonoMs } from '../../../model/ids.ts';
+import { isOffsiteOnly } from '../../../model/task-spec.ts';
 import type { BlobUser } from '../../../storage/blobs/types.ts';
 import type { BackupContext } from './context.ts';
 import { allStamps, isInVolume } from './volume-context.ts';
@@ -18,7 +19,11 @@ export const backupBlobUser = (ctx: BackupContext, writingSince: () => MonoMs | 
     const indexOnly = await indexOnlyRoots(ctx);
     const roots = liveRoots(peer.state());
     const held = new Set(backupsHeldBy(peer.state(), peer.self).map((backup) => backup.root));
-    for (const { root } of await allStamps(ctx)) if (root !== null) roots.add(root);
+    const { dataSets, tasks } = peer.state();
+    for (const { set, taskId, root, recorded } of await allStamps(ctx)) {
+      const wasRemoved = recorded && !dataSets.has(set) && isOffsiteOnly(tasks.get(taskId)?.spec);
+      if (root !== null && !wasRemoved) roots.add(root);
+    }
     // A restore in place compares the index of what a volume holds, even if that backup has been removed.
     for (const { saved, term, base = saved?.term === term ? saved.root : undefined } of replicatedVolumes
       .all(peer.state())

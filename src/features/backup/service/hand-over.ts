@@ -3,7 +3,7 @@ import { fencedWithinMs } from '../../../core/lease/terms.ts';
 import type { TakenBackup } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { SlotRecord } from '../../../model/records.ts';
-import { isExclusive } from '../../../model/task-spec.ts';
+import { isExclusive, isOffsiteOnly } from '../../../model/task-spec.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import { commit } from '../../../services/commit.ts';
 import { backUp } from './back-up.ts';
@@ -48,7 +48,8 @@ export async function handOverVolume(ctx: BackupContext, owed: OwedSlot, signal:
   const { set, task } = owed;
   await groupWriters(ctx).untilStopped(task.spec.name, signal);
   try {
-    const volume = hasStayingCopy(ctx.peer, set, isThere(ctx.peer)) ? undefined : dataOf(ctx, set);
+    const isSkipped = isOffsiteOnly(task.spec) || hasStayingCopy(ctx.peer, set, isThere(ctx.peer));
+    const volume = isSkipped ? undefined : dataOf(ctx, set);
     const stamp = await volume?.local.stamp(set);
     if (volume !== undefined && stamp !== undefined) await backUp(volume, stamp, undefined, signal);
   } catch (error) {

@@ -14,7 +14,7 @@ import { volumesOf } from '../../../model/image-volumes.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { holdsSharedVolumes } from '../../../model/shared-volumes.ts';
 import type { PathPlan } from '../../../model/snapshot-paths.ts';
-import { keepsLayer } from '../../../model/task-spec.ts';
+import { isOffsiteOnly, keepsLayer } from '../../../model/task-spec.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import type { SlotData } from '../../../services/api/views-data.ts';
@@ -120,7 +120,7 @@ export async function graftOntoNewest(
 
 /** For a snapshot that is complete on this machine. */
 export function storeCopies(ctx: WriterContext, slot: Slot, root: ChunkId, signal: AbortSignal): Promise<NodeId[]> {
-  const copies = slot.task?.spec.backup?.copies ?? DEFAULT_COPIES;
+  const copies = isOffsiteOnly(slot.task?.spec) ? 0 : (slot.task?.spec.backup?.copies ?? DEFAULT_COPIES);
   return ctx.blobs.keepCopies(root, { key: slot.id, copies, previous: newestIn(ctx, slot)?.holders }, signal);
 }
 

@@ -56,11 +56,11 @@ function* repairsDue(ctx: BackupContext): Generator<HolderRepair> {
     const runsOn = runnerOf(peer.state(), set);
     const policy = task?.spec.backup;
     const isReplicated = isInVolume(ctx, set.id);
-    const isOnOneMachine = isReplicated && policy?.history === 'one-machine';
-    const needed = isOnOneMachine ? [] : repairNeeded(set, healthy, policy?.copies ?? DEFAULT_COPIES, runsOn);
+    const needsNoCopies = isReplicated && policy?.history !== undefined;
+    const needed = needsNoCopies ? [] : repairNeeded(set, healthy, policy?.copies ?? DEFAULT_COPIES, runsOn);
     const stranded = needed.length === 0 ? strandedHere(ctx, set, healthy) : [];
     const except = stranded.length > 0 ? null : runsOn;
-    const alone = isReplicated && !isOnOneMachine && runsOn !== null ? onOneMember(peer.state(), set, runsOn) : [];
+    const alone = isReplicated && !needsNoCopies && runsOn !== null ? onOneMember(peer.state(), set, runsOn) : [];
     const isListed = ({ root }: Repair): boolean => [...needed, ...stranded].some((one) => one.root === root);
     for (const { root, missing, from } of [...needed, ...stranded, ...alone.filter((one) => !isListed(one))]) {
       if (repairerAmong(from.filter(isThere(peer)), runsOn) !== peer.self) continue;

@@ -6,6 +6,7 @@ import { pollUntil } from '../../../driver/retry.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { isOffsiteOnly } from '../../../model/task-spec.ts';
 import { type ApiContext, proposeOrThrow } from '../../../services/api/context.ts';
 import { prefetchForMove } from '../../../services/api/prefetch-for-move.ts';
 import { leaves } from '../../../services/api/routes-moves.ts';
@@ -62,7 +63,7 @@ class SlotDeparture {
       const ahead = await prefetchForMove(this.#ctx, task, slot, this.#successor());
       if (ahead !== undefined && (await this.#move(ahead))) return;
     }
-    if (this.#replicaState() === 'running')
+    if (this.#replicaState() === 'running' && !isOffsiteOnly(task.spec))
       await data.backUpNow(dataSetOf(task.spec.name, slot.slot), peer.self, this.#signal);
     // Also for a replicated volume, since another copy may have caught up.
     await this.#move(null);

@@ -14,7 +14,7 @@ import { type Pausable, pauseTogether } from './group-writers.ts';
 
 /** The longest pause of a replica. After that it resumes and the snapshot is retried. */
 export const MAX_PAUSE_MS = 2_000;
-const HOOK_TIMEOUT_MS = 60_000;
+export const HOOK_TIMEOUT_MS = 60_000;
 const HOOK_OUTPUT_CHARACTERS = 1_000;
 
 /** A running replica that may write during the snapshot. */
@@ -80,7 +80,7 @@ export const resolveLayerLink = async ({ name, path }: DataPart): Promise<DataPa
   path: name === 'layer' ? await realpath(path).catch(() => path) : path,
 });
 
-async function runHook(
+export async function runHook(
   { replicaId, runtime }: Writer,
   name: 'before' | 'after',
   command: readonly string[],

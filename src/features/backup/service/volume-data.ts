@@ -7,6 +7,7 @@ import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import { backupOf, baseOf, type ChunkId, type DataBase, type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { sameGeneration } from '../../../model/generation.ts';
+import { isOffsiteOnly } from '../../../model/task-spec.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import { backUp, backUpSetAside } from './back-up.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
@@ -141,6 +142,7 @@ export function createVolumeData(
     return (outcome) =>
       void record(outcome).catch((error: unknown) => ctx.log.warn({ error: String(error) }, 'restore not reported'));
   };
+  const skipsBackups = (set: DataSetId): boolean => isOffsiteOnly(ownerOf(ctx.peer.state(), set)?.task.spec);
   return {
     resume: async (start) => {
       const [, isSame] = await stampVolume(inVolume(ctx, start.root), start);
@@ -186,6 +188,9 @@ export function createVolumeData(
         const stamp = await volume.local.stamp(set);
         if (stamp === undefined || isInUse(ctx, stamp)) return undefined;
         if (stamp.settled && stamp.root !== null && stamp.root === newestOf(ctx, set)?.root) return stamp.root;
+        // The first backup of a task that has been removed could not be recorded.
+        const isUnwanted = ownerOf(ctx.peer.state(), set) === undefined && newestOf(ctx, set) === undefined;
+        if (isUnwanted || skipsBackups(set)) return undefined;
         return (await backUp(volume, stamp, undefined, signal)).root;
       }),
     prefetch: async (set, root, signal) => {
@@ -198,7 +203,8 @@ export function createVolumeData(
       }
     },
     removeDirectories: async (set, signal) => {
-      if (scheduler.lastCapture(set) === undefined || (await ctx.local.stamp(set))?.partial !== true) return;
+      const awaitsBackup = scheduler.lastCapture(set) === undefined && !skipsBackups(set);
+      if (awaitsBackup || (await ctx.local.stamp(set))?.partial !== true) return;
       await ctx.locks.run(set, signal, async () => {
         const stamp = await ctx.local.stamp(set);
         if (stamp?.partial) await removeData(ctx, stamp);

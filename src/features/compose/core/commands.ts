@@ -3,11 +3,13 @@ import { adoptions } from '../../../core/state/adoptions.ts';
 import { dataSetsOf } from '../../../core/state/apply-data.ts';
 import { taskDesire, taskRemove, taskSubmit, taskUpdate } from '../../../core/state/apply-tasks.ts';
 import { addEvent, deleteDataSet, putTask } from '../../../core/state/change.ts';
+import { activeVolume, discardVolumesOf, IN_PLACE_VERSION } from '../../../core/state/replicated-volumes.ts';
 import type { Change } from '../../../core/state/types.ts';
 import { definitionVersion, EDITED_MEANWHILE } from '../../../core/state/definition-version.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
+import { dataSetOf } from '../../../model/backups.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command, CommandMeta } from '../../../model/commands.ts';
@@ -210,7 +212,11 @@ function holdersAfter(
 }
 
 function dataOwnersAfter({ state }: Change, stack: string, removed: readonly TaskRecord[]): string[] {
-  const hasData = (name: string): boolean => !state.taskNames.has(name) && dataSetsOf(state, name).length > 0;
+  // With `history: offsite`, a task leaves a replicated volume and no backup.
+  const hasVolume = (name: string): boolean =>
+    clusterSupports(state, IN_PLACE_VERSION) && activeVolume(state, dataSetOf(name, 0)) !== undefined;
+  const hasData = (name: string): boolean =>
+    !state.taskNames.has(name) && (dataSetsOf(state, name).length > 0 || hasVolume(name));
   const earlier = stacks.get(state, stack)?.dataOwners.filter(hasData) ?? [];
   // A task's first backup may arrive after its removal.
   const added = removed.filter(({ spec }) => spec.backup !== undefined || hasData(spec.name));
@@ -233,6 +239,8 @@ export const removeStack = defineCommand({
     for (const { id } of tasks) taskRemove(change, { type: 'task.remove', by, at, taskId: id, data });
     const dataOwners = dataOwnersAfter(change, name, tasks);
     if (data) for (const set of dataOwners.flatMap((owner) => dataSetsOf(state, owner))) deleteDataSet(change, set);
+    if (data && clusterSupports(state, IN_PLACE_VERSION))
+      for (const owner of dataOwners) discardVolumesOf(change, owner);
     if (data || record === undefined || dataOwners.length === 0) stacks.delete(change, name);
     else stacks.put(change, name, { ...record, deployment: 'removed', updatedAt: at, dataOwners });
     addEvent(change, 'stack.removed', name, `stack ${name} removed${data ? ', with its data' : ''}`);

@@ -8,6 +8,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { isActive } from '../../../model/records.ts';
 import { writtenShares } from '../../../model/shares.ts';
+import { isOffsiteOnly } from '../../../model/task-spec.ts';
 import { type ApiContext, expectOk, metaOf, settleAll } from '../../../services/api/context.ts';
 import { saveLastWrites } from '../../../services/api/last-writes.ts';
 import { route, type Routes } from '../../../services/api/openapi.ts';
@@ -80,7 +81,8 @@ async function dataOf(api: ApiContext, name: string) {
       ? owners.flatMap((owner) => dataSetsOf(state, owner).map(({ id }) => id))
       : tasks.flatMap(({ spec, slots }) => (spec.backup ? slots.map(({ slot }) => dataSetOf(spec.name, slot)) : []));
   const all = ids.map((id) => findSlot(peer, id));
-  const slots = all.filter((slot) => newestBackup(slot.set) !== undefined || machineOf(slot) !== undefined);
+  const isOffsite = ({ task }: SlotData): boolean => isOffsiteOnly(task?.spec);
+  const slots = all.filter((slot) => !isOffsite(slot) && (newestBackup(slot.set) ?? machineOf(slot)) !== undefined);
   if (slots.length === 0)
     throw new TaskOrgError('refused', `stack ${name} has no data that is backed up`, {
       hint: 'task-org compose up --dry-run lists its mounts',
@@ -88,7 +90,10 @@ async function dataOf(api: ApiContext, name: string) {
   const warnings = [
     ...all
       .filter((slot) => !slots.includes(slot))
-      .map(({ id }) => `${id} is left out: it has no backup, and does not run`),
+      .map(
+        (slot) =>
+          `${slot.id} is left out: ${isOffsite(slot) ? 'its backups are only off-site' : 'it has no backup, and does not run'}`,
+      ),
     ...tasks.flatMap((task) => {
       const paths = [
         ...dataLocation(state, task).leftBehind,

@@ -116,15 +116,17 @@ export async function openWriter(
     },
     hasList,
     addList: async (id, chunks) => {
-      const ids = [...chunks];
-      const digests = Buffer.alloc(ids.length * DIGEST_BYTES);
-      for (const [i, chunk] of ids.entries()) {
+      // The ids are not collected first, because millions of them take gigabytes as strings.
+      let [digests, length] = [Buffer.alloc(DIGEST_BYTES), 0];
+      for (const chunk of chunks) {
+        if (length === digests.length) digests = Buffer.concat([digests], 2 * length);
         const key = keyOf(chunk);
         if (key === undefined) throw overtaken(objects);
         const digest = chunkDigest(chunk);
-        digests.set(key.equals(digest.subarray(0, KEY_BYTES)) ? digest : key, i * DIGEST_BYTES);
+        digests.set(key.equals(digest.subarray(0, KEY_BYTES)) ? digest : key, length);
+        length += DIGEST_BYTES;
       }
-      complete.set(id, await storeList(digests));
+      complete.set(id, await storeList(digests.subarray(0, length)));
     },
     commit,
     close: () => packs.close(),

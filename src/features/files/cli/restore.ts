@@ -39,8 +39,9 @@ const needsVersion = ({ path }: Place, text: string): TaskOrgError =>
     hint: `task-org volume files --versions ${text}`,
   });
 
-async function show(place: Place, plan: RestorePlan): Promise<void> {
-  const { mountPoints } = await volumesIn(place, undefined);
+async function show(place: Place, plan: RestorePlan, { backup }: Request): Promise<void> {
+  // The cluster may have no backup of a task whose history is off-site.
+  const { mountPoints } = await volumesIn(place, backup.includes('@') ? backup : undefined);
   for (const one of plan.items)
     print(escapeLine(`${RESTORE_VERBS[one.change].padEnd(7)}  ${describeFile(one, mountPoints)}`));
   note(describePlan(plan));
@@ -78,7 +79,7 @@ export async function restoreWithRestart(client: ApiClient, text: string, flags:
   }
   const request = { backup, ...(flags.delete && { delete: true }) };
   const plan = await post(place, { ...request, dryRun: true });
-  await show(place, plan);
+  await show(place, plan, request);
   await carryOut(place, text, plan, request, flags);
 }
 
@@ -96,7 +97,7 @@ export async function restorePath(client: ApiClient, text: string, flags: Flags)
     throw needsVersion(place, text);
   if (splitsDatabase(plan) && !flags.partOfDatabase) {
     if (!flags.wholeDatabase) {
-      await show(place, plan);
+      await show(place, plan, request);
       if (flags.dryRun) return;
       if (flags.yes || process.stdin.isTTY !== true)
         throw new TaskOrgError('refused', `nothing was changed: this would restore only a part of a database`, {
@@ -108,6 +109,6 @@ export async function restorePath(client: ApiClient, text: string, flags: Flags)
     request = { ...request, backup: last?.lastSeen.id ?? request.backup, wholeDatabases: true };
     plan = await post(place, { ...request, dryRun: true });
   }
-  await show(place, plan);
+  await show(place, plan, request);
   await carryOut(place, text, plan, { ...request, ...confirmationOf(plan) }, flags);
 }

@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
+import { newestBackup } from '../../../model/backups.ts';
 import { readMessage } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { partOf } from '../../../model/data-paths.ts';
@@ -9,7 +10,7 @@ import { checker, DataSetIdSchema } from '../../../model/record-schemas.ts';
 import { Difference } from '../../../model/snapshot-paths.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { expectRoomToAdd } from '../../../services/api/restore-plan.ts';
-import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
+import { findSlot, type SlotData } from '../../../services/api/views-data.ts';
 import type { AgentBlobs } from '../../../storage/blobs/open-blobs.ts';
 import { SnapshotPaths } from '../../../storage/paths/snapshot-paths.ts';
 import type { BackupService } from '../../backup/service.ts';
@@ -89,7 +90,7 @@ export class LiveRestores {
       const api = await this.started.promise;
       const slot = findSlot(this.#ctx.driver.peer, set);
       const source = await this.#snapshots.find(slot, backup, signal);
-      const both = [source, this.#snapshots.of(slot, findBackup(slot, undefined))];
+      const both = [source, this.#paths.of(newestBackup(slot.set))];
       const query = { path, live: { directory, atMs: source.view.at } };
       const planned = await this.#paths.call('missing', both, query, signal);
       if (planned.touchesDatabase) return undefined;

@@ -2,8 +2,9 @@ import { isDeepStrictEqual } from 'node:util';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { MEMBER_VOLUMES, type Volume, volumesOf } from '../../../model/image-volumes.ts';
+import { wholeBackupWarning } from '../../../model/offsite-only.ts';
 import { holdsVolume, isReproducible, ownDataVolumes } from '../../../model/task-mounts.ts';
-import type { TaskSpec } from '../../../model/task-spec.ts';
+import { isOffsiteOnly, type TaskSpec } from '../../../model/task-spec.ts';
 import { MAX_IMPORTED_SETS } from '../../backup/core.ts';
 import type { ExportedData } from '../../export/client.ts';
 
@@ -93,6 +94,7 @@ export function planRestore(
     if (misfit !== undefined) throw misfitError(misfit, now?.spec ?? task.spec);
     if (now === undefined) missing.push(name);
     else warnings.push(...differences(task.spec, now.spec));
+    if (isOffsiteOnly(now?.spec)) warnings.push(wholeBackupWarning(name));
     const { replicas, backup } = now?.spec ?? task.spec;
     for (let slot = 0; slot < replicas; slot++)
       if (backup !== undefined && isWanted(slot) && !data.some((one) => one.slot === slot))

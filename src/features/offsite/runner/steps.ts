@@ -55,7 +55,9 @@ async function refuseIfEmpty(work: Work, newest: Listed | undefined): Promise<vo
     });
 }
 
-async function backUp(work: Work): Promise<Snapshot> {
+type BackedUp = Pick<Exported, 'isUnfinished'> & { readonly snapshot: Snapshot };
+
+async function backUp(work: Work): Promise<BackedUp> {
   const { job, agent, client, repository } = work;
   const { sound, broken } = await repository.snapshots(1);
   await refuseIfEmpty(work, sound[0]);
@@ -81,11 +83,11 @@ async function backUp(work: Work): Promise<Snapshot> {
   });
   const snapshot = { ...recordOf(exported), ...(hasLostHistory && { hasLostHistory }) };
   await agent.call({ type: 'snapshot', snapshot });
-  return snapshot;
+  return { snapshot, isUnfinished: exported.isUnfinished };
 }
 
 /** A full target would otherwise never be pruned, however few snapshots it is told to keep. */
-async function backUpMakingSpace(work: Work): Promise<Snapshot> {
+async function backUpMakingSpace(work: Work): Promise<BackedUp> {
   const { job, repository } = work;
   for (let isPruned = false; ; isPruned = true)
     try {
@@ -169,9 +171,9 @@ async function check(
 export async function runSteps(work: Work): Promise<Findings> {
   const { job } = work;
   if (job.kind === 'verify') return { check: await check(work, job.sampleBytes ?? Infinity, job.newestAt) };
-  const snapshot = job.kind === 'backup' ? await backUpMakingSpace(work) : undefined;
+  const { snapshot, isUnfinished } = job.kind === 'backup' ? await backUpMakingSpace(work) : ({} as Partial<BackedUp>);
   const completeAt = snapshot?.problems.length === 0 ? snapshot.at : job.completeAt;
-  const removed = job.mayDelete ? await prune(work, completeAt) : undefined;
+  const removed = job.mayDelete && !isUnfinished ? await prune(work, completeAt) : undefined;
   // Known damage is read again even without a sample, which shows whether this run has cured it.
   const checked = job.isDamaged ? await check(work, 0, snapshot?.at ?? job.newestAt) : undefined;
   return { ...(removed && { removed }), ...(checked && { check: checked }) };

@@ -9,7 +9,12 @@ import { coerceValue } from '../../../model/schema-coerce.ts';
 import { DEFAULT_BACKUP } from '../../../model/task-document-backup.ts';
 import { readReplication, replicationDocumentOf } from '../../../model/task-document-replication.ts';
 import { TaskDocument } from '../../../model/task-document-schema.ts';
-import { REPLICATED_BACKUP_EVERY_MS, ReplicationPolicy, replicationIssues } from '../../../model/task-replication.ts';
+import {
+  historyIssues,
+  REPLICATED_BACKUP_EVERY_MS,
+  replicationIssues,
+  ReplicationPolicy,
+} from '../../../model/task-replication.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf } from '../../../services/api/context.ts';
 import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
@@ -90,7 +95,10 @@ function convertedSpec(ctx: ApiContext, { replication: current, ...spec }: TaskS
   const kept = asked.mode === 'none' ? undefined : current && replicationDocumentOf(current);
   const replication = readReplication({ ...kept, ...asked }, issues);
   throwIssues(spec, issues);
-  if (replication === undefined) return spec;
+  if (replication === undefined) {
+    throwIssues(spec, historyIssues(spec));
+    return spec;
+  }
   const state = ctx.driver.peer.state();
   expectReplicationSupported(state);
   const backup = { ...DEFAULT_BACKUP, everyMs: REPLICATED_BACKUP_EVERY_MS };

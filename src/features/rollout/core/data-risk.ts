@@ -13,7 +13,7 @@ import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { withoutRememberedShares, writtenShares } from '../../../model/shares.ts';
 import { isAddedOwner } from '../../../model/task-mounts.ts';
-import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
+import { isExclusive, isOffsiteOnly, type TaskSpec } from '../../../model/task-spec.ts';
 import { heldSlots, histories, type Rollout } from '../model.ts';
 import { dataSetAt, historyOf, revisionOf, specOf } from './history.ts';
 
@@ -56,6 +56,7 @@ export function writtenPaths(task: TaskRecord, reader: TaskSpec): string[] {
 /** The paths that the task writes and that no backup holds. */
 export function uncoveredPaths(state: ClusterState, task: TaskRecord): string[] {
   const written = writtenPaths(task, task.spec);
+  if (isOffsiteOnly((groupOwner(state, task.spec) ?? task).spec)) return written;
   const paths = [...writtenHostPaths(task.spec), ...writtenShares(task.spec), ...dataLocation(state, task).leftBehind];
   return paths.filter((path) => written.includes(path));
 }

@@ -1,3 +1,4 @@
+import { ownerOf } from '../../../core/state/apply-data.ts';
 import { backupPin } from '../../../core/state/apply-retention.ts';
 import { putDataSet } from '../../../core/state/change.ts';
 import type { Change, ClusterState } from '../../../core/state/types.ts';
@@ -11,7 +12,7 @@ import {
 } from '../../../model/backups.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import type { TaskSpec } from '../../../model/task-spec.ts';
+import { isOffsiteOnly, type TaskSpec } from '../../../model/task-spec.ts';
 import { histories, type Revision, REVISIONS_KEPT, revisionSpecs } from '../model.ts';
 
 // A task's revisions, and the backups that are kept with them.
@@ -75,6 +76,8 @@ export function keepBackup(change: Change, id: TaskId, revision: number, set: Da
   const history = histories.get(state, id) ?? [];
   const backup = backupOf(state.dataSets.get(set), root);
   if (backup === undefined || !history.some((one) => one.revision === revision)) return false;
+  // Its newest backup in the cluster can be of any age.
+  if (isOffsiteOnly(ownerOf(state, set)?.task.spec)) return false;
   const owned = !backup.pinned || allKept(state).some((one) => one.set === set && one.root === root && one.owned);
   backupPin(change, { type: 'backup.pin', by, at, set, root });
   const withBackup = (one: Revision): Revision => ({

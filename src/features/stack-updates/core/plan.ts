@@ -1,5 +1,6 @@
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { definitionVersion } from '../../../core/state/definition-version.ts';
+import { groupOwner } from '../../../core/state/groups.ts';
 import { tasksIn } from '../../../core/state/operations.ts';
 import { createHash } from '../../../core/state/stable.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
@@ -8,7 +9,7 @@ import { backupOf, type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { currentPins } from '../../../model/image-pin.ts';
 import { isTag } from '../../../model/image-reference.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import { keepsLayer } from '../../../model/task-spec.ts';
+import { isOffsiteOnly, keepsLayer } from '../../../model/task-spec.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { writtenPaths, uncoveredPaths, lacksRoomForBranches } from '../../rollout/core.ts';
 import { type Applied, activeUpdates, endedUpdates, stackUpdates, type Update } from '../model.ts';
@@ -59,7 +60,9 @@ export function whyExcluded({ spec, desired }: TaskRecord): string | undefined {
 }
 
 export const dataSetsIn = (tasks: readonly TaskRecord[]): DataSetId[] =>
-  tasks.flatMap(({ spec, slots }) => (spec.backup ? slots.map(({ slot }) => dataSetOf(spec.name, slot)) : []));
+  tasks.flatMap(({ spec, slots }) =>
+    spec.backup && !isOffsiteOnly(spec) ? slots.map(({ slot }) => dataSetOf(spec.name, slot)) : [],
+  );
 
 /** Adds the owners of the tasks' groups, because a member's data is in its owner's backups. */
 export const withOwners = (state: ClusterState, tasks: readonly TaskRecord[]): TaskRecord[] =>
@@ -71,7 +74,11 @@ export const writesData = (task: TaskRecord): boolean => writtenPaths(task, task
 export function whyDataIsUncovered(state: ClusterState, tasks: readonly TaskRecord[]): string | undefined {
   for (const task of tasks) {
     const [path] = uncoveredPaths(state, task);
-    if (path !== undefined) return `no backup holds ${path.slice(0, 200)} of ${serviceName(task)}`;
+    if (path === undefined) continue;
+    const what = `${path.slice(0, 200)} of ${serviceName(task)}`;
+    return isOffsiteOnly((groupOwner(state, task.spec) ?? task).spec)
+      ? `only off-site snapshots hold ${what} (task-org offsite now takes one)`
+      : `no backup holds ${what}`;
   }
   return undefined;
 }

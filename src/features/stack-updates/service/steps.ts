@@ -9,7 +9,7 @@ import { currentPins, imageFor, releasePins, replacesImage } from '../../../mode
 import { normalizeImage } from '../../../model/image-reference.ts';
 import { OPERATIONS_VERSION } from '../../../model/operations.ts';
 import { hasEnded, isActive, type TaskRecord } from '../../../model/records.ts';
-import type { TaskSpec } from '../../../model/task-spec.ts';
+import { isOffsiteOnly, type TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply, metaOf, retrying } from '../../../services/api/context.ts';
 import { replaceData } from '../../../services/api/replace-data.ts';
 import { isThere } from '../../../services/api/task-data.ts';
@@ -143,7 +143,7 @@ async function deliverImages(work: Work, specs: readonly TaskSpec[]): Promise<st
 async function backUp({ api, signal }: Work, tasks: readonly TaskRecord[]): Promise<void> {
   for (const { spec, slots } of tasks)
     for (const { slot, state } of slots)
-      if (spec.backup !== undefined && state.kind === 'assigned')
+      if (spec.backup !== undefined && !isOffsiteOnly(spec) && state.kind === 'assigned')
         await retrying(api, () => api.data.backUpNow(dataSetOf(spec.name, slot), state.node, signal));
 }
 

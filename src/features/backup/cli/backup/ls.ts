@@ -47,9 +47,15 @@ export const listVolumes = (client: ApiClient, task: string | undefined): Promis
 
 export async function listBackups(client: ApiClient, task: string | undefined): Promise<Listing<BackupView>> {
   const listing = await client.get<Listing<BackupView>>(`/v1/backups${queryString({ task })}`);
-  if (task === undefined || listing.items.length > 0) return listing;
+  if (task === undefined) return listing;
   const view = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(task)}`).catch(() => undefined);
-  if (view?.group) note(`The volumes of ${view.name} belong to its group's owner; name ${view.group} instead.`);
+  if (view?.data?.history === 'offsite') {
+    note(`${view.name} has backup.history offsite: task-org offsite snapshots lists its backups.`);
+    if (listing.items.length > 0)
+      note(`These stay until you remove them: task-org backup rm ${task} $(task-org backup ls -q ${task})`);
+  }
+  if (view?.group && listing.items.length === 0)
+    note(`The volumes of ${view.name} belong to its group's owner; name ${view.group} instead.`);
   return listing;
 }
 

@@ -17,14 +17,18 @@ export function rmCommand(backup: Command): void {
     const path = `/v1/volumes/${encodeURIComponent(task)}`;
     const volume = await client.get<VolumeDetail>(path);
     // Check all ids first, so that a typo removes nothing.
-    const backups = [...new Set(ids.map((id) => backupById(volume, id)))];
+    const backups = [...new Set(ids.map((id) => backupById(volume, id)))].sort(
+      (a, b) => Number(a.newest) - Number(b.newest),
+    );
     const newest = backups.find((b) => b.newest);
-    if (newest !== undefined && !volume.removed)
+    const isOffsite = volume.history === 'offsite';
+    const removesAll = volume.kept.every((b) => b.kind === 'branch' || backups.includes(b));
+    if (newest !== undefined && !volume.removed && !(isOffsite && removesAll))
       throw new TaskOrgError(
         'refused',
         `${shortId(newest.id)} is the current backup of ${volume.id}: failover needs it`,
         {
-          hint: 'remove it after the next backup; nothing was removed',
+          hint: `remove it ${isOffsite ? 'together with all older backups' : 'after the next backup'}; nothing was removed`,
         },
       );
     await confirm(`Remove ${backups.map((b) => shortId(b.id)).join(', ')} of ${volume.id} permanently?`, options.yes);

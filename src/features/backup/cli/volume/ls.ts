@@ -58,7 +58,7 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
           priority: 'high',
           value: (v) => (hook.losesNothing(v) ? 'now' : age(v.recoveryPointAt) || 'none'),
         },
-        { title: 'COPIES', priority: 'high', value: copiesOf },
+        { title: 'COPIES', priority: 'high', value: (v) => (v.history === 'offsite' ? 'off-site' : copiesOf(v)) },
         { title: 'BRANCHES', priority: 'low', value: (v) => String(v.branches) },
         {
           title: 'VERIFIED',
