@@ -12,7 +12,8 @@ export function chunkIdOf(digest: Uint8Array): ChunkId {
   const bytes = new Uint8Array(PREFIX.length + DIGEST_BYTES);
   bytes.set(PREFIX);
   bytes.set(digest, PREFIX.length);
-  return base32.encode(bytes) as ChunkId;
+  // The encoder appends one character at a time, and V8 keeps such a string as a tree of 1.5 KB. Joining makes it flat.
+  return base32.encode(bytes).split('').join('') as ChunkId;
 }
 
 /** The sha2-256 that an id names. Throws invalid_input for a text that is no chunk's id. */
