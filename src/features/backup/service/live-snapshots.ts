@@ -20,7 +20,7 @@ import { dataOf } from './volume-context.ts';
 /** The index for a receiver that has not asked for this long is released. */
 const UNUSED_MS = 40 * 24 * 3_600_000;
 
-export interface LiveSnapshotRequest {
+interface LiveSnapshotRequest {
   readonly set: DataSetId;
   readonly receiver: string;
   /** A snapshot that is complete at the receiver. */
