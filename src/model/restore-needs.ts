@@ -39,7 +39,7 @@ export const FreeSpace = Type.Object({
   /** On the disk that has the slot's files or its copy, until that counts as full. */
   disk: Room,
   /** In its replicated volume, if that is mounted on this machine. */
-  volume: Type.Optional(Type.Object({ ...Room.properties, sizeBytes: Whole() })),
+  volume: Type.Optional(Type.Object({ ...Room.properties, sizeBytes: Whole(), totalInodes: Whole() })),
 });
 export type FreeSpace = Static<typeof FreeSpace>;
 

@@ -15,7 +15,8 @@ export const MAX_VOLUME_BYTES = 8 * 1024 ** 4;
 /** A file system may be this much smaller than was asked: its last block group is left out if it would be too small. */
 export const SIZE_SLACK_BYTES = 16 * 1024 ** 2;
 
-export const BYTES_PER_INODE = 16_384;
+/** One inode for each block, so files that have any content use up the space first. Volumes of 0.6.0 and earlier have a quarter of that. */
+export const BYTES_PER_INODE = 4096;
 
 /** About what a new file system of this size has left for files, after its inode tables, its journal and the kernel's reserve. */
 export function usableBytesOf(sizeBytes: number): number {

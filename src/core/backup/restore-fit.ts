@@ -27,8 +27,9 @@ export function roomAtNextMount(volume: NonNullable<FreeSpace['volume']>, limit:
   const growth = (limit ?? volume.sizeBytes) - volume.sizeBytes;
   if (growth < -SIZE_SLACK_BYTES) return undefined;
   if (growth <= SIZE_SLACK_BYTES) return volume;
-  const added = roomInNewVolume(growth);
-  return { bytes: volume.bytes + added.bytes, inodes: (volume.inodes ?? 0) + (added.inodes ?? 0) };
+  // A file system keeps the ratio of inodes that it was made with.
+  const addedInodes = Math.floor((volume.totalInodes * growth) / volume.sizeBytes);
+  return { bytes: volume.bytes + usableBytesOf(growth), inodes: (volume.inodes ?? 0) + addedInodes };
 }
 
 /** A restore in place needs room on every machine that has the data. A new copy of it needs only one machine with room. */

@@ -107,7 +107,7 @@ describe('the check before the stop', () => {
   const TARGET = { set: SET, root: rootOf(1) };
   const DIFFERENCE = { entries: 10, writeBytes: 50 * MIB, growthBytes: 50 * MIB, addedInodes: 10 };
   const WHOLE = { entries: 900, writeBytes: 900 * MIB, growthBytes: 900 * MIB, addedInodes: 900 };
-  const VOLUME = { bytes: 100 * MIB, inodes: 100, sizeBytes: 1024 * MIB };
+  const VOLUME = { bytes: 100 * MIB, inodes: 100, sizeBytes: 1024 * MIB, totalInodes: 1000 };
 
   type Facts = Partial<{
     size: number;
@@ -151,6 +151,7 @@ describe('the check before the stop', () => {
       /needs 50 MiB, and its replicated volume, whose size is 1 GiB, has room for 49 MiB/,
     ],
     [{ volume: { inodes: 9 } }, /needs 10 inodes, .* has room for 9 inodes/],
+    [{ size: 2048, volume: { inodes: 0, totalInodes: 9 } }, /needs 10 inodes, .* has room for 9 inodes/],
     [{ disks: { n2: 49 } }, /needs 50 MiB, and the disk of n2 has room for 49 MiB/],
     [{ size: 512 }, /needs 900 MiB \(.*its size was lowered\), and its replicated volume, whose size is 512 MiB/],
     [{ backupError: full }, /needs 900 MiB \(.*cannot be backed up: the quota is used up\), and the disk of/],

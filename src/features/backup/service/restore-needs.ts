@@ -46,5 +46,7 @@ export async function freeSpace(ctx: BackupContext, dataDir: string, set: DataSe
   // A copy is one file, whatever it holds.
   const disk = { bytes: roomOn(space, copyReserveOf(space)).bytes };
   const [root, sizeBytes] = [ctx.volumes?.rootOf(set), ctx.volumes?.sizeBytesOf(set)];
-  return root && sizeBytes ? { disk, volume: { ...roomOn(await statfs(root), 0), sizeBytes } } : { disk };
+  if (!root || !sizeBytes) return { disk };
+  const volume = await statfs(root);
+  return { disk, volume: { ...roomOn(volume, 0), sizeBytes, totalInodes: volume.files } };
 }

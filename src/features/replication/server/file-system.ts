@@ -7,14 +7,10 @@ import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import { type MountEntry, readMounts } from '../../../adapters/host/mounts.ts';
 import { readText } from '../../../adapters/host/sysfs.ts';
-import {
-  BYTES_PER_INODE,
-  MAX_VOLUME_BYTES,
-  MIN_VOLUME_BYTES,
-  SIZE_SLACK_BYTES,
-} from '../../../model/task-replication.ts';
+import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
 import { CAP_SYS_RESOURCE, hasCapability, SYSTEM_PATH } from '../requirements.ts';
+import { blocksFor, GROUP_INODES, groupsOf, INODE_BYTES, sizeBytesOf } from './block-groups.ts';
 
 // The loop device and the ext4 file system on it. Everything that waits for the device runs in a child process: a thread that
 // waits for its own server could not be killed, and would keep the FUSE connection open for ever.
@@ -31,8 +27,14 @@ const ENV = { PATH: SYSTEM_PATH, LC_ALL: 'C' };
 /** Named one by one, so that every supported kernel and e2fsprogs can use what any other made. */
 const FEATURES =
   'none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum';
-/** The default for a large file system is 1 GiB, which would be allocated on every copy. */
-const JOURNAL_MIB = 128;
+/** The journal's MiB, from a size in MiB on. The default for a large file system is 1 GiB, which would be allocated on every copy. */
+const JOURNALS = [
+  [4096, 128],
+  [2048, 64],
+  [1024, 32],
+  [128, 16],
+  [0, 4],
+] as const;
 /**
  * The device is marked to be released with its last user, and held open until standard input ends. Without the `stat`, most kernels
  * do not ask for the file's size, and make a device of size zero.
@@ -105,26 +107,14 @@ export function shouldGrow({ sizeBytes, usedBytes }: Usage, limit: number | null
 
 export const canGrowMounted = (): boolean => hasCapability(CAP_SYS_RESOURCE);
 
-const blocksOf = (bytes: number): string => String(Math.floor(bytes / BLOCK_BYTES));
-
 /** The device must read as zeros. */
 export async function format(device: string, bytes: number): Promise<void> {
-  const journal = bytes >= 32 * JOURNAL_MIB * 1024 ** 2 ? ['-J', `size=${JOURNAL_MIB}`] : [];
-  const layout = [
-    '-b',
-    String(BLOCK_BYTES),
-    '-I',
-    '256',
-    '-i',
-    String(BYTES_PER_INODE),
-    '-m',
-    '0',
-    '-O',
-    FEATURES,
-    ...journal,
-  ];
+  const journal = ['-J', `size=${JOURNALS.find(([mib]) => bytes >= mib * 1024 ** 2)?.[1]}`];
+  const blocks = blocksFor(bytes, GROUP_INODES);
+  const inodes = ['-I', String(INODE_BYTES), '-N', String(groupsOf(blocks) * GROUP_INODES)];
+  const layout = ['-b', String(BLOCK_BYTES), ...inodes, '-m', '0', '-O', FEATURES, ...journal];
   const lazy = ['-E', 'nodiscard,lazy_itable_init=1,lazy_journal_init=1'];
-  await run('mkfs.ext4', ['-q', '-F', ...layout, ...lazy, device, blocksOf(bytes)]);
+  await run('mkfs.ext4', ['-q', '-F', ...layout, ...lazy, device, String(blocks)]);
 }
 
 /** Takes the first block. Replaying the journal can restore a superblock from before the error, and e2fsck then checks nothing. */
@@ -175,14 +165,20 @@ export async function filesAt(device: string, blocks: readonly number[]): Promis
   return paths.map((path) => path.replace(/^\/\//, '/'));
 }
 
-export async function usageOf(device: string): Promise<Usage> {
+export async function layoutOf(device: string): Promise<Record<'blocks' | 'freeBlocks' | 'groupInodes', number>> {
   const header = await run('dumpe2fs', ['-h', device]);
-  const field = (name: string): number =>
-    Number(new RegExp(`^${name}:\\s+(\\d+)$`, 'm').exec(header)?.[1] ?? 0) * BLOCK_BYTES;
-  return { sizeBytes: field('Block count'), usedBytes: field('Block count') - field('Free blocks') };
+  const field = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+)$`, 'm').exec(header)?.[1] ?? 0);
+  return { blocks: field('Block count'), freeBlocks: field('Free blocks'), groupInodes: field('Inodes per group') };
 }
 
-export const grow = (device: string, bytes: number): Promise<string> => run('resize2fs', [device, blocksOf(bytes)]);
+export async function usageOf(device: string): Promise<Usage> {
+  const { blocks, freeBlocks, groupInodes } = await layoutOf(device);
+  const sizeBytes = sizeBytesOf(blocks, groupInodes);
+  return { sizeBytes, usedBytes: sizeBytes - freeBlocks * BLOCK_BYTES };
+}
+
+export const grow = async (device: string, bytes: number): Promise<string> =>
+  await run('resize2fs', [device, String(blocksFor(bytes, (await layoutOf(device)).groupInodes))]);
 
 export const mount = (device: string, dir: string): Promise<string> =>
   run('mount', ['-t', 'ext4', '-o', 'discard,noinit_itable,errors=remount-ro', device, dir]);

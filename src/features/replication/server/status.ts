@@ -12,7 +12,7 @@ const FAULTS: Record<FileSystemFault, string> = {
   'read-only': 'its file system was made read-only',
   full: 'its file system is full; delete files, or raise the limit with task-org volume convert TASK --replication-size',
   'no-inodes':
-    'its file system is full of files; delete some, or raise the limit with task-org volume convert TASK --replication-size',
+    'its file system is full of files: it has no inodes left; delete some, or raise the limit with task-org volume convert TASK --replication-size; a volume of 0.6.0 or earlier gets more inodes if you convert it --to none and then --to sync',
 };
 
 export const describeFault = (fault: FileSystemFault | undefined): string => (fault ? FAULTS[fault] : '');

@@ -13,6 +13,7 @@ import type { DataSetId } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { TaskOrgError } from '../../../model/errors.ts';
 import { DEFAULT_REPLICATION } from '../../../model/task-replication.ts';
+import { BLOCK_BYTES } from '../core/messages.ts';
 import { DATA_NAME } from '../server/control.ts';
 import { copyDir, DAMAGE_FILE, listCopies, readHeader } from '../server/copy-layout.ts';
 import * as ext4 from '../server/file-system.ts';
@@ -117,7 +118,7 @@ export class Leftovers {
         await writeFile(join(dir, VERIFIED_FILE), '', { flush: true });
       }
       // An image ends with its last written block, which e2fsck takes for damage.
-      await truncate(image, Math.max((await stat(image)).size, (await ext4.usageOf(image)).sizeBytes));
+      await truncate(image, Math.max((await stat(image)).size, (await ext4.layoutOf(image)).blocks * BLOCK_BYTES));
       await ext4.check(image, dir, true);
       await mkdir(mountPoint, { recursive: true });
       await ext4.run('mount', ['-t', 'ext4', '-o', 'loop,ro', image, mountPoint]);
