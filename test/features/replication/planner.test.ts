@@ -1,9 +1,13 @@
+import { existsSync, mkdirSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import type { VolumeRecord } from '../../../src/core/state/replicated-volumes.ts';
 import { createState } from '../../../src/core/state/snapshot.ts';
 import { Planner } from '../../../src/features/replication/service/planner.ts';
 import { Recoveries } from '../../../src/features/replication/service/recoveries.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
+import { temporaryDirectory } from '../logs/bed.ts';
 
 const GIB = 1024 ** 3;
 const set = dataSetOf('db', 0);
@@ -83,3 +87,28 @@ test.each([
     expect(resyncing()).toContain(mounts[count]);
   },
 );
+
+test('a copy that has filled most of its disk stays the target, also after a restart', async () => {
+  const view = viewOf(8 * GIB);
+  const disk = (usedGib: number) => ({
+    labels: {},
+    resources: { canReplicate: true, diskBytes: 100 * GIB },
+    load: { diskUsedBytes: usedGib * GIB },
+  });
+  view.state.peers.set('c', { availability: 'active', labels: {} });
+  view.facts.set('b', disk(50)).set('c', disk(0));
+  const dataDir = temporaryDirectory();
+  mkdirSync(join(dataDir, 'replicated/v'), { recursive: true });
+  const clock = { mono: () => 0 } as never;
+  const targetsAfterStart = (copies: object[]) =>
+    new Planner({ clusterView: () => view } as never, clock, new Recoveries(clock, () => []), dataDir).settingsFor(
+      set,
+      volume,
+      [{ set, status: { copies, usedBytes: 60 * GIB } }] as never,
+    ).plan.targets;
+  expect(targetsAfterStart([])).toEqual(['c']);
+  const resync = { node: 'b', state: 'resyncing', error: '', doneBytes: 50 * GIB, totalBytes: 60 * GIB };
+  expect(targetsAfterStart([resync])).toEqual(['b']);
+  await until('it is saved', 10_000, () => existsSync(join(dataDir, 'replicated/v/resyncs.json')));
+  expect(targetsAfterStart([])).toEqual(['b']);
+});

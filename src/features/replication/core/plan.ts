@@ -28,6 +28,8 @@ export interface PlanInput {
   /** False while too many other volumes of this machine are being resynced. */
   readonly mayAdd: boolean;
   readonly usedBytes: number;
+  /** What the resyncs that have begun have left to compare. */
+  readonly leftBytes?: ReadonlyMap<NodeId, number>;
   /** No copy that has been asked could repair some block. */
   readonly hasLostBlocks: boolean;
   /** Whether the task would have room there beside the others of its machine. Absent: everywhere. */
@@ -79,9 +81,13 @@ export function planCopies(input: PlanInput): CopyPlan {
     if (!isKnown && !(view.isAlive(node) && view.facts.get(node)?.resources.canReplicate)) return false;
     return isMember(node) || (input.mayAdd && view.state.peers.get(node)?.availability === 'active');
   };
+  // A former member is taken to have nearly everything until it has been asked.
+  const leftOn = (node: NodeId): number =>
+    input.leftBytes?.get(node) ?? (volume.stale.includes(node) ? 0 : Number.MAX_SAFE_INTEGER);
   const hasSpace = (node: NodeId): boolean => {
     const facts = view.facts.get(node);
-    return facts !== undefined && facts.resources.diskBytes - facts.load.diskUsedBytes > input.usedBytes;
+    const neededBytes = Math.min(input.usedBytes, leftOn(node));
+    return facts !== undefined && facts.resources.diskBytes - facts.load.diskUsedBytes > neededBytes;
   };
   const zones = new Set([zoneOf(volume.primary)]);
   const isMovable = input.usedBytes > 0 && input.usedBytes <= MOVABLE_BYTES;
@@ -98,7 +104,7 @@ export function planCopies(input: PlanInput): CopyPlan {
       !isMovable || !input.siblings?.length || mayAttract(node),
       isMovable ? -crowdOn(node, input) : 0,
       isMember(node),
-      volume.stale.includes(node),
+      -leftOn(node),
       current.includes(node),
       hasSpace(node),
       !zones.has(zoneOf(node)),

@@ -31,7 +31,7 @@ export class Leftovers {
   /** By copy: why it can be neither used nor deleted. */
   readonly problems = new Map<string, string>();
   readonly #ctx: ReplicationContext;
-  readonly #surplusSince = new Map<string, number>();
+  readonly #surplusSince = new Map<string, { readonly at: number; readonly writtenAt: number | undefined }>();
   readonly #retryAt = new Map<string, number>();
 
   constructor(ctx: ReplicationContext) {
@@ -77,9 +77,16 @@ export class Leftovers {
     if (set === undefined) throw new Error('its description cannot be read');
     const volume = mounter.recordOf(set);
     if (volume?.id === id) {
-      if (!this.#isSurplus(set, volume)) this.#surplusSince.delete(id);
-      else if (!this.#surplusSince.has(id)) this.#surplusSince.set(id, clock.mono());
-      return clock.mono() - (this.#surplusSince.get(id) ?? Number.POSITIVE_INFINITY) > SURPLUS_MS;
+      if (!this.#isSurplus(set, volume)) {
+        this.#surplusSince.delete(id);
+        return false;
+      }
+      // The target of a move is surplus during its whole resync, which keeps writing the header.
+      const writtenAt = (await stat(join(copyDir(dataDir, id), 'header')).catch(() => undefined))?.mtimeMs;
+      const known = this.#surplusSince.get(id);
+      if (known !== undefined && known.writtenAt === writtenAt) return clock.mono() - known.at > SURPLUS_MS;
+      this.#surplusSince.set(id, { at: clock.mono(), writtenAt });
+      return false;
     }
     const isToBeRenamed = volume?.parent === id && volume.primary === driver.peer.self && volume.checkpoint === 0;
     if (

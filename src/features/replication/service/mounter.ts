@@ -47,7 +47,7 @@ export class Mounter {
       () => link.mounts,
       () => hasQueuedStarts(ctx.driver.clusterView()),
     );
-    this.planner = new Planner(ctx.driver, ctx.clock, this.recoveries);
+    this.planner = new Planner(ctx.driver, ctx.clock, this.recoveries, ctx.dataDir);
   }
 
   recordOf(set: DataSetId): VolumeRecord | undefined {

@@ -14,6 +14,7 @@ import type { Clock } from '../../../ports/clock.ts';
 import { planCopies, siblingsOf } from '../core/plan.ts';
 import type { MountSettings, MountView } from '../server/control.ts';
 import type { Recoveries } from './recoveries.ts';
+import { UnfinishedCopies } from './unfinished-copies.ts';
 
 /** Volumes of one primary machine that may be resynced at a time, unless it is a small machine or has fewer cores. */
 const MAX_RESYNCS = 2;
@@ -35,6 +36,7 @@ interface Memory {
   readonly avoidedUntil: Map<NodeId, number>;
   /** When the task could last have run on each machine. */
   readonly fittedAt: Map<NodeId, number>;
+  unfinished?: UnfinishedCopies;
   noRoomSince?: number | undefined;
   /** When a copy was last free to leave each machine for lack of room. */
   readonly leftAt: Map<NodeId, number>;
@@ -46,8 +48,10 @@ export class Planner {
   readonly #clock: Clock;
   readonly #memory = new Map<DataSetId, Memory>();
   readonly #recoveries: Recoveries;
+  readonly #dataDir: string | undefined;
 
-  constructor(driver: PeerDriver, clock: Clock, recoveries: Recoveries) {
+  constructor(driver: PeerDriver, clock: Clock, recoveries: Recoveries, dataDir?: string) {
+    this.#dataDir = dataDir;
     this.#recoveries = recoveries;
     this.#driver = driver;
     this.#clock = clock;
@@ -110,6 +114,8 @@ export class Planner {
     this.#memory.set(set, memory);
     memory.policy = owner?.task.spec.replication ?? fallback ?? { ...memory.policy, minCopies: 1 };
     const { status, damage } = mounts.find((mount) => mount.set === set) ?? {};
+    if (memory.unfinished?.id !== volume.id) memory.unfinished = new UnfinishedCopies(volume.id, this.#dataDir);
+    if (status !== undefined) memory.unfinished.note(volume, memory.policy.copies, status, now);
     for (const { node, state, error } of status?.copies ?? []) {
       if (error === '' || state === 'streaming') memory.errorSince.delete(node);
       else if (!memory.errorSince.has(node)) memory.errorSince.set(node, now);
@@ -147,6 +153,7 @@ export class Planner {
         memory.policy.minCopies > 1 ||
         status?.copies.some(({ node, state }) => state === 'streaming' && !volume.inSync.includes(node)) === true,
       usedBytes: status?.usedBytes ?? 0,
+      leftBytes: memory.unfinished.leftBytes,
       hasLostBlocks: damage?.lost !== undefined,
       hasRoom: this.#roomFor(set, volume, memory, view, isOthersTurn),
       canRun: (node) => {

@@ -44,10 +44,19 @@ function plan(machines: Machines, more: object = {}) {
   } as unknown as PlanInput);
 }
 
+const left = (bytes: Record<string, number>) => new Map(Object.entries(bytes));
+
 test.each<[string, Machines, object, string]>([
   ['a member stays', { inSync: 'ad', stale: 'b' }, {}, 'd'],
   ['a machine that returns comes before a new one', { stale: 'c' }, { current: ['b'] }, 'c'],
   ['a full disk gets no copy', { stale: 'c', full: 'cde' }, {}, 'b'],
+  ['a machine that returns continues its resync', {}, { current: ['b'], leftBytes: left({ b: 90, c: 10 }) }, 'c'],
+  [
+    'a former member that has lost its copy is not preferred',
+    { stale: 'c' },
+    { leftBytes: left({ b: 10, c: 90 }) },
+    'b',
+  ],
   ['a resync is not begun twice', {}, { current: ['e'] }, 'e'],
   [
     'the target of a move comes first, even if it failed before',
