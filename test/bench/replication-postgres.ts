@@ -1,4 +1,6 @@
+import { readFileSync } from 'node:fs';
 import { until } from '../../src/chaos/scenario/until.ts';
+import { volumeServerPids } from '../campaign/fault-injector.ts';
 import { loadPostgresImage, PGDATA, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
 import {
   type PartReport,
@@ -10,6 +12,7 @@ import {
 } from './replication-cluster.ts';
 import { compare, type Comparison, type Series } from './report.ts';
 import { type Contender, inTurn } from './rig.ts';
+import type { SlowFlush } from '../fixtures/slow-flush.ts';
 
 const CLIENTS = [4, 32];
 const SECONDS = 5;
@@ -61,16 +64,26 @@ async function synchronousSender(primary: Database): Promise<string> {
   return pid;
 }
 
-async function startStandby({ lab }: ReplicationCluster, primary: Database, host: number): Promise<void> {
+async function startStandby(
+  { lab }: ReplicationCluster,
+  primary: Database,
+  host: number,
+  slowFlush?: SlowFlush,
+): Promise<void> {
   const dir = `${lab.homeInside}/standby`;
   const options = ['--checkpoint=fast', '--write-recovery-conf', `--pgdata=${dir}`, `--dbname=${primary.connection}`];
   await lab.run(host, [postgresProgram('pg_basebackup'), ...options], { timeoutMs: WAIT_MS });
   const docker = ['docker', 'run', '--volume', `${dir}:${PGDATA}`];
   await lab.run(host, [...docker, '--rm', '--user=0', POSTGRES_IMAGE, 'busybox', 'chown', '-R', 'postgres', PGDATA]);
-  await lab.run(host, [...docker, '--detach', '--name=standby', POSTGRES_IMAGE]);
+  const env = slowFlush ? [`--env=LD_PRELOAD=${slowFlush.library}`] : [];
+  await lab.run(host, [...docker, ...env, '--detach', '--name=standby', POSTGRES_IMAGE]);
   await primary.sql("alter system set synchronous_standby_names = '*'");
   await primary.sql('select pg_reload_conf()');
   await until('the standby is synchronous', WAIT_MS, () => synchronousSender(primary), 250);
+  slowFlush?.requireIn(
+    'the standby',
+    await lab.run(host, ['docker', 'exec', 'standby', 'busybox', 'cat', '/proc/1/maps']),
+  );
 }
 
 async function withStandby(primary: Database, measure: () => Promise<number>): Promise<number> {
@@ -83,12 +96,34 @@ async function withStandby(primary: Database, measure: () => Promise<number>): P
   return sample;
 }
 
-export async function measurePgbench(cluster: ReplicationCluster): Promise<PartReport> {
+/** The server on the replicated volume has no delay of its own: its flushes wait for those of the volume servers. */
+async function requireSlowFlush(
+  { lab, workers }: ReplicationCluster,
+  databases: ReadonlyMap<Subject, Database>,
+  slowFlush: SlowFlush,
+): Promise<void> {
+  for (const [subject, database] of databases)
+    if (subject !== REPLICATED)
+      slowFlush.requireIn(subject, await database.sql("select pg_read_file('/proc/self/maps')"));
+    else
+      for (const host of workers) {
+        const maps = volumeServerPids(lab, host).map((pid) => readFileSync(`/proc/${pid}/maps`, 'utf8'));
+        slowFlush.requireIn(`the volume server of host ${host}`, maps.join());
+      }
+}
+
+export async function measurePgbench(cluster: ReplicationCluster, slowFlush?: SlowFlush): Promise<PartReport> {
   const { context, lab, workers } = cluster;
   const seconds = Math.ceil(SECONDS * context.scale);
   const branches = Math.min(BRANCHES, Math.ceil(BRANCHES * context.scale));
-  const task = (name: string, subject: Subject) => ({ name, image: POSTGRES_IMAGE, ports: [`${PORTS[subject]}:5432`] });
-  await loadPostgresImage(lab, workers);
+  const title = slowFlush ? `pgbench with flushes of ${slowFlush.ms} ms` : 'pgbench';
+  const task = (name: string, subject: Subject) => ({
+    name,
+    image: POSTGRES_IMAGE,
+    ports: [`${PORTS[subject]}:5432`],
+    ...(slowFlush && subject !== REPLICATED && { env: { LD_PRELOAD: slowFlush.library } }),
+  });
+  await loadPostgresImage(lab, workers, slowFlush && [slowFlush.library]);
 
   const databases = new Map<Subject, Database>();
   const host = context.sides.has('ours') ? await cluster.runReplicated(task('replicated', REPLICATED)) : workers[0];
@@ -100,7 +135,8 @@ export async function measurePgbench(cluster: ReplicationCluster): Promise<PartR
     }
   for (const database of databases.values()) await database.initialize(branches);
   const primary = databases.get(STANDBY);
-  if (primary) await startStandby(cluster, primary, cluster.otherThan(host));
+  if (primary) await startStandby(cluster, primary, cluster.otherThan(host), slowFlush);
+  if (slowFlush) await requireSlowFlush(cluster, databases, slowFlush);
 
   const contender = (subject: Subject, database: Database, clients: number): Contender<Subject> => ({
     subject,
@@ -119,7 +155,7 @@ export async function measurePgbench(cluster: ReplicationCluster): Promise<PartR
   const series: Series[] = [];
   const comparisons: (Comparison | undefined)[] = [];
   for (const clients of CLIENTS) {
-    const metric = `pgbench, ${clients} clients`;
+    const metric = `${title}, ${clients} clients`;
     context.log(metric);
     const contenders = [...databases].map(([subject, database]) => contender(subject, database, clients));
     const measured = seriesOf(metric, 'TPS', await inTurn(context, contenders));
@@ -134,7 +170,7 @@ export async function measurePgbench(cluster: ReplicationCluster): Promise<PartR
     await lab.run(cluster.otherThan(host), ['rm', '-r', `${lab.homeInside}/standby`]);
   }
   return {
-    setting: [`pgbench: scale ${branches}, ${seconds} s a trial; all servers on one host, both replicas on another`],
+    setting: [`${title}: scale ${branches}, ${seconds} s a trial; all servers on one host, both replicas on another`],
     series,
     comparisons: comparisons.filter((one) => one !== undefined),
   };
