@@ -32,6 +32,8 @@ const FOUND_BY: Record<VolumeDefect, RegExp> = {
   'newcomer-not-awaited': LOST_DATA,
   'old-term-accepted': LOST_DATA,
   'rollback-unnoticed': LOST_DATA,
+  'bookmark-too-far': LOST_DATA,
+  'bookmark-hides-writes': LOST_DATA,
   'damage-ignored': /: (good-block|scrub): /,
   'new-checksums': /: good-block: /,
   'no-window': /: bounded-queue: /,

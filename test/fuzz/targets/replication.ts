@@ -48,6 +48,9 @@ const TO_COPY: ToCopy[] = [
   { type: 'write', offset: 4096, length: 4096, period: 7, data: new Uint8Array(4096) },
   { type: 'write', offset: 4096, length: 8192, period: 7, data: undefined },
   { type: 'flush', period: 7, checkpoint: 6, confirmed: 6 },
+  { type: 'hello', term: 3, isExtended: true },
+  { type: 'write', offset: 4096, length: 4096, period: 7, data: new Uint8Array(4096), checksums: new Uint8Array(4) },
+  { type: 'flush', period: 0, checkpoint: 0, confirmed: 0, bookmark: { extent: 3, period: 6 } },
   { type: 'set-aside' },
   { type: 'read', piece: 9 },
 ];
@@ -57,7 +60,10 @@ const header: FuzzTarget = {
   name: 'volume-header',
   grammar: 'bytes',
   seeds: [undefined, { sequence: 3, summaryFile: 1, summaryCrc: 7, isClosed: true }].map((seal) =>
-    encodeHeader({ term: 1, period: 2, checkpoint: 2, confirmed: 1 }, seal).subarray(0, 64),
+    encodeHeader(
+      { term: 1, period: 2, checkpoint: 2, confirmed: 1, bookmark: { extent: 3, period: 2 } },
+      seal,
+    ).subarray(0, 96),
   ),
   decode: (bytes) => {
     const found = decodeHeader(bytes);
@@ -115,6 +121,15 @@ export const replicationTargets = (): FuzzTarget[] => [
     'volume-from-copy',
     [
       { type: 'state', period: 7, checkpoint: 6, confirmed: 6, changed: [[1, 7]] },
+      {
+        type: 'state',
+        period: 0,
+        checkpoint: 0,
+        confirmed: 0,
+        changed: [[1, 7]],
+        isExtended: true,
+        bookmark: { extent: 3, period: 6 },
+      },
       { type: 'flushed', count: 2 },
       { type: 'digest', piece: 9, hash: 'abc', isDamaged: true },
     ],

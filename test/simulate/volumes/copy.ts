@@ -118,6 +118,7 @@ export class Copy {
     // The primary retries until there is space.
     machine.slowUntil = Math.max(machine.slowUntil, machine.fullUntil);
     this.writing = write;
+    if (this.state?.isStamping) machine.world.counts.stampedAhead++;
     machine.onDisk(() => {
       this.writing = undefined;
       for (const [block, value, checksum] of blocksOf(write)) machine.writeBlock(block, value, checksum);

@@ -14,6 +14,10 @@ export const NO_COUNTS = {
   withdrawn: 0,
   refusedCommands: 0,
   resyncedPieces: 0,
+  /** Resyncs that skipped extents because of a bookmark. */
+  resumedResyncs: 0,
+  /** Writes that did not wait for stamps which were being saved. */
+  stampedAhead: 0,
   healedBlocks: 0,
   moves: 0,
   powerCuts: 0,

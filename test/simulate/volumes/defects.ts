@@ -13,6 +13,8 @@ export const VOLUME_DEFECTS = {
   'new-checksums': 'a copy computes new checksums for the pieces that it is sent',
   'no-window': 'writes never wait for a slow copy',
   'full-resync': 'a returning copy is compared in full',
+  'bookmark-too-far': 'a resync continues one extent after its bookmark',
+  'bookmark-hides-writes': 'a resync skips extents below its bookmark that were written since',
   'late-tick': 'the primary is woken a second late',
 } as const;
 export type VolumeDefect = keyof typeof VOLUME_DEFECTS;

@@ -1,5 +1,5 @@
 import { type CopyHeader, EMPTY_HEADER } from '../../../src/features/replication/core/copy.ts';
-import type { Digest, Write } from '../../../src/features/replication/core/messages.ts';
+import { type Digest, isCovered, type Write } from '../../../src/features/replication/core/messages.ts';
 import type { Rng } from '../../../src/model/random.ts';
 
 // A block holds one number: 0 for zeros, a positive one that names a write, or the complement of that once it is corrupted.
@@ -8,7 +8,11 @@ export const BLOCK_BYTES = 4;
 export const PIECE_BLOCKS = 2;
 export const EXTENT_BLOCKS = 4;
 export const BLOCKS = 48;
-export const GEOMETRY = { pieceBytes: PIECE_BLOCKS * BLOCK_BYTES, extentBytes: EXTENT_BLOCKS * BLOCK_BYTES };
+export const GEOMETRY = {
+  pieceBytes: PIECE_BLOCKS * BLOCK_BYTES,
+  extentBytes: EXTENT_BLOCKS * BLOCK_BYTES,
+  deviceBytes: BLOCKS * BLOCK_BYTES,
+};
 
 export const uncorrupted = (value: number): number => (value < 0 ? ~value : value);
 export const encode = (values: readonly number[]): Uint8Array => new Uint8Array(Int32Array.from(values).buffer);
@@ -94,7 +98,7 @@ export class Disk {
     const header = this.header.read(0);
     const stamps = new Map([...this.stamps.cached.entries()].filter(([, period]) => period > 0));
     for (const [extent, period] of stamps)
-      if (period >= header.checkpoint)
+      if (period >= header.checkpoint && !isCovered(header.bookmark, [extent, period]))
         this.checksums.fill(undefined, extent * EXTENT_BLOCKS, (extent + 1) * EXTENT_BLOCKS);
     return { header, stamps };
   }

@@ -149,6 +149,14 @@ export class Primary {
     const { disk, world } = this.#machine;
     if (message.type === 'state' && world.defect === 'full-resync')
       return void this.post({ type: 'reply', node, message: { ...message, checkpoint: 0 } });
+    if (message.type === 'state' && message.bookmark !== undefined) {
+      const bookmark = { ...message.bookmark };
+      if (world.defect === 'bookmark-hides-writes') bookmark.period = Number.MAX_SAFE_INTEGER;
+      if (world.defect === 'bookmark-too-far') bookmark.extent++;
+      this.post({ type: 'reply', node, message: { ...message, bookmark } });
+      if (this.state?.links.get(node)?.resync?.skipped) world.counts.resumedResyncs++;
+      return;
+    }
     if (message.type === 'state' || message.type === 'flushed') return void this.post({ type: 'reply', node, message });
     const { piece } = message;
     const hasRepaired = message.type === 'data' && this.#heal(piece, decode(message.data));

@@ -51,7 +51,7 @@ export class World {
     [this.networkMs, this.diskMs, this.flushShare] = [oneOf(1, 5, 20), oneOf(1, 5, 20), oneOf(0.05, 0.3, 0.5)];
     this.config = {
       ...{ ...PRIMARY_CONFIG, ...GEOMETRY, windowBytes: 96, flushBytes: 24, piecesInFlight: rng.int(1, 4) },
-      ...{ periodMs: oneOf(50, 2000), memberWaitMs: oneOf(0, 3000) },
+      ...{ periodMs: oneOf(50, 2000), memberWaitMs: oneOf(0, 3000), bookmarkMs: oneOf(0, 0, 50) },
       checkpointMs: oneOf(300, 3000, 30_000),
     };
     const nodes = Array.from({ length: rng.int(3, 5) }, (_, i) => `m${i}` as NodeId);

@@ -1,5 +1,6 @@
 import { assertNever } from '../../../model/ids.ts';
 import {
+  type Bookmark,
   type ExtentStamp,
   type FromCopy,
   type Geometry,
@@ -20,7 +21,12 @@ export interface CopyHeader {
   readonly checkpoint: Period;
   /** Every member has reached this period. It is saved only along with the other fields. */
   readonly confirmed: Period;
+  /** Of a resync that has not ended. */
+  readonly bookmark?: Bookmark | undefined;
 }
+
+/** During sequential writes, the next `extents` are stamped in the background once fewer than half of them are. */
+const STAMP_AHEAD = { extents: 4, afterExtents: 0.5 };
 
 export const EMPTY_HEADER: CopyHeader = { term: 0, period: 0, checkpoint: 0, confirmed: 0 };
 /** Of the copy that a new volume begins with: all zeros, and complete. */
@@ -40,8 +46,12 @@ export interface CopyState {
   confirmed: Period;
   /** The first is being applied. The sender's window bounds the rest. */
   readonly queue: ToCopy[];
-  /** The first message waits for the disk. */
-  isWaiting: boolean;
+  /** What the first message waits for. */
+  awaits: 'stamps' | 'disk' | undefined;
+  /** Stamps are being saved. Saves never overlap, so a retried one cannot lower a stamp. */
+  isStamping: boolean;
+  /** The latest run of large writes that are close to each other. */
+  run: { readonly end: number; readonly bytes: number };
   /** The header to save with the next sync, and the flushes that it answers. */
   next: { header: CopyHeader; flushes: number } | undefined;
   syncing: { readonly header: CopyHeader; readonly flushes: number } | undefined;
@@ -74,7 +84,9 @@ export const createCopy = (geometry: Geometry, header: CopyHeader, stamps: Map<n
   stamps,
   confirmed: header.confirmed,
   queue: [],
-  isWaiting: false,
+  awaits: undefined,
+  isStamping: false,
+  run: { end: 0, bytes: 0 },
   next: undefined,
   syncing: undefined,
 });
@@ -87,11 +99,12 @@ export function stepCopy(state: CopyState, event: CopyEvent): CopyEffect[] {
       break;
     case 'stamps-saved':
       for (const [extent, period] of event.stamps) state.stamps.set(extent, period);
-      state.isWaiting = false;
+      state.isStamping = false;
+      if (state.awaits === 'stamps') state.awaits = undefined;
       break;
     case 'written':
       state.queue.shift();
-      state.isWaiting = false;
+      state.awaits = undefined;
       break;
     case 'synced':
       onSynced(state, effects);
@@ -99,9 +112,9 @@ export function stepCopy(state: CopyState, event: CopyEvent): CopyEffect[] {
     default:
       assertNever(event, 'copy event');
   }
-  for (let message = state.queue[0]; message !== undefined && !state.isWaiting; message = state.queue[0])
+  for (let message = state.queue[0]; message !== undefined && state.awaits === undefined; message = state.queue[0])
     if (apply(state, message, effects)) state.queue.shift();
-    else state.isWaiting = true;
+    else state.awaits ??= 'disk';
   if (state.next !== undefined && state.syncing === undefined) {
     const { header } = state.next;
     state.syncing = state.next;
@@ -117,23 +130,25 @@ function onSynced(state: CopyState, effects: CopyEffect[]): void {
   state.syncing = undefined;
   state.header = header;
   if (flushes > 0) effects.push({ type: 'reply', message: { type: 'flushed', count: flushes } });
-  if (state.queue[0]?.type === 'hello') state.isWaiting = false;
+  if (state.queue[0]?.type === 'hello') state.awaits = undefined;
 }
 
 /** False if the message must wait for the disk. */
 function apply(state: CopyState, message: ToCopy, effects: CopyEffect[]): boolean {
   switch (message.type) {
     case 'hello':
-      return greet(state, message.term, effects);
+      return greet(state, message, effects);
     case 'stamps':
       return hasStamps(state, message.stamps, effects);
     case 'write':
       // The stamp is durable first: an unflushed write may reach the disk at any time.
-      if (hasStamps(state, stampsOf(state, message), effects)) effects.push({ type: 'write', write: message });
+      if (!hasStamps(state, stampsOf(state, message), effects)) return false;
+      stampAhead(state, message, effects);
+      effects.push({ type: 'write', write: message });
       return false;
     case 'flush':
       state.confirmed = Math.max(state.confirmed, message.confirmed);
-      requestSync(state, message).flushes++;
+      requestSync(state, message, message.bookmark).flushes++;
       return true;
     case 'set-aside':
       effects.push(message);
@@ -147,28 +162,41 @@ function apply(state: CopyState, message: ToCopy, effects: CopyEffect[]): boolea
   }
 }
 
-function greet(state: CopyState, term: number, effects: CopyEffect[]): boolean {
+function greet(
+  state: CopyState,
+  { term, isExtended }: Extract<ToCopy, { type: 'hello' }>,
+  effects: CopyEffect[],
+): boolean {
   const { header, stamps } = state;
   if (term < header.term) effects.push({ type: 'refuse' });
-  else if (term > header.term) requestSync(state, { term });
+  else if (term > header.term) requestSync(state, { term }, header.bookmark);
   else {
-    const { period, checkpoint, confirmed } = header;
+    const { period, checkpoint, confirmed, bookmark } = header;
     const changed = stampsSince(stamps, checkpoint);
-    effects.push({ type: 'reply', message: { type: 'state', period, checkpoint, confirmed, changed } });
+    effects.push({
+      type: 'reply',
+      message: { type: 'state', period, checkpoint, confirmed, changed, ...(isExtended && { isExtended, bookmark }) },
+    });
   }
   return term === header.term;
 }
 
-function requestSync(state: CopyState, atLeast: Partial<CopyHeader>): { flushes: number } {
+function requestSync(
+  state: CopyState,
+  atLeast: Partial<CopyHeader>,
+  bookmark: Bookmark | undefined,
+): { flushes: number } {
   state.next ??= { header: state.syncing?.header ?? state.header, flushes: 0 };
   const { header } = state.next;
   const { term = 0, period = 0, checkpoint = 0 } = atLeast;
-  if (term > header.term || period > header.period || checkpoint > header.checkpoint)
+  const hasMoved = bookmark?.extent !== header.bookmark?.extent || bookmark?.period !== header.bookmark?.period;
+  if (hasMoved || term > header.term || period > header.period || checkpoint > header.checkpoint)
     state.next.header = {
       term: Math.max(term, header.term),
       period: Math.max(period, header.period),
       checkpoint: Math.max(checkpoint, header.checkpoint),
       confirmed: state.confirmed,
+      bookmark,
     };
   return state.next;
 }
@@ -184,9 +212,34 @@ function stampsOf({ geometry }: CopyState, { offset, length, period }: Write & {
   return stamps;
 }
 
-/** Whether the disk has these stamps or later ones. If not, they are saved. */
+const missingOf = ({ stamps }: CopyState, wanted: readonly ExtentStamp[]): ExtentStamp[] =>
+  wanted.filter(([extent, period]) => period > (stamps.get(extent) ?? 0));
+
+function saveStamps(state: CopyState, stamps: readonly ExtentStamp[], effects: CopyEffect[]): void {
+  if (!state.isStamping) effects.push({ type: 'save-stamps', stamps });
+  state.isStamping = true;
+}
+
+/** Whether the disk has these stamps or later ones. If not, the first message waits for the next save, and is then applied again. */
 function hasStamps(state: CopyState, wanted: readonly ExtentStamp[], effects: CopyEffect[]): boolean {
-  const stamps = wanted.filter(([extent, period]) => period > (state.stamps.get(extent) ?? 0));
-  if (stamps.length > 0) effects.push({ type: 'save-stamps', stamps });
-  return stamps.length === 0;
+  const missing = missingOf(state, wanted);
+  if (missing.length === 0) return true;
+  saveStamps(state, missing, effects);
+  state.awaits = 'stamps';
+  return false;
+}
+
+/** Spares sequential writes the wait for a sync at each new extent. A stamp that no write follows only costs a comparison. */
+function stampAhead(state: CopyState, write: Write & { period: Period }, effects: CopyEffect[]): void {
+  const { extentBytes, pieceBytes, deviceBytes } = state.geometry;
+  const { offset, length } = write;
+  if (write.data === undefined || length < pieceBytes) return;
+  // The kernel reorders writes that are in flight together.
+  const before = Math.abs(offset - state.run.end) < extentBytes ? state.run.bytes : 0;
+  state.run = { end: offset + length, bytes: before + length };
+  if (before < STAMP_AHEAD.afterExtents * extentBytes) return;
+  const next = (Math.floor(offset / extentBytes) + 1) * extentBytes;
+  const ahead = { ...write, offset: next, length: Math.min(STAMP_AHEAD.extents * extentBytes, deviceBytes - next) };
+  const missing = missingOf(state, stampsOf(state, ahead));
+  if (missing.length > STAMP_AHEAD.extents / 2) saveStamps(state, missing, effects);
 }

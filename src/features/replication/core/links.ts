@@ -28,6 +28,7 @@ export const createLink = (node: NodeId, phase: Link['phase'], now: number): Lin
   blockingSince: undefined,
   silentSince: undefined,
   scan: undefined,
+  resync: undefined,
   differing: new Set(),
   isBehind: false,
   toFetch: new Set(),
@@ -48,7 +49,8 @@ export function sendFlush({ state, effects }: Step, link: Link): void {
   link.flushes.push({ seq: isComplete ? state.seq : 0, bytes: link.bytesSinceFlush });
   link.bytesSinceFlush = 0;
   const { period, checkpoint, confirmed } = isComplete ? state : EMPTY_HEADER;
-  effects.push({ type: 'send', node: link.node, message: { type: 'flush', period, checkpoint, confirmed } });
+  const bookmark = isComplete ? undefined : link.resync?.bookmark;
+  effects.push({ type: 'send', node: link.node, message: { type: 'flush', period, checkpoint, confirmed, bookmark } });
 }
 
 /** Call after the effect that sends them. */

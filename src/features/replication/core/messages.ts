@@ -1,3 +1,5 @@
+import { MAX_VOLUME_BYTES } from '../../../model/task-replication.ts';
+
 // What a primary and a copy say to each other, in order, over one connection. The primary's own disk gets the same messages.
 
 /**
@@ -13,14 +15,30 @@ export const firstPeriodOf = (term: number): Period => term * PERIODS_PER_TERM;
 /** An extent's number, and the latest period in which it may have been written. */
 export type ExtentStamp = readonly [extent: number, period: Period];
 
+/** How far a resync has come. Below `extent`, the copy differs from its primary only in extents that either has stamped with `period` or later. */
+export interface Bookmark {
+  readonly extent: number;
+  readonly period: Period;
+}
+
+/** Whether the bookmark covers an extent that has this stamp. */
+export const isCovered = (bookmark: Bookmark | undefined, [extent, period]: ExtentStamp): boolean =>
+  bookmark !== undefined && extent < bookmark.extent && period < bookmark.period;
+
 export interface Geometry {
   /** The unit of change tracking. */
   readonly extentBytes: number;
   /** The unit of comparison and transfer in a resync. It divides `extentBytes`. */
   readonly pieceBytes: number;
+  /** The end of the device. */
+  readonly deviceBytes: number;
 }
 
-export const GEOMETRY: Geometry = { extentBytes: 16 * 1024 ** 2, pieceBytes: 256 * 1024 };
+export const GEOMETRY: Geometry = {
+  extentBytes: 16 * 1024 ** 2,
+  pieceBytes: 256 * 1024,
+  deviceBytes: MAX_VOLUME_BYTES,
+};
 
 export interface Range {
   readonly offset: number;
@@ -33,8 +51,10 @@ export const BLOCK_BYTES = 4096;
 export interface Write extends Range {
   /** Undefined: the range reads as zeros afterwards, and its space is freed. */
   readonly data: Uint8Array | undefined;
-  /** Of a piece that is copied: the checksums that its blocks were written with, so that damage stays recognizable. */
-  readonly checksums?: Uint8Array;
+  /** Those of its blocks. Absent: the copy computes them. */
+  readonly checksums?: Uint8Array | undefined;
+  /** It is copied from the primary's image with the stored checksums, so that damage stays recognizable. */
+  readonly isPiece?: true;
 }
 
 export interface Digest {
@@ -45,13 +65,20 @@ export interface Digest {
 }
 
 export type ToCopy =
-  | { readonly type: 'hello'; readonly term: number }
+  /** `isExtended`: the primary knows bookmarks and writes with checksums, which 0.6.0 does not. A copy that does too says so in its report. */
+  | { readonly type: 'hello'; readonly term: number; readonly isExtended?: boolean }
   /** The primary's stamps, which the copy merges into its own before a resync. */
   | { readonly type: 'stamps'; readonly stamps: readonly ExtentStamp[] }
   /** `period` is 0 in a resync, whose extents are stamped already. */
   | ({ readonly type: 'write'; readonly period: Period } & Write)
-  /** All are 0 for a copy that is still being resynced. 0.3.0 sends `confirmed` as 0. */
-  | { readonly type: 'flush'; readonly period: Period; readonly checkpoint: Period; readonly confirmed: Period }
+  /** The periods are 0 for a copy that is still being resynced. The bookmark, or its absence, replaces the copy's. 0.3.0 sends `confirmed` as 0. */
+  | {
+      readonly type: 'flush';
+      readonly period: Period;
+      readonly checkpoint: Period;
+      readonly confirmed: Period;
+      readonly bookmark?: Bookmark | undefined;
+    }
   /** It has acknowledged writes that the primary lacks. It is kept under another name, and the connection ends. */
   | { readonly type: 'set-aside' }
   | { readonly type: 'digest'; readonly piece: number }
@@ -65,6 +92,8 @@ export interface CopyReport {
   readonly confirmed: Period;
   /** The extents that it may have written since its checkpoint. */
   readonly changed: readonly ExtentStamp[];
+  readonly isExtended?: boolean;
+  readonly bookmark?: Bookmark | undefined;
 }
 
 export type FromCopy =

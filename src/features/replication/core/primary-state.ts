@@ -1,5 +1,6 @@
 import type { NodeId } from '../../../model/ids.ts';
 import {
+  type Bookmark,
   type Digest,
   type FromCopy,
   GEOMETRY,
@@ -32,6 +33,8 @@ export interface PrimaryConfig extends Geometry {
   readonly piecesInFlight: number;
   /** On a busy machine, a resync that no write waits for works and rests for this long in turn. */
   readonly resyncRestMs: number;
+  /** How often a resync saves its bookmark. */
+  readonly bookmarkMs: number;
 }
 
 export const PRIMARY_CONFIG: PrimaryConfig = {
@@ -47,6 +50,7 @@ export const PRIMARY_CONFIG: PrimaryConfig = {
   memberWaitMs: 15_000,
   piecesInFlight: 8,
   resyncRestMs: 500,
+  bookmarkMs: 2000,
 };
 
 /** What the task and the cluster ask for. None of it affects which flushes are safe to acknowledge, except `minCopies`. */
@@ -107,6 +111,8 @@ export interface Link {
   /** Since when an answer has been outstanding. */
   silentSince: number | undefined;
   scan: Scan | undefined;
+  /** Of its resync: the bookmark that flushes carry, when that may next move, and how many extents were skipped. */
+  resync: { bookmark: Bookmark | undefined; dueAt: number; readonly skipped: number } | undefined;
   /** Pieces that differ, of which neither copy is known to be the good one. */
   readonly differing: Set<number>;
   /** It lacks acknowledged writes, and has not been resynced since. For a member that means damage, or a rollback. */

@@ -1,4 +1,5 @@
 import { assertNever, type NodeId } from '../../../model/ids.ts';
+import { moveBookmark } from './bookmarks.ts';
 import {
   countSent,
   createLink,
@@ -138,7 +139,11 @@ function handleLink(step: Step, link: Link, event: Extract<PrimaryEvent, { node:
   switch (event.type) {
     case 'connected':
       link.phase = 'greeting';
-      step.effects.push({ type: 'send', node: link.node, message: { type: 'hello', term: step.state.term } });
+      step.effects.push({
+        type: 'send',
+        node: link.node,
+        message: { type: 'hello', term: step.state.term, isExtended: true },
+      });
       break;
     case 'disconnected':
       onDisconnected(step, link, event.error);
@@ -149,6 +154,7 @@ function handleLink(step: Step, link: Link, event: Extract<PrimaryEvent, { node:
       break;
     case 'compared':
       onCompared(step, link, event);
+      moveBookmark(step, link);
       break;
     case 'fetched':
       onFetched(step, link, event);

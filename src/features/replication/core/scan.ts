@@ -1,3 +1,4 @@
+import { resumeResync } from './bookmarks.ts';
 import { disconnect, hasRoom, isMember, sendFlush, sendPiece } from './links.ts';
 import { type CopyReport, type ExtentStamp, firstPeriodOf, stampsSince, type Write } from './messages.ts';
 import type { Comparison, Link, PrimaryConfig, PrimaryState, Scan, Step } from './primary-state.ts';
@@ -48,7 +49,8 @@ export function onGreeted(step: Step, link: Link, theirs: CopyReport): void {
   else startResync(step, link, theirs);
 }
 
-function startResync({ state, effects }: Step, link: Link, theirs: CopyReport): void {
+function startResync(step: Step, link: Link, theirs: CopyReport): void {
+  const { state, effects } = step;
   const since = state.recovery === 'done' ? theirs.checkpoint : Math.min(theirs.checkpoint, state.checkpoint);
   // A copy's extents must not change unless they are stamped with its checkpoint or later.
   const stamps = stampsSince(state.stamps, since).map(
@@ -58,10 +60,7 @@ function startResync({ state, effects }: Step, link: Link, theirs: CopyReport): 
   for (const piece of [...state.repairing, ...state.lost]) link.toFetch.add(piece);
   link.phase = 'resyncing';
   link.error = '';
-  link.scan = scanOf(
-    'resync',
-    [...stamps, ...theirs.changed].map(([extent]) => extent),
-  );
+  link.scan = scanOf('resync', resumeResync(step, link, theirs, [...stamps, ...theirs.changed]));
 }
 
 export function startScrub({ state }: Step, link: Link, part?: readonly number[]): void {

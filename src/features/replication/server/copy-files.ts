@@ -20,7 +20,7 @@ import { crc32 } from 'node:zlib';
 import { syncDirectory } from '../../../adapters/data-dir/data-dir.ts';
 import { dataAfter, dropCache, SystemError } from '../../../storage/snapshots/system-calls.ts';
 import type { CopyHeader } from '../core/copy.ts';
-import { BLOCK_BYTES, type ExtentStamp, type Period, type Range, type Write } from '../core/messages.ts';
+import { BLOCK_BYTES, type ExtentStamp, isCovered, type Period, type Range, type Write } from '../core/messages.ts';
 import { ChecksumTables, readAll, writeAll } from './checksum-tables.ts';
 import { CopyImage } from './copy-image.ts';
 import {
@@ -111,7 +111,7 @@ export class CopyFiles {
     if (!stored) throw new DamagedCopy('its header is damaged');
     const { header, seal, slot } = stored;
     [this.header, this.#seal, this.#headerSlot] = [header, seal, slot];
-    if (header.checkpoint > 0 && existsSync(join(dir, DAMAGE_FILE)))
+    if ((header.checkpoint > 0 || header.bookmark !== undefined) && existsSync(join(dir, DAMAGE_FILE)))
       throw new DamagedCopy(readFileSync(join(dir, DAMAGE_FILE), 'utf8').slice(0, 200) || 'it is marked as damaged');
     if ((seal?.sequence ?? 0) < memory.sequence && !SKIPS_CHECKS) throw new DamagedCopy(ROLLED_BACK);
     this.#forgetWrites();
@@ -123,7 +123,7 @@ export class CopyFiles {
     this.#length = { image: summary?.imageBytes ?? 0, checksums: summary?.checksumsBytes ?? 0 };
     const crcs = new Map(summary?.extents.map(({ extent, crc }) => [extent, crc]));
     const uncertain = [...this.stamps].flatMap(([extent, period]) =>
-      period >= header.checkpoint && !this.wasClosed ? [extent] : [],
+      period >= header.checkpoint && !this.wasClosed && !isCovered(header.bookmark, [extent, period]) ? [extent] : [],
     );
     for (const extent of summary === undefined ? this.stamps.keys() : uncertain) crcs.set(extent, UNKNOWN);
     this.#tables = new ChecksumTables(fd.checksums, fd.image, crcs);
@@ -173,7 +173,7 @@ export class CopyFiles {
   /** Saves the exact checksums of everything, if they are known. Nothing may be written afterwards. */
   async finishWriting(header: CopyHeader): Promise<void> {
     this.verify();
-    if (!this.#isWriting && this.image.uncertainPieces().length === 0) await this.sync(header, true);
+    if (!this.#isWriting && this.image.isCertain) await this.sync(header, true);
   }
 
   close(): void {
@@ -261,7 +261,7 @@ export class CopyFiles {
     this.#length.image = Math.max(this.#length.image, offset + length);
     this.#cachedBytes += length;
     this.#unsyncedBytes += length;
-    if (write.checksums !== undefined) return;
+    if (write.isPiece) return;
     this.memory.recent.push({ offset, length, period });
     this.#recentBytes += length;
     while (this.#recentBytes > RECENT_BYTES)
@@ -286,11 +286,13 @@ export class CopyFiles {
   }
 
   async saveStamps(stamps: readonly ExtentStamp[]): Promise<void> {
-    const bytes = Buffer.allocUnsafe(STAMP_BYTES);
-    for (const [extent, period] of stamps) {
-      bytes.writeDoubleLE(period);
-      this.#overwrite('stamps', bytes, extent * STAMP_BYTES);
-    }
+    // One write for all of them: a new copy of a terabyte gets 65,536.
+    const first = stamps.reduce((least, [extent]) => Math.min(least, extent), Number.POSITIVE_INFINITY);
+    const last = stamps.reduce((most, [extent]) => Math.max(most, extent), first);
+    const bytes = Buffer.alloc((last + 1 - first) * STAMP_BYTES);
+    this.#content.stamps.subarray(first * STAMP_BYTES).copy(bytes);
+    for (const [extent, period] of stamps) bytes.writeDoubleLE(period, (extent - first) * STAMP_BYTES);
+    this.#overwrite('stamps', bytes, first * STAMP_BYTES);
     await sync(this.#fd.stamps);
   }
 
@@ -324,7 +326,8 @@ export class CopyFiles {
   async sync(header: CopyHeader | undefined, isClosed = false): Promise<void> {
     const finish = this.#beginSync();
     if (header === undefined) return await sync(this.#fd.image).then(finish);
-    const kept = isClosed || header.checkpoint > this.header.checkpoint ? undefined : this.#seal;
+    const coversMore = header.checkpoint > this.header.checkpoint || header.bookmark !== undefined;
+    const kept = isClosed || coversMore ? undefined : this.#seal;
     // The summary is made first, so that it describes nothing which the two syncs do not cover.
     const steps = [kept ?? this.#saveSummary(), sync(this.#fd.image).then(finish), sync(this.#fd.checksums)] as const;
     await Promise.allSettled(steps);

@@ -58,14 +58,14 @@ export class CopyImage {
     return this.#held.size > 0;
   }
 
-  write({ offset, length, data, checksums }: Write): void {
+  write({ offset, length, data, checksums, isPiece }: Write): void {
     const [first, blocks] = [offset / BLOCK_BYTES, length / BLOCK_BYTES];
     // Reads both ends' tables while they can still be rebuilt from the blocks.
     for (const block of [first, first + blocks - 1]) this.#tables.get(block);
     if (data === undefined) punchHole(this.#fd, offset, length);
     else writeAll(this.#fd, data, offset);
     this.#tables.set(first, blocks, checksums ?? (data && checksumsOf(data)));
-    if (checksums !== undefined) this.#clear(offset / pieceBytes);
+    if (isPiece) this.#clear(offset / pieceBytes);
   }
 
   /** Resolves with the blocks that are damaged. Their bytes in `into` must not be used. */
@@ -160,7 +160,7 @@ export class CopyImage {
     const checksums = Buffer.allocUnsafe(PIECE_BLOCKS * CHECKSUM_BYTES);
     for (let i = 0; i < PIECE_BLOCKS; i++)
       checksums.writeUInt32LE(this.#tables.get(piece * PIECE_BLOCKS + i), i * CHECKSUM_BYTES);
-    return { ...range, data, checksums };
+    return { ...range, data, checksums, isPiece: true };
   }
 
   /** Replaces each damaged block of a piece by the one in `other`, if that is what was written here. Says whether it replaced any. */
@@ -182,6 +182,10 @@ export class CopyImage {
       this.#held.set(block, Buffer.from(good));
     }
     return supplied.length > 0;
+  }
+
+  get isCertain(): boolean {
+    return this.#uncertain.size === 0;
   }
 
   isUncertain(piece: number): boolean {

@@ -20,7 +20,7 @@ export const HEADER_SLOT_BYTES = 4096;
 export const STAMP_BYTES = 8;
 /** In place of a checksum. */
 export const UNKNOWN = 0xffff_ffff;
-/** Offsets in a slot. 0.3.0 reads and writes only what precedes `sequence`. */
+/** Offsets in a slot. 0.3.0 reads and writes only what precedes `sequence`, and 0.6.0 what precedes `bookmark`. */
 const AT = {
   crc: 24,
   sequence: 32,
@@ -29,6 +29,8 @@ const AT = {
   summaryFile: 52,
   isClosed: 53,
   fullCrc: 56,
+  bookmark: 64,
+  bookmarkCrc: 80,
 } as const;
 const SUMMARY_ROW_BYTES = 16;
 
@@ -53,7 +55,7 @@ export interface Seal {
   /** Which of the two summary files is current. */
   readonly summaryFile: number;
   readonly summaryCrc: number;
-  /** The summary is exact for every extent. Otherwise it is for those stamped before the checkpoint. */
+  /** The summary is exact for every extent. Otherwise it is for those stamped before the checkpoint, and those that the bookmark covers. */
   readonly isClosed: boolean;
 }
 
@@ -73,7 +75,7 @@ export interface Summary {
 export const copyDir = (dataDir: string, id: string): string => join(copiesDir(dataDir), id);
 export const summaryPath = (dir: string, file: number): string => join(dir, `summary.${file}`);
 
-export function encodeHeader({ term, period, checkpoint, confirmed }: CopyHeader, seal?: Seal): Buffer {
+export function encodeHeader({ term, period, checkpoint, confirmed, bookmark }: CopyHeader, seal?: Seal): Buffer {
   const bytes = Buffer.alloc(HEADER_SLOT_BYTES);
   for (const [i, value] of [term, period, checkpoint].entries()) bytes.writeDoubleLE(value, 8 * i);
   bytes.writeUInt32LE(crc32(bytes.subarray(0, AT.crc)), AT.crc);
@@ -84,6 +86,10 @@ export function encodeHeader({ term, period, checkpoint, confirmed }: CopyHeader
   bytes.writeUInt8(seal.summaryFile, AT.summaryFile);
   bytes.writeUInt8(Number(seal.isClosed), AT.isClosed);
   bytes.writeUInt32LE(crc32(bytes.subarray(0, AT.fullCrc)), AT.fullCrc);
+  if (bookmark === undefined) return bytes;
+  bytes.writeDoubleLE(bookmark.extent, AT.bookmark);
+  bytes.writeDoubleLE(bookmark.period, AT.bookmark + 8);
+  bytes.writeUInt32LE(crc32(bytes.subarray(0, AT.bookmarkCrc)), AT.bookmarkCrc);
   return bytes;
 }
 
@@ -101,7 +107,10 @@ function decodeSlot(bytes: Buffer): StoredHeader | undefined {
     summaryCrc: bytes.readUInt32LE(AT.summaryCrc),
     isClosed: bytes.readUInt8(AT.isClosed) === 1,
   };
-  return holds(AT.fullCrc) ? { header, seal } : undefined;
+  if (!holds(AT.fullCrc)) return undefined;
+  if (bytes.length < AT.bookmarkCrc + 4 || !holds(AT.bookmarkCrc)) return { header, seal };
+  const bookmark = { extent: bytes.readDoubleLE(AT.bookmark), period: bytes.readDoubleLE(AT.bookmark + 8) };
+  return Object.values(bookmark).every(Number.isSafeInteger) ? { header: { ...header, bookmark }, seal } : undefined;
 }
 
 /** The newer of the valid slots. Every field only rises, so their sum orders them. */

@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { free } from '../../../storage/chunks/free.ts';
+import { free, freeAnySize } from '../../../storage/chunks/free.ts';
 import { LENGTH_BYTES, MAX_BODY_BYTES, MAX_WRITE_BYTES } from './wire.ts';
 
 // Frames on a socket. Unlike `splitFrames` it uses no promises and reuses its buffer, because every fsync waits for it twice.
@@ -34,6 +34,8 @@ export class FrameStream {
     this.#onFrame = onFrame;
     socket.on('data', (chunk: Buffer) => {
       this.#append(chunk);
+      // TLS delivers each 16 KiB in a buffer of its own, which would cost a full garbage collection for every 64 MiB.
+      if (chunk.length === chunk.buffer.byteLength) freeAnySize(chunk);
       this.#deliver();
     });
   }

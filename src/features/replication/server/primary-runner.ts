@@ -10,6 +10,7 @@ import {
   type Proposal,
 } from '../core/primary-state.ts';
 import { createPrimary, nextTick, stepPrimary } from '../core/primary.ts';
+import { checksumsOf } from './checksum-tables.ts';
 import { dial } from './connections.ts';
 import type { Offer, OpenRequest } from './control.ts';
 import { areIntact } from './copy-checks.ts';
@@ -39,6 +40,8 @@ export interface PrimaryHandlers {
 interface Connection {
   readonly end: AbortController;
   stream: FrameStream | undefined;
+  /** The copy takes the checksums of writes, which saves it a fifth of its processor time. */
+  isExtended?: boolean;
   /** Pieces that are uncertain here, and that match their checksums there. */
   readonly verified: Set<number>;
 }
@@ -190,7 +193,12 @@ export class PrimaryRunner {
 
   write(write: Write, done: () => void): void {
     if (write.data === undefined) this.#discard(write.offset, write.offset + write.length, done);
-    else this.post({ type: 'write', request: this.#request(done), write });
+    else
+      this.post({
+        type: 'write',
+        request: this.#request(done),
+        write: { ...write, checksums: checksumsOf(write.data) },
+      });
   }
 
   /** One extent at a time, skipping those that were never written: `fstrim` would otherwise mark the whole volume as changed. */
@@ -306,9 +314,10 @@ export class PrimaryRunner {
   }
 
   #send(node: NodeId, message: ToCopy): void {
-    const stream = this.#connections.get(node)?.stream;
+    const { stream, isExtended } = this.#connections.get(node) ?? {};
     if (stream === undefined) return;
-    const frame = encodeToCopy(message);
+    const isPlain = message.type === 'write' && !message.isPiece && !isExtended;
+    const frame = encodeToCopy(isPlain ? { ...message, checksums: undefined } : message);
     if (ACKNOWLEDGES_EARLY) setTimeout(() => stream.send(frame), EARLY_ACK_DELAY_MS);
     else stream.send(frame, message.type === 'write');
   }
@@ -349,6 +358,7 @@ export class PrimaryRunner {
         const message = decodeFromCopy(body);
         // After a failure the agent on the other side is asked again, and tells why.
         if (known === undefined && message.type === 'flushed' && 'port' in offer.route) this.#offers.set(node, offer);
+        if (message.type === 'state') connection.isExtended = message.isExtended === true;
         this.#onReply(node, connection, message);
         return true;
       });

@@ -17,13 +17,14 @@ const FAULTS: Record<FileSystemFault, string> = {
 
 export const describeFault = (fault: FileSystemFault | undefined): string => (fault ? FAULTS[fault] : '');
 
-function copyStatus({ config }: PrimaryState, { node, phase, scan, error }: Link): CopyStatus {
+function copyStatus({ config }: PrimaryState, { node, phase, scan, error, resync: resumed }: Link): CopyStatus {
   const resync = scan?.kind === 'resync' ? scan : undefined;
+  const skippedBytes = (resumed?.skipped ?? 0) * config.extentBytes;
   return {
     node,
     state: phase === 'resyncing' || phase === 'streaming' ? phase : 'connecting',
-    doneBytes: resync === undefined ? 0 : (resync.asked - resync.inFlight.size) * config.pieceBytes,
-    totalBytes: resync === undefined ? 0 : piecesOf(config, resync) * config.pieceBytes,
+    doneBytes: resync === undefined ? 0 : skippedBytes + (resync.asked - resync.inFlight.size) * config.pieceBytes,
+    totalBytes: resync === undefined ? 0 : skippedBytes + piecesOf(config, resync) * config.pieceBytes,
     error,
   };
 }

@@ -1,10 +1,18 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import { assertNever } from '../../../model/ids.ts';
 import { MAX_VOLUME_BYTES } from '../../../model/task-replication.ts';
-import { BLOCK_BYTES, type ExtentStamp, type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
+import {
+  BLOCK_BYTES,
+  type Bookmark,
+  type ExtentStamp,
+  type FromCopy,
+  GEOMETRY,
+  type ToCopy,
+} from '../core/messages.ts';
 
 // The replication stream, version 1. A frame (`model/framing.ts`) holds a type byte, three numbers as little-endian doubles, and a
 // payload. A list of stamps is pairs of such numbers. 0.3.0 ignores the numbers that it does not use, and is never sent `set-aside`.
+// 0.6.0 ignores the third number of `hello` and the payload of `flush`, and is sent neither `checkedWrite` nor `extendedState`.
 
 export const WIRE_VERSION = 1;
 export const LENGTH_BYTES = 4;
@@ -12,10 +20,10 @@ const HEAD_BYTES = 25;
 const STAMP_BYTES = 16;
 const MAX_EXTENTS = MAX_VOLUME_BYTES / GEOMETRY.extentBytes;
 export const MAX_WRITE_BYTES = 1024 ** 2;
-/** 4 bytes for each block of 4 KiB. */
-const PIECE_CHECKSUM_BYTES = GEOMETRY.pieceBytes / 1024;
+/** A block of 4 KiB has a checksum of 4 bytes. */
+const withChecksums = (bytes: number): number => bytes + bytes / 1024;
 const MAX_HASH_BYTES = 64;
-export const MAX_BODY_BYTES = HEAD_BYTES + MAX_EXTENTS * STAMP_BYTES;
+export const MAX_BODY_BYTES = HEAD_BYTES + (1 + MAX_EXTENTS) * STAMP_BYTES;
 
 const TO_COPY = {
   hello: 1,
@@ -27,8 +35,9 @@ const TO_COPY = {
   read: 7,
   piece: 8,
   setAside: 9,
+  checkedWrite: 10,
 } as const;
-const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68 } as const;
+const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68, extendedState: 69 } as const;
 
 function frameOf(type: number, numbers: readonly number[], payload?: Uint8Array, trailer?: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(LENGTH_BYTES + HEAD_BYTES + (payload?.length ?? 0) + (trailer?.length ?? 0));
@@ -49,20 +58,28 @@ function stampBytes(stamps: readonly ExtentStamp[]): Buffer {
   return bytes;
 }
 
+/** It has the form of a stamp. Extent 0 stands for none. */
+const bookmarkBytes = (bookmark?: Bookmark): Buffer => stampBytes([[bookmark?.extent ?? 0, bookmark?.period ?? 0]]);
+
 /** The frame has its own copy of the message's data. */
 export function encodeToCopy(message: ToCopy): Buffer {
   switch (message.type) {
     case 'hello':
-      return frameOf(TO_COPY.hello, [message.term, WIRE_VERSION]);
+      return frameOf(TO_COPY.hello, [message.term, WIRE_VERSION, Number(message.isExtended === true)]);
     case 'stamps':
       return frameOf(TO_COPY.stamps, [], stampBytes(message.stamps));
     case 'write': {
       const { offset, length, period, data, checksums } = message;
-      if (checksums !== undefined) return frameOf(TO_COPY.piece, [offset / length, period], data, checksums);
+      if (message.isPiece) return frameOf(TO_COPY.piece, [offset / length, period], data, checksums);
+      if (checksums !== undefined) return frameOf(TO_COPY.checkedWrite, [offset, length, period], data, checksums);
       return frameOf(data === undefined ? TO_COPY.discard : TO_COPY.write, [offset, length, period], data);
     }
     case 'flush':
-      return frameOf(TO_COPY.flush, [message.period, message.checkpoint, message.confirmed]);
+      return frameOf(
+        TO_COPY.flush,
+        [message.period, message.checkpoint, message.confirmed],
+        message.bookmark && bookmarkBytes(message.bookmark),
+      );
     case 'set-aside':
       return frameOf(TO_COPY.setAside, []);
     case 'digest':
@@ -77,8 +94,9 @@ export function encodeFromCopy(message: FromCopy): Buffer {
   switch (message.type) {
     case 'state':
       return frameOf(
-        FROM_COPY.state,
+        message.isExtended ? FROM_COPY.extendedState : FROM_COPY.state,
         [message.checkpoint, message.period, message.confirmed],
+        message.isExtended ? bookmarkBytes(message.bookmark) : undefined,
         stampBytes(message.changed),
       );
     case 'flushed':
@@ -118,33 +136,45 @@ function stampsIn(payload: Buffer): ExtentStamp[] {
   ]);
 }
 
+function bookmarkIn(payload: Buffer): Bookmark | undefined {
+  const [[extent, period] = [0, 0]] = stampsIn(payload.subarray(0, STAMP_BYTES));
+  return extent === 0 ? undefined : { extent, period };
+}
+
 /** Throws invalid_input. The message's data is a view of `body`. */
 export function decodeToCopy(body: Uint8Array): ToCopy {
   const { type, a, b, c, payload } = split(body);
   switch (type) {
     case TO_COPY.hello:
       check(b === WIRE_VERSION, `version ${b}`);
-      return { type: 'hello', term: a };
+      return { type: 'hello', term: a, isExtended: c > 0 };
     case TO_COPY.stamps:
       return { type: 'stamps', stamps: stampsIn(payload) };
     case TO_COPY.write:
+    case TO_COPY.checkedWrite:
     case TO_COPY.discard: {
-      const data = type === TO_COPY.write ? payload : undefined;
+      const isChecked = type === TO_COPY.checkedWrite;
+      const data = type === TO_COPY.discard ? undefined : payload.subarray(0, b);
+      const fits = payload.length === (isChecked ? withChecksums(b) : b) && b <= MAX_WRITE_BYTES;
       const isInside = b > 0 && a + b <= MAX_VOLUME_BYTES && a % BLOCK_BYTES === 0 && b % BLOCK_BYTES === 0;
-      check(
-        isInside && (data === undefined ? b <= GEOMETRY.extentBytes : data.length === b && b <= MAX_WRITE_BYTES),
-        'range',
-      );
-      return { type: 'write', offset: a, length: b, period: c, data };
+      check(isInside && (data === undefined ? b <= GEOMETRY.extentBytes : fits), 'range');
+      return {
+        type: 'write',
+        offset: a,
+        length: b,
+        period: c,
+        data,
+        ...(isChecked && { checksums: payload.subarray(b) }),
+      };
     }
     case TO_COPY.piece: {
       const length = GEOMETRY.pieceBytes;
-      check(payload.length === length + PIECE_CHECKSUM_BYTES, 'the length of a piece');
+      check(payload.length === withChecksums(length), 'the length of a piece');
       const [data, checksums] = [payload.subarray(0, length), payload.subarray(length)];
-      return { type: 'write', offset: pieceOf(a) * length, length, period: b, data, checksums };
+      return { type: 'write', offset: pieceOf(a) * length, length, period: b, data, checksums, isPiece: true };
     }
     case TO_COPY.flush:
-      return { type: 'flush', period: a, checkpoint: b, confirmed: c };
+      return { type: 'flush', period: a, checkpoint: b, confirmed: c, bookmark: bookmarkIn(payload) };
     case TO_COPY.setAside:
       return { type: 'set-aside' };
     case TO_COPY.digest:
@@ -161,6 +191,10 @@ export function decodeFromCopy(body: Uint8Array): FromCopy {
   switch (type) {
     case FROM_COPY.state:
       return { type: 'state', checkpoint: a, period: b, confirmed: c, changed: stampsIn(payload) };
+    case FROM_COPY.extendedState: {
+      const [bookmark, changed] = [bookmarkIn(payload), stampsIn(payload.subarray(STAMP_BYTES))];
+      return { type: 'state', checkpoint: a, period: b, confirmed: c, changed, isExtended: true, bookmark };
+    }
     case FROM_COPY.flushed:
       return { type: 'flushed', count: a };
     case FROM_COPY.digest:
