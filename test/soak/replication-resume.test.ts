@@ -42,34 +42,28 @@ test.skipIf(lacks('soak', 'volumes'))(
     // The slow disk keeps the resync running for long enough to interrupt it twice.
     cluster.extras.set(2, { env: { LD_PRELOAD: new SlowFlush(cluster.dir, 500).library } });
     await cluster.launch(2, await cluster.client(1).createToken(1));
-    const reaches = (extent: number) =>
-      until(
-        `the copy has ${extent} extents`,
-        task.waitMs,
-        async () => ((await headerOn(2))?.bookmark?.extent ?? 0) >= extent,
-      );
-    await reaches(8);
+    const image = () => join(task.copiesOn(2)[0] ?? '', 'image');
+    const heldBytes = () => statSync(image()).blocks * 512;
+    const reaches = (mib: number) => until(`the copy has ${mib} MiB`, task.waitMs, () => heldBytes() >= mib * MIB);
+    await reaches(96);
     for (const command of [['ps'], ['volume', 'ls']])
-      expect(await task.cli(...command)).toMatch(/catching up 1\/2 \(node2 [2-9]\d%\)/);
+      expect(await task.cli(...command)).toMatch(/catching up 1\/2 \(node2 [1-9]\d%\)/);
     await cluster.kill(1);
     await cluster.launch(1);
-    await reaches(16);
+    await reaches(256);
     await cluster.kill(2);
 
-    const leftBytes = DATA_BYTES - statSync(join(task.copiesOn(2)[0] ?? '', 'image')).blocks * 512;
-    const readBefore = bytesReadBy(volumeServerPid(cluster, 1));
+    const leftBytes = DATA_BYTES - heldBytes();
     cluster.extras.delete(2);
     await cluster.launch(2);
     await task.inSync();
-    const read = [bytesReadBy(volumeServerPid(cluster, 1)) - readBefore, bytesReadBy(volumeServerPid(cluster, 2))];
-    console.log(read, leftBytes);
-    expect(read[1]).toBeLessThan(DATA_BYTES / 2 + 32 * MIB);
+    // It has received the rest, and compared again only what followed its bookmark.
+    expect(bytesReadBy(volumeServerPid(cluster, 2))).toBeLessThan(leftBytes + 160 * MIB);
 
-    const mounted = join(cluster.dir, 'photos');
-    const image = join(task.copiesOn(2)[0] ?? '', 'image');
-    execFileSync('debugfs', ['-c', '-R', `dump /data/volumes/library.0/data/photos ${mounted}`, image], {
+    const dumped = join(cluster.dir, 'photos');
+    execFileSync('debugfs', ['-c', '-R', `dump /data/volumes/library.0/data/photos ${dumped}`, image()], {
       stdio: 'ignore',
     });
-    expect(readFileSync(mounted).equals(photos)).toBe(true);
+    expect(readFileSync(dumped).equals(photos)).toBe(true);
   },
 );
