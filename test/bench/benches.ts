@@ -39,7 +39,7 @@ import { benchNetwork } from './network.ts';
 import { benchTelemetry } from './telemetry.ts';
 import { benchTwoMachines } from './two-machines.ts';
 import { benchFiles, FILES_PARTS } from './files.ts';
-import { benchLibrary } from './library.ts';
+import { benchLibrary, LIBRARY_PARTS } from './library.ts';
 
 /** Every measurement, by the name it is asked for. */
 export const BENCHES: ReadonlyMap<
@@ -255,8 +255,9 @@ export const BENCHES: ReadonlyMap<
   [
     'library',
     {
-      about: 'downtime and traffic of restores and updates of a photo library, at two sizes (against compose restart)',
+      about: 'a photo library at two sizes: backups, idle cost, memory, browsing, restores, updates and a failover',
       run: benchLibrary,
+      parts: LIBRARY_PARTS,
       trials: 3,
     },
   ],

@@ -13,11 +13,13 @@ ${[...BENCHES].map(([name, { about }]) => `  ${name.padEnd(16)} ${about}`).join(
   --reference-trials N      how often the reference (default: as often as ours)
   --hosts N                 instead of the bench's own number
   --only ours|reference     one side alone
-  --parts A,B               of replication: ${BENCHES.get('replication')?.parts?.join(', ')} (default: all)
-  --scale FACTOR            of the sizes and durations of a bench with parts, such as 0.1 for a first look (default: 1)
+  --parts A,B               of replication: ${BENCHES.get('replication')?.parts?.join(', ')}; of library:
+                            ${BENCHES.get('library')?.parts?.join(', ')} (default: all)
+  --scale FACTOR            of the sizes and durations of a bench with parts, such as 0.1 for a first look (default: 1);
+                            of library: only of its ten idle minutes
   --size SIZE               of offsite: measure memory with this much data too, such as 10g; of big-volume and adopt: the large files;
                             of library and files: the larger volume, beside one of a tenth of it
-  --files N                 of big-volume and adopt: the number of small files
+  --files N                 of big-volume, adopt and library: the number of small files
   --dir DIR                 the hosts' disks (default: ${DEFAULT_DIR})
   --prefix NAME             of the hosts; benches side by side need different ones, and subnets (default: ${DEFAULT_PREFIX})
   --subnet CIDR             default ${DEFAULT_SUBNET}
@@ -57,11 +59,11 @@ async function main(argv: readonly string[]): Promise<number> {
   if (!(scale > 0 && scale <= 100)) throw new Error(`--scale is a number above 0 and up to 100, not '${values.scale}'`);
   const sizeBytes = values.size === undefined ? null : parseBytes(values.size);
   if (sizeBytes === undefined) throw new Error(`--size is a size such as 10g, not '${values.size}'`);
-  const writesFiles = positionals.includes('big-volume') || positionals.includes('adopt');
-  if (sizeBytes !== null && !writesFiles && !['offsite', 'library', 'files'].some((name) => positionals.includes(name)))
+  const writesFiles = ['big-volume', 'adopt', 'library'].some((name) => positionals.includes(name));
+  if (sizeBytes !== null && !writesFiles && !['offsite', 'files'].some((name) => positionals.includes(name)))
     throw new Error('only offsite, big-volume, adopt, library and files take --size');
   if (values.files !== undefined && !(writesFiles && /^\d{1,7}$/.test(values.files)))
-    throw new Error('--files is a number, and only big-volume and adopt take it');
+    throw new Error('--files is a number, and only big-volume, adopt and library take it');
   for (const name of positionals) {
     const known = BENCHES.get(name)?.parts;
     if (known === undefined && (values.parts ?? values.scale) !== undefined)

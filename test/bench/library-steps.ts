@@ -1,4 +1,4 @@
-import { hash, randomBytes } from 'node:crypto';
+import { createHash, hash, randomBytes } from 'node:crypto';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -12,9 +12,10 @@ import { type Comparison, formatNumber, limit, limitTotal, type Series } from '.
 
 // What `library` and `files` share: a library of photos, the cost of one step, and the comparison of two sizes.
 
-export const LONG_MS = 3_600_000;
+export const LONG_MS = 4 * 3_600_000;
 export const PEER_HOSTS = [1, 2, 3];
 const PHOTO_BYTES = 200_000;
+const SMALL_BYTES = 1000;
 const PHOTOS_PER_FOLDER = 500;
 const POLL_MS = 250;
 /** The final backups and their copies of a step may follow its command. */
@@ -30,19 +31,29 @@ export const photoPath = (index: number): string =>
 export const CHECKSUM_SCRIPT =
   "busybox find . -name 'photo-*' | busybox sort | busybox xargs busybox sha256sum | busybox sha256sum";
 
-/** Writes incompressible photos, and returns what `CHECKSUM_SCRIPT` must print for them. */
-export function writePhotos(dir: string, sizeBytes: number): string {
-  const lines = Array.from({ length: Math.ceil(sizeBytes / PHOTO_BYTES) }, (_, index) => {
-    const [path, content] = [photoPath(index), randomBytes(PHOTO_BYTES)];
+/** Sorts after the photos. A million of them are in 10,000 folders. */
+function smallPath(index: number): string {
+  const digits = String(index).padStart(8, '0');
+  return `small/${digits.slice(0, 4)}/${digits.slice(4, 6)}/photo-${digits}`;
+}
+
+/** Writes incompressible photos and small files, and returns what `CHECKSUM_SCRIPT` must print for them. */
+export function writePhotos(dir: string, sizeBytes: number, smallFiles = 0): string {
+  const checksum = createHash('sha256');
+  function write(path: string, content: Buffer): void {
     mkdirSync(dirname(join(dir, path)), { recursive: true });
     writeFileSync(join(dir, path), content);
-    return `${hash('sha256', content)}  ./${path}\n`;
-  });
-  return `${hash('sha256', lines.join(''))}  -\n`;
+    checksum.update(`${hash('sha256', content)}  ./${path}\n`);
+  }
+  for (let index = 0; index < sizeBytes / PHOTO_BYTES; index++) write(photoPath(index), randomBytes(PHOTO_BYTES));
+  for (let index = 0; index < smallFiles; index++) write(smallPath(index), randomBytes(SMALL_BYTES));
+  return `${checksum.digest('hex')}  -\n`;
 }
 
 export interface StepCost {
   readonly step: string;
+  /** Until the command has ended. */
+  readonly tookMs: number;
   readonly silenceMs: number;
   readonly sentMb: number;
   /** For how long a replicated volume had fewer than two copies in sync. */
@@ -78,12 +89,15 @@ export async function untilSettled(site: StepSite): Promise<void> {
   await until('the client is answered', LONG_MS, () => (site.answers().at(-1) ?? 0) > now, POLL_MS);
 }
 
+export const longestGap = (times: readonly number[]): number =>
+  times.reduce((longest, at, i) => Math.max(longest, at - (times[i - 1] ?? at)), 0);
+
 /** Measures from the start of `act` until the site has settled again. */
 export async function measureStep(site: StepSite, step: string, act: () => Promise<unknown>): Promise<StepCost> {
   const sentBytes = (): number => PEER_HOSTS.reduce((sum, host) => sum + site.lab.counters(host).txBytes, 0);
   await untilSettled(site);
   const [first, sentBefore] = [site.answers().length - 1, sentBytes()];
-  let [isOver, unprotectedMs] = [false, 0];
+  let [isOver, unprotectedMs, tookMs] = [false, 0, 0];
   async function watchCopies(): Promise<void> {
     for (let last = performance.now(); !isOver; await delay(POLL_MS)) {
       const inSync = (await replicationOf(site)).filter((one) => one.inSync.length >= 2).length;
@@ -92,14 +106,19 @@ export async function measureStep(site: StepSite, step: string, act: () => Promi
       last = now;
     }
   }
-  const acting = act().then(() => untilSettled(site));
+  const begunAt = Date.now();
+  const acting = act().then(() => {
+    tookMs = Date.now() - begunAt;
+    return untilSettled(site);
+  });
   await Promise.all([watchCopies(), acting.finally(() => (isOver = true))]);
-  const answers = site.answers().slice(first);
-  const silenceMs = answers.reduce((longest, at, i) => Math.max(longest, at - (answers[i - 1] ?? at)), 0);
+  const silenceMs = longestGap(site.answers().slice(first));
   const sentMb = (sentBytes() - sentBefore) / MB;
   const copies = unprotectedMs === 0 ? 'stayed in sync' : `were out of sync for ${Math.round(unprotectedMs)} ms`;
-  site.log(`${step}: silent for ${silenceMs} ms, ${formatNumber(sentMb)} MB sent, two copies ${copies}`);
-  return { step, silenceMs, sentMb, unprotectedMs };
+  site.log(
+    `${step}: took ${tookMs} ms, silent for ${silenceMs} ms, ${formatNumber(sentMb)} MB sent, two copies ${copies}`,
+  );
+  return { step, tookMs, silenceMs, sentMb, unprotectedMs };
 }
 
 export interface SizeCosts {
@@ -107,7 +126,7 @@ export interface SizeCosts {
   readonly costs: readonly StepCost[];
 }
 
-const sizeName = ({ sizeBytes }: SizeCosts): string => `${formatNumber(sizeBytes / MB)} MB`;
+export const sizeName = ({ sizeBytes }: Pick<SizeCosts, 'sizeBytes'>): string => `${formatNumber(sizeBytes / MB)} MB`;
 const samplesOf = ({ costs }: SizeCosts, step: string, figure: Exclude<keyof StepCost, 'step'>): number[] =>
   costs.filter((one) => one.step === step).map((one) => one[figure]);
 
@@ -118,24 +137,29 @@ export const silenceSeries = (size: SizeCosts, step: string): Series => ({
   samples: samplesOf(size, step, 'silenceMs'),
 });
 
-/** Each step's figures at both sizes, and as limits their ratios and the steps that left a volume with one copy. */
-export function compareSizes(small: SizeCosts, large: SizeCosts): { series: Series[]; comparisons: Comparison[] } {
-  const steps = [...new Set(small.costs.map(({ step }) => step))];
-  const series = steps.flatMap((step) => {
-    const both = (what: string, unit: string, figure: 'sentMb' | 'unprotectedMs'): Series[] =>
-      [small, large].map((size) => ({
+const stepsOf = (size: SizeCosts | undefined): string[] => [...new Set(size?.costs.map(({ step }) => step))];
+
+/** Each step's figures at each size. */
+export const stepSeries = (sizes: readonly SizeCosts[]): Series[] =>
+  stepsOf(sizes[0]).flatMap((step) => {
+    const each = (what: string, unit: string, figure: Exclude<keyof StepCost, 'step'>): Series[] =>
+      sizes.map((size) => ({
         subject: sizeName(size),
         metric: `${step}: ${what}`,
         unit,
         samples: samplesOf(size, step, figure),
       }));
     return [
-      ...[small, large].map((size) => silenceSeries(size, step)),
-      ...both('sent', 'MB', 'sentMb'),
-      ...both('without two copies in sync', 'ms', 'unprotectedMs'),
+      ...each('time', 'ms', 'tookMs'),
+      ...sizes.map((size) => silenceSeries(size, step)),
+      ...each('sent', 'MB', 'sentMb'),
+      ...each('without two copies in sync', 'ms', 'unprotectedMs'),
     ];
   });
-  const comparisons = steps.flatMap((step) => {
+
+/** Each step's figures at both sizes, and as limits their ratios and the steps that left a volume with one copy. */
+export function compareSizes(small: SizeCosts, large: SizeCosts): { series: Series[]; comparisons: Comparison[] } {
+  const comparisons = stepsOf(small).flatMap((step) => {
     const ratio = (what: string, figure: keyof typeof FLOOR): Comparison => {
       const [below = [], above = []] = [small, large].map((size) =>
         samplesOf(size, step, figure).map((sample) => Math.max(sample, FLOOR[figure])),
@@ -150,5 +174,5 @@ export function compareSizes(small: SizeCosts, large: SizeCosts): { series: Seri
       limitTotal(`${step}: trials without two copies in sync`, unprotected.length, 0),
     ];
   });
-  return { series, comparisons };
+  return { series: stepSeries([small, large]), comparisons };
 }
