@@ -37,9 +37,16 @@ export interface DataTrees {
   updateChunks(from: ChunkId, root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
   /**
    * Lets the next capture of `set` skip the files that are not changed from now on, as after a restore. The caller knows that the
-   * directories equal `root`, and that nothing writes there yet.
+   * directories equal `root`, and that nothing writes there yet. Or it knows that `root` has all that was written before `sinceMs`
+   * (since 1970), and that every later write has changed its file's times.
    */
-  markUnchanged(set: string, root: ChunkId, parts: readonly DataPart[], signal: AbortSignal): Promise<void>;
+  markUnchanged(
+    set: string,
+    root: ChunkId,
+    parts: readonly DataPart[],
+    signal: AbortSignal,
+    sinceMs?: number,
+  ): Promise<void>;
   /** Like `chunksOf`, without the content chunks. */
   indexChunksOf(root: ChunkId, signal: AbortSignal): AsyncIterable<readonly ChunkId[]>;
   /**
@@ -225,6 +232,9 @@ export interface TreeChange {
  */
 export type StoredContents = ReadonlyMap<string, readonly { readonly chunk: ChunkId; readonly length: number }[]>;
 
+/** Tracking ends this long after a set's last capture. */
+export const TRACKED_IDLE_MS = 15 * 60_000;
+
 export interface CaptureRequest {
   /** Names the data set, which selects its scan cache on this machine. */
   readonly set: string;
@@ -242,9 +252,12 @@ export interface CaptureRequest {
   readonly unchanged?: { readonly root: ChunkId; readonly paths: ReadonlyMap<string, string> } | undefined;
   /**
    * `use` examines only what changed since `previous`, where events prove that the rest has not. `keep` examines everything, and
-   * goes on collecting events. Only for data that its writer cannot reach by another name.
+   * goes on collecting events. `continue` is like `use`, but neither starts tracking nor makes the periodic full scan. Only for data
+   * that its writer cannot reach by another name.
    */
-  readonly tracking?: 'use' | 'keep' | undefined;
+  readonly tracking?: 'use' | 'keep' | 'continue' | undefined;
+  /** The file system holds little else than the parts, so tracking may watch all of it. */
+  readonly ownsFileSystem?: boolean | undefined;
   /**
    * Receives every chunk that the capture makes, and this machine stores only the index. The receiver must have the chunks of
    * `previous` already; nothing here checks that. With `previous: null` it gets all chunks.
@@ -282,6 +295,8 @@ export interface Capture {
   readonly unreadBytes?: number;
   /** Only the tracked changes were examined. */
   readonly isTracked?: boolean;
+  /** Set after a full scan of many files: its duration, without the reading of content. */
+  readonly scanMs?: number;
   /** The longest pause; 0 when nothing was written meanwhile, so that none was needed. */
   readonly pauseMs: number;
   /** The snapshot is complete, but the files could not be flushed: after a restart of the machine they may be older than it. */

@@ -36,6 +36,13 @@ const Stamp = Type.Object({
   sequence: Type.Optional(Type.Integer({ minimum: 0 })),
   unflushed: Type.Optional(Type.Literal(true)),
   updatingTo: Type.Optional(Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 }))),
+  left: Type.Optional(
+    Type.Object({
+      root: Type.Unsafe<ChunkId>(Type.String({ maxLength: 128 })),
+      generation: GenerationSchema,
+      sinceMs: Type.Number(),
+    }),
+  ),
 });
 const Aside = Type.Object({
   stamp: Stamp,

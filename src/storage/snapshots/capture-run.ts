@@ -59,6 +59,7 @@ export interface CaptureJob {
   readonly unchanged?: CaptureRequest['unchanged'];
   readonly tracking?: CaptureRequest['tracking'];
   readonly stepMs?: number | undefined;
+  readonly ownsFileSystem?: boolean | undefined;
   readonly cachePath: string;
   readonly stagingDir: string;
   readonly canPause: boolean;
@@ -114,6 +115,7 @@ export class CaptureRun {
   readonly #paths: ReadonlySet<string> | undefined;
   readonly #unchanged: ReadonlyMap<string, TreeNode['content']>;
   #files = 0;
+  #allReadMs = 0;
   #readMs = 0;
   /** When the reading ends for a checkpoint. It is set once the first file is about to be read. */
   #stepEndsAt: number | undefined;
@@ -152,6 +154,7 @@ export class CaptureRun {
       const began = performance.now();
       this.#readRunning(todo, open, part);
       this.#readMs += performance.now() - began;
+      this.#allReadMs += performance.now() - began;
     };
     for (let round = 0, before = Number.POSITIVE_INFINITY; round < MAX_ROUNDS; round++, before = this.#readMs) {
       this.#readMs = 0;
@@ -219,7 +222,7 @@ export class CaptureRun {
       try {
         const tracked = this.#trackedScans[i];
         if (tracked === undefined) scanTree(part.root, open, this.#guard, scan);
-        else tracked.scan(open, this.#guard, scan, isPaused);
+        else tracked.scan(open, this.#guard, scan, isPaused || !this.#job.canPause);
         if (part.name === 'layer') checkLayerSize(part.root, this.#job.layerBytes);
         all.changed += scan.changed;
         all.unsure += scan.unsure;
@@ -311,7 +314,7 @@ export class CaptureRun {
     const unread = this.#unread.size > 0 ? omitUnread(this.#parts, this.#unread) : undefined;
     // Events say nothing about the files that a checkpoint has not read, so the next capture must scan everything.
     const tracker = unread ? undefined : this.#ctx.tracker;
-    if (tracked === undefined) tracker?.afterFullScan(this.#parts, this.#guard);
+    if (tracked === undefined) tracker?.afterFullScan(job, this.#parts, this.#guard);
     const index = new IndexWriter((bytes) => contents.store(bytes, job.previous), cache.leaves);
     const changes = this.#parts.map(changesIn);
     const written = index.write(tracked?.parts ?? this.#parts);
@@ -331,13 +334,16 @@ export class CaptureRun {
       saveScanCache(job.cachePath, { ...saved, parts: this.#parts, leaves: index.leaves }, mounts);
       removeSegments(job.cachePath);
     }
-    tracker?.end(written.root, tracked !== undefined);
+    const { begunAt } = this.#start;
+    const scanMs = begunAt === undefined ? undefined : Math.max(0, this.#ctx.clock() - begunAt - this.#allReadMs);
+    tracker?.end(written.root, scanMs);
     const { newBytes, newChunks } = contents;
     return {
       ...written,
       newBytes,
       newChunks,
       flushError,
+      ...(scanMs !== undefined && this.#files > FEW_FILES && { scanMs }),
       ...(tracked && { isTracked: true }),
       ...(unread && { unreadBytes: unread.bytes, sizeBytes: written.sizeBytes + unread.omittedBytes }),
     };

@@ -47,7 +47,7 @@ export function* captureTrees(
   const ctx = { job, mounts, chunks, chunker, clock, tracker, guard: tracker?.draining(guard) ?? guard };
   // The chunks of `previous` are kept while it is the set's last snapshot, so a tracked capture does not look for them.
   const tracked =
-    tracker?.begin(job.parts, mounts, previous, ctx.guard) && job.tracking === 'use' && previous !== null
+    tracker?.begin(job, mounts, ctx.guard) && previous !== null
       ? openSegmentedCache(cachePath, previous, () => true)
       : undefined;
   if (tracked !== undefined && !needsRewrite(tracked))
@@ -58,7 +58,6 @@ export function* captureTrees(
       yield { ask: 'resume' };
     }
   const begunAt = clock();
-  tracker?.beforeFullScan(guard);
   const reused = new Set<ChunkId>();
   const hasChunk = (id: ChunkId): boolean => {
     if (chunks.exists(id)) reused.add(id);
@@ -70,6 +69,7 @@ export function* captureTrees(
       : (loadScanCache(cachePath, previous, mounts, hasChunk) ??
         loadSegmentedCache(cachePath, previous, mounts, hasChunk));
   const cache = loaded ?? loadRestoreCache(job, chunks, guard) ?? emptyScanCache();
+  tracker?.beforeFullScan(job, cache.parts, ctx.guard);
   yield* captureFrom(ctx, { cache, reused, isStale: loaded === undefined, begunAt });
 }
 

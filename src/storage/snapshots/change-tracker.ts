@@ -1,4 +1,5 @@
 import type { ChunkId, DataPart } from '../../model/backups.ts';
+import { type CaptureRequest, TRACKED_IDLE_MS } from '../../ports/data-trees.ts';
 import { closing } from './closing.ts';
 import type { PartTree } from './index-writer.ts';
 import { canWatch, PartWatch } from './part-watch.ts';
@@ -8,50 +9,70 @@ import { OpenPath } from './tree.ts';
 
 /** Bounds how long a change without an event, which only a writer outside the task can make, stays out of the backups. */
 export const FULL_SCAN_EVERY_MS = 15 * 60_000;
+/** Slow scans are rarer, so that they take a fiftieth of the time, but one runs every day. */
+const SLOW_SCANS = { factor: 50, maxEveryMs: 86_400_000 } as const;
 /** Limit on the watched parts of a thread. Each takes one of the 128 event queues that Linux allows a user. */
 const MAX_WATCHES = 32;
-/** Starting costs about two full scans. After each start that did not last, twice as many captures pass before the next. */
+/** Starting costs about a full scan. After each start that did not last, twice as many captures pass before the next. */
 const MAX_DOUBLINGS = 6;
 /** A capture's own opens are queued too, so the queue is drained after this many steps. */
 const STEPS_PER_DRAIN = 512;
-const UNUSED_MS = 120_000;
+/** A queue holds 16,384 events, so it is drained between captures too, and more often while many arrive. */
+const DRAIN = { everyMs: 1_000, busyEvents: 500, busyEveryMs: 100 } as const;
+
+type TrackedJob = Pick<CaptureRequest, 'parts' | 'previous' | 'tracking' | 'ownsFileSystem'>;
 
 /** The trackers of one thread, by data set. */
 export class ChangeTrackers {
-  readonly #trackers = new Map<string, { readonly tracker: ChangeTracker; readonly usedAt: number }>();
+  readonly #trackers = new Map<string, ChangeTracker>();
+  #timer: NodeJS.Timeout | undefined;
 
-  /** Call for every capture. One that is not `isWanted` ends the tracking of its set. */
-  for(set: string, isWanted: boolean): ChangeTracker | undefined {
-    const now = performance.now();
-    for (const [other, { tracker, usedAt }] of this.#trackers) {
-      if (other === set ? isWanted : now - usedAt < UNUSED_MS) continue;
-      tracker.stop();
-      this.#trackers.delete(other);
-    }
-    if (!isWanted) return undefined;
-    const tracker = this.#trackers.get(set)?.tracker ?? new ChangeTracker(() => this.#freeWatches());
-    this.#trackers.set(set, { tracker, usedAt: now });
+  /** Call for every capture. One without `tracking` ends the tracking of its set. */
+  for(set: string, tracking: TrackedJob['tracking']): ChangeTracker | undefined {
+    const known = this.#trackers.get(set);
+    if (tracking === undefined) this.#remove(set);
+    if (tracking === undefined || (tracking === 'continue' && !known?.watches.length)) return undefined;
+    const tracker = known ?? new ChangeTracker(() => this.#freeWatches());
+    tracker.usedAt = performance.now();
+    this.#trackers.set(set, tracker);
+    this.#timer ??= setTimeout(() => this.#drain(), DRAIN.everyMs).unref();
     return tracker;
   }
 
+  #drain(): void {
+    let events = 0;
+    for (const [set, tracker] of this.#trackers)
+      if (performance.now() - tracker.usedAt > TRACKED_IDLE_MS) this.#remove(set);
+      else events += tracker.drain();
+    const delayMs = events < DRAIN.busyEvents ? DRAIN.everyMs : DRAIN.busyEveryMs;
+    this.#timer = this.#trackers.size === 0 ? undefined : setTimeout(() => this.#drain(), delayMs).unref();
+  }
+
+  #remove(set: string): void {
+    this.#trackers.get(set)?.stop();
+    this.#trackers.delete(set);
+  }
+
   #freeWatches(): number {
-    return [...this.#trackers.values()].reduce((free, { tracker }) => free - tracker.watches.length, MAX_WATCHES);
+    return [...this.#trackers.values()].reduce((free, tracker) => free - tracker.watches.length, MAX_WATCHES);
   }
 
   close(): void {
-    for (const { tracker } of this.#trackers.values()) tracker.stop();
+    for (const set of this.#trackers.keys()) this.#remove(set);
   }
 }
 
 export class ChangeTracker {
   /** One for each part, or none. */
   watches: PartWatch[] = [];
+  /** When a capture last began or made progress. */
+  usedAt = 0;
   readonly #freeWatches: () => number;
   /** The parts and their mounts, as text. */
   #watched = '';
   /** The result of the last capture. Undefined if it failed. */
   #root: ChunkId | undefined;
-  #scannedAt = 0;
+  #scanDueAt = 0;
   #starts = 0;
   #capturesUntilStart = 0;
 
@@ -59,17 +80,31 @@ export class ChangeTracker {
     this.#freeWatches = freeWatches;
   }
 
+  /** Returns the number of events. It closes no watch, because a capture may be waiting for its pause. */
+  drain(): number {
+    let events = 0;
+    for (const watch of this.watches)
+      try {
+        events += watch.drain();
+      } catch {
+        watch.isLost = true;
+      }
+    return events;
+  }
+
   /** Adds draining to a capture's guard. */
   draining(guard: () => void): () => void {
     let steps = 0;
     return () => {
       guard();
-      if (++steps % STEPS_PER_DRAIN === 0) for (const watch of this.watches) watch.drain();
+      if (++steps % STEPS_PER_DRAIN !== 0) return;
+      this.usedAt = performance.now();
+      this.drain();
     };
   }
 
-  /** Call first in every capture. True if the watches know all that changed since the snapshot `previous`. */
-  begin(parts: readonly DataPart[], mounts: Iterable<unknown>, previous: ChunkId | null, guard: () => void): boolean {
+  /** Call first in every capture. True if it may rely on the watches for all that changed since `previous`. */
+  begin({ parts, previous, tracking }: TrackedJob, mounts: Iterable<unknown>, guard: () => void): boolean {
     const [watched, isNext] = [JSON.stringify([parts, ...mounts]), previous === this.#root];
     if (watched !== this.#watched) this.stop();
     this.#watched = watched;
@@ -78,38 +113,52 @@ export class ChangeTracker {
       for (const watch of this.watches) watch.begin(guard);
     });
     const isComplete = this.watches.length > 0 && !this.watches.some((watch) => watch.needsFullScan);
-    return isNext && isComplete && performance.now() - this.#scannedAt < FULL_SCAN_EVERY_MS;
+    const isAllowed = tracking === 'continue' || (tracking === 'use' && performance.now() < this.#scanDueAt);
+    return isNext && isComplete && isAllowed;
   }
 
-  beforeFullScan(guard: () => void): void {
-    this.#scannedAt = performance.now();
+  /** Starts the watches on the directories that the cache knows, so that this scan is the last that tracking needs. */
+  beforeFullScan(job: TrackedJob, cached: readonly PartTree[], guard: () => void): void {
+    const parts = job.parts.flatMap((part) =>
+      cached.filter(({ name }) => name === part.name).map(({ root }) => ({ ...part, root })),
+    );
+    const mayStart = this.watches.length === 0 && job.tracking !== 'continue' && parts.length === job.parts.length;
     this.#orStop(guard, () => {
+      if (
+        mayStart &&
+        this.#capturesUntilStart-- <= 0 &&
+        parts.length <= this.#freeWatches() &&
+        canWatchAll(job, parts)
+      ) {
+        this.#capturesUntilStart = 2 ** this.#starts - 1;
+        this.#starts = Math.min(this.#starts + 1, MAX_DOUBLINGS);
+        for (const { path } of parts) this.watches.push(new PartWatch(path, job.ownsFileSystem === true));
+        for (const [i, { root }] of parts.entries()) this.watches[i]?.cover(root, guard);
+      }
       for (const watch of this.watches) watch.beforeFullScan();
     });
   }
 
-  /** Starts, continues or stops the watches. */
-  afterFullScan(parts: readonly (PartTree & DataPart)[], guard: () => void): void {
-    const isStarting = this.watches.length === 0;
-    if (isStarting && (this.#capturesUntilStart-- > 0 || parts.length > this.#freeWatches())) return;
+  /** Continues or stops the watches. */
+  afterFullScan(job: TrackedJob, parts: readonly (PartTree & DataPart)[], guard: () => void): void {
+    if (this.watches.length === 0) return;
     this.#orStop(guard, () => {
-      if (!parts.every(canWatchPart)) return this.stop();
-      if (isStarting) {
-        this.#capturesUntilStart = 2 ** this.#starts - 1;
-        this.#starts = Math.min(this.#starts + 1, MAX_DOUBLINGS);
-        for (const { path } of parts) this.watches.push(new PartWatch(path));
-      }
-      for (const [i, { root }] of parts.entries()) this.watches[i]?.afterFullScan(root, guard);
+      if (!canWatchAll(job, parts)) return this.stop();
+      for (const [i, { root }] of parts.entries()) this.watches[i]?.cover(root, guard);
     });
   }
 
-  /** Call when a capture has succeeded. */
-  end(root: ChunkId, wasTracked: boolean): void {
+  /** Call when a capture has succeeded. `scanMs` is the duration of its full scan, if it made one. */
+  end(root: ChunkId, scanMs: number | undefined): void {
     this.#root = root;
     for (const watch of this.watches) watch.end();
-    if (!wasTracked) return;
-    this.#starts = Math.max(0, this.#starts - 1);
-    this.#capturesUntilStart = 0;
+    if (scanMs === undefined) {
+      this.#starts = Math.max(0, this.#starts - 1);
+      this.#capturesUntilStart = 0;
+    } else {
+      const everyMs = Math.min(SLOW_SCANS.factor * scanMs, SLOW_SCANS.maxEveryMs);
+      this.#scanDueAt = performance.now() + Math.max(FULL_SCAN_EVERY_MS, everyMs);
+    }
   }
 
   /** Tracking only saves time, so its errors end the tracking and not the capture. */
@@ -128,7 +177,10 @@ export class ChangeTracker {
   }
 }
 
-function canWatchPart({ name, root, path }: PartTree & DataPart): boolean {
-  // A layer is written through its overlay.
-  return closing(new OpenPath(root, path), (open) => name !== 'layer' && canWatch(root, open.fd(root) as number));
-}
+/** A layer is written through its overlay. */
+const canWatchAll = ({ ownsFileSystem }: TrackedJob, parts: readonly (PartTree & DataPart)[]): boolean =>
+  parts.every(
+    ({ name, root, path }) =>
+      name !== 'layer' &&
+      closing(new OpenPath(root, path), (open) => canWatch(root, open.fd(root) as number, ownsFileSystem === true)),
+  );

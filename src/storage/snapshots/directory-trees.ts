@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { noteProgress } from '../../adapters/worker/stall-timeout.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { Capture, CaptureRequest, DataTrees, RestoreOptions, RestoreResult } from '../../ports/data-trees.ts';
+import { type Capture, type CaptureRequest, type DataTrees, type RestoreOptions, type RestoreResult, TRACKED_IDLE_MS } from '../../ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture-run.ts';
 import { endDownload, type DownloadFlag, type Flag, hasAdvanced, newDownloadFlag, newFlag, raise } from './flag.ts';
@@ -79,6 +79,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       unchanged: request.unchanged,
       tracking: request.tracking,
       stepMs: request.stepMs,
+      ownsFileSystem: request.ownsFileSystem,
       cachePath: cachePathOf(request.set),
       stagingDir: dir,
       canPause: request.freeze !== undefined,
@@ -101,6 +102,7 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
           }
           throw new TaskOrgError('internal', 'a capture ended without a snapshot', { retryable: true });
         } finally {
+          if (job.tracking === 'use' || job.tracking === 'keep') captures.keepFor(TRACKED_IDLE_MS);
           await pause?.end();
         }
       }),
@@ -213,8 +215,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       flagged(signal, (flag) =>
         standbys.run(signal, (thread) => thread.call('measureUpdate', { from, root, flag }, NEVER)),
       ),
-    markUnchanged: (set, root, parts, signal) =>
-      reader.call('markUnchanged', { root, parts, cachePath: cachePathOf(set) }, signal),
+    markUnchanged: (set, root, parts, signal, sinceMs) =>
+      reader.call('markUnchanged', { root, parts, sinceMs, cachePath: cachePathOf(set) }, signal),
     updateChunks: (from, root, signal) => reader.stream('updateChunks', { from, root }, signal),
     indexChunksOf: (root, signal) => reader.stream('indexChunksOf', root, signal),
     prewarm: async () => {

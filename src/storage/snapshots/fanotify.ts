@@ -1,4 +1,4 @@
-import { constants } from 'node:fs';
+import { constants, readFileSync } from 'node:fs';
 import { constants as os } from 'node:os';
 import { closingFd } from './closing.ts';
 import { area, check, type FileStat, failure, libc, openFile, statAt } from './system-calls.ts';
@@ -6,7 +6,7 @@ import { area, check, type FileStat, failure, libc, openFile, statAt } from './s
 // The system calls of change tracking: fanotify(7) with file handles, and a test for writers. They need Linux 5.9 and root.
 
 const INIT = { cloexec: 0x1, nonblock: 0x2, reportFid: 0x200, reportDirFidAndName: 0xc00 } as const;
-const MARK = { add: 0x1, onlyDirectory: 0x8 } as const;
+const MARK = { add: 0x1, onlyDirectory: 0x8, fileSystem: 0x100 } as const;
 export const FAN = {
   modify: 0x2,
   attrib: 0x4,
@@ -40,6 +40,7 @@ export type Handle = string;
 export interface FileEvent {
   readonly mask: number;
   readonly pid: number;
+  /** Undefined if a file has got or lost a name, or was reached without one. */
   readonly directory: Handle | undefined;
   /** `.` for the directory itself. */
   readonly name: string;
@@ -56,6 +57,14 @@ export const openEventQueue = (): number =>
 /** Reports events of the directory and its direct children. */
 export const markDirectory = (queue: number, directory: number): number =>
   check(libc.fanotify_mark(queue, MARK.add | MARK.onlyDirectory, MARKED, directory, 0), 'fanotify_mark');
+
+/** Reports events of everything on the directory's file system, and every change of a file's number of names. */
+export const markFileSystem = (queue: number, directory: number): number =>
+  check(libc.fanotify_mark(queue, MARK.add | MARK.fileSystem, MARKED, directory, 0), 'fanotify_mark');
+
+/** False once the marked file system has been unmounted, which causes no event. */
+export const hasFileSystemMark = (queue: number): boolean =>
+  readFileSync(`/proc/self/fdinfo/${queue}`, 'latin1').includes('fanotify sdev:');
 
 /** Some of the queued events. Empty if the queue is. */
 export function readEvents(queue: number): FileEvent[] {

@@ -1,3 +1,4 @@
+import { fstatSync } from 'node:fs';
 import { bootId, readProcStat } from '../../adapters/process/proc-fs.ts';
 import { closingFd } from './closing.ts';
 import { byteString, openDirectory, uniqueMountId } from './system-calls.ts';
@@ -11,7 +12,8 @@ export function mountIdentity(path: string): string | undefined {
   if (fd === undefined) return undefined;
   return closingFd(fd, () => {
     // Before Linux 6.8 mount ids are reused, so a cache is trusted only by the process that wrote it.
-    const mount = uniqueMountId(fd) ?? `process ${process.pid} ${readProcStat(process.pid)?.startTicks}`;
+    const mount =
+      uniqueMountId(fd) ?? `process ${process.pid} ${readProcStat(process.pid)?.startTicks} ${fstatSync(fd).dev}`;
     return `${bootId()} ${mount}`;
   });
 }

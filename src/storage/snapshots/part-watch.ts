@@ -6,29 +6,37 @@ import {
   type FileEvent,
   type Handle,
   handleOf,
+  hasFileSystemMark,
   markDirectory,
+  markFileSystem,
   mayHaveWriter,
   openEventQueue,
   readEvents,
   statOfHandle,
 } from './fanotify.ts';
 import { splitPath } from './index-reader.ts';
-import { close } from './system-calls.ts';
+import { close, type FileStat, namesIn } from './system-calls.ts';
 import { childPath, entriesBelow, type TreeNode } from './tree-node.ts';
 
 // Knows which entries of one part may have changed since the last capture. README.md has the argument.
 
 /** Limit on the entries that every capture and every pause examines, and on the unaccounted files. */
 const MAX_WATCHED = 10_000;
+/** If a full scan finds more, listing them again would watch too many entries. */
+const MAX_NEW_DIRECTORIES = 1_000;
 /** A mark keeps its directory in the kernel's memory, about 1 kB. */
 const MAX_DIRECTORIES = 65_536;
+/** With one mark for the file system, a directory takes about 200 bytes of this process. */
+const MAX_UNMARKED_DIRECTORIES = 500_000;
 /** ext4, XFS, btrfs and F2FS. On others, changes may come from elsewhere than this kernel's system calls. */
 const LOCAL_FILE_SYSTEMS = [0xef53, 0x58465342, 0x9123683e, 0xf2f52010];
 
 export class PartWatch {
   readonly #path: string;
+  /** One mark covers the whole file system, so directories may come and go. */
+  readonly #ownsFileSystem: boolean;
   readonly #queue = openEventQueue();
-  /** The paths of the marked directories. */
+  /** The paths of the directories whose events count. One that has left its path stays until the next full scan. */
   #marked = new Map<Handle, string>();
   /** Entries other than directories that may have changed or may be open for writing. True: used since the last capture began. */
   readonly files = new Map<string, boolean>();
@@ -36,6 +44,8 @@ export class PartWatch {
   readonly #closed = new Set<string>();
   /** Directories whose names or metadata may have changed. True as in `files`. */
   readonly directories = new Map<string, boolean>();
+  /** Paths at which a directory has appeared or vanished. The next scan lists all that is there. */
+  readonly subtrees = new Set<string>();
   /** Files that were opened or changed, and have not been found under one of the names in `files` yet. */
   readonly unaccounted = new Set<Handle>();
   /** The events do not cover everything, but a full scan makes up for it. */
@@ -43,21 +53,28 @@ export class PartWatch {
   /** Events were lost, so it is not known which files are open. */
   isLost = false;
 
-  constructor(path: string) {
+  constructor(path: string, ownsFileSystem: boolean) {
     this.#path = path;
+    this.#ownsFileSystem = ownsFileSystem;
   }
 
-  /** Reads all events that were queued before the call. */
-  drain(): void {
-    for (let count = 0; !this.isLost; ) {
+  /** Reads all events that were queued before the call, and returns their number. */
+  drain(): number {
+    let count = 0;
+    while (!this.isLost) {
       const events = readEvents(this.#queue);
-      if (events.length === 0) return;
+      if (events.length === 0) break;
       for (const event of events) this.#note(event);
       count += events.length;
-      const size = Math.max(this.files.size + this.directories.size, this.unaccounted.size);
       // The second limit ends the loop if events come as fast as they are read.
-      this.isLost ||= size > MAX_WATCHED || count > 10 * MAX_WATCHED;
+      this.isLost ||= this.#isFull(0) || count > 10 * MAX_WATCHED;
     }
+    return count;
+  }
+
+  #isFull(moreEntries: number): boolean {
+    const entries = this.files.size + this.directories.size + this.subtrees.size + moreEntries;
+    return Math.max(entries, this.unaccounted.size) > MAX_WATCHED || this.#marked.size > 2 * MAX_UNMARKED_DIRECTORIES;
   }
 
   #note({ mask, pid, directory, name, file }: FileEvent): void {
@@ -65,19 +82,36 @@ export class PartWatch {
     // A directory cannot be opened for writing, and this process maps no files.
     if (mask === (FAN.open | FAN.onDirectory) || (mask === FAN.open && pid === process.pid)) return;
     const parent = directory === undefined ? undefined : this.#marked.get(directory);
-    if (parent === undefined || (mask & FAN.onDirectory && name !== '.')) {
-      this.needsFullScan = true;
-      return;
-    }
+    const isSubtree = (mask & FAN.onDirectory) !== 0 && name !== '.';
+    if (!this.#ownsFileSystem && (parent === undefined || isSubtree)) this.needsFullScan = true;
+    // Any other directory is outside the part, or below one of `subtrees`. A file that gets a second name there shows here.
+    if (file !== undefined && (parent !== undefined || directory === undefined)) this.unaccounted.add(file);
+    if (parent === undefined) return;
     if (name === '.' || mask & FAN.names) this.directories.set(parent, true);
-    if (name === '.') return;
-    this.#use(childPath(parent, name));
-    if (file !== undefined) this.unaccounted.add(file);
+    if (isSubtree) {
+      this.subtrees.add(childPath(parent, name));
+      // A name may lead to another file than the one that was tested.
+      this.#closed.clear();
+    } else if (name !== '.') this.use(childPath(parent, name));
   }
 
-  #use(path: string): void {
+  use(path: string): void {
     this.files.set(path, true);
     this.#closed.delete(path);
+  }
+
+  /** For a watched name that is a directory now, or has lost its directory. Another event comes before a file has that name again. */
+  release(path: string): void {
+    this.#closed.add(path);
+  }
+
+  /** Makes the events of a directory count from now on, and returns its names. Undefined if it has too many to watch. */
+  enter(fd: number, path: string): string[] | undefined {
+    const names = namesIn(fd);
+    if (this.#isFull(names.length)) return undefined;
+    this.#marked.set(handleOf(fd), path);
+    this.directories.set(path, true);
+    return names;
   }
 
   /** Call first in every capture. */
@@ -86,6 +120,7 @@ export class PartWatch {
     this.drain();
     closing(new Directories(this.#path), (at) => {
       if (this.#marked.get(handleOf(at.fd(''))) !== '' || !isWatchable(at.fd(''))) this.isLost = true;
+      if (this.#ownsFileSystem && !hasFileSystemMark(this.#queue)) this.isLost = true;
       if (this.isLost) return;
       for (const path of this.directories.keys()) this.directories.set(path, false);
       for (const [path, isUsed] of this.files) {
@@ -102,23 +137,25 @@ export class PartWatch {
     try {
       return mayHaveWriter(at.fd(directory), name);
     } catch {
-      return true; // Its directory is gone, which `afterFullScan` handles.
+      return true; // Its directory is gone, which the scan handles.
     }
   }
 
   beforeFullScan(): void {
     this.drain();
     this.needsFullScan = false;
+    this.subtrees.clear();
     this.unaccounted.clear();
   }
 
   /** Marks the new directories and finds their open files. Call it before the index is written, which marks entries as unchanged. */
-  afterFullScan(root: TreeNode, guard: () => void): void {
+  cover(root: TreeNode, guard: () => void): void {
     const before = this.#marked;
     const now = new Map<Handle, string>();
     closing(new Directories(this.#path), (at) => {
       // Fails without the privilege.
       statOfHandle(at.fd(''), handleOf(at.fd('')));
+      if (this.#ownsFileSystem) markFileSystem(this.#queue, at.fd(''));
       for (const { node, path } of entriesBelow(root)) {
         if (node.kind !== 'directory') continue;
         guard();
@@ -126,15 +163,17 @@ export class PartWatch {
         const handle = fd === undefined ? undefined : handleOf(fd);
         const isNew = handle === undefined || before.get(handle) !== path;
         // Whatever happened there before the mark has no event.
-        this.needsFullScan ||= isNew;
+        if (isNew && this.#ownsFileSystem && path !== '' && this.subtrees.size < MAX_NEW_DIRECTORIES)
+          this.subtrees.add(path);
+        else this.needsFullScan ||= isNew;
         if (fd === undefined || handle === undefined) continue;
         for (const marked of [before, now]) marked.set(handle, path);
-        if (isNew) markDirectory(this.#queue, fd);
+        if (isNew && !this.#ownsFileSystem) markDirectory(this.#queue, fd);
         for (const child of node.children) {
           if (child.kind === 'directory') continue;
           if (isNew) guard();
           if (child.leaf === undefined || (isNew && mayHaveWriter(fd, child.name)))
-            this.#use(childPath(path, child.name));
+            this.use(childPath(path, child.name));
         }
       }
     });
@@ -150,26 +189,31 @@ export class PartWatch {
   }
 
   close(): void {
+    this.isLost = true;
     close(this.#queue);
   }
 }
 
 /** Whether a scanned part changes little enough, and only in ways that cause events in its directories. */
-export function canWatch(root: TreeNode, directory: number): boolean {
+export function canWatch(root: TreeNode, directory: number, ownsFileSystem: boolean): boolean {
+  const maxDirectories = ownsFileSystem ? MAX_UNMARKED_DIRECTORIES : MAX_DIRECTORIES;
   let [changed, directories] = [0, 0];
   const waiting = [root];
   for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
-    const { kind, links, mode } = node.stat;
-    // Another name may be outside the part.
-    if (kind !== 'directory' && links > 1) return false;
-    // The work directory of an overlay. Before Linux 6.5, writes through an overlay cause no events in its upper directory.
-    if (kind === 'directory' && node.name === 'work' && mode === 0) return false;
+    if (escapesEvents(node.name, node.stat)) return false;
     if (node.leaf === undefined && ++changed > MAX_WATCHED) return false;
-    if (kind === 'directory' && ++directories > MAX_DIRECTORIES) return false;
+    if (node.kind === 'directory' && ++directories > maxDirectories) return false;
     for (const child of node.children) waiting.push(child);
   }
   return isWatchable(directory);
 }
+
+/**
+ * True for a file with another name, which may be outside the part, and for the work directory of an overlay. Before Linux 6.5,
+ * writes through an overlay cause no events in its upper directory.
+ */
+export const escapesEvents = (name: string, { kind, links, mode }: FileStat): boolean =>
+  kind === 'directory' ? name === 'work' && mode === 0 : links > 1;
 
 /** True for a directory on a local file system with nothing mounted inside it. */
 function isWatchable(directory: number): boolean {

@@ -10,7 +10,7 @@ import { type Entry, firstPathOf, piecesOf, readRoot, targetOf } from './index-r
 import type { LeafRows } from './index-writer.ts';
 import type { RestoreJob } from './restore.ts';
 import { mountIdentity } from './mount-identity.ts';
-import { type ScanCache, emptyScanCache, readCacheFile, writeCacheFile } from './scan-cache.ts';
+import { type Mounts, type ScanCache, emptyScanCache, readCacheFile, writeCacheFile } from './scan-cache.ts';
 import { invalidateWastefulPacks } from './packs.ts';
 import type { Part } from './snapshot-format.ts';
 import { byteString, type FileStat, openDirectory, statAt, textOf, type Xattr, NONE } from './system-calls.ts';
@@ -29,6 +29,8 @@ interface RestoreCache {
   readonly root: ChunkId;
   /** The time of the restore's last change, in ms since 1970. */
   readonly touchedAt: number;
+  /** A task has used the files since `touchedAt`, so directories may have changed places. */
+  readonly wasUsed?: boolean;
   readonly parts: readonly {
     readonly name: string;
     readonly mount: string | undefined;
@@ -40,13 +42,28 @@ interface RestoreCache {
 type KnownJob = Pick<CaptureRequest, 'previous' | 'parts'> & { readonly cachePath: string };
 
 /** Call after a restore, before anything writes to the restored files. */
-export function recordRestored(path: string, job: Pick<RestoreJob, 'root' | 'parts'>, touchedAt: number): void {
+export function recordRestored(
+  path: string,
+  job: Pick<RestoreJob, 'root' | 'parts'>,
+  touchedAt: number,
+  wasUsed = false,
+): void {
   const parts = job.parts.flatMap(({ name, path }) => {
     const stat = directoryAt(path);
     return stat === undefined ? [] : [{ name, mount: mountIdentity(path), device: stat.device, inode: stat.inode }];
   });
-  const cache: RestoreCache = { version: VERSION, root: job.root, touchedAt, parts };
+  const cache: RestoreCache = { version: VERSION, root: job.root, touchedAt, wasUsed, parts };
   writeCacheFile(path, cache);
+}
+
+/** See `DataTrees.markUnchanged`. A scan cache that is still valid stays, because tracking needs it. */
+export function recordUnchanged(
+  job: Pick<RestoreJob, 'root' | 'parts'> & { readonly cachePath: string; readonly sinceMs?: number | undefined },
+): void {
+  const { root, mounts } = (readCacheFile(job.cachePath) ?? {}) as { root?: ChunkId; mounts?: Mounts };
+  if (root === job.root && mounts && job.parts.every(({ name, path }) => mounts.get(name) === mountIdentity(path)))
+    return;
+  recordRestored(job.cachePath, job, job.sinceMs ?? Date.now(), job.sinceMs !== undefined);
 }
 
 /** Builds a scan cache if the `previous` snapshot was restored into these parts. Undefined if it was not, or its index is gone. */
@@ -81,17 +98,16 @@ function scanCacheOf(
     // A container's layer is restored in one directory and used in another.
     if (path === undefined || stat?.inode !== place?.inode || stat?.device !== place?.device) return [];
     if (mountIdentity(path) !== place?.mount) return [];
-    const root = treeOf({ part, path, touchedAt: cache.touchedAt, chunks, hasChunk, leaves, guard });
+    const root = treeOf({ ...cache, part, path, chunks, hasChunk, leaves, guard });
     return [{ name: part.name, root }];
   });
   invalidateWastefulPacks(found);
   return { ...emptyScanCache(), root: cache.root, parts: found, leaves };
 }
 
-interface Source {
+interface Source extends Pick<RestoreCache, 'touchedAt' | 'wasUsed'> {
   readonly part: Part;
   readonly path: string;
-  readonly touchedAt: number;
   readonly chunks: ChunkFiles;
   readonly hasChunk: (id: ChunkId) => boolean;
   /** Output: receives the leaves that can be reused. */
@@ -100,10 +116,10 @@ interface Source {
 }
 
 /** Builds the tree from the disk and the index. Changed entries are marked unknown, and keep their old content for comparison. */
-function treeOf({ part, path, touchedAt, chunks, hasChunk, leaves, guard }: Source): TreeNode {
+function treeOf({ part, path, touchedAt, wasUsed, chunks, hasChunk, leaves, guard }: Source): TreeNode {
   const top = new TreeNode('', undefined, UNSCANNED);
   /** The ancestors of the current entry. */
-  const above = [{ path: '', node: top }];
+  const above = [{ path: '', node: top, mayBeOther: false }];
   /** The first node of each hard-linked file, by inode. */
   const firsts = new Map<number, TreeNode>();
   closing(new OpenPath(top, path), (open) => {
@@ -119,12 +135,14 @@ function treeOf({ part, path, touchedAt, chunks, hasChunk, leaves, guard }: Sour
       if (parent === undefined || stat?.kind !== (entry.kind === 'same' ? 'file' : entry.kind)) continue;
       const node = entry.path === '' ? top : new TreeNode(entry.name, parent.node, stat);
       if (node !== top) parent.node.children.push(node);
-      if (entry.kind === 'directory' && node !== top) above.push({ path: entry.path, node });
+      const isOld = !parent.mayBeOther && isUntouched(stat, entry, touchedAt);
+      // A rename changes the times of a directory and of its new parent, but not of what is in it.
+      if (entry.kind === 'directory' && node !== top)
+        above.push({ path: entry.path, node, mayBeOther: wasUsed === true && !isOld && !parent.node.known });
       const content = stat.kind === 'file' ? contentOf(rows, hasChunk) : undefined;
       const first = entry.kind === 'same' ? firsts.get(stat.inode) : undefined;
       if (stat.links > 1 && entry.kind === 'file') firsts.set(stat.inode, node);
-      const isAsRestored =
-        isUntouched(stat, entry, touchedAt) && (stat.kind !== 'file' || (first ?? { content }).content !== undefined);
+      const isAsRestored = isOld && (stat.kind !== 'file' || (first ?? { content }).content !== undefined);
       node.stat = isAsRestored ? stat : { ...stat, ctime: 0 };
       node.known = isAsRestored;
       node.content = entry.kind === 'same' ? first?.content : content;

@@ -3,6 +3,8 @@ import { closeSync, fdatasyncSync, mkdirSync, openSync, renameSync, rmSync, writ
 import { dirname } from 'node:path';
 import { deserialize, serialize } from 'node:v8';
 import type { ChunkId } from '../../model/backups.ts';
+import { partitionPoint } from '../../model/binary-search.ts';
+import { isBelow } from '../../model/data-paths.ts';
 import { compareNames } from './comparing.ts';
 import type { IndexWriter, LeafRows, PartTree, Segment } from './index-writer.ts';
 import { invalidateWastefulPacks } from './packs.ts';
@@ -173,6 +175,16 @@ export class PartialTree implements PartTree {
     return node;
   }
 
+  /** Like `find`, and loads all that is below the path. Call it before a directory is listed or removed. */
+  findWithDescendants(path: string): TreeNode | undefined {
+    const from = this.#segments.indexOf(this.#segmentOf(path)) + 1;
+    for (const segment of this.#segments.slice(from)) {
+      if (!isBelow(segment.first, path)) break;
+      if (!this.#loaded.has(segment)) this.#load(segment);
+    }
+    return this.find(path);
+  }
+
   loadAll(): void {
     for (const segment of this.#segments) this.#load(segment);
   }
@@ -190,13 +202,9 @@ export class PartialTree implements PartTree {
   }
 
   #segmentOf(path: string): StoredSegment {
-    let [low, high] = [0, this.#segments.length - 1];
-    while (low < high) {
-      const middle = (low + high + 1) >> 1;
-      if (compareNames((this.#segments[middle] as StoredSegment).first, path) <= 0) low = middle;
-      else high = middle - 1;
-    }
-    return this.#segments[low] as StoredSegment;
+    return this.#segments[
+      partitionPoint(this.#segments, ({ first }) => compareNames(first, path) <= 0) - 1
+    ] as StoredSegment;
   }
 
   #load(segment: StoredSegment): TreeNode[] {

@@ -1,6 +1,6 @@
 import { constants, readdirSync, writeSync } from 'node:fs';
 import { createRequire } from 'node:module';
-import { endianness } from 'node:os';
+import { constants as os, endianness } from 'node:os';
 import { getSystemErrorName } from 'node:util';
 import { printable } from '../../model/file-names.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -168,7 +168,9 @@ export class SystemError extends Error {
   }
 }
 
-export const failure = (name: string): SystemError => new SystemError(getSystemErrorName(-errno()), name);
+/** Node has no name for ESTALE. */
+export const failure = (name: string): SystemError =>
+  new SystemError(errno() === os.errno.ESTALE ? 'ESTALE' : getSystemErrorName(-errno()), name);
 export const check = (value: number, name: string): number => {
   if (value < 0) throw failure(name);
   return value;

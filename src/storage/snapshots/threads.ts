@@ -26,6 +26,7 @@ export class Threads {
   readonly #idle = new Map<Thread, NodeJS.Timeout>();
   readonly #waiting = new Set<Waiter>();
   #closed = false;
+  #keptUntil = 0;
 
   constructor(chunks: ChunkFilesOptions, maxThreads: number) {
     this.#chunks = chunks;
@@ -39,6 +40,11 @@ export class Threads {
     } finally {
       this.#giveBack(thread);
     }
+  }
+
+  /** Idle threads stay for this long from now, because they hold state. */
+  keepFor(ms: number): void {
+    this.#keptUntil = performance.now() + ms;
   }
 
   async #take(signal: AbortSignal): Promise<Thread> {
@@ -81,7 +87,7 @@ export class Threads {
         this.#all.delete(thread);
         void thread.close();
       };
-      this.#idle.set(thread, setTimeout(end, IDLE_MS).unref());
+      this.#idle.set(thread, setTimeout(end, Math.max(IDLE_MS, this.#keptUntil - performance.now())).unref());
     }
   }
 

@@ -27,7 +27,7 @@ import { type ChunkOutlet, postedChunks } from './posted-chunks.ts';
 import { withHighPriority } from './priority.ts';
 import { fill, finish, type RestoredTree, type RestoreJob, prepare, restoreCost } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
-import { recordRestored } from './restore-cache.ts';
+import { recordRestored, recordUnchanged } from './restore-cache.ts';
 import { chunksOf, indexChunksOf, list, partsOf, read, walk } from './reading.ts';
 import { type ChunkInlet, RemoteContent } from './remote-content.ts';
 import { select } from './selection.ts';
@@ -68,7 +68,7 @@ export class TreeWorkerMethods {
   }
 
   capture({ job, flag, outlet }: CaptureCall): Generator<Stage, void, undefined> {
-    const tracker = this.#trackers.for(job.cachePath, job.tracking !== undefined);
+    const tracker = this.#trackers.for(job.cachePath, job.tracking);
     const guard = guardOf(flag);
     const chunks = outlet ? postedChunks(outlet, this.#dataKeys, guard, this.#chunks) : this.#chunks;
     return captureTrees(job, chunks, this.#chunker(), guard, undefined, tracker);
@@ -127,8 +127,8 @@ export class TreeWorkerMethods {
     return {};
   }
 
-  markUnchanged({ cachePath, ...job }: Pick<RestoreJob, 'root' | 'parts'> & { readonly cachePath: string }): void {
-    recordRestored(cachePath, job, Date.now());
+  markUnchanged(job: Parameters<typeof recordUnchanged>[0]): void {
+    recordUnchanged(job);
   }
 
   measureUpdate({

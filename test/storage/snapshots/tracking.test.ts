@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { hash } from 'node:crypto';
 import {
   closeSync,
@@ -18,12 +18,13 @@ import { createInterface } from 'node:readline';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
-import type { TreeEntry } from '../../../src/ports/data-trees.ts';
+import type { CaptureRequest, TreeEntry } from '../../../src/ports/data-trees.ts';
 import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
 import { Chunker } from '../../../src/storage/chunks/chunker.ts';
 import { captureTrees } from '../../../src/storage/snapshots/capture.ts';
 import { ChangeTrackers, FULL_SCAN_EVERY_MS } from '../../../src/storage/snapshots/change-tracker.ts';
 import { entriesOf, readRoot } from '../../../src/storage/snapshots/index-reader.ts';
+import * as mounts from '../../../src/storage/snapshots/mount-identity.ts';
 import type { Part } from '../../../src/storage/snapshots/snapshot-format.ts';
 import { walk } from '../../../src/storage/snapshots/reading.ts';
 import { libc } from '../../../src/storage/snapshots/system-calls.ts';
@@ -48,9 +49,15 @@ function onDisk(dir: string): string[] {
 }
 
 /** A volume, a process that writes to it, and captures that are compared with it. */
-async function trackedVolume(files: number, seed = 0) {
+async function trackedVolume(files: number, seed = 0, ownsFileSystem = false) {
   const dir = mkdtempSync(join(tmpdir(), 'tracking-'));
-  const path = join(dir, 'volume');
+  const [image, mount] = [join(dir, 'disk'), join(dir, 'mount')];
+  const path = join(ownsFileSystem ? mount : dir, 'volume');
+  mkdirSync(mount);
+  if (ownsFileSystem) {
+    execFileSync('mke2fs', ['-qF', '-t', 'ext4', '-N', '30000', image, '64M']);
+    execFileSync('mount', ['-o', 'loop', image, mount]);
+  }
   mkdirSync(path);
   const chunks = openChunkFiles({ ...chunksIn(dir), isCache: true });
   const chunker = new Chunker(new Uint8Array(32));
@@ -61,6 +68,7 @@ async function trackedVolume(files: number, seed = 0) {
     writer.kill();
     trackers.close();
     chunks.close();
+    if (ownsFileSystem) execFileSync('umount', ['--lazy', mount]);
     rmSync(dir, { recursive: true });
   });
   let previous: ChunkId | null = null;
@@ -81,9 +89,9 @@ async function trackedVolume(files: number, seed = 0) {
   }
 
   /** `meanwhile` runs just before and just after the first pause. */
-  async function capture({ meanwhile = '', tracking = 'use' as 'use' | 'keep' } = {}) {
+  async function capture({ meanwhile = '', tracking = 'use' as CaptureRequest['tracking'], canPause = true } = {}) {
     const job = {
-      ...{ parts: [{ name: 'work', path }], previous, tracking, canPause: true },
+      ...{ parts: [{ name: 'work', path }], previous, tracking, canPause, ownsFileSystem },
       ...{ cachePath: join(dir, 'known'), stagingDir: dir, layerBytes: LIMITS.layerBytes },
     };
     // At time 0, no file is old enough to be known without a pause.
@@ -91,7 +99,7 @@ async function trackedVolume(files: number, seed = 0) {
     let expected: string[] | undefined;
     let steps = meanwhile === '' ? 0 : 2;
     try {
-      for (const stage of captureTrees(job, chunks, chunker, () => {}, undefined, trackers.for('set', true))) {
+      for (const stage of captureTrees(job, chunks, chunker, () => {}, undefined, trackers.for('set', tracking))) {
         if (stage.ask === 'nothing') {
           previous = stage.captured.root;
           // Without a pause, or after one that was repeated, the snapshot is of the present.
@@ -165,6 +173,33 @@ describe.skipIf(lacks('root', 'fanotify', 'program:python3'))('tracked captures'
     expect(await capture({ tracking: 'keep' })).toMatchObject({ root, newChunks: 0 });
   });
 
+  it('make the periodic full scan rarer if it is slow, and never at a stop', async () => {
+    const { capture, isTracked, settle } = await trackedVolume(5);
+    await settle();
+    const now = performance.now.bind(performance);
+    let laterMs = 0;
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + laterMs);
+    const statx = libc.statx;
+    const slow = vi.spyOn(libc, 'statx').mockImplementation((...args) => {
+      if (slow.mock.calls.length === 5) laterMs += 60_000;
+      return statx(...args);
+    });
+    onTestFinished(() => void [clock.mockRestore(), slow.mockRestore()]);
+    await capture({ tracking: 'keep' });
+    laterMs += 45 * 60_000;
+    expect(await isTracked()).toBe(true);
+    laterMs += 10 * 60_000;
+    expect((await capture({ tracking: 'continue' })).isTracked).toBe(true);
+    expect(await isTracked()).toBe(false);
+  });
+
+  it('have a store under a removed hard link in the backup of a stopped task', async () => {
+    const { run, capture, settle } = await trackedVolume(5);
+    await settle();
+    await run('through_link(store_once)');
+    expect((await capture({ tracking: 'continue', canPause: false })).isTracked).toBeUndefined();
+  });
+
   it('are not used where the kernel refuses marks, as in a btrfs subvolume before Linux 6.8', async () => {
     const mark = vi.spyOn(libc, 'fanotify_mark').mockReturnValue(-1);
     onTestFinished(() => mark.mockRestore());
@@ -204,3 +239,72 @@ describe.skipIf(lacks('root', 'fanotify', 'program:python3'))('tracked captures'
     expect([await isTracked(), await isTracked()], 'while the link exists').toEqual([false, false]);
   });
 });
+
+describe.skipIf(lacks('root', 'fanotify', 'program:python3', 'program:mke2fs'))(
+  'tracked captures of a whole file system',
+  () => {
+    it.each(Array.from({ length: SEEDS }, (_, i) => i + 1))(
+      'equal the directory after random changes of files and directories: seed %i',
+      async (seed) => {
+        const { run, capture } = await trackedVolume(250, seed, true);
+        await run('map_file(any_file())');
+        let tracked = 0;
+        for (let round = 0; round < 20; round++) {
+          await run('change_tree(random.choice([1, 3, 8]))');
+          const meanwhile = round % 3 === 2 ? 'change_tree(2)' : '';
+          const { isTracked } = await capture({ meanwhile, tracking: round % 7 === 6 ? 'keep' : 'use' });
+          tracked += Number(isTracked === true);
+        }
+        expect(tracked).toBeGreaterThan(5);
+      },
+    );
+
+    it('examine only what changed when directories come and go, and watch the files that are open there', async () => {
+      const { run, capture, isTracked, settle } = await trackedVolume(400, 0, true);
+      await settle();
+      const statx = vi.spyOn(libc, 'statx');
+      onTestFinished(() => statx.mockRestore());
+      for (const change of [
+        'os.makedirs("new/deep"); write("new/deep/f"); map_file("new/deep/f")',
+        'os.rename("new", "c/renamed")',
+        'os.mkdir("../outside"); write("../outside/f"); map_file("../outside/f"); os.rename("../outside", "inside")',
+        'os.makedirs("gone/soon"); write("gone/soon/f")',
+        'shutil.rmtree("gone"); write("gone")',
+      ]) {
+        await run(change);
+        statx.mockClear();
+        expect([await isTracked(), statx.mock.calls.length < 200], change).toEqual([true, true]);
+      }
+      const { root } = await capture();
+      expect(await capture({ tracking: 'keep' })).toMatchObject({ root, newChunks: 0 });
+      // A directory that is new to a full scan does not cause another.
+      await run('os.mkdir("late"); write("late/f"); map_file("late/f")');
+      await capture({ tracking: 'keep' });
+      for (let round = 0; round < 4; round++) expect(await isTracked()).toBe(true);
+      await run('for mapping in mappings: store(mapping)');
+      expect(await isTracked()).toBe(true);
+    });
+
+    it('end when the file system is unmounted, although an older kernel gives the next mount the same identity', async () => {
+      const identity = vi.spyOn(mounts, 'mountIdentity').mockReturnValue('the same');
+      onTestFinished(() => identity.mockRestore());
+      const { dir, run, isTracked, settle } = await trackedVolume(5, 0, true);
+      await settle();
+      await run('os.chdir("/")');
+      execFileSync('umount', [join(dir, 'mount')]);
+      execFileSync('mount', ['-o', 'loop', join(dir, 'disk'), join(dir, 'mount')]);
+      await run(`os.chdir("${dir}/mount/volume"); write("unseen")`);
+      expect(await isTracked()).toBe(false);
+    });
+
+    it.each(['new', '../outside'])('have a store under a removed hard link in the directory %s', async (directory) => {
+      const { run, isTracked, settle } = await trackedVolume(5, 0, true);
+      await run('write("old")');
+      await settle();
+      await settle();
+      const link = `"${directory}/link"`;
+      await run(`os.mkdir("${directory}"); os.link("old", ${link}); store_once(${link}); os.unlink(${link})`);
+      expect(await isTracked()).toBe(false);
+    });
+  },
+);

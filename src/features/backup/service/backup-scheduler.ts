@@ -20,11 +20,11 @@ import { isEvacuated } from './evacuation.ts';
 import { handOver, handOverVolume } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
-import { shortcutsFor } from './large-data.ts';
+import { isLarge, restAfterScanMs, shortcutsFor } from './large-data.ts';
 import { aimOf, hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
-import { type BackupContext, epochIdFor } from './context.ts';
+import { type BackupContext, epochIdFor, newestOf } from './context.ts';
 import { dataOf, isInVolume } from './volume-context.ts';
 import { untilStalled } from './set-locks.ts';
 import type { Writer } from './snapshots.ts';
@@ -120,7 +120,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   const { peer, local, clock, log } = ctx;
   const entries = new Map<DataSetId, Entry>();
   /** Replicas that were told to stop. They get no more periodic backups, but the final backup needs their details. */
-  const stopping = new Map<ReplicaId, RunningReplica>();
+  const stopping = new Map<ReplicaId, RunningReplica & Pick<Entry, 'capture'>>();
   const savedAtStop = new Set<DataSetId>();
   const finalBackups = new Map<DataSetId, AbortSignal>();
   /** Replicas whose memory is to be saved, and the deadline by which they must be stopped for that. */
@@ -251,14 +251,15 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         const onMemoryMissing = (why: string): void => {
           error = `its memory is not in the backup: ${why}`;
         };
-        const shortcuts = shortcutsFor(
-          of,
-          entry.capture?.backup,
-          occasion === 'due' && !rescan && entry.status.error === '',
-        );
+        // Nothing can write to a replicated volume without an event, so a backup on request need not scan it either.
+        const isReplicated = isInVolume(ctx, of.set);
+        const last = entry.capture?.backup ?? (isReplicated ? newestOf(ctx, of.set) : undefined);
+        const isRoutine = (occasion === 'due' || isReplicated) && !rescan && entry.status.error === '';
+        let scanMs = 0;
         const writer = {
           ...of,
-          ...shortcuts,
+          ...shortcutsFor(of, last, isRoutine),
+          onScanned: (ms: number) => void (scanMs = ms),
           rescan,
           isUnrecorded: occasion === 'ahead',
           generation: of.replica.generation,
@@ -276,6 +277,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         if (rescan) entry.needsRescan = false;
         reporter?.backedUp(of.replica, backup, begunAt, false);
         restMs = ctx.gate?.restAfterBackupMs(clock.mono() - begunAt) ?? 0;
+        if (occasion === 'due') restMs = Math.max(restMs, restAfterScanMs(scanMs, of.policy.everyMs));
         return backup;
       })
       .catch((error: unknown) => {
@@ -319,7 +321,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     if (![...entries.values()].some(({ of }) => of.replicaId === replicaId)) replicasChanged();
     for (const [set, entry] of entries) {
       if (entry.of.replicaId !== replicaId) continue;
-      stopping.set(replicaId, entry.of);
+      stopping.set(replicaId, { ...entry.of, ...(entry.capture && { capture: entry.capture }) });
       remove(set);
       inProgress.get(set)?.cancel.abort();
       await inProgress.get(set)?.done.catch(() => {});
@@ -347,7 +349,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         : closing.signal;
       await untilStalled(ctx.locks, stallMs).urgent(set, until, async (s) => {
         finalBackups.set(set, s);
-        if (owed !== undefined && isInVolume(ctx, set)) return await handOverVolume(ctx, owed, s);
+        const last = isLarge(of?.capture?.backup) ? of?.capture : undefined;
+        if (owed !== undefined && isInVolume(ctx, set)) return await handOverVolume(ctx, owed, last, s);
         // Its data may never have been restored. An empty or partial backup would take the place of the newest.
         const found = await dataOf(ctx, set).local.stamp(set);
         const hasData = of?.hasStarted === true || (found !== undefined && found.partial !== true);

@@ -24,6 +24,8 @@ export interface Writer extends Pausable {
   readonly rescan?: boolean;
   readonly tracking?: CaptureRequest['tracking'];
   readonly send?: CaptureRequest['send'];
+  /** Receives `Capture.scanMs`. */
+  readonly onScanned?: (scanMs: number) => void;
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
   /** If set, the replica's memory is captured too. Called with the reason if that fails. */
@@ -57,6 +59,7 @@ export async function takeSnapshot(
       taken = await (onMemoryMissing === undefined
         ? deps.trees.capture(request, signal)
         : captureWithMemory(deps.trees, request, { replicaId, runtime, onMemoryMissing }, signal));
+      if (taken.scanMs !== undefined) writer.onScanned?.(taken.scanMs);
     } finally {
       await runHook(writer, 'after', policy.after, AbortSignal.timeout(HOOK_TIMEOUT_MS));
     }

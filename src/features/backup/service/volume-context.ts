@@ -48,7 +48,9 @@ export const scanCacheOf = ({ dataRoot }: BackupContext, set: string): string =>
 
 function withOwnScanCache(trees: DataTrees): DataTrees {
   const own: Pick<DataTrees, 'capture' | 'restore' | 'update' | 'markUnchanged'> = {
-    capture: (request, signal) => trees.capture({ ...request, set: `${request.set} replicated` }, signal),
+    // A stopped replica's backup counts as downtime, so it relies on the tracking that its periodic backups have started.
+    capture: ({ set, tracking = 'continue', ...request }, signal) =>
+      trees.capture({ ...request, set: `${set} replicated`, tracking, ownsFileSystem: true }, signal),
     restore: (root, parts, signal, options) =>
       trees.restore(root, parts, signal, options?.set ? { ...options, set: `${options.set} replicated` } : options),
     update: ({ set, ...request }, signal) =>

@@ -96,6 +96,9 @@ async function stampVolume(
   };
   // File times prove nothing across mounts, but a settled stamp does. Without this, the next backup would read every file.
   if (before?.settled && root !== null) await ctx.trees.markUnchanged(set, root, stamp.parts, signal);
+  // So do the times of a volume that was left in order, because no crash can have lost one.
+  else if (before?.left?.root === root && sameGeneration(before.left.generation, before.generation))
+    await ctx.trees.markUnchanged(set, root, stamp.parts, signal, before.left.sinceMs);
   await ctx.local.write(stamp);
   return [stamp, isSame];
 }
