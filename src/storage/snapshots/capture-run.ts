@@ -22,6 +22,7 @@ import {
   checkLayerSize,
   isKeptXattr,
   isSettled,
+  MANY_CHANGES,
   type Scan,
   scanTree,
   newScan,
@@ -120,7 +121,7 @@ export class CaptureRun {
   /** When the reading ends for a checkpoint. It is set once the first file is about to be read. */
   #stepEndsAt: number | undefined;
   /** The files that a checkpoint leaves to the next step. */
-  readonly #unread = new Set<TreeNode>();
+  readonly #unread: TreeNode[] = [];
   #isFirst: boolean;
   /** Something was scanned again, so the cache is worth saving even if the snapshot is the same. */
   #isCacheStale: boolean;
@@ -160,14 +161,14 @@ export class CaptureRun {
       this.#readMs = 0;
       const { changed, unsure, seen, files } = this.#scan(read, false);
       this.#files = files;
-      if (this.#unread.size > 0) return true;
+      if (this.#unread.length > 0) return true;
       // What changes from now on must be caught up with, so further checkpoints might never end.
       this.#stepEndsAt = Number.POSITIVE_INFINITY;
       // Without a writer, an entry with a very recent time cannot have been written again within the same tick.
       if (changed === 0 && (unsure === 0 || !this.#job.canPause)) return true;
-      // In a first snapshot everything is new, which says nothing about what is being written now.
+      // In a first snapshot everything is new, which says nothing about what is being written now. Nor does a new mount or an import.
       if (this.#isFirst) this.#contents.fresh.clear();
-      else for (const node of seen) this.#suspects.add(node);
+      else if (seen.size <= MANY_CHANGES) for (const node of seen) this.#suspects.add(node);
       this.#isFirst = false;
       // A second scan may avoid the pause, but takes too long with many files.
       const isShort = this.#readMs < SHORT_ROUND_MS && (round > 0 || files > FEW_FILES);
@@ -245,7 +246,7 @@ export class CaptureRun {
     for (const node of todo) {
       this.#guard();
       if (this.#isStepOver()) {
-        this.#unread.add(node);
+        this.#unread.push(node);
         continue;
       }
       // A hard-linked file is read once.
@@ -311,7 +312,7 @@ export class CaptureRun {
     const contents = this.#contents;
     this.#paused.store();
     contents.settle();
-    const unread = this.#unread.size > 0 ? omitUnread(this.#parts, this.#unread) : undefined;
+    const unread = this.#unread.length > 0 ? omitUnread(this.#parts, this.#unread) : undefined;
     // Events say nothing about the files that a checkpoint has not read, so the next capture must scan everything.
     const tracker = unread ? undefined : this.#ctx.tracker;
     if (tracked === undefined) tracker?.afterFullScan(job, this.#parts, this.#guard);

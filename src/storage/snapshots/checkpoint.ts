@@ -10,7 +10,7 @@ export const lengthOf = (node: TreeNode): number =>
  */
 export function omitUnread(
   parts: readonly PartTree[],
-  unread: ReadonlySet<TreeNode>,
+  unread: readonly TreeNode[],
 ): { readonly bytes: number; readonly omittedBytes: number } {
   let bytes = 0;
   for (const { stat } of unread) bytes += stat.size;

@@ -28,6 +28,9 @@ export const MAX_FILES = 5_000_000;
  */
 export const RACY_MS = 40;
 
+/** A pause cannot check more entries than this in time. */
+export const MANY_CHANGES = 50_000;
+
 /** The unit of `stat.blocks`, whatever the file system's block size. */
 const BLOCK_BYTES = 512;
 
@@ -92,7 +95,7 @@ export interface Scan {
   files: number;
   /** If set, only these and entries that are not `known` are checked. The rest is assumed unchanged. */
   readonly only: ReadonlySet<TreeNode> | undefined;
-  /** Entries that differed from the record, or were checked under `only`. */
+  /** Entries that differed from the record, or were checked under `only`. Without `only`, it stops growing above MANY_CHANGES. */
   readonly seen: Set<TreeNode>;
   /** If set, entries with other paths are treated as absent. */
   readonly paths?: ReadonlySet<string> | undefined;
@@ -205,7 +208,7 @@ export function recordChange(node: TreeNode, stat: FileStat, fd: number, name: s
   const now = Date.now();
   if (sameStat(stat, node.stat) && (stat.kind !== 'file' || node.content !== undefined)) into.unsure++;
   else into.changed++;
-  into.seen.add(node);
+  if (into.only !== undefined || into.seen.size <= MANY_CHANGES) into.seen.add(node);
   node.stat = stat;
   node.leaf = undefined;
   if (stat.kind === 'file') {

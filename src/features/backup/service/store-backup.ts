@@ -5,7 +5,7 @@ import type { ChunkId, DataSetId } from '../../../model/backups.ts';
 import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import type { Capture, DataTrees } from '../../../ports/data-trees.ts';
+import type { Capture, CaptureRequest, DataTrees } from '../../../ports/data-trees.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import { logRefusal, notStored } from '../../../storage/blobs/replicate.ts';
 import type { Placement } from '../../../storage/blobs/types.ts';
@@ -55,9 +55,16 @@ function inSteps(
 ): Pick<DataTrees, 'capture'> {
   const onProgress = (doneBytes: number, totalBytes: number) => ctx.progress?.set(set, { doneBytes, totalBytes });
   const steps = { key: set, receivers, onProgress, stepMs: ctx.stepMs };
+  // A stopped replica's backup counts as downtime, so in a replicated volume it relies on the tracking that is running.
+  const ofVolume = ({ tracking = 'continue' }: CaptureRequest) =>
+    ctx.dataRoot !== undefined && { tracking, ownsFileSystem: true };
   return {
     capture: (request, signal) =>
-      ctx.blobs.captureInSteps({ ...request, ...changes, set: scanCacheOf(ctx, request.set) }, steps, signal),
+      ctx.blobs.captureInSteps(
+        { ...request, ...ofVolume(request), ...changes, set: scanCacheOf(ctx, request.set) },
+        steps,
+        signal,
+      ),
   };
 }
 

@@ -48,9 +48,7 @@ export const scanCacheOf = ({ dataRoot }: BackupContext, set: string): string =>
 
 function withOwnScanCache(trees: DataTrees): DataTrees {
   const own: Pick<DataTrees, 'capture' | 'restore' | 'update' | 'markUnchanged'> = {
-    // A stopped replica's backup counts as downtime, so it relies on the tracking that its periodic backups have started.
-    capture: ({ set, tracking = 'continue', ...request }, signal) =>
-      trees.capture({ ...request, set: `${set} replicated`, tracking, ownsFileSystem: true }, signal),
+    capture: (request, signal) => trees.capture({ ...request, set: `${request.set} replicated` }, signal),
     restore: (root, parts, signal, options) =>
       trees.restore(root, parts, signal, options?.set ? { ...options, set: `${options.set} replicated` } : options),
     update: ({ set, ...request }, signal) =>
