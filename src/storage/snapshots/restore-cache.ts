@@ -84,11 +84,10 @@ function scanCacheOf(
   chunks: ChunkFiles,
   guard: () => void,
 ): ScanCache {
-  const here = new Map<ChunkId, boolean>();
-  const hasChunk = (id: ChunkId): boolean => {
-    const known = here.get(id) ?? chunks.has(id);
-    here.set(id, known);
-    return known;
+  const here = new Map<ChunkId, ChunkId | undefined>();
+  const storedId: StoredId = (id) => {
+    if (!here.has(id)) here.set(id, chunks.has(id) ? id : undefined);
+    return here.get(id);
   };
   const leaves: LeafRows = new Map();
   const found = readRoot(chunks, cache.root).parts.flatMap((part) => {
@@ -98,25 +97,28 @@ function scanCacheOf(
     // A container's layer is restored in one directory and used in another.
     if (path === undefined || stat?.inode !== place?.inode || stat?.device !== place?.device) return [];
     if (mountIdentity(path) !== place?.mount) return [];
-    const root = treeOf({ ...cache, part, path, chunks, hasChunk, leaves, guard });
+    const root = treeOf({ ...cache, part, path, chunks, storedId, leaves, guard });
     return [{ name: part.name, root }];
   });
   invalidateWastefulPacks(found);
   return { ...emptyScanCache(), root: cache.root, parts: found, leaves };
 }
 
+/** Undefined if the chunk is missing. The files of a pack get one string, because each copy would take a third of a node's memory. */
+type StoredId = (id: ChunkId) => ChunkId | undefined;
+
 interface Source extends Pick<RestoreCache, 'touchedAt' | 'wasUsed'> {
   readonly part: Part;
   readonly path: string;
   readonly chunks: ChunkFiles;
-  readonly hasChunk: (id: ChunkId) => boolean;
+  readonly storedId: StoredId;
   /** Output: receives the leaves that can be reused. */
   readonly leaves: LeafRows;
   readonly guard: () => void;
 }
 
 /** Builds the tree from the disk and the index. Changed entries are marked unknown, and keep their old content for comparison. */
-function treeOf({ part, path, touchedAt, wasUsed, chunks, hasChunk, leaves, guard }: Source): TreeNode {
+function treeOf({ part, path, touchedAt, wasUsed, chunks, storedId, leaves, guard }: Source): TreeNode {
   const top = new TreeNode('', undefined, UNSCANNED);
   /** The ancestors of the current entry. */
   const above = [{ path: '', node: top, mayBeOther: false }];
@@ -126,20 +128,21 @@ function treeOf({ part, path, touchedAt, wasUsed, chunks, hasChunk, leaves, guar
     for (const { entry, rows } of fileRowsOf(chunks, part)) {
       guard();
       const { directory } = entry;
-      for (const { leaf } of rows) if (hasChunk(leaf.id)) leaves.set(leaf.id, leaf.rowCount);
+      for (const { leaf } of rows) if (storedId(leaf.id)) leaves.set(leaf.id, leaf.rowCount);
       while (above.length > 1 && !`${directory}/`.startsWith(`${above.at(-1)?.path}/`)) above.pop();
       const parent = above.at(-1);
       const fd = parent?.path === directory ? open.fd(parent.node) : undefined;
       const stat = fd === undefined ? undefined : statAt(fd, entry.name);
       // The entry was removed or replaced. The scan sees that from the directory's time.
       if (parent === undefined || stat?.kind !== (entry.kind === 'same' ? 'file' : entry.kind)) continue;
-      const node = entry.path === '' ? top : new TreeNode(entry.name, parent.node, stat);
+      // The name is copied, because a substring keeps its whole path in memory.
+      const node = entry.path === '' ? top : new TreeNode(textOf(Buffer.from(entry.name, 'latin1')), parent.node, stat);
       if (node !== top) parent.node.children.push(node);
       const isOld = !parent.mayBeOther && isUntouched(stat, entry, touchedAt);
       // A rename changes the times of a directory and of its new parent, but not of what is in it.
       if (entry.kind === 'directory' && node !== top)
         above.push({ path: entry.path, node, mayBeOther: wasUsed === true && !isOld && !parent.node.known });
-      const content = stat.kind === 'file' ? contentOf(rows, hasChunk) : undefined;
+      const content = stat.kind === 'file' ? contentOf(rows, storedId) : undefined;
       const first = entry.kind === 'same' ? firsts.get(stat.inode) : undefined;
       if (stat.links > 1 && entry.kind === 'file') firsts.set(stat.inode, node);
       const isAsRestored = isOld && (stat.kind !== 'file' || (first ?? { content }).content !== undefined);
@@ -176,7 +179,7 @@ export function unchangedContents(
     else if (entry.kind === 'file')
       stored.set(
         printable(entry.path),
-        contentOf(rows, (id) => chunks.exists(id)),
+        contentOf(rows, (id) => (chunks.exists(id) ? id : undefined)),
       );
   return new Map(
     [...unchanged.paths].map(([path, former]) => {
@@ -188,12 +191,13 @@ export function unchangedContents(
 }
 
 /** Undefined if one of the file's chunks is missing. */
-function contentOf(rows: readonly Entry[], hasChunk: (id: ChunkId) => boolean): FileContent | undefined {
+function contentOf(rows: readonly Entry[], storedId: StoredId): FileContent | undefined {
   const pieces: Piece[] = [];
   for (const row of rows)
     for (const { chunk, from, length } of piecesOf(row)) {
-      if (chunk !== undefined && !hasChunk(chunk)) return undefined;
-      pieces.push({ length, chunk: chunk ?? null, from, tag: undefined });
+      const id = chunk === undefined ? null : storedId(chunk);
+      if (id === undefined) return undefined;
+      pieces.push({ length, chunk: id, from, tag: undefined });
     }
   const [first] = rows as [Entry];
   return fileContent(pieces, first.size <= PACKED_BYTES ? first.digestOrTarget : undefined);
