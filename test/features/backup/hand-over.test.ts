@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { partDirectory } from '../../../src/adapters/data-dir/data-root.ts';
@@ -9,7 +9,9 @@ import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { handOverOwed } from '../../../src/features/backup/service/hand-over.ts';
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
+import { createVolumeData } from '../../../src/features/backup/service/volume-data.ts';
 import { monoMs, nodeId } from '../../../src/model/ids.ts';
+import type { Runtime } from '../../../src/ports/runtime.ts';
 import { factsOf } from '../../simulate/chunks/world.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
 import { never } from '../../fixtures/trees.ts';
@@ -163,8 +165,8 @@ it('a last backup does not overtake the one that is being recorded', async () =>
 describe('a slot with a replicated volume', () => {
   const TARGET = nodeId('target');
 
-  /** Moves the data into a volume, writes once more, and stops the replica. Returns the steps of its hand-over. */
-  async function stopOnVolume(volume: Partial<VolumeRecord> = {}, canBackUp = true): Promise<string[]> {
+  /** Moves the data into a volume, and writes once more. `steps` receives those of its hand-over. */
+  async function onVolume(volume: Partial<VolumeRecord> = {}, canBackUp = true) {
     const root = join(cluster.machines.dir, 'mounted');
     const path = partDirectory(root, SET, 'volume/data');
     mkdirSync(path, { recursive: true });
@@ -185,9 +187,48 @@ describe('a slot with a replicated volume', () => {
       steps.push(command.type);
       return running.propose(command);
     };
-    await stop({ ...running, volumes, propose }, true);
+    return { ctx: { ...running, volumes, propose }, steps, root, path };
+  }
+
+  async function stopOnVolume(...options: Parameters<typeof onVolume>): Promise<string[]> {
+    const { ctx, steps } = await onVolume(...options);
+    await stop(ctx, true);
     return steps;
   }
+
+  it.each([
+    ['a planned move', true, [1, 1]],
+    ['a crash', false, [0, 0]],
+  ])(
+    'has its file times trusted once after a planned move, and never after a crash: %s',
+    async (_name, isMoved, marks) => {
+      const { ctx, root, path } = await onVolume();
+      // Only large data is worth it.
+      truncateSync(join(path, 'n'), 2 ** 30);
+      const scheduler = cluster.scheduler(ctx);
+      await scheduler.backUpNow(SET);
+      if (isMoved) {
+        move();
+        await scheduler.beforeStop(replicaId);
+        await scheduler.afterStop(replicaId, true);
+      }
+      const markUnchanged = vi.fn(async () => {});
+      const successor = { ...ctx, trees: { ...ctx.trees, markUnchanged } };
+      const data = createVolumeData(successor, scheduler, { beforeRestore: () => async () => {} } as never);
+      const { id: taskId, specVersion, spec } = cluster.records.task;
+      const replica = { ...cluster.slot, taskId, specVersion, spec, exclusive: true };
+      for (const count of marks) {
+        await data.resume({
+          replica,
+          runtime: ctx.runtime('process') as Runtime,
+          root,
+          signal: never,
+          onProgress: () => {},
+        });
+        expect(markUnchanged).toHaveBeenCalledTimes(count);
+      }
+    },
+  );
 
   it('is handed over without a backup', async () => {
     move();
