@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { MOUNT_KINDS } from '../../model/mount-kinds.ts';
-import { Closed, NodeIdSchema, Str, TaskIdSchema, WallSchema } from '../../model/record-schemas.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
+import { Closed, NodeIdSchema, Str, TaskIdSchema, WallSchema, Whole } from '../../model/record-schemas.ts';
+import { HISTORIES, type TaskSpec } from '../../model/task-spec.ts';
 import { defineRecord } from './descriptors.ts';
 import { peerName } from './peer-name.ts';
 import type { ClusterState } from './types.ts';
@@ -10,6 +10,9 @@ import type { ClusterState } from './types.ts';
 
 export const ADOPTION_VERSION = 11;
 export const MAX_ADOPTED_MOUNTS = 256;
+/** First records version in which a move takes account of each machine's space, and can copy between two machines. */
+export const REMOTE_COPY_VERSION = 13;
+export const BACKUP_CHOICES = [...HISTORIES, 'off'] as const;
 
 /** What `adopt` decided. Every later `up` applies it to the project's files. */
 export const AdoptionChoices = Closed({
@@ -26,6 +29,18 @@ export const AdoptionChoices = Closed({
   deviceHost: Type.Optional(Str(128)),
   /** Of its services, unless the project's files give one. Since version 12. */
   priority: Type.Optional(Type.Integer({ minimum: -1000, maximum: 1000 })),
+  /** Of one service, or else of all, unless the project's files choose. Since version 13. */
+  backups: Type.Optional(
+    Type.Array(Closed({ service: Type.Optional(Str(128)), choice: Type.Enum(BACKUP_CHOICES) }), {
+      maxItems: MAX_ADOPTED_MOUNTS,
+    }),
+  ),
+  /** The size of each replicated task's data, and the machine that gets it if that is not the adopting one. Since version 13. */
+  holders: Type.Optional(
+    Type.Array(Closed({ task: Str(128), sizeBytes: Whole(), node: Type.Optional(NodeIdSchema) }), {
+      maxItems: MAX_ADOPTED_MOUNTS,
+    }),
+  ),
 });
 export type AdoptionChoices = Static<typeof AdoptionChoices>;
 
@@ -63,6 +78,16 @@ export const adoptionPhase = (
   state: ClusterState,
   { stack }: Pick<TaskSpec, 'stack'>,
 ): Adoption['phase'] | undefined => (stack === undefined ? undefined : adoptions.get(state, stack)?.phase);
+
+/** What `adopt` has planned for a task's data. Undefined if it has planned nothing. */
+export const holderChoice = (choices: AdoptionChoices | undefined, task: string) =>
+  choices?.holders?.find((one) => one.task === task);
+
+/** The size that a task's data will have once `adopt` has copied it. It is 0 at any other time. */
+export function expectedBytes(state: ClusterState, spec: Pick<TaskSpec, 'stack' | 'name'> | undefined): number {
+  const { phase, choices } = (spec?.stack !== undefined && adoptions.get(state, spec.stack)) || {};
+  return (phase === 'copying' && holderChoice(choices, spec?.name ?? '')?.sizeBytes) || 0;
+}
 
 /** Clients reach a stack only once it is adopted. Until then Docker needs the ports, and may get the project back. */
 export function withoutUnadoptedPorts(state: ClusterState, spec: TaskSpec): TaskSpec {

@@ -29,6 +29,10 @@ export interface ReplicationService extends FeatureService, Pick<ApiContext, 'in
   withActiveRoot(owner: DesiredReplica): DesiredReplica;
   /** If the data set is a volume that is mounted here, resolves once its in-sync copies have all earlier writes. */
   flush(set: DataSetId, signal: AbortSignal): Promise<void>;
+  /** Keeps a volume mounted here until `signal` aborts, also if its task stops. Returns its data directory, or throws busy. */
+  keepMounted(set: DataSetId, signal: AbortSignal): Promise<string>;
+  /** Deletes this machine's copy, and declines a new one until `signal` aborts. Throws refused if the volume needs it. */
+  giveUpCopy(set: DataSetId, signal: AbortSignal): Promise<void>;
 }
 
 export interface LocalVolumes extends MountedVolumes {
@@ -112,6 +116,8 @@ export function createReplicationService(
       if (volumes.link?.mounts.some((mount) => mount.set === set))
         await promisify(execFile)('sync', ['-f', dataRootOf(ctx.dataDir, set)], { signal });
     },
+    keepMounted: async (set, signal) => (await running()).keepMounted(set, signal),
+    giveUpCopy: async (set, signal) => (await running()).giveUpCopy(set, signal),
     views: {
       ...replicationViews(ctx.driver.peer, statuses),
       creationWarnings: async (specs) => {

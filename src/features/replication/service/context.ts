@@ -13,6 +13,10 @@ export interface ReplicationContext extends FeatureContext {
   readonly budget: ReadingBudget;
   /** Slots whose replica is being started. Their mounts are left alone. */
   readonly starting: Set<DataSetId>;
+  /** The readers of each mount, which keep it although its task has stopped. */
+  readonly readers: Set<{ readonly set: DataSetId }>;
+  /** The volumes of which this machine takes no copy at present. */
+  readonly declined: Set<DataSetId>;
   /** Conversions that have been prepared, and when they are given up. Without `policy`, the data leaves its volume. */
   readonly prepared: Map<DataSetId, { readonly policy: ReplicationPolicy | undefined; readonly until: number }>;
   readonly closing: AbortSignal;

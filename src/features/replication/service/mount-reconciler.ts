@@ -203,8 +203,8 @@ export class MountReconciler {
     volume: VolumeRecord | undefined,
     { users, runtimes, unwantedSince = 0, graceMs }: Tracked,
   ): boolean {
-    const { driver, starting, clock } = this.#ctx;
-    if (starting.has(set)) return true;
+    const { driver, starting, readers, clock } = this.#ctx;
+    if (starting.has(set) || [...readers].some((reader) => reader.set === set)) return true;
     // It was being filled, so no replica has used it.
     if (volume !== undefined && volume.active === undefined) return false;
     const { slot } = partsOfDataSet(set);

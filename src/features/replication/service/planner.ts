@@ -2,6 +2,7 @@ import { sharedCopyMachines } from '../../../core/state/followers.ts';
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { planSuccessors } from '../../../core/master/successors.ts';
 import { couldGoOn } from '../../../core/master/what-if.ts';
+import { expectedBytes } from '../../../core/state/adoptions.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { activeVolume, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
@@ -152,7 +153,7 @@ export class Planner {
         resyncing.slice(0, maxResyncs).some((mount) => mount.set === set) ||
         memory.policy.minCopies > 1 ||
         status?.copies.some(({ node, state }) => state === 'streaming' && !volume.inSync.includes(node)) === true,
-      usedBytes: status?.usedBytes ?? 0,
+      usedBytes: Math.max(status?.usedBytes ?? 0, expectedBytes(view.state, owner?.task.spec)),
       leftBytes: memory.unfinished.leftBytes,
       hasLostBlocks: damage?.lost !== undefined,
       hasRoom: this.#roomFor(set, volume, memory, view, isOthersTurn),

@@ -14,6 +14,7 @@ import { assignedTo, SetSchema } from '../core/commands.ts';
 import { missingForReplication } from '../requirements.ts';
 import { dataRootOf } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
+import { whyNoRoom } from './room.ts';
 import { mountUnused } from './start.ts';
 
 // What agents ask each other about replicated volumes.
@@ -42,10 +43,12 @@ const refusal = (message: string): TaskOrgError => new TaskOrgError('refused', m
 export const METHODS = {
   /** Only the recorded primary of the current term gets the key to a copy. */
   'volumes.offer': method(
-    Closed({ set: SetSchema, id: RandomIdSchema, term: Whole(1) }),
+    Closed({ set: SetSchema, id: RandomIdSchema, term: Whole(1), sizeBytes: Type.Optional(Whole()) }),
     Closed({ port: Whole(1, 65535), key: Type.String({ pattern: '^[0-9a-f]{64}$' }) }),
     10_000,
-    async ({ mounter, driver, link, fast }, grant, from) => {
+    async (ctx, question, from) => {
+      const { mounter, driver, link, fast } = ctx;
+      const { sizeBytes: _size, ...grant } = question;
       const isPrimary = (): boolean => {
         const volume = mounter.recordOf(grant.set);
         return volume?.id === grant.id && volume.term === grant.term && volume.primary === from;
@@ -54,6 +57,8 @@ export const METHODS = {
       if (!isPrimary()) throw refusal('it does not know this machine as the primary');
       const [missing] = missingForReplication();
       if (missing !== undefined) throw refusal(`it lacks ${missing}`);
+      const noRoom = await whyNoRoom(ctx, question);
+      if (noRoom !== undefined) throw refusal(noRoom);
       const key = await link.call('grant', grant).catch(({ message }: Error) => Promise.reject(refusal(message)));
       const { port } = await fast.expect('volumes', grant.id, (socket) => handOver(socket, link.take).catch(() => {}));
       return { port, key };

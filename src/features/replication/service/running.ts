@@ -1,4 +1,8 @@
+import { REMOTE_COPY_VERSION } from '../../../core/state/adoptions.ts';
+import { activeVolume } from '../../../core/state/replicated-volumes.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { VolumeStatus } from '../../../model/volume-status.ts';
 import { routeFor } from '../../../services/fast/hand-over.ts';
@@ -6,6 +10,7 @@ import { startRounds } from '../../../services/rounds.ts';
 import type { BackupService } from '../../backup/service.ts';
 import type { FeatureContext } from '../../context.ts';
 import { changeMembers } from '../core/commands.ts';
+import { dataRootOf } from '../server/control.ts';
 import { compareCopies } from './comparisons.ts';
 import type { ReplicationContext } from './context.ts';
 import { createIdleCopyCheck } from './idle-copies.ts';
@@ -14,6 +19,7 @@ import { MountReconciler } from './mount-reconciler.ts';
 import { Mounter } from './mounter.ts';
 import { prefetchCopiesOf } from './prefetch-copies.ts';
 import { answer, ask } from './remote.ts';
+import { allocatedBytes, giveUpCopy } from './room.ts';
 import type { ServerLink } from './server-link.ts';
 import { prepareVolume, type Start } from './start.ts';
 
@@ -34,6 +40,8 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
     data: backup.volumeData,
     budget: backup.budget,
     starting: new Set(),
+    readers: new Set(),
+    declined: new Set(),
     prepared: new Map(),
     closing: closing.signal,
   };
@@ -77,7 +85,10 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
       proposing.delete(set);
     },
     offer: async ({ node, ...grant }) => {
-      const offer = await ask(ctx, node, 'volumes.offer', grant);
+      const size = clusterSupports(driver.peer.state(), REMOTE_COPY_VERSION) && {
+        sizeBytes: await allocatedBytes(deps.dataDir, grant.id),
+      };
+      const offer = await ask(ctx, node, 'volumes.offer', { ...grant, ...size });
       const connection = (await fast.connect(node, offer)) ?? (await fast.openStream(node));
       return { key: offer.key, route: await routeFor(connection, link.take) };
     },
@@ -115,6 +126,16 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
           reconcileIn(DEBOUNCE_MS);
         }
       });
+    },
+    giveUpCopy: giveUpCopy.bind(null, ctx),
+    keepMounted: (set: DataSetId, signal: AbortSignal): string => {
+      const { phase, mountId } = ctx.mounter.mountOf(set) ?? {};
+      if (phase !== 'mounted' || mountId !== activeVolume(driver.peer.state(), set)?.mountId)
+        throw new TaskOrgError('busy', `the volume of ${set} is not mounted`, { hint: 'try again once its task runs' });
+      const reader = { set };
+      if (!signal.aborted) ctx.readers.add(reader);
+      signal.addEventListener('abort', () => ctx.readers.delete(reader));
+      return dataRootOf(deps.dataDir, set);
     },
     isRecovering: (set: DataSetId): boolean => ctx.mounter.recoveries.of(set) !== undefined,
     answer: answer.bind(null, ctx),
