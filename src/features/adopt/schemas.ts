@@ -16,6 +16,16 @@ export const Holders = Type.Object({
 });
 export type Holders = Static<typeof Holders>;
 
+/** The streams and the request between peers. */
+export const METHODS = { fill: 'adopt.fill', read: 'adopt.read', list: 'adopt.list' } as const;
+
+export const FillRequest = Type.Object({
+  task: Type.String({ maxLength: 128 }),
+  volume: Type.String({ maxLength: 128 }),
+  source: Type.Enum(['volume', 'bind', 'none'], { description: 'what Docker has' }),
+});
+export type FillRequest = Static<typeof FillRequest>;
+
 export const CopiedIn = Type.Array(Type.Object({ path: Type.String(), at: Type.Number() }), {
   description: 'the files and directories that compose cp has since copied to their places in the cluster',
 });

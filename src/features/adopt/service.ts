@@ -1,22 +1,29 @@
 import { existsSync } from 'node:fs';
 import { Type } from 'typebox';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
-import { Adoption, Attempt, adoptions } from '../../core/state/adoptions.ts';
+import { Adoption, Attempt, adoptions, holderChoice } from '../../core/state/adoptions.ts';
+import { activeVolume } from '../../core/state/replicated-volumes.ts';
+import { dataSetOf } from '../../model/backups.ts';
+import { encodeCbor } from '../../model/cbor.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { Transport } from '../../ports/transport.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../services/api/context.ts';
-import { fields, flag, route, type Routes } from '../../services/api/openapi.ts';
-import { whileWaited } from '../../services/api/streaming.ts';
+import { bytesOf, fields, flag, route, type Routes } from '../../services/api/openapi.ts';
+import { FRAMES_TYPE, sendFrames, whileWaited } from '../../services/api/streaming.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
+import { encodeError } from '../../services/remote/stream-frames.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
 import { holdersVersion } from '../compose/core.ts';
 import { stackTasks } from '../compose/model.ts';
 import { StackParams as params } from '../compose/schemas.ts';
 import type { FeatureContext } from '../context.ts';
 import type { ImageService } from '../images/service.ts';
+import type { ReplicationService } from '../replication/service.ts';
 import { endAdoption, Outcome } from './core.ts';
 import { ejectRoutes } from './eject/routes.ts';
 import { adoptedDir, movesDir } from './moves/directory.ts';
 import type { MoveWatcher } from './moves/watcher.ts';
-import { ChangeList, Holders, LocalPeer, OriginalsList } from './schemas.ts';
+import { ChangeList, FillRequest, Holders, LocalPeer, METHODS, OriginalsList } from './schemas.ts';
 import { ORIGINAL_FAULTS } from '../../model/machine-faults.ts';
 import { findTaskOrContainer } from '../../services/api/find-task.ts';
 import type { BudgetContext } from '../../services/background-checks.ts';
@@ -29,11 +36,13 @@ type WithDataRoot = (replica: DesiredReplica) => DesiredReplica;
 
 export function createAdoptService(
   ctx: FeatureContext & BudgetContext,
-  withDataRoot: WithDataRoot,
+  replication: ReplicationService,
   blobs: BlobService,
   images: ImageService,
 ): FeatureService {
-  const addEjectRoutes = ejectRoutes(ctx.dataDir, blobs, images);
+  const addEjectRoutes = ejectRoutes(ctx, replication, blobs, images);
+  const holdersOf = (stack: string, signal: AbortSignal): Promise<Holders> =>
+    localHolders(ctx, replication.withActiveRoot, stack, signal);
   let loading: Promise<MoveWatcher> | undefined;
   let watcher: MoveWatcher | undefined;
   const watch = async (): Promise<void> => {
@@ -107,8 +116,24 @@ export function createAdoptService(
         route('admin', 'Finish or undo the adopt and eject commands of this machine if they die', Type.Object({}), {}),
         () => watch().then(() => ({})),
       );
-      adoptionRoutes(app, api, (stack, signal) => localHolders(ctx, withDataRoot, stack, signal));
+      adoptionRoutes(app, api, ctx.transport, holdersOf);
       addEjectRoutes(app, api);
+    },
+    onRequest: (method, payload, signal) =>
+      method === METHODS.list
+        ? import('./eject/live-volumes.ts').then(({ answerListing }) => answerListing(replication, payload, signal))
+        : undefined,
+    onStream: (from, method, payload, stream, signal) => {
+      if (method !== METHODS.fill && method !== METHODS.read) return undefined;
+      const serving =
+        method === METHODS.fill
+          ? import('./copy/fill.ts').then(({ fillVolume }) =>
+              fillVolume(ctx, holdersOf, [from, payload, stream, signal]),
+            )
+          : import('./eject/live-volumes.ts').then(({ serveVolume }) => serveVolume(replication, payload, stream));
+      return serving
+        .catch((error: unknown) => stream.write(encodeError(error)).then(() => stream.end()))
+        .catch(() => {});
     },
     onApiReady: async () => (existsSync(movesDir(ctx.dataDir)) ? await watch() : undefined),
     problems: () => watcher?.problems() ?? [],
@@ -122,6 +147,7 @@ export function createAdoptService(
 function adoptionRoutes(
   app: Routes,
   api: ApiContext,
+  transport: Transport,
   holdersOf: (stack: string, signal: AbortSignal) => Promise<Holders>,
 ): void {
   app.get(
@@ -130,6 +156,27 @@ function adoptionRoutes(
     async ({ params: { name } }, reply) => {
       expectOk(await api.driver.readCurrent(), `stack ${name}`);
       return await holdersOf(name, whileWaited(reply));
+    },
+  );
+  const Frames = bytesOf(FRAMES_TYPE, 'Frames: 1 a message of the copy; last 6 error as JSON.');
+  app.post(
+    '/stacks/:name/adoption/fill',
+    route('admin', 'Connect to the machine that receives a volume of a stack that is being adopted', Frames, {
+      params,
+      querystring: FillRequest,
+      body: Frames,
+    }),
+    async ({ params: { name: stack }, query, body }, reply) => {
+      const { node } = holderChoice(adoptions.get(api.driver.peer.state(), stack)?.choices, query.task) ?? {};
+      if (node === undefined) throw new TaskOrgError('not_found', `no other machine receives ${query.task}`);
+      const gone = whileWaited(reply);
+      const stream = await transport.openStream(node, METHODS.fill, encodeCbor({ stack, ...query }), gone);
+      const forward = async (): Promise<void> => {
+        for await (const bytes of body as AsyncIterable<Uint8Array>) await stream.write(bytes);
+        await stream.end();
+      };
+      forward().catch((error: Error) => stream.abort(error));
+      return await sendFrames(reply, () => stream.source, gone);
     },
   );
   app.post(
@@ -157,6 +204,10 @@ async function localHolders(
     const replica = peer.replicas().find((one) => one.taskId === taskId && (one.specVersion ?? 1) === specVersion);
     const { state, generation } = slots[0] ?? {};
     const isHere = state?.kind === 'assigned' && state.node === peer.self && replica?.state === 'running';
+    const { node = peer.self } = holderChoice(adoptions.get(peer.state(), stack)?.choices, spec.name) ?? {};
+    // That machine waits for its own mount before it writes.
+    const isThere = state?.kind === 'assigned' && activeVolume(peer.state(), dataSetOf(spec.name, 0))?.primary === node;
+    if (node !== peer.self && isThere) continue;
     if (!spec.volumesOnly || !isHere || generation === undefined) {
       holders.waiting.push(spec.name);
       continue;

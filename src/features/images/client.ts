@@ -10,13 +10,14 @@ export { describeImage, METHOD_BLOCKS, METHOD_DESCRIBE, METHOD_DIRECT, wholeImag
 
 export type { PullRequest };
 
-/** Copies an image of the peer's machine to a second one, unless one has it or none can take it. Throws image_missing. */
+/** Copies an image of the peer's machine to a second one, unless one has it or none can take it, or else to `node`. Throws image_missing. */
 export async function copyToSecondMachine(
   client: ApiClient,
   image: string,
   onProgress: (words: string) => void,
+  node?: string,
 ): Promise<void> {
-  const body = JSON.stringify({ image, spare: true });
+  const body = JSON.stringify({ image, ...(node === undefined ? { spare: true } : { nodes: [node] }) });
   const response = await client.stream('POST', '/v1/images/bring', { 'content-type': 'application/json' }, body);
   for await (const text of createInterface({ input: response })) {
     const { node, state, words } = JSON.parse(text) as BringLine;

@@ -64,6 +64,7 @@ export class LabDisks {
   readonly #prefix: string;
   readonly #layout: DiskLayout;
   protected readonly format: DiskFormat = EXT4;
+  protected readonly sizeBytes: ((host: number) => number) | undefined;
   readonly #hostDir: (host: number) => string;
 
   constructor(prefix: string, layout: DiskLayout, hostDir: (host: number) => string) {
@@ -79,7 +80,7 @@ export class LabDisks {
     for (const disk of this.disks(host)) {
       if (existsSync(disk.image)) continue;
       writeFileSync(disk.image, '');
-      truncateSync(disk.image, DISK_BYTES);
+      truncateSync(disk.image, this.sizeBytes?.(host) ?? DISK_BYTES);
       await run(...this.format.mkfs, disk.image);
       await this.mount(disk, await attach(disk.image));
       for (const name of disk.dirs) {

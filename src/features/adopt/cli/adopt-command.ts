@@ -5,7 +5,7 @@ import { wholeSeconds } from '../../../terminal/time-options.ts';
 import type { AdoptFlags } from './adopt-flags.ts';
 
 /** Options that apply only to a move. */
-const MOVING = ['all', 'storage', 'volume', 'replaceData', 'address', 'priority'];
+const MOVING = ['all', 'storage', 'volume', 'to', 'backup', 'replaceData', 'address', 'priority'];
 
 function collectPriority(text: string, earlier: AdoptFlags['priority'] = []): AdoptFlags['priority'] {
   const [, project, number] = /^(?:([^=]+)=)?([+-]?\d+)$/.exec(text.trim()) ?? [];
@@ -13,6 +13,14 @@ function collectPriority(text: string, earlier: AdoptFlags['priority'] = []): Ad
   if (!(Math.abs(priority) <= 1000))
     throw new InvalidArgumentError('expected a whole number from -1000 to 1000, or PROJECT=NUMBER');
   return [...earlier, { ...(project !== undefined && { project }), priority }];
+}
+
+function collectBackup(text: string, earlier: AdoptFlags['backup'] = []): AdoptFlags['backup'] {
+  const [, service, word] = /^(?:([^=]+)=)?(.*)$/.exec(text.trim()) ?? [];
+  const choice = (['cluster', 'one-machine', 'offsite', 'off'] as const).find((one) => one === word);
+  if (choice === undefined)
+    throw new InvalidArgumentError('expected cluster, one-machine, offsite or off, optionally after SERVICE=');
+  return [...earlier, { ...(service !== undefined && { service }), choice }];
 }
 
 export function adoptCommand(program: Command): void {
@@ -28,6 +36,19 @@ export function adoptCommand(program: Command): void {
       new Option('--volume <service:path>', 'take a directory of the container itself along as a volume (repeatable)')
         .argParser(collect)
         .default([])
+        .conflicts('all'),
+    )
+    .addOption(
+      new Option('--to <node>', 'copy data that does not fit here to that machine, and start it there').conflicts(
+        'all',
+      ),
+    )
+    .addOption(
+      new Option(
+        '--backup <[service=]where>',
+        'where backups are kept: cluster, one-machine, offsite, off (repeatable)',
+      )
+        .argParser(collectBackup)
         .conflicts('all'),
     )
     .option('--replace-data', "replace data that the cluster has of this project by Docker's; the former is kept")

@@ -1,3 +1,5 @@
+import type { AdoptionChoices } from '../../../core/state/adoptions.ts';
+
 export interface AdoptFlags {
   readonly all?: boolean;
   readonly dryRun?: boolean;
@@ -5,6 +7,9 @@ export interface AdoptFlags {
   readonly envFile: readonly string[];
   readonly storage: readonly string[];
   readonly volume: readonly string[];
+  readonly to?: string;
+  /** The values of `--backup`, in order. An entry without `service` applies to every service that has no entry of its own. */
+  readonly backup?: AdoptionChoices['backups'];
   readonly replaceData?: boolean;
   readonly address?: string;
   /** The values of `--priority`, in order. An entry without `project` applies to every project that has no entry of its own. */

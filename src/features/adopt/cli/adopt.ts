@@ -89,6 +89,8 @@ export async function adopt(client: ApiClient, wanted: string | undefined, flags
     note(
       `Docker's containers and data stay, and do not start by themselves. To delete them: task-org adopt --remove-originals ${plan.name}`,
     );
+    for (const to of new Set(plan.loads.flatMap((load) => load.to?.name ?? [])))
+      printWarnings([`until another machine has room for a copy, ${plan.name} cannot fail over from ${to}`]);
     if (!isJson && views[i]) printScripts('Now change these jobs:', views[i]);
     const rest = plans.slice(i + 1).map(({ name }) => name);
     if (isInterrupted && rest.length > 0)

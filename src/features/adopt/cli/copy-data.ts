@@ -1,22 +1,21 @@
 import { existsSync } from 'node:fs';
-import { readdir, rm } from 'node:fs/promises';
-import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatBytes } from '../../../model/human-units.ts';
-import { SEED_CONTENT } from '../../../model/task-mounts.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { ServiceView, StackDetail } from '../../compose/schemas.ts';
 import { summarizeReplication } from '../../replication/text.ts';
 import { Mirror } from '../copy/mirror.ts';
+import { clearTarget, directoryOf } from '../copy/target.ts';
 import { describeState } from '../moves/judge-start.ts';
 import type { Plan } from '../plan/plan.ts';
-import { freeBytesAt, RESERVE_BYTES } from '../plan/space.ts';
-import type { Holders, LocalPeer } from '../schemas.ts';
+import { spaceAt } from '../plan/space.ts';
+import type { FillRequest, Holders, LocalPeer } from '../schemas.ts';
 import { say, whileUnavailable } from './local-move.ts';
+import { openRemoteMirror } from './remote-mirror.ts';
 import { copyOut } from '../docker/container-files.ts';
 
 // Fills the volumes of an adoption's holders from Docker's directories.
@@ -31,6 +30,11 @@ const PROGRESS_MS = 3000;
 /** The last copy may take `baseMs` plus `passes` times the previous pass, so a stalled volume cannot keep the project down. */
 const LAST_COPY = { baseMs: 120_000, passes: 10 };
 
+interface SizedMirror {
+  readonly mirror: Pick<Mirror, 'copyAhead' | 'finish'>;
+  readonly bytes: number;
+}
+
 export interface CopiedData {
   /** The version of the holders that has the files. */
   readonly basis: string;
@@ -38,7 +42,7 @@ export interface CopiedData {
   finish(): Promise<void>;
 }
 
-/** Returns once little is left to copy, and other machines have what was copied. */
+/** Returns once little is left to copy, and other machines have what was copied. `signal` must abort when the move has ended. */
 export async function copyAhead(
   client: ApiClient,
   peer: LocalPeer,
@@ -52,12 +56,14 @@ export async function copyAhead(
   const attempt = async (): Promise<CopiedData> => {
     const mounted = await awaitHolders(holders, stack);
     basis = mounted.basis;
-    const mirrors = await openMirrors(plan, mounted);
+    const mirrors = await openMirrors(client, plan, mounted, signal);
+    // The second pass of a copy to another machine reads everything back, which may take hours.
+    const isSent = plan.loads.some(({ to }) => to !== undefined);
     let ms = 0;
     for (let pass = 1, lastMs = Infinity; mirrors.length > 0 && pass <= PASSES.max; pass++) {
-      ms = await whileDiskLasts(peer.dataDir, signal, (within) => copyAll(mirrors, pass, within));
+      ms = await whileDiskLasts(peer.dataDir, signal, (within) => copyAll(mirrors, pass, isSent, within));
       if (pass === 1) await protect(client, plan, stack, signal);
-      else if (ms < PASSES.quickMs || ms > PASSES.gain * lastMs) break;
+      else if (ms < PASSES.quickMs || (ms > PASSES.gain * lastMs && !(isSent && pass === 2))) break;
       lastMs = ms;
     }
     await protect(client, plan, stack, signal);
@@ -106,34 +112,35 @@ async function awaitHolders(holders: () => Promise<Holders>, stack: () => Promis
   }
 }
 
-function directoryOf({ volumes }: Holders, task: string, volume: string): string {
-  const directory = volumes.find((one) => one.task === task && one.volume === volume)?.directory;
-  if (directory === undefined) throw new TaskOrgError('internal', `${task} has not mounted its volume ${volume}`);
-  return directory;
-}
-
-/** Creates a mirror for each source, and removes the cluster's earlier files that no mirror would overwrite. */
-async function openMirrors({ copies }: Plan, holders: Holders): Promise<{ mirror: Mirror; bytes: number }[]> {
-  const mirrors = [];
-  for (const { task, volume, source, dockerVolume, size } of copies) {
-    const directory = directoryOf(holders, task, volume);
-    const hasSource = source !== undefined && (size?.files !== 0 || existsSync(source));
-    for (const name of dockerVolume === undefined ? await readdir(directory) : [])
-      if (name !== SEED_CONTENT || !hasSource) await rm(join(directory, name), { recursive: true });
-    const target = dockerVolume === undefined ? join(directory, SEED_CONTENT) : directory;
-    if (hasSource) mirrors.push({ mirror: new Mirror(source, target), bytes: size?.bytes ?? 0 });
+async function openMirrors(
+  client: ApiClient,
+  plan: Plan,
+  holders: Holders,
+  signal: AbortSignal,
+): Promise<SizedMirror[]> {
+  const mirrors: SizedMirror[] = [];
+  for (const { task, volume, source = '', dockerVolume, size } of plan.copies) {
+    const hasSource = source !== '' && (size?.files !== 0 || existsSync(source));
+    const request: FillRequest = { task, volume, source: dockerVolume ? 'volume' : hasSource ? 'bind' : 'none' };
+    const mirror = plan.loads.some(({ spec, to }) => spec.name === task && to !== undefined)
+      ? await openRemoteMirror(client, plan.name, request, source, signal)
+      : new Mirror(source, await clearTarget(holders, request));
+    if (hasSource) mirrors.push({ mirror, bytes: size?.bytes ?? 0 });
   }
   return mirrors;
 }
 
 /** Runs one pass of every mirror, and returns the elapsed milliseconds. */
 async function copyAll(
-  mirrors: readonly { mirror: Mirror; bytes: number }[],
+  mirrors: readonly SizedMirror[],
   pass: number,
+  isSent: boolean,
   signal: AbortSignal,
 ): Promise<number> {
   const total = formatBytes(mirrors.reduce((sum, { bytes }) => sum + bytes, 0));
-  say(pass === 1 ? `copying ${total} while Docker runs the project` : 'copying what has changed meanwhile');
+  const isCheck = isSent && pass === 2;
+  if (pass === 1) say(`copying ${total} while Docker runs the project`);
+  else say(isCheck ? 'comparing the copy with the original' : 'copying what has changed meanwhile');
   const begun = performance.now();
   let [doneBytes, toldAt] = [0, begun];
   for (const { mirror } of mirrors) {
@@ -142,7 +149,7 @@ async function copyAll(
       doneBytes = before + bytes;
       if (performance.now() - toldAt < PROGRESS_MS) return;
       toldAt = performance.now();
-      if (pass === 1) say(`copied ${formatBytes(doneBytes)} of ${total}`);
+      if (pass === 1 || isCheck) say(`${isCheck ? 'compared' : 'copied'} ${formatBytes(doneBytes)} of ${total}`);
     });
   }
   return performance.now() - begun;
@@ -158,7 +165,7 @@ export async function whileDiskLasts<T>(
   const stop = new AbortController();
   const within = AbortSignal.any([signal, stop.signal]);
   const watch = async (): Promise<never> => {
-    for (const deadline = performance.now() + timeoutMs; (await freeBytesAt(dataDir)) > RESERVE_BYTES; ) {
+    for (const deadline = performance.now() + timeoutMs; (await spaceAt(dataDir)).roomBytes > 0; ) {
       if (performance.now() > deadline)
         throw new TaskOrgError('timeout', `the copy has not ended in ${Math.round(timeoutMs / 1000)} s`, {
           hint: 'task-org status shows whether a volume waits for another machine; then run this again',
@@ -188,7 +195,8 @@ async function protect(
   for (const [poll, progress] = [new Poll(WATCH_MS, PENDING_MS), new Poll(0, PROGRESS_MS)]; ; await poll.pause()) {
     const behind = (await stack()).tasks.flatMap(({ name, slots: [slot] }) => {
       const view = slot?.replication;
-      const isBehind = view && (view.state === 'catching-up' || (canCopy && view.state !== 'in-sync'));
+      const isSent = plan.loads.some(({ spec, to }) => spec.name === name && to !== undefined);
+      const isBehind = view && (view.state === 'catching-up' || (canCopy && !isSent && view.state !== 'in-sync'));
       return isBehind ? { state: view.state, text: `${name}: ${summarizeReplication(view)}` } : [];
     });
     if (behind.length === 0) return;

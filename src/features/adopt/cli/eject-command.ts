@@ -12,6 +12,7 @@ export function ejectCommand(program: Command): void {
     .option('--env-file <file>', 'variables to use instead of .env (repeatable)', collect, [])
     .option('--dry-run', 'only back up the stack, and print the plan')
     .option('--leave <name>', 'go on without data that eject has named as an obstacle (repeatable)', collect, [])
+    .option('--give-up-copy', "if the files need its space, first delete this machine's copy of a replicated volume")
     .option('--no-start', "create Docker's containers without starting them")
     .option('--force', 'eject a stack again, with the data that it had when it was ejected')
     .option('-y, --yes', 'do not ask')

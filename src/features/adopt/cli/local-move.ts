@@ -42,7 +42,7 @@ export async function requireLocalPeer(client: ApiClient, verb: 'adopt' | 'eject
 
 /**
  * Runs `work` while no other command moves the stack here. If the command dies, the peer settles what the journal holds. The first
- * Ctrl-C aborts `interrupted`, and the second ends the command.
+ * Ctrl-C aborts `interrupted`, and the second ends the command. The end of `work` aborts it too, which frees what `work` has left open.
  */
 export async function withJournal<T>(
   client: ApiClient,
@@ -68,6 +68,7 @@ export async function withJournal<T>(
     return await work(ctx, interruption.signal);
   } finally {
     for (const signal of SIGNALS) process.off(signal, interrupt);
+    interruption.abort(new TaskOrgError('aborted', 'the move has ended'));
     journal.release();
   }
 }

@@ -136,18 +136,22 @@ async function begin(client: ApiClient, plan: Plan, attempt: string): Promise<vo
 }
 
 /** Copies the images to a second machine. A dry run of the deployment comes first, so that a refusal costs no downtime. */
-async function provideImages(client: ApiClient, { name, prepared, request }: Plan): Promise<void> {
+async function provideImages(client: ApiClient, { name, prepared, request, loads }: Plan): Promise<void> {
   const { blocked, steps } = await whileUnavailable(() =>
     previewStart(client, name, { ...prepared.request, ...request }),
   );
   if (blocked !== undefined) throw new TaskOrgError('refused', blocked);
   for (const [image, [step]] of Map.groupBy(steps, ({ pinnedImage }) => pinnedImage))
     if (image !== undefined)
-      await copyToSecondMachine(client, image, (text) => say(`image of ${step?.service}: ${text}`)).catch(
-        (error: unknown) =>
-          printWarnings([
-            `the image of ${step?.service} is only on this machine for now: ${toTaskOrgError(error).message}`,
-          ]),
+      await copyToSecondMachine(
+        client,
+        image,
+        (text) => say(`image of ${step?.service}: ${text}`),
+        loads[0]?.to?.id,
+      ).catch((error: unknown) =>
+        printWarnings([
+          `the image of ${step?.service} is only on this machine for now: ${toTaskOrgError(error).message}`,
+        ]),
       );
 }
 

@@ -72,15 +72,14 @@ export function printPlan(view: PlanView, generatedFile: string | undefined): vo
       view.mounts,
     );
   }
-  section(
-    'Space needed, at most:',
-    view.space
-      .filter(({ neededBytes }) => neededBytes > 0)
-      .map(({ machine, neededBytes, freeBytes, holds }) => {
-        const warning = neededBytes > freeBytes ? ', which MAY NOT BE ENOUGH' : '';
-        return `${machine}: ${formatBytes(neededBytes)} for ${holds}; it has ${formatBytes(freeBytes)} free${warning}`;
-      }),
-  );
+  const needs = view.space
+    .filter(({ neededBytes }) => neededBytes > 0)
+    .map(({ machine, neededBytes, freeBytes, holds, originalBytes = 0 }) => {
+      const later = originalBytes > 0 ? `, and ${formatBytes(freeBytes + originalBytes)} without the originals` : '';
+      const warning = neededBytes > freeBytes + originalBytes ? ', which MAY NOT BE ENOUGH' : '';
+      return `${machine}: ${formatBytes(neededBytes)} for ${holds}; it has ${formatBytes(freeBytes)} free${later}${warning}`;
+    });
+  section('Space needed, at most:', [...needs, ...view.spaceAdvice]);
   section(
     'These do not fail over, and wait for their machine:',
     view.waiting.map(({ service, reason }) => `${service}: ${reason}`),

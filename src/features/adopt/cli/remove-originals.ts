@@ -4,6 +4,7 @@ import { ignoreEngineError } from '../../../adapters/docker/engine-api.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { hasCode, ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { print, printWarnings } from '../../../terminal/output.ts';
 import { loadProjectTools } from '../../compose/client.ts';
@@ -42,7 +43,12 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
       throw new TaskOrgError('refused', `the cluster has no stack ${name} that was adopted from this machine`, {
         hint: 'task-org compose ls',
       });
-    const unprotected = stack.tasks.find(({ data }) => data !== null && data.recoveryPointAt === null);
+    const unsaved = stack.tasks.filter(({ data }) => data !== null && data.recoveryPointAt === null);
+    // An owner who keeps the backups only off-site may need this space long before the first off-site run has ended.
+    const isOffsite = async (task: string): Promise<boolean> =>
+      (await client.get<{ spec: Pick<TaskSpec, 'backup'> }>(`/v1/tasks/${task}`)).spec.backup?.history === 'offsite';
+    const kinds = await Promise.all(unsaved.map(({ name: task }) => isOffsite(task)));
+    const unprotected = unsaved.find((_, i) => !kinds[i]);
     if (unprotected !== undefined)
       throw new TaskOrgError('refused', `${unprotected.name} has no backup yet`, {
         hint: `task-org backup now ${unprotected.name}; if it is stopped, wait for its backup or start it once`,
@@ -92,6 +98,12 @@ export async function removeOriginals(client: ApiClient, wanted: string | undefi
     const subject = { name, directory: project.directory, program: '', containers, data: [] };
     for (const { file, line, text } of adviseScripts(readHostScripts(), subject))
       printWarnings([`${file}:${line} still uses Docker for ${name}, and will fail or start it without data: ${text}`]);
+    for (const { name: task, slots } of stack.tasks) {
+      const { inSync = [], copies = 0 } = slots[0]?.replication ?? {};
+      if (inSync.length >= copies && !unsaved.some((one) => one.name === task)) continue;
+      const backup = unsaved.some((one) => one.name === task) ? ', and no backup yet' : '';
+      printWarnings([`${task} has ${inSync.length} of ${copies} copies in sync${backup}`]);
+    }
     if (flags.dryRun || items.length === 0) return;
     await confirm(`Delete these? The cluster then has the only data of ${name}.`, flags.yes);
     interrupted.throwIfAborted();

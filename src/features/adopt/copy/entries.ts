@@ -10,6 +10,8 @@ export interface Entry {
   readonly name: string;
 }
 
+export const STAT_BLOCK_BYTES = 512;
+
 /** The types of ext4, XFS, btrfs, F2FS and ZFS. On tmpfs a write through a mapping changes no time, and NFS caches times. */
 const RELIABLE_CTIME = [0xef53, 0x58465342, 0x9123683e, 0xf2f52010, 0x2fc12fc1];
 

@@ -1,5 +1,14 @@
 import { namesIn, statAt } from '../../../storage/snapshots/system-calls.ts';
-import { ctimeMsOf, type Entry, hasReliableCtime, idOf, resolveExisting, withDirectory, withEntry } from './entries.ts';
+import {
+  ctimeMsOf,
+  type Entry,
+  hasReliableCtime,
+  idOf,
+  resolveExisting,
+  STAT_BLOCK_BYTES,
+  withDirectory,
+  withEntry,
+} from './entries.ts';
 
 export interface TreeSize {
   /** The number of entries of every kind, including directories. */
@@ -12,7 +21,6 @@ export interface TreeSize {
 }
 
 const RECENT_MS = 5 * 60_000;
-const STAT_BLOCK_BYTES = 512;
 
 export function measure(path: string, guard: () => void): TreeSize {
   const size: TreeSize = { files: 0, bytes: 0, recentFiles: 0, recentBytes: 0 };

@@ -1,21 +1,31 @@
 import { hasErrno, TaskOrgError } from '../../../model/errors.ts';
 import { printable } from '../../../model/file-names.ts';
 import { closingFd } from '../../../storage/snapshots/closing.ts';
-import { mayHaveWriter } from '../../../storage/snapshots/fanotify.ts';
 import * as sys from '../../../storage/snapshots/system-calls.ts';
 import { copyContent } from './content.ts';
-import { ctimeMsOf, type Entry, hasReliableCtime, idOf, removeTree, withDirectory } from './entries.ts';
-import { copyMetadata, hasSameStat } from './metadata.ts';
+import { type Entry, idOf, removeTree, withDirectory } from './entries.ts';
+import { copyMetadata, hasSameStat, isCopiedXattr } from './metadata.ts';
+import type { Source } from './source.ts';
+
+/** The file shrank between two seeks, another program holds a lease on it, or it was deleted on another machine. */
+export const CHANGED_ERRNOS = ['ENXIO', 'EAGAIN', 'ESTALE'];
 
 export interface PassOptions {
   /** Only `ahead` adds to `equal`. `verify` changes nothing, and throws where the other modes would write. */
   readonly mode: 'ahead' | 'last' | 'verify';
   /** By the target's inode number, the fingerprint of each pair of files that is known to be equal. */
   readonly equal: Map<number, string>;
-  /** A file is remembered as equal only if its ctime is at least this much older than the flush of the source. */
-  readonly marginMs: number;
+  /** A file that the pass has written to is not added to `equal`, so the next pass compares it by content. */
+  readonly readsBack?: boolean | undefined;
   /** Receives the bytes read after each small step, and may throw to cancel the pass. */
   onStep(bytes?: number): void;
+}
+
+/** What the listing of a target's directory shows about one of its names. */
+interface Target extends Entry {
+  readonly isMissing?: boolean;
+  /** The directory has no default ACL or other attribute that a new entry could inherit. */
+  readonly inheritsNothing?: boolean;
 }
 
 const fingerprintOf = (source: sys.FileStat, target: sys.FileStat): string =>
@@ -24,39 +34,36 @@ const fingerprintOf = (source: sys.FileStat, target: sys.FileStat): string =>
 /** One walk over both trees. Paths are byte strings that serve only messages and hard links. */
 export class Pass {
   readonly #options: PassOptions;
-  readonly #top: { readonly source: Entry; readonly target: Entry; readonly sourcePath: string };
+  readonly #top: { readonly source: Source; readonly target: Entry; readonly sourcePath: string };
   /** By source inode, the first copy of each file that has several names. */
   readonly #firstCopies = new Map<string, { readonly path: string; readonly inode: number }>();
   /** Target inodes with several names that already stand for a source file. */
   readonly #taken = new Set<number>();
-  /** When the flush of each device began. The value is undefined for a device without reliable ctimes. */
-  readonly #flushes = new Map<number, { readonly wallMs: number; readonly monotonicMs: number } | undefined>();
 
-  constructor(source: Entry, target: Entry, sourcePath: string, options: PassOptions) {
+  constructor(source: Source, target: Entry, sourcePath: string, options: PassOptions) {
     this.#top = { source, target, sourcePath };
     this.#options = options;
   }
 
   run(): void {
-    this.#visit(this.#top.source, this.#top.target, '');
+    this.#visit(() => this.#top.source, this.#top.target, '');
   }
 
-  #visit(source: Entry, target: Entry, path: string): void {
+  #visit(source: () => Source, target: Target, path: string): void {
     this.#options.onStep();
     try {
       if (path.length + sys.NAME_BYTES > sys.PATH_BYTES) throw new Error('its path is too long');
-      this.#copy(source, target, path);
+      this.#copy(source(), target, path);
     } catch (cause) {
       if (cause instanceof TaskOrgError) throw cause;
-      // The file shrank between two seeks, another program holds a lease on it, or it was deleted on an NFS server.
-      if (hasErrno(cause, 'ENXIO', 'EAGAIN', 'ESTALE')) this.#onDifference(path)?.();
+      if (hasErrno(cause, ...CHANGED_ERRNOS)) this.#onDifference(path)?.();
       else throw copyFailure(this.#shown(path), cause);
     }
   }
 
-  #copy(source: Entry, target: Entry, path: string): void {
-    const stat = sys.statAt(source.dir, source.name);
-    let old = sys.statAt(target.dir, target.name);
+  #copy(source: Source, target: Target, path: string): void {
+    const { stat } = source;
+    let old = target.isMissing ? undefined : sys.statAt(target.dir, target.name);
     if (stat === undefined || stat.kind === 'special' || stat.kind === 'whiteout') {
       if (old !== undefined) this.#remove(target, path);
       return;
@@ -82,25 +89,26 @@ export class Pass {
     }
   }
 
-  #canUpdate(source: Entry, stat: sys.FileStat, target: Entry, old: sys.FileStat): boolean {
+  #canUpdate(source: Source, stat: sys.FileStat, target: Entry, old: sys.FileStat): boolean {
     if (old.kind !== stat.kind || this.#taken.has(old.inode)) return false;
-    return stat.kind !== 'link' || sys.linkTarget(source.dir, source.name) === sys.linkTarget(target.dir, target.name);
+    return stat.kind !== 'link' || source.linkTarget() === sys.linkTarget(target.dir, target.name);
   }
 
   #isEqual(stat: sys.FileStat, old: sys.FileStat): boolean {
     return this.#options.equal.get(old.inode) === fingerprintOf(stat, old) && hasSameStat(stat, old);
   }
 
-  #copyDirectory(source: Entry, stat: sys.FileStat, target: Entry, path: string): void {
-    const isCopied = withDirectory(source, (from) =>
-      withDirectory(target, (to) => {
-        this.#flushOnce(from);
-        // A listing can repeat a name that is renamed meanwhile.
-        const names = new Set(sys.namesIn(from));
+  #copyDirectory(source: Source, stat: sys.FileStat, target: Entry, path: string): void {
+    const isCopied = source.withDirectory((from) =>
+      withDirectory(target, (dir) => {
+        const [names, present] = [new Set(from.names()), sys.namesIn(dir)];
         // Deletions come first, to free their space.
-        for (const name of sys.namesIn(to)) if (!names.has(name)) this.#remove({ dir: to, name }, `${path}/${name}`);
-        for (const name of names) this.#visit({ dir: from, name }, { dir: to, name }, `${path}/${name}`);
-        return copyMetadata(source, stat, target, this.#onDifference(path));
+        for (const name of present) if (!names.has(name)) this.#remove({ dir, name }, `${path}/${name}`);
+        const isMissing = present.length === 0;
+        const inheritsNothing = isMissing && sys.xattrsOf(target.dir, target.name, isCopiedXattr).length === 0;
+        for (const name of names)
+          this.#visit(() => from.child(name), { dir, name, isMissing, inheritsNothing }, `${path}/${name}`);
+        return copyMetadata(stat, source.xattrs(), target, this.#onDifference(path));
       }),
     );
     if (isCopied === undefined) this.#onDifference(path)?.();
@@ -108,62 +116,50 @@ export class Pass {
 
   /** Copies any entry except a directory. Returns the target's new state, or undefined if the source has been replaced. */
   #copyFile(
-    source: Entry,
+    source: Source,
     stat: sys.FileStat,
-    target: Entry,
+    target: Target,
     old: sys.FileStat | undefined,
     path: string,
   ): sys.FileStat | undefined {
-    const { mode, equal } = this.#options;
+    const { mode, equal, readsBack } = this.#options;
     if (old !== undefined) equal.delete(old.inode);
-    if (stat.kind === 'file') {
-      if (!this.#copyContent(source, stat, target, path)) return undefined;
-    } else if (old === undefined && stat.kind === 'fifo') sys.makeFifo(target.dir, target.name);
-    else if (old === undefined) {
-      const destination = sys.linkTarget(source.dir, source.name);
+    const outcome = stat.kind === 'file' ? this.#copyContent(source, stat, target, old, path) : 'same';
+    if (outcome === undefined) return undefined;
+    if (old === undefined && stat.kind === 'fifo') sys.makeFifo(target.dir, target.name);
+    else if (old === undefined && stat.kind === 'link') {
+      const destination = source.linkTarget();
       if (destination === undefined) return undefined;
       sys.makeLink(target.dir, target.name, destination);
     }
-    const copy = copyMetadata(source, stat, target, this.#onDifference(path));
-    if (mode === 'ahead' && this.#isSettled(stat)) equal.set(copy.inode, fingerprintOf(stat, copy));
+    const copy = copyMetadata(stat, source.xattrs(), target, this.#onDifference(path), target.inheritsNothing);
+    if (mode === 'ahead' && source.isSettled() && !(readsBack && outcome === 'written'))
+      equal.set(copy.inode, fingerprintOf(stat, copy));
     else equal.delete(copy.inode);
     return copy;
   }
 
-  #copyContent(source: Entry, stat: sys.FileStat, target: Entry, path: string): boolean {
-    const onDifference = this.#onDifference(path);
-    // `mayHaveWriter` takes a file lease, which NFS and SMB refuse even when there is no writer.
-    if (onDifference && this.#flushes.get(stat.device) && mayHaveWriter(source.dir, source.name))
-      throw stillWritten(`a program still has ${this.#shown(path)} open for writing`);
-    const from = sys.openFile(source.dir, source.name);
-    if (from === undefined) return false;
-    return closingFd(from, () => {
-      const opened = sys.statAt(from, '');
-      if (opened?.kind !== 'file' || opened.inode !== stat.inode) return false;
-      closingFd(sys.openOrCreate(target.dir, target.name), (to) =>
-        copyContent({ from, to, sizeBytes: stat.size, onRead: this.#options.onStep, onDifference }),
-      );
-      return true;
-    });
-  }
-
-  /** After a flush all pages are clean, so the next write through a mapping changes the ctime. */
-  #flushOnce(dir: number): void {
-    const { device } = sys.statAt(dir, '') as sys.FileStat;
-    if (this.#flushes.has(device)) return;
-    const flush = hasReliableCtime(dir) ? { wallMs: Date.now(), monotonicMs: performance.now() } : undefined;
-    this.#flushes.set(device, flush);
-    if (flush !== undefined && this.#options.mode === 'ahead') sys.flushFilesystem(dir);
-  }
-
-  /** Whether the ctime in `stat` is so old that any write which this pass missed must have changed the ctime. */
-  #isSettled(stat: sys.FileStat): boolean {
-    const flush = this.#flushes.get(stat.device);
-    if (flush === undefined) return false;
-    const elapsedMs = performance.now() - flush.monotonicMs;
-    // The second value is lower if the wall clock has stepped back since the flush.
-    const flushedAt = Math.min(flush.wallMs, Date.now() - elapsedMs);
-    return ctimeMsOf(stat) < flushedAt - this.#options.marginMs;
+  #copyContent(
+    source: Source,
+    stat: sys.FileStat,
+    target: Entry,
+    old: sys.FileStat | undefined,
+    path: string,
+  ): 'same' | 'written' | undefined {
+    const fail = this.#onDifference(path);
+    if (fail && source.hasWriter()) throw stillWritten(`a program still has ${this.#shown(path)} open for writing`);
+    return source.withContent((from) =>
+      closingFd(sys.openOrCreate(target.dir, target.name), (to) => {
+        let isWritten = false;
+        const onDifference = (): void => {
+          fail?.();
+          isWritten = true;
+        };
+        const [oldBytes, onRead] = [old?.size ?? 0, this.#options.onStep];
+        copyContent({ from, to, stat, oldBytes, onRead, onDifference, isComparison: fail !== undefined });
+        return isWritten ? 'written' : 'same';
+      }),
+    );
   }
 
   #remove(target: Entry, path: string): void {

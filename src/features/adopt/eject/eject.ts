@@ -1,6 +1,8 @@
 import { stat } from 'node:fs/promises';
 import { createInterface } from 'node:readline';
 import type { ApiClient } from '../../../client/api-client.ts';
+import { pollUntil } from '../../../driver/retry.ts';
+import { type DataSetId, partsOfDataSet } from '../../../model/backups.ts';
 import { type ErrorCode, ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { confirm } from '../../../terminal/confirm.ts';
@@ -23,6 +25,9 @@ import type { EjectMove, Progress } from './schemas.ts';
 import { type EjectResult, settleEjection } from './settle.ts';
 import { findTakenDirectories } from './taken-directories.ts';
 
+/** Longer than the longest stop grace. */
+const MOVE_MS = 660_000;
+
 export interface EjectFlags {
   readonly file: readonly string[];
   readonly projectName?: string;
@@ -31,6 +36,7 @@ export interface EjectFlags {
   readonly leave: readonly string[];
   readonly start: boolean;
   readonly force?: boolean;
+  readonly giveUpCopy?: boolean;
   readonly dryRun?: boolean;
   readonly yes?: boolean;
   readonly format: string;
@@ -74,7 +80,8 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       env: { ...process.env } as Record<string, string>,
     };
     const old = await findOldContainers(project, peer.id);
-    const planned = await planEject(client, project, flags.leave, taken);
+    const planned = await planEject(client, project, flags, taken, peer.dataDir);
+    const moves = await movesAway(client, name, planned.givenUp, peer.name);
     const plan = {
       ...planned,
       self: peer.id,
@@ -86,6 +93,7 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     const summary = { project: name, data, images: plan.images, warnings: plan.warnings };
     if (ctx === undefined) return isJson ? print(JSON.stringify(summary)) : undefined;
     await confirm(`Eject ${name}?`, flags.yes);
+    for (const move of moves) await move(interrupted);
     const services = [...project.services.keys()];
     const move: EjectMove = {
       kind: 'eject',
@@ -93,6 +101,8 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
       layout: plan.layout,
       services,
       copies: [],
+      live: plan.live,
+      givenUp: plan.givenUp,
       start: flags.start,
       compose,
     };
@@ -101,9 +111,36 @@ export async function eject(client: ApiClient, flags: EjectFlags): Promise<void>
     else for (const { label, path } of result.older) print(escapeLine(`the older files of ${label} are in ${path}`));
     if (result.failure !== undefined) throw notStarted(name, result);
     if (!isJson) print(`${name} ${flags.start ? 'runs under Docker' : 'is ready; docker compose up -d starts it'}`);
-    say(`the cluster keeps its backups; task-org compose -p ${name} down -v deletes them`);
+    say(
+      `the cluster keeps its ${plan.live.length > 0 ? 'live copies and any ' : ''}backups; task-org compose -p ${name} down -v deletes them`,
+    );
   };
   await (flags.dryRun ? run() : withJournal(client, peer, name, run));
+}
+
+/** Throws unless the volumes can do without this machine's copies. Returns the moves of those that are in use here. */
+async function movesAway(client: ApiClient, stack: string, sets: readonly DataSetId[], self: string) {
+  const moves: ((signal: AbortSignal) => Promise<void>)[] = [];
+  for (const { taskName, slot } of sets.map(partsOfDataSet)) {
+    const read = async () =>
+      (await client.get<StackDetail>(`/v1/stacks/${stack}`)).tasks.find(({ name }) => name === taskName)?.slots[slot];
+    const { primary, inSync = [], minCopies = 1 } = (await read())?.replication ?? {};
+    const others = inSync.filter((node) => node !== self);
+    const hint = `task-org why ${taskName}`;
+    if (others.length < minCopies)
+      throw new TaskOrgError('refused', `too few other machines have a copy of ${taskName} to give this one up`, {
+        hint,
+      });
+    if (primary === self)
+      moves.push(async (signal) => {
+        say(`moving ${taskName} to ${others[0]}`);
+        await client.json('POST', `/v1/tasks/${taskName}/move`, { slot, to: others[0] }, signal);
+        const hasMoved = () => read().then((now) => now?.state === 'running' && now.replication?.primary === others[0]);
+        if (!(await pollUntil(hasMoved, { everyMs: 250, timeoutMs: MOVE_MS, signal })))
+          throw new TaskOrgError('timeout', `${taskName} does not run on ${others[0]}`, { hint });
+      });
+  }
+  return moves;
 }
 
 /** Warns of data that Docker will not get, and of host scripts that still call task-org for this project. */
@@ -168,11 +205,12 @@ const composeFlags = ({ file, projectName, profile, envFile }: EjectFlags): stri
 
 const describePlan = (
   { name }: Project,
-  { copies, images }: EjectPlan,
+  { copies, images, givenUp }: EjectPlan,
   oldContainers: readonly string[],
   { start }: EjectFlags,
 ): string[] => [
   `${name} moves from the cluster to this machine's Docker.`,
+  ...givenUp.map((set) => `  first delete this machine's copy of ${set}, which then runs elsewhere with one copy less`),
   ...copies.map(
     ({ label, from, to }) =>
       `  ${to.kind === 'path' && to.onlyMissing ? 'add missing files to' : 'write'} ${label} (${bytes(from.sizeBytes)})`,

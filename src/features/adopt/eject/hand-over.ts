@@ -11,6 +11,7 @@ import type { Copy, EjectMove, Progress } from './schemas.ts';
 import { backUpRunning, type EjectContext, layoutOf, newestOf } from './survey.ts';
 import { moveFiles } from './switch-files.ts';
 import { Mirror } from '../copy/mirror.ts';
+import { mirrorVolume } from './live-volumes.ts';
 import { hasContent } from './plan.ts';
 
 // The peer's part of an eject: it copies ahead, stops the stack, copies the rest, puts the files in place, and commits.
@@ -20,6 +21,9 @@ const AHEAD = { passes: 5, quickMs: 2000 };
 /** A data set above these limits is verified only while the stack runs, so that the downtime does not grow with its size. */
 const FINAL_CHECK = { sizeBytes: 256 * 1024 * 1024, files: 10_000 };
 const WHOLE = { keepEdits: false, background: false };
+
+/** By staging directory. */
+type VolumeMirrors = Map<string, Awaited<ReturnType<typeof mirrorVolume>>>;
 
 export interface HandOver extends EjectContext {
   readonly move: EjectMove;
@@ -32,7 +36,8 @@ export interface HandOver extends EjectContext {
 }
 
 export async function handOver(ctx: HandOver): Promise<void> {
-  const { api, stack, signal, move, record, report } = ctx;
+  const { api, stack, signal, move, record, report, live } = ctx;
+  const mirrors: VolumeMirrors = new Map();
   const restored = move.copies.filter(({ copiedFrom }) => copiedFrom === undefined);
   const disks = move.copies.flatMap((copy) =>
     copy.copiedFrom === undefined
@@ -41,7 +46,8 @@ export async function handOver(ctx: HandOver): Promise<void> {
   );
   /** Returns the copies that are ready to be put in place. A disk for which the cluster has no files is left unchanged. */
   const copyAll = async (isFinal: boolean): Promise<Copy[]> => {
-    for (const [set, copies] of Map.groupBy(restored, ({ set }) => set)) await stage(ctx, set, copies, isFinal);
+    for (const [set, copies] of Map.groupBy(restored, ({ set }) => set))
+      await (live.includes(set) ? stageLive(ctx, mirrors, copies, isFinal) : stage(ctx, set, copies, isFinal));
     const ready = [...restored];
     for (const { copy, from, mirror } of disks) {
       if (!(await hasContent(from))) {
@@ -56,9 +62,13 @@ export async function handOver(ctx: HandOver): Promise<void> {
     return ready;
   };
   const ahead = async (): Promise<void> => {
+    for (const set of move.givenUp ?? []) {
+      report({ text: `deleting this machine's copy of ${set}` });
+      await ctx.volumes.giveUpCopy(set, signal);
+    }
     for (let pass = 0; pass < AHEAD.passes; pass++) {
       const begun = api.clock.mono();
-      report({ text: 'taking a backup to copy from' });
+      if (restored.some(({ set }) => !live.includes(set))) report({ text: 'taking a backup to copy from' });
       await backUpRunning(ctx);
       await copyAll(false);
       if (api.clock.mono() - begun < AHEAD.quickMs) break;
@@ -76,7 +86,9 @@ export async function handOver(ctx: HandOver): Promise<void> {
     kind: 'eject',
     ahead,
     stop: stopWavesKeepingEnded(tasks),
-    sets: [...new Set([...slots, ...stackDataSets(state(), stack).map(({ id }) => id)])],
+    sets: [...new Set([...slots, ...stackDataSets(state(), stack).map(({ id }) => id)])].filter(
+      (set) => !live.includes(set),
+    ),
     readsData: true,
     stage: async (attempt = '') => {
       const basis = dataVersion(state(), stack);
@@ -96,6 +108,36 @@ export async function handOver(ctx: HandOver): Promise<void> {
     },
   });
   report({ warnings });
+}
+
+/** Makes the staging directories of a data set equal its mounted volume. */
+async function stageLive(
+  ctx: HandOver,
+  mirrors: VolumeMirrors,
+  copies: readonly Copy[],
+  isFinal: boolean,
+): Promise<void> {
+  for (const { set, part, staging, label } of new Map(copies.map((copy) => [copy.staging, copy])).values()) {
+    ctx.report({ text: `${mirrors.has(staging) ? 'comparing and updating' : 'copying'} ${label}` });
+    await mkdir(staging, { recursive: true, mode: 0o700 });
+    const mirror = mirrors.get(staging) ?? (await mirrorVolume(ctx, set, part, `${staging}/files`));
+    mirrors.set(staging, mirror);
+    let reported = 0;
+    const onProgress = (bytes: number): void => {
+      ctx.report({ bytes: bytes - reported });
+      reported = bytes;
+    };
+    await (isFinal ? mirror.finish() : mirror.copyAhead(onProgress));
+  }
+  await expectSources(copies, 'volume');
+}
+
+async function expectSources(copies: readonly Copy[], origin: 'backup' | 'volume'): Promise<void> {
+  for (const { set, source, label } of copies)
+    if ((await lstat(source).catch(ignoreEnoent)) === undefined)
+      throw new TaskOrgError('not_found', `the ${origin} of ${set} has no files of ${label}`, {
+        hint: 'start the stack once',
+      });
 }
 
 /** Makes the staging directories of a data set equal its newest backup. */
@@ -137,10 +179,6 @@ async function stage(ctx: HandOver, set: DataSetId, copies: readonly Copy[], isF
         },
       );
   }
-  for (const { source, label } of copies)
-    if ((await lstat(source).catch(ignoreEnoent)) === undefined)
-      throw new TaskOrgError('not_found', `the backup of ${set} has no files of ${label}`, {
-        hint: 'start the stack once',
-      });
+  await expectSources(copies, 'backup');
   staged.set(set, root);
 }

@@ -1,7 +1,8 @@
-import { lstat, opendir, realpath } from 'node:fs/promises';
+import { lstat, opendir, realpath, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { createImageCatalog } from '../../../adapters/docker/images/image-catalog.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
+import type { DataSetId } from '../../../model/backups.ts';
 import { imageVolumeAt } from '../../../model/data-paths.ts';
 import { ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
 import { isDataPath } from '../../../model/host-paths.ts';
@@ -16,7 +17,7 @@ import { realDirectory } from '../../live-folders/client.ts';
 import { isLiveFolder, prepareMounts } from '../../mounts/client.ts';
 import type { MountPlan } from '../../mounts/document.ts';
 import { engine } from '../docker/containers.ts';
-import { freeBytesAt } from '../plan/space.ts';
+import { spaceAt } from '../plan/space.ts';
 import { absentDisks } from './disks.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
 import type { TakenDirectories } from './taken-directories.ts';
@@ -48,6 +49,9 @@ export interface EjectPlan {
   /** Paths of the machine that services bind, and that are not written back. */
   readonly hostPaths: readonly string[];
   readonly warnings: readonly string[];
+  /** As in `EjectMove`. */
+  readonly live: DataSetId[];
+  readonly givenUp: DataSetId[];
 }
 
 /** Data or a service that Docker would start without. The user accepts the loss with `--leave NAME`. */
@@ -78,8 +82,9 @@ export async function hasContent(path: string): Promise<boolean> {
 export async function planEject(
   client: ApiClient,
   project: Project,
-  leave: readonly string[],
+  { leave, giveUpCopy = false }: { readonly leave: readonly string[]; readonly giveUpCopy?: boolean },
   taken: TakenDirectories,
+  dataDir: string,
 ): Promise<EjectPlan> {
   const { serviceMounts, translateProject, stackRoute } = await loadProjectTools();
   const draft = translateProject(project);
@@ -87,7 +92,10 @@ export async function planEject(
   const isCopied = (name: string): boolean => draft.holdings.some(({ volume, isData }) => volume === name && !isData);
   const { holdings } = await prepareMounts(project, serviceMounts(project), isCopied);
   const binds = holdings.flatMap(({ volume, seed, isData }) => (isData || !seed ? [] : { volume, seed }));
-  const found = await client.json<Survey>('POST', `${stackRoute(project.name)}/ejection/survey`, { binds });
+  const found = await client.json<Survey>('POST', `${stackRoute(project.name)}/ejection/survey`, {
+    binds,
+    ...(giveUpCopy && { live: true }),
+  });
   if (found.tasks.length + found.volumes.length === 0)
     throw new TaskOrgError('not_found', `the cluster has no stack ${project.name}, and no data of it`, {
       hint: 'task-org compose ls lists the stacks; name one with -p',
@@ -119,7 +127,9 @@ export async function planEject(
           hint: `run mount ${quoteWord(point)}, or remove its line from /etc/fstab; nothing was changed`,
         },
       );
-  await expectSpace([...copies.values()]);
+  const { live = [] } = found;
+  const dispensable = live.flatMap(({ set, hasCopy }) => (giveUpCopy && hasCopy ? set : []));
+  const givenUp = await findSpace([...copies.values()], dispensable, dataDir);
   const warnings = obstacles.map(({ name }) => `Docker starts without ${name}`);
   if (found.tasks.length === 0)
     warnings.push('the stack is down, so it is not known which versions of its images it ran');
@@ -136,7 +146,15 @@ export async function planEject(
     });
   }
   const hostPaths = specs.flatMap(({ binds = [] }) => binds.map(({ source }) => source));
-  return { layout: found.layout, copies: [...copies.values()], images: [...images.values()], hostPaths, warnings };
+  const sets = { live: live.map(({ set }) => set), givenUp };
+  return {
+    layout: found.layout,
+    copies: [...copies.values()],
+    images: [...images.values()],
+    hostPaths,
+    warnings,
+    ...sets,
+  };
 }
 
 function destinationOf(
@@ -199,20 +217,33 @@ async function findUnsaved(
   return obstacles;
 }
 
-async function expectSpace(copies: readonly PlannedCopy[]): Promise<void> {
+/** Throws unless the copies fit. Returns those of the `dispensable` volumes whose copies on this machine must make room. */
+async function findSpace(
+  copies: readonly PlannedCopy[],
+  dispensable: readonly DataSetId[],
+  dataDir: string,
+): Promise<DataSetId[]> {
   const { DockerRootDir } = (await engine().info()) as { DockerRootDir: string };
+  const sizeOf = (set: DataSetId): number =>
+    copies.reduce((sum, { from }) => sum + (from.set === set ? from.sizeBytes : 0), 0);
+  const [spare, givenUp] = [dispensable.toSorted((a, b) => sizeOf(b) - sizeOf(a)), [] as DataSetId[]];
   const neededByDevice = new Map<number, number>();
   for (const { from, to } of copies) {
     let path = to.kind === 'path' ? to.path : join(DockerRootDir, 'volumes');
     while (!(await realpath(path).catch(ignoreEnoent)) || (await isLiveFolder(path))) path = dirname(path);
-    const [{ dev }, free] = [await lstat(await realpath(path)), await freeBytesAt(path)];
+    const [{ dev }, { freeBytes, roomBytes }] = [await stat(path), await spaceAt(path)];
     const needed = (neededByDevice.get(dev) ?? 0) + from.sizeBytes;
     neededByDevice.set(dev, needed);
-    if (needed > free)
-      throw new TaskOrgError(
-        'disk_full',
-        `the disk of ${path} has ${bytes(free)} free, and needs at least ${bytes(needed)}`,
-        { hint: 'free some space, or eject on another machine; nothing was changed' },
-      );
+    const hasCopies = dev === (await stat(dataDir)).dev;
+    const freed = (): number => (hasCopies ? givenUp.reduce((sum, set) => sum + sizeOf(set), 0) : 0);
+    while (hasCopies && needed > roomBytes + freed() && spare.length > 0) givenUp.push(spare.shift() as DataSetId);
+    if (needed <= freeBytes + freed()) continue;
+    const flag = hasCopies && givenUp.length === 0 ? "add --give-up-copy if a replicated volume's copy takes it, " : '';
+    throw new TaskOrgError(
+      'disk_full',
+      `the disk of ${path} has ${bytes(freeBytes + freed())} free, and needs at least ${bytes(needed)}`,
+      { hint: `free some space, ${flag}or eject on another machine; nothing was changed` },
+    );
   }
+  return givenUp;
 }

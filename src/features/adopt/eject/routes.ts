@@ -1,19 +1,22 @@
 import type { FastifyReply } from 'fastify';
 import { Type } from 'typebox';
-import { adoptions } from '../../../core/state/adoptions.ts';
+import { adoptions, REMOTE_COPY_VERSION } from '../../../core/state/adoptions.ts';
 import { endReplacement } from '../../../core/state/replacements.ts';
 import type { ChunkId } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { Str } from '../../../model/record-schemas.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf } from '../../../services/api/context.ts';
-import { bytesOf, fields, route, type Routes } from '../../../services/api/openapi.ts';
+import { bytesOf, fields, flag, route, type Routes } from '../../../services/api/openapi.ts';
 import { NDJSON_TYPE, openLines, whileWaited } from '../../../services/api/streaming.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
 import { STACK_LIMITS, stackTasks } from '../../compose/model.ts';
 import { StackParams as params } from '../../compose/schemas.ts';
 import { takeDown } from '../../compose/service.ts';
+import type { FeatureContext } from '../../context.ts';
 import type { ImageService } from '../../images/service.ts';
 import { Seed } from '../../mounts/core.ts';
+import type { ReplicationService } from '../../replication/service.ts';
 import { undoEjection } from '../core/ejection.ts';
 import { EjectOutcome, type Progress, Survey } from './schemas.ts';
 import { expectNoConflict } from '../../../services/api/operations.ts';
@@ -37,7 +40,8 @@ async function withProgress(reply: FastifyReply, work: (report: (line: Progress)
 
 /** No request names a path of this machine. The peer takes all paths from the journal, which only root can write. */
 export function ejectRoutes(
-  dataDir: string,
+  { dataDir, transport }: FeatureContext,
+  volumes: ReplicationService,
   blobs: BlobService,
   images: ImageService,
 ): (app: Routes, api: ApiContext) => void {
@@ -47,14 +51,16 @@ export function ejectRoutes(
   const journal = () => import('../moves/journal.ts');
 
   async function run(api: ApiContext, stack: string, inUse: Set<ChunkId>, reply: FastifyReply): Promise<void> {
-    const signal = whileWaited(reply);
+    const ended = new AbortController();
+    const signal = AbortSignal.any([whileWaited(reply), ended.signal]);
     const [{ readMove, writeMove }, { handOver }] = [await journal(), await import('./hand-over.ts')];
     const move = await readMove(dataDir, stack);
     if (move?.kind !== 'eject' || move.step !== 'copying')
       throw new TaskOrgError('refused', `no eject of ${stack} has begun here`, { hint: 'sudo task-org eject' });
     const record = writeMove.bind(null, dataDir, stack);
+    const ctx = { api, blobs, transport, volumes, stack, signal, live: move.live ?? [] };
     await withProgress(reply, (report) =>
-      handOver({ api, blobs, stack, signal, move, record, report, inUse, staged: new Map() }),
+      handOver({ ...ctx, move, record, report, inUse, staged: new Map() }).finally(() => ended.abort()),
     );
   }
 
@@ -64,16 +70,19 @@ export function ejectRoutes(
       '/stacks/:name/ejection/survey',
       route('admin', 'The data and images that a stack has, for eject', Survey, {
         params,
-        body: fields({ binds: Binds }),
+        body: fields({ binds: Binds, live: flag('read every replicated volume where it is mounted') }),
         audit: false,
       }),
       async ({ params: { name: stack }, body }, reply) => {
         expectOk(await api.driver.readCurrent(), `stack ${stack}`);
         await expectNoConflict(api, `eject of stack ${stack}`, { kind: 'eject', stack, driver: api.self });
-        return await (await import('./survey.ts')).survey(
-          { api, blobs, stack, signal: whileWaited(reply) },
-          body.binds,
-        );
+        if (body.live && !clusterSupports(peer.state(), REMOTE_COPY_VERSION))
+          throw new TaskOrgError('wrong_version', '--give-up-copy needs this release on every machine', {
+            hint: 'task-org cluster upgrade',
+          });
+        const { chooseLive, survey } = await import('./survey.ts');
+        const live = chooseLive(peer.state(), stack, body.live === true);
+        return await survey({ api, blobs, transport, volumes, stack, live, signal: whileWaited(reply) }, body.binds);
       },
     );
     app.post(

@@ -28,6 +28,11 @@ export const Survey = Type.Object({
   layout: Type.String({ description: 'changes when the tasks or the names of their volumes do' }),
   tasks: Type.Array(DeployedTask),
   volumes: Type.Array(StoredVolume, { description: 'of two with the same name, the first is the present one' }),
+  live: Type.Optional(
+    Type.Array(Type.Object({ set: DataSetIdSchema, hasCopy: Type.Boolean({ description: 'on this machine' }) }), {
+      description: 'the replicated volumes that are read where they are mounted, and not from a backup',
+    }),
+  ),
   seeds: Type.Array(StoredVolume, { description: 'of the read-only binds whose deployed files are other ones' }),
 });
 export type Survey = Static<typeof Survey>;
@@ -64,6 +69,9 @@ export const EjectMove = Type.Object({
   layout: Text,
   services: Type.Array(Text),
   copies: Type.Array(Copy),
+  /** The volumes that are read where they are mounted, and those among them whose copy on this machine is deleted first. */
+  live: Type.Optional(Type.Array(DataSetIdSchema)),
+  givenUp: Type.Optional(Type.Array(DataSetIdSchema)),
   start: Type.Boolean(),
   /** How to run Docker Compose for the project. */
   compose: Type.Object({ command: Type.Array(Text), cwd: Text, env: Type.Record(Text, Text) }),

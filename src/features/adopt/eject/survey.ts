@@ -1,6 +1,8 @@
 import { hash } from 'node:crypto';
 import { lastHolder } from '../../../core/state/apply-slots.ts';
 import { dataLocation } from '../../../core/state/data-location.ts';
+import { activeVolume, replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
 import {
   type BackupRecord,
   type ChunkId,
@@ -10,36 +12,62 @@ import {
   partsOfDataSet,
 } from '../../../model/backups.ts';
 import { unreadableChunk } from '../../../model/chunk-id.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import { localDataPaths } from '../../../model/host-paths.ts';
 import { pinFor } from '../../../model/image-pin.ts';
 import { MEMBER_VOLUMES, type Volume, volumesOf } from '../../../model/image-volumes.ts';
 import { holdsVolume, isReproducible } from '../../../model/task-mounts.ts';
-import type { ApiContext } from '../../../services/api/context.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import type { BlobService } from '../../../storage/blobs/types.ts';
-import { stacks, stackTasks } from '../../compose/model.ts';
+import { dataOwnersOf, stacks, stackTasks } from '../../compose/model.ts';
 import { newestSeed } from '../../mounts/core.ts';
 import { stackDataSets } from '../core/ejection.ts';
+import { type LiveContext, listVolume } from './live-volumes.ts';
 import type { StoredVolume, Survey } from './schemas.ts';
 
 // Lists the tasks and volumes that the cluster has of a stack. Only the indexes of backups are fetched, not their content.
 
-export interface EjectContext {
-  readonly api: ApiContext;
+export interface EjectContext extends LiveContext {
   readonly blobs: BlobService;
   readonly stack: string;
-  readonly signal: AbortSignal;
+  /** The data sets that are read from their mounted volumes. */
+  readonly live: readonly DataSetId[];
 }
+
+/** Chooses the running replicated volumes that keep fewer backups than usual, or with `isAll` every one. */
+export function chooseLive(state: ClusterState, stack: string, isAll: boolean): DataSetId[] {
+  const removed = dataOwnersOf(state, stack).filter((name) => !state.taskNames.has(name));
+  for (const set of replicatedVolumes.all(state).keys() as Iterable<DataSetId>)
+    if (removed.includes(partsOfDataSet(set).taskName) && activeVolume(state, set) && !state.dataSets.has(set))
+      throw new TaskOrgError('refused', `${set} has data, but neither a backup nor a task that could read it`, {
+        hint: 'run task-org up with its service first; after an eject, only that Docker and the off-site copy have the files',
+      });
+  return stackTasks(state, stack).flatMap(({ spec: { name, backup }, slots }) =>
+    slots.flatMap(({ slot, state: held }) => {
+      const set = dataSetOf(name, slot);
+      if (activeVolume(state, set) === undefined) return [];
+      if (held.kind === 'assigned') return isAll || backup?.history !== undefined ? set : [];
+      if (backup?.history !== 'offsite') return [];
+      throw new TaskOrgError('refused', `${name} does not run, and the cluster has no backup of its files`, {
+        hint: `task-org start ${name}, and run task-org eject again`,
+      });
+    }),
+  );
+}
+
+const setsOf = ({ api, stack, live }: EjectContext): DataSetId[] => [
+  ...new Set([...stackDataSets(api.driver.peer.state(), stack).map(({ id }) => id), ...live]),
+];
 
 export const newestOf = ({ api }: EjectContext, set: DataSetId): BackupRecord | undefined =>
   newestBackup(api.driver.peer.state().dataSets.get(set));
 
 /** Backs up the running tasks. A failure is only logged, because the final backup will include the same changes. */
-export async function backUpRunning({ api, stack, signal }: EjectContext): Promise<void> {
+export async function backUpRunning({ api, stack, signal, live }: EjectContext): Promise<void> {
   for (const { spec, slots } of stackTasks(api.driver.peer.state(), stack))
     for (const { slot, state } of spec.backup === undefined ? [] : slots) {
       const set = dataSetOf(spec.name, slot);
-      if (state.kind !== 'assigned') continue;
+      if (state.kind !== 'assigned' || live.includes(set)) continue;
       await api.data
         .backUpNow(set, state.node, signal)
         .catch((error: unknown) =>
@@ -49,9 +77,12 @@ export async function backUpRunning({ api, stack, signal }: EjectContext): Promi
   await api.driver.readCurrent();
 }
 
-async function partsOf({ blobs, signal }: EjectContext, { root, holders }: BackupRecord): Promise<readonly string[]> {
-  await blobs.get({ holders, chunks: [root] }, signal);
-  return await blobs.trees.parts(root, signal);
+async function partsOf(ctx: EjectContext, set: DataSetId): Promise<readonly string[] | undefined> {
+  if (ctx.live.includes(set)) return (await listVolume(ctx, set, false)).map(({ path }) => path);
+  const backup = newestOf(ctx, set);
+  if (backup === undefined) return undefined;
+  await ctx.blobs.get({ holders: backup.holders, chunks: [backup.root] }, ctx.signal);
+  return await ctx.blobs.trees.parts(backup.root, ctx.signal);
 }
 
 export async function layoutOf(ctx: EjectContext): Promise<string> {
@@ -62,10 +93,8 @@ export async function layoutOf(ctx: EjectContext): Promise<string> {
     task.slots.length,
     volumesOf(task),
   ]);
-  for (const set of stackDataSets(state, ctx.stack)) {
-    const backup = newestBackup(set);
-    layout.push(set.id, backup && (await partsOf(ctx, backup)).filter((part) => part.startsWith('volume/')).sort());
-  }
+  for (const set of setsOf(ctx).sort())
+    layout.push(set, (await partsOf(ctx, set))?.filter((part) => part.startsWith('volume/')).sort());
   return hash('sha256', JSON.stringify(layout));
 }
 
@@ -81,12 +110,18 @@ async function fetchIndex(ctx: EjectContext, backup: BackupRecord): Promise<void
   }
 }
 
-async function volumesIn(ctx: EjectContext, set: DataSetId): Promise<StoredVolume[]> {
+async function* entriesOf(ctx: EjectContext, set: DataSetId) {
   const backup = newestOf(ctx, set);
-  if (backup === undefined) return [];
-  await fetchIndex(ctx, backup);
+  if (ctx.live.includes(set)) yield await listVolume(ctx, set, true);
+  else if (backup !== undefined) {
+    await fetchIndex(ctx, backup);
+    yield* ctx.blobs.trees.list(backup.root, ctx.signal);
+  }
+}
+
+async function volumesIn(ctx: EjectContext, set: DataSetId): Promise<StoredVolume[]> {
   const found = new Map<string, StoredVolume>();
-  for await (const batch of ctx.blobs.trees.list(backup.root, ctx.signal))
+  for await (const batch of entriesOf(ctx, set))
     for (const { path: file, sizeBytes } of batch) {
       const names = file.split('/', 4);
       const depth = names[0] === 'layer' ? 1 : names[1] === MEMBER_VOLUMES ? 4 : 2;
@@ -100,7 +135,7 @@ async function volumesIn(ctx: EjectContext, set: DataSetId): Promise<StoredVolum
       }
     }
   // A replica may still write to a volume that is empty or missing in this backup.
-  const inMembers = (await partsOf(ctx, backup)).includes(`volume/${MEMBER_VOLUMES}`);
+  const inMembers = (await partsOf(ctx, set))?.includes(`volume/${MEMBER_VOLUMES}`);
   const { taskName: owner, slot: ownSlot } = partsOfDataSet(set);
   for (const task of stackTasks(ctx.api.driver.peer.state(), ctx.stack)) {
     const { name, group, volumes } = task.spec;
@@ -135,8 +170,9 @@ export async function survey(ctx: EjectContext, binds: readonly { volume: string
     state.taskNames.has(partsOfDataSet(set).taskName)
       ? Number.MAX_SAFE_INTEGER
       : (newestOf(ctx, set)?.generation.g ?? 0);
-  const result: Survey = { layout, tasks: [], volumes: [], seeds: [] };
-  for (const { id } of stackDataSets(state, ctx.stack).sort((a, b) => rank(b.id) - rank(a.id)))
+  const live = ctx.live.map((set) => ({ set, hasCopy: activeVolume(state, set)?.inSync.includes(peer.self) === true }));
+  const result: Survey = { layout, tasks: [], volumes: [], seeds: [], ...(live.length > 0 && { live }) };
+  for (const id of setsOf(ctx).sort((a, b) => rank(b) - rank(a)))
     result.volumes.push(...(await volumesIn(ctx, id)).filter(isPresent));
   for (const { volume, seed } of binds) {
     const deployed = mounted.find((one) => one.name === volume && one.seed)?.seed ?? newestSeed(state, seed) ?? seed;

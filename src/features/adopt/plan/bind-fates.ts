@@ -47,6 +47,7 @@ export interface BindFate {
   readonly as: MountKind | 'host' | 'inside';
   readonly reason: string;
   readonly size?: TreeSize | undefined;
+  readonly lacksSpace?: true;
 }
 
 const CHOSEN = 'as you chose';
@@ -111,7 +112,7 @@ async function decide(bind: FoundBind, all: readonly FoundBind[], ctx: BindConte
     return { bind, size, as: bind.kind === 'file' || holdsProject ? 'copied' : chosen, reason: CHOSEN };
   if (isWritten(bind, all) && bind.kind !== 'file' && !holdsProject)
     return bytes > ctx.maxBytes(bind.storedAs)
-      ? { bind, size, as: 'host', reason: 'there is no space for it on two machines' }
+      ? { bind, size, as: 'host', reason: 'there is no space for it on two machines', lacksSpace: true }
       : { bind, size, as: 'replicated', reason: 'a folder that is written to' };
   const limit = MAX_COPIED[isRelative ? 'relative' : 'absolute'];
   if (files > limit.files || bytes > limit.bytes)

@@ -2,9 +2,14 @@ import { existsSync } from 'node:fs';
 import { isAbsolute, posix } from 'node:path';
 import type Docker from 'dockerode';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { type Adoption, type AdoptionChoices, MAX_ADOPTED_MOUNTS } from '../../../core/state/adoptions.ts';
+import {
+  type Adoption,
+  type AdoptionChoices,
+  MAX_ADOPTED_MOUNTS,
+  REMOTE_COPY_VERSION,
+} from '../../../core/state/adoptions.ts';
 import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
-import { formatBytes } from '../../../model/human-units.ts';
+import type { ClusterView } from '../../../services/api/schemas.ts';
 import { loadProjectTools, type Prepared, type Project } from '../../compose/client.ts';
 import type { DeployRequest, DeployView, StackDetail } from '../../compose/schemas.ts';
 import { type AllowNeeds, allowNeeds } from '../../host-access/client.ts';
@@ -20,7 +25,17 @@ import { type Copy, expectData, planCopies } from './copies.ts';
 import { compareMounts, findBinds } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
 import { measureNeeds, type TaskNeed } from './needs.ts';
-import { freeBytesAt, listMachines, type Machine, machineName, maxFolderBytes, RESERVE_BYTES } from './space.ts';
+import { chooseBackups, chooseReceiver, expectSendable } from './large-data.ts';
+import {
+  expectSpace,
+  type Load,
+  listMachines,
+  loadsOf,
+  type Machines,
+  machineName,
+  maxFolderBytes,
+  sendAway,
+} from './space.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { isDirectoryIn } from '../docker/container-files.ts';
 import { findOtherUsers } from './other-users.ts';
@@ -42,7 +57,8 @@ export interface Plan extends FoundProject {
   readonly request: Pick<DeployRequest, 'imageIds' | 'keepStopped' | 'bindsOn'>;
   readonly preview: DeployView;
   readonly allow: AllowNeeds;
-  readonly machines: readonly Machine[];
+  readonly machines: Machines;
+  readonly loads: readonly Load[];
   /** The project's containers whose service is no longer in the Compose files. They stay under Docker. */
   readonly orphans: readonly ServiceContainer[];
   readonly others: BindContext['others'];
@@ -77,6 +93,19 @@ export async function planAdoption(
   const volumes = [...(await compareMounts(project, containers)), ...taken];
   const strangers = all.filter(({ Id }) => !containers.some(({ container }) => container.Id === Id));
   const machines = await listMachines(client, peer);
+  const isCurrent = (await client.get<ClusterView>('/v1/cluster')).version.current >= REMOTE_COPY_VERSION;
+  if (!isCurrent && (flags.to ?? flags.backup) !== undefined)
+    throw new TaskOrgError('wrong_version', '--to and --backup need this release on every machine', {
+      hint: 'task-org cluster upgrade',
+    });
+  // An interrupted copy continues where it is.
+  const begun = earlier === 'partial' ? adoption?.choices?.holders?.filter(({ node }) => node !== undefined) : [];
+  const receiver = chooseReceiver(machines, flags.to ?? begun?.[0]?.node);
+  const backups = chooseBackups(
+    project,
+    [...(adoption?.choices?.backups ?? []), ...(flags.backup ?? [])],
+    flags.backup,
+  );
   const sizes = new Map<string, TreeSize>();
   const ctx: BindContext = {
     files: project.files,
@@ -89,7 +118,7 @@ export async function planAdoption(
     maxBytes: (path) =>
       adoption?.choices?.binds.some((one) => one.path === path && one.as === 'replicated')
         ? Infinity
-        : maxFolderBytes(machines),
+        : (receiver?.roomBytes ?? maxFolderBytes(machines)),
     measure: async (path) => {
       const size = sizes.get(path) ?? (existsSync(path) ? await measureTree(path, NEVER) : NOTHING);
       sizes.set(path, size);
@@ -103,6 +132,7 @@ export async function planAdoption(
     ...choicesOf(project, fates, volumes, machines[0].canReplicate),
     deviceHost: peer.name,
     ...(priority && { priority }),
+    ...(backups.length > 0 && { backups }),
   };
   const sharedNetworks = networksToJoin(project, strangers);
   const translate = (): Promise<Prepared> =>
@@ -119,7 +149,18 @@ export async function planAdoption(
   const chosen = kindLines(project).flatMap(({ source = '' }) => project.model.volumes?.[source]?.name ?? []);
   const copies = await planCopies(prepared, containers, ctx, taken, chosen);
   if (containers.length === 0) expectData(found.name, prepared, copies);
-  if (earlier === 'none') await expectSpace(peer, copies);
+  const specs = prepared.draft.tasks.map(({ spec }) => spec);
+  let loads = await loadsOf(specs, copies, peer.dataDir);
+  const isResumed = receiver !== undefined && begun?.[0]?.node === receiver.id;
+  if (isResumed)
+    loads = loads.map((one) => (begun.some(({ task }) => task === one.spec.name) ? { ...one, to: receiver } : one));
+  else if (receiver !== undefined) loads = sendAway(loads, machines, receiver);
+  expectSendable(loads, specs, copies);
+  if (earlier === 'none' || (earlier === 'partial' && receiver && !isResumed))
+    expectSpace(loads, machines, peer.dataDir);
+  const holders = loads
+    .filter(({ spec }) => spec.replication !== undefined)
+    .map(({ spec, bytes, to }) => ({ task: spec.name, sizeBytes: bytes, ...(to && { node: to.id }) }));
   const request = {
     imageIds: Object.fromEntries(
       containers.filter(({ isImageGone }) => !isImageGone).map(({ service, container }) => [service, container.Image]),
@@ -134,19 +175,17 @@ export async function planAdoption(
   return {
     ...found,
     containers,
-    choices,
+    choices: { ...choices, ...(isCurrent && holders.length > 0 && { holders }) },
     fates,
     copies,
-    needs: await measureNeeds(
-      prepared.draft.tasks.map(({ spec }) => spec),
-      containers,
-    ),
+    needs: await measureNeeds(specs, containers),
     prepared,
     prepare: translate,
     request,
     preview,
     allow,
     machines,
+    loads,
     orphans,
     others,
     sharedNetworks: sharedNetworks.filter((name) =>
@@ -280,19 +319,6 @@ function choicesOf(
     fates.some(({ as, bind }) => as === 'replicated' || (as === 'copied' && bind.isWritten));
   const live = fates.flatMap(({ bind }) => (bind.chosen === 'live' ? bind.storedAs : []));
   return { replication: canReplicate && hasData, binds, ...(live.length > 0 && { live }), volumes };
-}
-
-async function expectSpace({ dataDir }: LocalPeer, copies: readonly Copy[]): Promise<void> {
-  const needed = copies.reduce((sum, { size }) => sum + (size?.bytes ?? 0), RESERVE_BYTES);
-  const free = await freeBytesAt(dataDir);
-  if (needed > free)
-    throw new TaskOrgError(
-      'disk_full',
-      `the copy needs ${formatBytes(needed)} in ${dataDir}, which has ${formatBytes(free)} free`,
-      {
-        hint: 'free some space, or leave a large folder where it is with --storage PATH=pinned',
-      },
-    );
 }
 
 /** Returns the external networks, and those of the project's own networks to which an outside container is attached. */

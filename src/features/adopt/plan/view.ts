@@ -4,12 +4,13 @@ import { isDataPath } from '../../../model/host-paths.ts';
 import { needOfTasks } from '../../../model/needs.ts';
 import { quoteWord } from '../../../model/shell-words.ts';
 import { isIngress } from '../../../model/task-network.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
 import { loadProjectTools } from '../../compose/client.ts';
 import { estimateLastPassMs, type TreeSize } from '../copy/mirror.ts';
 import { type BindFate, staysOnHost } from './bind-fates.ts';
 import { isAnonymous } from '../docker/inspection.ts';
 import type { Plan } from './plan.ts';
-import { spaceNeeded } from './space.ts';
+import { flagToSend, viewSpace } from './space.ts';
 import { waitingServices } from './waiting.ts';
 import { holdsDatabase } from '../../live-folders/client.ts';
 import { about, risksOf, scriptsOf } from './risks.ts';
@@ -35,7 +36,6 @@ export type PlanView = Awaited<ReturnType<typeof viewPlan>>;
 export async function viewPlan(plan: Plan, program: string) {
   const { name, prepared, copies, containers, request, allow, earlier } = plan;
   const sizes = copies.flatMap(({ size }) => size ?? []);
-  const bytes = sizes.reduce((sum, size) => sum + size.bytes, 0);
   const isRunning = containers.some(({ container }) => container.State.Running);
   const priority = Math.max(...prepared.draft.tasks.map(({ spec }) => spec.priority));
   const risks = await risksOf(plan);
@@ -58,7 +58,7 @@ export async function viewPlan(plan: Plan, program: string) {
     waiting: waitingServices(prepared.draft.tasks.map(({ spec }) => spec)),
     downtimeSeconds: isRunning ? Math.ceil((STOP_AND_START_MS + estimateLastPassMs(sizes)) / 1000) : 0,
     memoryBytes: needOfTasks(plan.needs).memoryBytes,
-    space: spaceNeeded(plan.machines, bytes),
+    ...spaceOf(plan),
     allow,
     clusterData: earlier,
     /** The entries of `differences` that lose or break something. */
@@ -66,6 +66,22 @@ export async function viewPlan(plan: Plan, program: string) {
     scripts: await scriptsOf(plan, program),
     differences: [...risks, ...(await differencesOf(plan, program))],
   };
+}
+
+function spaceOf({ name, machines, loads, fates, prepared }: Plan) {
+  const serviceOf = (spec: TaskSpec): string =>
+    spec.service ?? prepared.draft.tasks.find((one) => one.spec.group === spec.name)?.spec.service ?? spec.name;
+  const { space, spaceAdvice } = viewSpace(machines, loads, serviceOf);
+  for (const { bind, size } of fates.filter(({ lacksSpace }) => lacksSpace)) {
+    const flag = flagToSend(machines, size?.bytes ?? 0);
+    const next = flag ? `add ${flag}, which copies it to that machine first` : 'free some space or add a machine';
+    spaceAdvice.push(`${shown(bind.storedAs)} stays on this machine for lack of space. To replicate it, ${next}.`);
+  }
+  for (const { spec, to } of loads.filter((load) => load.to !== undefined))
+    spaceAdvice.push(
+      `${serviceOf(spec)} starts on ${to?.name}. Its second copy waits for room, which task-org adopt --remove-originals ${name} makes here.`,
+    );
+  return { space, spaceAdvice };
 }
 
 const sizeFields = (size: TreeSize | undefined) => ({ files: size?.files ?? null, sizeBytes: size?.bytes ?? null });

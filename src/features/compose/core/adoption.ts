@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { AdoptionChoices, Attempt, adoptions, whyNotRunnable } from '../../../core/state/adoptions.ts';
+import { AdoptionChoices, Attempt, adoptions, holderChoice, whyNotRunnable } from '../../../core/state/adoptions.ts';
 import { discardVolume, replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
 import { type Refusal, refused } from '../../../core/state/results.ts';
 import { createHash, stableText } from '../../../core/state/stable.ts';
@@ -22,13 +22,13 @@ export const AdoptionStep = Type.Union([
 export type AdoptionStep = Static<typeof AdoptionStep>;
 
 /** Services without data get a holder too, so that they also start on the machine that has their images and ran them. */
-export function holderSpecs(specs: readonly TaskSpec[], node: NodeId): TaskSpec[] {
+export function holderSpecs(specs: readonly TaskSpec[], node: NodeId, choices?: AdoptionChoices): TaskSpec[] {
   return specs
     .filter(({ group, mode, replicas }) => group === undefined && mode !== 'global' && replicas > 0)
     .map(({ binds: _binds, domains: _domains, socketView: _view, ...spec }) =>
       volumesOnlySpec({
         ...spec,
-        constraints: [...spec.constraints, `node.id==${node}`],
+        constraints: [...spec.constraints, `node.id==${holderChoice(choices, spec.name)?.node ?? node}`],
         // Project files are delivered when the service starts, since Docker may still change them.
         volumes: spec.volumes.filter((one) => !isReproducible(one)).map(({ seed: _seed, ...volume }) => volume),
       }),
@@ -73,6 +73,8 @@ export function applyAdoption(change: Change, stack: string, step: AdoptionStep,
   const { attempt, node, choices } = step;
   adoptions.put(change, stack, { phase: 'copying', attempt, node, at, choices });
   // A holder could not start where there is no copy of its volume.
-  for (const set of specs.map(({ name }) => dataSetOf(name, 0)))
-    if (replicatedVolumes.get(state, set)?.inSync.includes(node) === false) discardVolume(change, set);
+  for (const { name } of specs) {
+    const [set, holder] = [dataSetOf(name, 0), holderChoice(choices, name)?.node ?? node];
+    if (replicatedVolumes.get(state, set)?.inSync.includes(holder) === false) discardVolume(change, set);
+  }
 }

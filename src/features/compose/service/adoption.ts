@@ -59,7 +59,7 @@ async function begin(
   if (!clusterSupports(peer.state(), ADOPTION_VERSION))
     throw new TaskOrgError('wrong_version', 'adopt needs this release on every machine', { hint: 'task-org node ls' });
   const phase = adoptions.get(peer.state(), name)?.phase;
-  const specs = holderSpecs(await resolveSpecs(api, name, deployment), api.self);
+  const specs = holderSpecs(await resolveSpecs(api, name, deployment), api.self, choices);
   if (phase === 'failed' || phase === 'ejected') await takeDown(api, name, false);
   const present = stackTasks(peer.state(), name).map(({ spec }) => spec.name);
   if (present.length > 0 && phase !== 'copying')

@@ -1,6 +1,8 @@
 import { resolve } from 'node:path';
 import type { AdoptionChoices } from '../../../core/state/adoptions.ts';
 import { isWithin } from '../../../model/host-access.ts';
+import { isRecord } from '../../../model/schema-check.ts';
+import { asksForBackup } from '../../../model/task-document-backup.ts';
 import type { Project } from '../loader/load-project.ts';
 import { declaredKind } from '../loader/mount-kinds.ts';
 
@@ -22,6 +24,20 @@ export function withChoices(project: Project, choices: AdoptionChoices | undefin
       service.volumes = [...(service.volumes ?? []), { type: 'volume', target }];
   }
   keepLiveBinds(project, choices);
+  // A service's choice comes first, because it builds on the project's own setting and not on the choice for all services.
+  const backups = (choices.backups ?? []).toSorted((a, b) => Number(!a.service) - Number(!b.service));
+  for (const { service, choice } of backups) {
+    const owner = service === undefined ? model : services.get(service);
+    if (owner === undefined) continue;
+    const { backup: own, ...rest } = owner['x-task-org'] ?? {};
+    const given = own ?? model['x-task-org'].backup ?? undefined;
+    // Replication needs backups. The default above must not reach a service without them.
+    if (choice === 'off' && own == null) owner['x-task-org'] = { ...rest, backup: 'off', replication: 'none' };
+    else if (choice !== 'off' && (given === undefined || asksForBackup(given))) {
+      const policy = isRecord(given) ? given : given === undefined ? {} : { every: given };
+      owner['x-task-org'] = { ...rest, backup: { history: choice, ...policy } };
+    }
+  }
   return { ...project, choices };
 }
 

@@ -4,14 +4,33 @@ import * as fs from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { PassThrough } from 'node:stream';
 import fc from 'fast-check';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { estimateLastPassMs, measureTree, Mirror } from '../../../../src/features/adopt/copy/mirror.ts';
+import { estimateLastPassMs, measureTree, Mirror, serveSource } from '../../../../src/features/adopt/copy/mirror.ts';
 import { MirrorWorker } from '../../../../src/features/adopt/copy/mirror-worker.ts';
 import { Pass, type PassOptions } from '../../../../src/features/adopt/copy/pass.ts';
+import { remoteSource, SourceServer } from '../../../../src/features/adopt/copy/remote-source.ts';
+import { LocalSource, type Source } from '../../../../src/features/adopt/copy/source.ts';
+import { decodeCbor, encodeCbor } from '../../../../src/model/cbor.ts';
 import { withEntry } from '../../../../src/features/adopt/copy/entries.ts';
 import { hasErrno } from '../../../../src/model/errors.ts';
 import { newFlag } from '../../../../src/storage/snapshots/flag.ts';
+import { adoptions } from '../../../../src/core/state/adoptions.ts';
+import { replicatedVolumes } from '../../../../src/core/state/replicated-volumes.ts';
+import { openRemoteMirror } from '../../../../src/features/adopt/cli/remote-mirror.ts';
+import { fillVolume } from '../../../../src/features/adopt/copy/fill.ts';
+import {
+  answerListing,
+  listVolume,
+  mirrorVolume,
+  serveVolume,
+} from '../../../../src/features/adopt/eject/live-volumes.ts';
+import { dataSetOf } from '../../../../src/model/backups.ts';
+import type { NodeId } from '../../../../src/model/ids.ts';
+import type { ByteStream } from '../../../../src/ports/transport.ts';
+import { encodeError } from '../../../../src/services/remote/stream-frames.ts';
+import { init, story } from '../../../core/state/fixtures.ts';
 import { makeOddFiles } from '../../../fixtures/odd-files.ts';
 import { lacks } from '../../../fixtures/prerequisites.ts';
 import { bytesOf } from '../../../fixtures/random-trees.ts';
@@ -19,6 +38,8 @@ import { describeTree, never } from '../../../fixtures/trees.ts';
 
 const MIB = 1024 * 1024;
 let [dir, source, target] = ['', '', ''];
+/** Whether `onePass` reads the source through the messages for another machine, and the bytes of their answers. */
+let [isRemote, sentBytes] = [false, 0];
 const at = (name: string): string => join(source, name);
 const run = (script: string, cwd = source): string => execFileSync('sh', ['-ec', script], { cwd, encoding: 'utf8' });
 const expectEqualTrees = (): void => expect(describeTree(target)).toEqual(describeTree(source));
@@ -45,9 +66,33 @@ function mirrorHere(): Record<'copyAhead' | 'finish', () => number> {
   return { copyAhead: pass('copyAhead'), finish: pass('finish') };
 }
 
-function onePass(mode: PassOptions['mode'], options: Partial<PassOptions> = {}): void {
+function onePass(mode: PassOptions['mode'], options: Partial<PassOptions> & { marginMs?: number } = {}): void {
   const all = { mode, equal: new Map(), marginMs: 0, onStep: () => {}, ...options };
-  withEntry(source, (from) => withEntry(target, (to) => new Pass(from, to, source, all).run()));
+  const tree = { isFlushed: mode === 'ahead', marginMs: all.marginMs, flushes: new Map() };
+  const server = new SourceServer(source, all.marginMs);
+  const run = (from: Source): void => withEntry(target, (to) => new Pass(from, to, source, all).run());
+  if (isRemote) run(remoteSource((question) => counted(server.answer(question)), tree.isFlushed));
+  else withEntry(source, (from) => run(new LocalSource(from, tree)));
+}
+
+function untilTestEnds(): AbortSignal {
+  const ended = new AbortController();
+  onTestFinished(() => ended.abort());
+  return ended.signal;
+}
+
+/** Runs the far end of a stream on `input`, and returns its output. */
+function served(input: PassThrough, serve: (stream: ByteStream) => Promise<void>): PassThrough {
+  const output = new PassThrough();
+  const stream = { source: input, write: async (bytes: Uint8Array) => void output.write(bytes) };
+  serve(stream as never).catch((error: unknown) => output.end(encodeError(error)));
+  onTestFinished(() => void input.end());
+  return output;
+}
+
+function counted(answer: Uint8Array): Uint8Array {
+  sentBytes += answer.length;
+  return answer;
 }
 
 function overwrite(path: string | Buffer, bytes: Uint8Array, position: number): void {
@@ -94,16 +139,19 @@ describe.skipIf(lacks('root', 'volumes'))('Mirror', () => {
     fs.rmdirSync(base);
   });
   beforeEach(() => {
+    isRemote = false;
     dir = fs.mkdtempSync(join(base, 'disk/case-'));
     [source, target] = [join(dir, 'source'), join(dir, 'volume/target')];
     fs.mkdirSync(source);
     fs.mkdirSync(dirname(target));
   });
 
-  it.skipIf(lacks('program:python3'))('keeps every kind of entry and metadata, on its worker thread', async () => {
-    makeOddFiles(source);
-    fs.writeFileSync(at('--delete'), 'a dash');
-    const setAttributes = `import os, struct
+  it.skipIf(lacks('program:python3')).each(['this', 'another'])(
+    'keeps every kind of entry and metadata of %s machine, on its worker thread',
+    async (machine) => {
+      makeOddFiles(source);
+      fs.writeFileSync(at('--delete'), 'a dash');
+      const setAttributes = `import os, struct
 acl = struct.pack('<I' + 'HHi' * 5, 2, 1, 7, -1, 2, 5, 1234, 4, 5, -1, 16, 5, -1, 32, 0, -1)
 os.setxattr('.', 'system.posix_acl_default', acl)
 os.setxattr('sparse', 'system.posix_acl_access', acl)
@@ -111,24 +159,27 @@ os.setxattr('same', 'security.capability', struct.pack('<5I', 0x2000001, 1 << 10
 os.setxattr('deep', 'trusted.note', b'x')
 os.link('link', 'second-link', follow_symlinks=False)
 os.chown('.', 999, 998)`;
-    execFileSync('python3', ['-c', setAttributes], { cwd: source });
-    const mirror = new Mirror(source, target);
-    await expect(mirror.copyAhead(AbortSignal.abort(), () => {})).rejects.toMatchObject({ code: 'aborted' });
-    expect(fs.existsSync(target)).toBe(false);
-    const progress: number[] = [];
-    await mirror.copyAhead(never, (bytes) => progress.push(bytes));
-    expectEqualTrees();
-    expect(progress.at(-1)).toBeGreaterThan(0);
+      execFileSync('python3', ['-c', setAttributes], { cwd: source });
+      const ask = serveSource(source, untilTestEnds());
+      const link = { exchange: async (question?: Uint8Array | string) => (await ask(question as Uint8Array)).answer };
+      const mirror = new Mirror(source, target, machine === 'this' ? {} : { link });
+      await expect(mirror.copyAhead(AbortSignal.abort(), () => {})).rejects.toMatchObject({ code: 'aborted' });
+      expect(fs.existsSync(target)).toBe(false);
+      const progress: number[] = [];
+      await mirror.copyAhead(never, (bytes) => progress.push(bytes));
+      expectEqualTrees();
+      expect(progress.at(-1)).toBeGreaterThan(0);
 
-    // The write clears the copy's capability, and the new file's copy inherits an ACL that the source lacks.
-    untilNextTick();
-    overwrite(join(target, 'same'), Buffer.from('S'), 0);
-    fs.writeFileSync(join(dir, 'plain'), 'moved in');
-    fs.renameSync(join(dir, 'plain'), at('plain'));
-    await mirror.finish(never);
-    expectEqualTrees();
-    expect(fs.lstatSync(join(target, 'second-link')).ino).toBe(fs.lstatSync(join(target, 'link')).ino);
-  });
+      // The write clears the copy's capability, and the new file's copy inherits an ACL that the source lacks.
+      untilNextTick();
+      overwrite(join(target, 'same'), Buffer.from('S'), 0);
+      fs.writeFileSync(join(dir, 'plain'), 'moved in');
+      fs.renameSync(join(dir, 'plain'), at('plain'));
+      await mirror.finish(never);
+      expectEqualTrees();
+      expect(fs.lstatSync(join(target, 'second-link')).ino).toBe(fs.lstatSync(join(target, 'link')).ino);
+    },
+  );
 
   it('measures allocated bytes, and hard links once', async () => {
     makeOddFiles(source);
@@ -193,6 +244,110 @@ os.chown('.', 999, 998)`;
     expectEqualTrees();
   });
 
+  it('gets from another machine only the ranges that a power cut has torn, although sizes and times are right', () => {
+    isRemote = true;
+    fs.writeFileSync(at('film'), bytesOf(4 * MIB, 1));
+    run('truncate -s 1T sparse; echo end >>sparse; mkdir many; cd many; seq 2100 | xargs touch');
+    onePass('ahead');
+    expect(fs.readdirSync(join(target, 'many'))).toHaveLength(2100);
+    expect(run('tail -c 4 sparse', target)).toBe('end\n');
+    run('rm -r sparse many');
+    overwrite(join(target, 'film'), Buffer.alloc(4096), MIB);
+    run('touch -r ../../source/film film', target);
+    sentBytes = 0;
+    onePass('ahead');
+    expect(Math.floor(sentBytes / MIB)).toBe(1);
+    expectEqualTrees();
+  });
+
+  it('with readsBack, trusts a file only after a pass has found it equal', () => {
+    run('echo 111 >file');
+    const equal = new Map<number, string>();
+    const read = (): number => {
+      let sum = 0;
+      untilNextTick();
+      onePass('ahead', { equal, readsBack: true, onStep: (bytes = 0) => void (sum += bytes) });
+      return sum;
+    };
+    expect([read(), read(), read()]).toEqual([4, 4, 0]);
+  });
+
+  it('serves nothing outside its tree, and takes no name that leads out of the target', () => {
+    run(`echo mine >../secret; ln -s ${dir} out; touch file`);
+    const server = new SourceServer(source, 0);
+    const list = (...path: string[]) => decodeCbor(server.answer(encodeCbor({ ask: 'list', path, from: 0 })), MIB);
+    expect(list('out')).toEqual({ ok: true, value: {} });
+    for (const name of ['..', 'out/', '']) {
+      expect(() => list(name)).toThrow(expect.objectContaining({ code: 'invalid_input' }));
+      const top = remoteSource((question) => {
+        const answer = server.answer(question);
+        return Buffer.from(question).includes('list') ? encodeCbor({ value: [name] }) : answer;
+      }, false);
+      expect(() => top.withDirectory(({ names }) => names())).toThrow(
+        expect.objectContaining({ code: 'invalid_input' }),
+      );
+    }
+    const property = fc.property(fc.oneof(fc.uint8Array(), fc.jsonValue().map(encodeCbor)), (bytes) => {
+      expect(() => server.answer(bytes)).toThrow(expect.objectContaining({ code: 'invalid_input' }));
+      expect(() => remoteSource(() => bytes, false)).toThrow(/description of a file|ESTALE/);
+    });
+    fc.assert(property, { numRuns: 100, seed: 1 });
+  });
+
+  it("fills another machine's volume for the adopting machine only, and not once the attempt has ended", async () => {
+    run('echo photo >file; echo earlier >../volume/stray');
+    const { state } = story(init);
+    const adoption = { phase: 'copying', attempt: 'a', node: 'first' };
+    adoptions.put({ state, puts: new Map() } as never, 'photos', adoption as never);
+    const ctx = { driver: { peer: { state: () => state }, readCurrent: async () => {} } } as never;
+    const request = { task: 'app', volume: 'v', source: 'bind' } as const;
+    const holders = { basis: '', waiting: [], volumes: [{ ...request, directory: dirname(target) }] };
+    const open = (from: string) => {
+      const stream = async (_method: string, _route: string, _headers: object, input: PassThrough) => {
+        const payload = encodeCbor({ stack: 'photos', ...request });
+        return served(input, (far) => fillVolume(ctx, async () => holders, [from as NodeId, payload, far, never]));
+      };
+      return openRemoteMirror({ stream } as never, 'photos', request, source, untilTestEnds());
+    };
+    await expect(open('other')).rejects.toThrow('not adopting photos');
+    const mirror = await open('first');
+    await mirror.copyAhead(never, () => {});
+    run('echo later >file');
+    await mirror.finish(never);
+    expect(fs.readdirSync(dirname(target))).toEqual(['content']);
+    expect(describeTree(join(dirname(target), 'content'))).toEqual(describeTree(source));
+    adoption.attempt = '';
+    await expect(mirror.finish(never)).rejects.toThrow('not adopting photos');
+  });
+
+  it("reads another machine's mounted volume for an eject, unless it was mounted again meanwhile", async () => {
+    const [set, root] = [dataSetOf('app', 0), source];
+    source = join(root, 'volumes', set, 'library');
+    run(`mkdir -p ${source} ${source}/../empty; echo photo >${source}/file`, root);
+    const { state } = story(init);
+    const volume = { primary: 'second', mountId: 'm', active: { chosen: '' } };
+    replicatedVolumes.put({ state, puts: new Map() } as never, set, volume as never);
+    const volumes = { keepMounted: async () => root } as never;
+    const transport = {
+      request: (_to: string, _method: string, payload: Uint8Array) => answerListing(volumes, payload, never),
+      openStream: async (_to: string, _method: string, payload: Uint8Array) => {
+        const input = new PassThrough();
+        return { source: served(input, (far) => serveVolume(volumes, payload, far)), write: input.write.bind(input) };
+      },
+    };
+    const api = { self: 'first', driver: { peer: { state: () => state } } };
+    const ctx = { api, transport, volumes, signal: untilTestEnds() } as never;
+    const filled = (await listVolume(ctx, set, true)).filter(({ sizeBytes }) => sizeBytes > 0);
+    expect(filled).toEqual([{ path: 'volume/library/*', sizeBytes: 8192 }]);
+    const mirror = await mirrorVolume(ctx, set, 'volume/library', target);
+    await mirror.copyAhead(() => {});
+    run('echo later >file');
+    await mirror.finish();
+    expectEqualTrees();
+    volume.mountId = 'n';
+    await expect(mirror.finish()).rejects.toThrow('has moved during the copy');
+  });
+
   it('follows new holes', () => {
     fs.writeFileSync(at('db'), bytesOf(2 * MIB, 1));
     const mirror = mirrorHere();
@@ -252,7 +407,7 @@ os.chown('.', 999, 998)`;
     onePass('ahead', { equal });
     const before = describeTree(target);
     run(change);
-    expect(() => onePass('verify', { equal })).toThrow(`"${at(path)}" differs`);
+    for (isRemote of [false, true]) expect(() => onePass('verify', { equal })).toThrow(`"${at(path)}" differs`);
     expect(describeTree(target)).toEqual(before);
   });
 
@@ -328,7 +483,8 @@ os.chown('.', 999, 998)`;
   /** A change is made after that many steps of the pass, or else after the pass. */
   const anyPass = fc.array(fc.tuple(fc.nat(30), anyChange), { minLength: 3, maxLength: 10 });
 
-  it('ends equal after any changes during and between passes', () => {
+  it.each(['this', 'another'])('ends equal after any changes on %s machine during and between passes', (machine) => {
+    isRemote = machine === 'another';
     const apply = ([kind, path, other, n]: [string, string, string, number]): void => {
       try {
         CHANGES[kind]?.(at(path), at(other), n);
