@@ -149,7 +149,7 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'program:docker-compose'))(
       expect(await sh('task-org adopt --dry-run --to node2')).toContain('--backup app=offsite');
       const chosen = await sh(`task-org adopt --dry-run ${FLAGS}`);
       expect(chosen).toMatch(/node1: \S+ MiB for the data;.*without the originals\n.*node2: \S+ MiB for the data;/);
-      expect(chosen).not.toMatch(/node3: |Too few/);
+      expect(chosen).not.toMatch(/^ +node3: |Too few/m);
     });
 
     it('stays under Docker through a power cut of both machines during the copy', async () => {

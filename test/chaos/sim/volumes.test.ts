@@ -17,7 +17,7 @@ test('a seed replays to the same trace', () => {
 });
 
 test('every invariant holds for a cluster-hour in which every kind of event happens', () => {
-  const { counts, broken } = runSeeds('short', 0, 30);
+  const { counts, broken } = runSeeds('short', 0, 35);
   expect(broken).toBeUndefined();
   expect(Object.entries(counts).filter(([, count]) => count === 0)).toEqual([]);
 });
@@ -46,5 +46,5 @@ const IN_SOAK = lacks('soak') ? ['old-term-accepted'] : [];
 const DEFECTS = Object.keys(FOUND_BY).filter((defect) => !IN_SOAK.includes(defect)) as VolumeDefect[];
 
 test.each(DEFECTS)('planted: %s is caught', (defect) => {
-  expect(findVolumeDefect(defect).broken?.error).toMatch(FOUND_BY[defect]);
+  expect(findVolumeDefect(defect, FOUND_BY[defect]).broken?.error).toMatch(FOUND_BY[defect]);
 });

@@ -62,8 +62,8 @@ function machine(parts: readonly DataPart[]) {
       state: () => ({ tasks: new Map([[replica.taskId, task]]), dataSets: new Map(), tables: new Map() }),
     },
     runtime: () => runtime,
-    trees: {
-      capture: async (request: CaptureRequest) => {
+    blobs: {
+      captureInSteps: async (request: CaptureRequest) => {
         captured.push(request);
         throw new Error('no snapshot in this test');
       },

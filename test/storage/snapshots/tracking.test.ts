@@ -23,7 +23,6 @@ import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
 import { Chunker } from '../../../src/storage/chunks/chunker.ts';
 import { captureTrees } from '../../../src/storage/snapshots/capture.ts';
 import { ChangeTrackers, FULL_SCAN_EVERY_MS } from '../../../src/storage/snapshots/change-tracker.ts';
-import type { Call } from '../../../src/storage/snapshots/errno.ts';
 import { entriesOf, readRoot } from '../../../src/storage/snapshots/index-reader.ts';
 import * as mounts from '../../../src/storage/snapshots/mount-identity.ts';
 import type { Part } from '../../../src/storage/snapshots/snapshot-format.ts';
@@ -180,8 +179,8 @@ describe.skipIf(lacks('root', 'fanotify', 'program:python3'))('tracked captures'
     const now = performance.now.bind(performance);
     let laterMs = 0;
     const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + laterMs);
-    const statx: Call = libc.statx;
-    const slow = vi.spyOn(libc as { statx: Call }, 'statx').mockImplementation((...args) => {
+    const statx = libc.statx as (...args: unknown[]) => number;
+    const slow = vi.spyOn(libc as unknown as { statx: typeof statx }, 'statx').mockImplementation((...args) => {
       if (slow.mock.calls.length === 5) laterMs += 60_000;
       return statx(...args);
     });
