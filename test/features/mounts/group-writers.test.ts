@@ -16,10 +16,10 @@ test.each([false, true])('a backup pauses the whole group and delays starts (a p
   const ctx = await cluster.ctx(cluster.machines.add('a'));
   mkdirSync(cluster.volume('a'), { recursive: true });
   // The real capture skips the pause while the data is at rest.
-  const capture: typeof ctx.trees.capture = async ({ freeze, ...request }, signal) => {
+  const captureInSteps: typeof ctx.blobs.captureInSteps = async ({ freeze, ...request }, steps, signal) => {
     try {
       await freeze?.pause();
-      return await ctx.trees.capture(request, signal);
+      return await ctx.blobs.captureInSteps(request, steps, signal);
     } finally {
       await freeze?.resume();
     }
@@ -41,7 +41,7 @@ test.each([false, true])('a backup pauses the whole group and delays starts (a p
     resume: async (replica: string) => void log.push(`resume ${who(replica)}`),
   });
   const [backup] = await Promise.allSettled([
-    cluster.scheduler({ ...ctx, trees: { ...ctx.trees, capture } }).backUpNow(SET),
+    cluster.scheduler({ ...ctx, blobs: { ...ctx.blobs, captureInSteps } }).backUpNow(SET),
   ]);
   await start;
   expect(backup.status).toBe(fails ? 'rejected' : 'fulfilled');

@@ -1,9 +1,7 @@
 import { owedAfter } from '../../../core/backup/hand-over.ts';
 import { type LocalStamp, withNewestBase } from '../../../core/backup/start.ts';
-import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica } from '../../../core/reconcile/types.ts';
 import { isQueued } from '../../../core/starts/start-times.ts';
-import { adoptionPhase } from '../../../core/state/adoptions.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { replacementOf } from '../../../core/state/replacements.ts';
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
@@ -21,6 +19,7 @@ import { handOver, handOverVolume } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { isLarge, restAfterScanMs, shortcutsFor } from './large-data.ts';
+import { type RunningReplica, watchReplicas } from './present-replicas.ts';
 import { aimOf, hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
@@ -31,8 +30,6 @@ import type { Writer } from './snapshots.ts';
 import type { Instant } from '../../../ports/data-trees.ts';
 import type { DataHooks } from '../../../ports/replica-hooks.ts';
 import type { LastBackup } from '../../../ports/task-backups.ts';
-import { taskAt } from '../../../model/task-update.ts';
-import { clusterSupports } from '../../../model/cluster-version.ts';
 
 // Schedules the work on the data of this machine's replicas: a restore before each starts, periodic backups while it
 // runs, and a final backup after it stops and before its slot is released. README.md describes the steps.
@@ -95,14 +92,6 @@ interface LastCapture {
   readonly stopped: AbortSignal;
 }
 
-interface RunningReplica extends Writer {
-  readonly set: DataSetId;
-  /** Carries the generation in the current records, which for an adopted replica is the committed one. */
-  readonly replica: DesiredReplica;
-  /** False if it is stopped before it could start, for instance for want of its image. */
-  readonly hasStarted: boolean;
-}
-
 interface Entry {
   of: RunningReplica;
   /** False while the replica is stopping and only its final backup remains. */
@@ -125,8 +114,11 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   const finalBackups = new Map<DataSetId, AbortSignal>();
   /** Replicas whose memory is to be saved, and the deadline by which they must be stopped for that. */
   const withMemory = new Map<ReplicaId, MonoMs>();
-  /** Replicas whose replicated volume an adoption fills. A backup would slow the copy down, and a final one the service's start. */
-  let filling = new Set<ReplicaId>();
+  const presentReplicas = watchReplicas(
+    ctx,
+    (set) => entries.get(set)?.of,
+    (id) => stopping.has(id),
+  );
   const closing = new AbortController();
   const reportImageVolumes = createImageVolumeReporter(ctx, closing.signal);
   let cancelTimer: (() => void) | undefined;
@@ -142,37 +134,6 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     ['restore', 'import', 'rollout'].includes(replacementOf(peer.state(), id)?.kind ?? '');
   /** Data with `history: offsite` for which a restore has asked for a backup. Only such data gets a final one. */
   const neededForRestore = new Set<DataSetId>();
-
-  /** The running or stopping replicas on this machine that have a backup policy. */
-  function presentReplicas(): Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }> {
-    const found = new Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }>();
-    const wasFilling = filling;
-    filling = new Set();
-    for (const { taskId, slot, generation, state, startedAt, specVersion: reported = 1 } of peer.replicas()) {
-      const task = peer.state().tasks.get(taskId);
-      const runtime = task && ctx.runtime(task.spec.runtime);
-      if (state !== 'running' && state !== 'stopping') continue;
-      if (task?.spec.backup === undefined || runtime === undefined) continue;
-      const held = task.slots[slot]?.state;
-      const { spec, specVersion: wanted } = taskAt(task, slot);
-      // After an update the old replica is still here, and needs its final backup under its own id.
-      const specVersion = clusterSupports(peer.state(), 8) ? reported : wanted;
-      const replica = { taskId, slot, generation, specVersion, spec, exclusive: false };
-      const idGeneration = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
-      const replicaId = formatReplicaId({ ...replica, generation: idGeneration });
-      const isHolder = spec.volumesOnly && spec.replication && adoptionPhase(peer.state(), spec) === 'copying';
-      if (isHolder || wasFilling.has(replicaId)) filling.add(replicaId);
-      if (filling.has(replicaId)) continue;
-      const set = dataSetOf(task.spec.name, slot);
-      const known = entries.get(set)?.of;
-      const of =
-        specVersion !== wanted && known?.replicaId === replicaId
-          ? known
-          : { set, replicaId, replica, runtime, policy: task.spec.backup, hasStarted: startedAt !== null };
-      if (!stopping.has(replicaId)) found.set(set, { of, isRunning: state === 'running' });
-    }
-    return found;
-  }
 
   function remove(set: DataSetId): void {
     entries.get(set)?.removed.abort();
