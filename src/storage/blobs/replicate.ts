@@ -58,7 +58,9 @@ export function createReplication(
           : exchange.push(content, to, bounded));
         holders.add(to);
       } catch (error) {
-        failure = notStored(peerName(peer.state(), to), error);
+        // A machine that is too small must not hide the failure of a holder, which the caller treats differently.
+        if (failure === undefined || !hasCode(error, 'too_large'))
+          failure = notStored(peerName(peer.state(), to), error);
         holders.delete(to);
         if (!signal.aborted) logRefusal(log, key, to, error);
       }

@@ -88,14 +88,9 @@ async function collectLater(names: readonly string[]): Promise<void> {
   }
 }
 
+/** The task of these records has no replication, so an update would be refused. */
 function chooseHistory(history: 'one-machine'): void {
-  const { id, spec } = cluster.records.task;
-  cluster.records.commit({
-    type: 'task.update',
-    taskId: id,
-    spec: { ...spec, backup: { ...spec.backup, history } },
-  } as never);
-  expect(cluster.records.task.spec.backup?.history).toBe(history);
+  Object.assign(cluster.records.task.spec.backup as object, { history });
 }
 
 it('stores the content only on the other machines, and asks them only about what changed', async () => {
@@ -177,6 +172,15 @@ it('gives a machine without room nothing, and keeps a backup itself instead if i
   await repairBackups(ctxOf('a'), never);
   expect(storedOn('c')).toBe(0);
   for (const name of ['a', 'b']) await expectWholeOn(name);
+});
+
+it('records no backup when its only other holder fails, whatever a machine without room answers', async () => {
+  await setUp({ c: TOO_SMALL });
+  const { root } = await backUpVolume();
+  writeFileSync(photo(99), 'new');
+  await cluster.machines.close('b');
+  await expect(backUpVolume()).rejects.toMatchObject({ code: 'unreachable' });
+  expect(cluster.newest?.root).toBe(root);
 });
 
 it('copies nothing, and gives the sizes, if no machine has room', async () => {

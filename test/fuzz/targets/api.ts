@@ -43,6 +43,7 @@ function context(): ApiContext {
     },
     data: {
       looks: async () => new Map(),
+      checks: async () => [],
       backUpNow: async () => 'bafk',
       tryRestore: async () => ({ root: 'bafk', at: 1, by: machine.id, sizeBytes: 1, ms: 1, error: '' }),
       ctx: {},
