@@ -21,7 +21,7 @@ describe.skipIf(lacks('volumes'))('a large replicated volume', () => {
   const backupMibOn = (node: number) =>
     Number.parseInt(execFileSync('du', ['-sm', join(cluster.dataDir(node), 'chunks')], { encoding: 'utf8' }), 10);
   const holders = async (): Promise<string[]> =>
-    JSON.parse(await db.cli('backup', 'ls', 'db', '--format', 'json')).items[0].holders;
+    JSON.parse((await db.cli('backup', 'ls', 'db', '--format', 'json')).split('\n')[0] ?? '').holders;
   const namesBesides = (node: number) => [1, 2, 3].filter((one) => one !== node).map((one) => `node${one}`);
 
   function add(node: number, name: string): void {

@@ -1,3 +1,4 @@
+import { isLargeData } from '../../../core/backup/holders.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import {
@@ -47,12 +48,12 @@ function validUntil({ clock }: BackupContext, begun: number): number {
 export async function noteStopped(ctx: BackupContext, set: DataSetId): Promise<void> {
   const stamp = await ctx.local.stamp(set);
   if (stamp?.settled !== true || stamp.root === null) return;
-  if (isCostlyToCheck(ctx, set, stamp.root))
+  if (sizeOf(ctx, set, stamp.root) > RESTART_CHECK_BYTES)
     ctx.reuse.valid.set(set, { root: stamp.root, until: ctx.clock.mono() + VALID_MS });
 }
 
-const isCostlyToCheck = ({ peer }: BackupContext, set: DataSetId, root: ChunkId): boolean =>
-  (backupOf(peer.state().dataSets.get(set), root)?.sizeBytes ?? 0) > RESTART_CHECK_BYTES;
+const sizeOf = ({ peer }: BackupContext, set: DataSetId, root: ChunkId): number =>
+  backupOf(peer.state().dataSets.get(set), root)?.sizeBytes ?? 0;
 
 /** If the data needs no check before `update` has changed it from one backup to another, it needs none afterwards. */
 export async function keepingValidity(
@@ -85,8 +86,9 @@ export async function confirmLocalData(
   const steps = stamp.taskId === next.taskId ? next.generation.g - stamp.generation.g : 1;
   // The same replica restarts, and the members of its group may still be writing.
   if (!isStandby && steps === 0) return true;
-  // Nobody can edit a replicated volume while it is not mounted, and each read is checked against a checksum.
-  if (ctx.dataRoot !== undefined && isCostlyToCheck(ctx, set, root)) return true;
+  // Nobody can edit a replicated volume while it is not mounted, and each read is checked against a checksum. The content of
+  // a large one's backup is on other machines, and a comparison would fetch all of it.
+  if (ctx.dataRoot !== undefined && isLargeData(sizeOf(ctx, set, root))) return true;
   const begun = ctx.clock.mono();
   // A move or a failover has just checked the data, and would have to do so again.
   if (purpose === 'scrub' && begun < (ctx.reuse.valid.get(set)?.until ?? 0)) return true;
