@@ -71,7 +71,7 @@ export const VerifiedSchema = Closed({
   at: WallSchema,
   by: NodeIdSchema,
   sizeBytes: Whole(),
-  /** Duration of the restore, excluding the comparison. */
+  /** Duration of the restore, excluding the comparison. 0 if the backup was only read. */
   ms: Whole(),
   /** Empty if the restored files match the snapshot. */
   error: Str(1024),

@@ -91,7 +91,7 @@ export const isRepresentative = (restoredBytes: number, sizeBytes: number): bool
 function restoreMs(sizeBytes: number, files: number, { verified, drilled }: Measured): number {
   const [trial] = [verified, drilled && { ...drilled, ms: drilled.restoreMs }]
     .filter((t) => t !== undefined)
-    .filter((t) => t.error === '' && isRepresentative(t.sizeBytes, sizeBytes))
+    .filter((t) => t.error === '' && t.ms > 0 && isRepresentative(t.sizeBytes, sizeBytes))
     .sort((a, b) => b.at - a.at);
   if (trial === undefined) return sizeBytes / RESTORE.bytesPerMs + files / RESTORE.filesPerMs;
   return (sizeBytes / trial.sizeBytes) * trial.ms;

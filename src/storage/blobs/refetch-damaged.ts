@@ -85,6 +85,7 @@ export function refetchingTrees(deps: Deps): DataTrees {
     walk: (root, path, signal) => resuming([root], signal, () => trees.walk(root, path, signal)),
     changes: (older, newer, signal) => resuming([older, newer], signal, () => trees.changes(older, newer, signal)),
     difference: (root, parts, signal) => retrying(root, signal, () => trees.difference(root, parts, signal)),
+    readAll: (root, signal) => retrying(root, signal, () => trees.readAll(root, signal)),
     compareLive: (request, signal) =>
       retrying(request.root, signal, () => trees.compareLive(request, signal), request.fetch ? indexOnly : deps),
     // If chunks are lost, the files may be the last copy of their content and stay in use. Without the index none can be checked.

@@ -243,6 +243,8 @@ export function openDirectoryTrees({ dir, chunks, restorers, ...limits }: Direct
       standbys.run(signal, (thread) =>
         flagged(signal, (flag) => thread.call('difference', { job: { root, parts }, flag }, NEVER)),
       ),
+    readAll: (root, signal) =>
+      standbys.run(signal, (thread) => flagged(signal, (flag) => thread.call('readAll', { root, flag }, NEVER))),
     compareLive: ({ fetch, ...request }, signal) => {
       const compare = (inlet?: ChunkInlet) =>
         comparisons.run(signal, (thread) =>

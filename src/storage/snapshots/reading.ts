@@ -174,6 +174,17 @@ export function* walk(
   }
 }
 
+export function readAll(chunks: ChunkLoader, id: ChunkId, guard: () => void): void {
+  const loaded = new LoadedChunks(chunks);
+  for (const part of readRoot(chunks, id).parts)
+    for (const leaf of entriesOf(chunks, part))
+      for (const entry of leaf)
+        for (const { chunk, from, length } of piecesOf(entry)) {
+          guard();
+          if (chunk !== undefined) loaded.piece(chunk, from, length);
+        }
+}
+
 export const treeEntry = (part: string, entry: Entry): TreeEntry => ({
   ...treeFile(part, entry),
   uid: entry.uid,

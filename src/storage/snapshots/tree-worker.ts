@@ -28,7 +28,7 @@ import { withHighPriority } from './priority.ts';
 import { fill, finish, type RestoredTree, type RestoreJob, prepare, restoreCost } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
 import { recordRestored, recordUnchanged } from './restore-cache.ts';
-import { chunksOf, indexChunksOf, list, partsOf, read, walk } from './reading.ts';
+import { chunksOf, indexChunksOf, list, partsOf, read, readAll, walk } from './reading.ts';
 import { type ChunkInlet, RemoteContent } from './remote-content.ts';
 import { select } from './selection.ts';
 import { trimHeap } from './system-calls.ts';
@@ -182,6 +182,10 @@ export class TreeWorkerMethods {
   /** Runs at the normal low priority, because nothing waits for a trial restore. */
   difference({ job, flag }: Pick<Share, 'job' | 'flag'>): string {
     return differenceOnDisk(job, this.#chunks, guardOf(flag));
+  }
+
+  readAll({ root, flag }: { readonly root: ChunkId; readonly flag: Flag }): void {
+    readAll(this.#chunks, root, guardOf(flag));
   }
 
   sizeOf(root: ChunkId): RestoredTree {

@@ -9,7 +9,8 @@ import type { BackupContext } from '../../../src/features/backup/service/context
 import { checkLive } from '../../../src/features/backup/service/live-check.ts';
 import { repairBackups } from '../../../src/features/backup/service/repair.ts';
 import { createSurplusRelease } from '../../../src/features/backup/service/surplus-holders.ts';
-import type { BackupRecord } from '../../../src/model/backups.ts';
+import { tryRestore } from '../../../src/features/backup/service/trial-restore.ts';
+import type { BackupRecord, DataSetRecord } from '../../../src/model/backups.ts';
 import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import type { ChunkFilesOptions } from '../../../src/storage/chunks/chunk-files.ts';
@@ -257,4 +258,20 @@ it('compares the volume with a backup that is elsewhere, and fetches only what d
   expect(examples.filter((one) => one.endsWith('has different content'))).toHaveLength(2);
   expect(read).toHaveBeenCalledTimes(2);
   expect(storedOn('a')).toBeLessThan(LIBRARY_BYTES / 100);
+});
+
+it('tests a backup without a scratch copy, and finds a chunk that is damaged on every holder', async () => {
+  await setUp();
+  await backUpVolume();
+  const set = cluster.records.latest.dataSets.get(SET) as DataSetRecord;
+  const inScratch = vi.spyOn(ctxOf('b').blobs, 'inScratch');
+  expect(await tryRestore(ctxOf('b'), set, never)).toMatchObject({ root: cluster.newest?.root, ms: 0, error: '' });
+  expect(inScratch).not.toHaveBeenCalled();
+
+  for (const name of ['b', 'c'])
+    for (const { path } of chunkFilesOf(machineOf(name))) {
+      const bytes = readFileSync(path);
+      if (bytes.length > 100_000) writeFileSync(path, bytes.fill(0, 50_000, 50_100));
+    }
+  expect((await tryRestore(ctxOf('b'), set, never)).error).toMatch(/damaged|lacks|no .*machine/);
 });

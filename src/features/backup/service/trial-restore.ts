@@ -10,14 +10,19 @@ import { stepIfDue } from '../../../services/background-checks.ts';
 import { startRounds } from '../../../services/rounds.ts';
 import { unlessPostponed, untilInterrupted } from './background-gate.ts';
 import type { BackupContext } from './context.ts';
+import { isInVolume } from './volume-context.ts';
 
-// Verifies a backup by restoring it into a scratch directory on one of its holders.
+// Verifies a backup on one of its holders, by restoring it into a scratch directory or by reading all of it.
 
 /** Errors caused by this machine or by timing, not by the backup. They are not recorded as a result. */
 export const LOCAL_FAILURES = new Set(['disk_full', 'aborted', 'busy', 'unreachable', 'timeout']);
 /** Larger backups are tried only on request. */
 const MAX_AUTOMATIC_BYTES = 8 * 1024 ** 3;
 const REPLACEMENT_POLL_MS = 500;
+
+/** The holders of a large replicated volume's backups have no room planned for a scratch copy, and no failover restores them. */
+const isOnlyRead = (ctx: BackupContext, set: DataSetRecord): boolean =>
+  isInVolume(ctx, set.id) && ctx.blobs.large.isLarge(newestBackup(set)?.sizeBytes);
 
 /**
  * Restores the newest backup, compares the files with the snapshot and records the result. Throws if the trial could
@@ -56,12 +61,14 @@ async function restoreAndCompare(
   let error = '';
   try {
     await ctx.blobs.get(backup, signal);
-    error = await ctx.blobs.inScratch(await trees.parts(root, signal), async (parts) => {
-      const begun = clock.mono();
-      await trees.restore(root, parts, signal);
-      ms = Math.max(1, Math.round(clock.mono() - begun));
-      return await trees.difference(root, parts, signal);
-    });
+    if (isOnlyRead(ctx, set)) await trees.readAll(root, signal);
+    else
+      error = await ctx.blobs.inScratch(await trees.parts(root, signal), async (parts) => {
+        const begun = clock.mono();
+        await trees.restore(root, parts, signal);
+        ms = Math.max(1, Math.round(clock.mono() - begun));
+        return await trees.difference(root, parts, signal);
+      });
   } catch (cause) {
     const failure = toTaskOrgError(cause);
     if (signal.aborted || LOCAL_FAILURES.has(failure.code)) throw failure;
@@ -102,7 +109,7 @@ export function createTrials(
     try {
       const { availableBytes } = await ctx.blobs.usage(signal);
       const sizeBytes = newestBackup(set)?.sizeBytes ?? 0;
-      if (sizeBytes < availableBytes)
+      if (sizeBytes < availableBytes || isOnlyRead(ctx, set))
         await stepIfDue(
           ctx,
           'trials',

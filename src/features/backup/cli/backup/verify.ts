@@ -31,7 +31,9 @@ export function verifyCommand(backup: Command): void {
 export function describeTrial(trial: TrialView): string[] {
   const { set, ok, live, restoreError = trial.error, notCompared = 'this peer runs an older release' } = trial;
   const verdict = !ok ? 'FAILED' : live?.compared ? 'ok' : 'ok (restore only)';
-  const restored = restoreError || `restored on ${trial.node} in ${(trial.ms / 1000).toFixed(1)} s, as it was saved`;
+  const how =
+    trial.ms === 0 ? `read on ${trial.node}` : `restored on ${trial.node} in ${(trial.ms / 1000).toFixed(1)} s`;
+  const restored = restoreError || `${how}, as it was saved`;
   const first = `${set} ${verdict}: ${bytes(trial.sizeBytes)} ${restored}`;
   if (live === undefined) return [first, `  not compared with the live volume: ${notCompared}`];
   const faults = live.missing + live.different + live.unreadable;
