@@ -2,11 +2,9 @@ import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
 import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { PassThrough } from 'node:stream';
 import fc from 'fast-check';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { estimateLastPassMs, measureTree, Mirror, serveSource } from '../../../../src/features/adopt/copy/mirror.ts';
 import { MirrorWorker } from '../../../../src/features/adopt/copy/mirror-worker.ts';
 import { Pass, type PassOptions } from '../../../../src/features/adopt/copy/pass.ts';
@@ -16,25 +14,11 @@ import { decodeCbor, encodeCbor } from '../../../../src/model/cbor.ts';
 import { withEntry } from '../../../../src/features/adopt/copy/entries.ts';
 import { hasErrno } from '../../../../src/model/errors.ts';
 import { newFlag } from '../../../../src/storage/snapshots/flag.ts';
-import { adoptions } from '../../../../src/core/state/adoptions.ts';
-import { replicatedVolumes } from '../../../../src/core/state/replicated-volumes.ts';
-import { openRemoteMirror } from '../../../../src/features/adopt/cli/remote-mirror.ts';
-import { fillVolume } from '../../../../src/features/adopt/copy/fill.ts';
-import {
-  answerListing,
-  listVolume,
-  mirrorVolume,
-  serveVolume,
-} from '../../../../src/features/adopt/eject/live-volumes.ts';
-import { dataSetOf } from '../../../../src/model/backups.ts';
-import type { NodeId } from '../../../../src/model/ids.ts';
-import type { ByteStream } from '../../../../src/ports/transport.ts';
-import { encodeError } from '../../../../src/services/remote/stream-frames.ts';
-import { init, story } from '../../../core/state/fixtures.ts';
 import { makeOddFiles } from '../../../fixtures/odd-files.ts';
 import { lacks } from '../../../fixtures/prerequisites.ts';
 import { bytesOf } from '../../../fixtures/random-trees.ts';
 import { describeTree, never } from '../../../fixtures/trees.ts';
+import { mountTmpfs, untilTestEnds, useOwnDisk } from './fixtures.ts';
 
 const MIB = 1024 * 1024;
 let [dir, source, target] = ['', '', ''];
@@ -75,21 +59,6 @@ function onePass(mode: PassOptions['mode'], options: Partial<PassOptions> & { ma
   else withEntry(source, (from) => run(new LocalSource(from, tree)));
 }
 
-function untilTestEnds(): AbortSignal {
-  const ended = new AbortController();
-  onTestFinished(() => ended.abort());
-  return ended.signal;
-}
-
-/** Runs the far end of a stream on `input`, and returns its output. */
-function served(input: PassThrough, serve: (stream: ByteStream) => Promise<void>): PassThrough {
-  const output = new PassThrough();
-  const stream = { source: input, write: async (bytes: Uint8Array) => void output.write(bytes) };
-  serve(stream as never).catch((error: unknown) => output.end(encodeError(error)));
-  onTestFinished(() => void input.end());
-  return output;
-}
-
 function counted(answer: Uint8Array): Uint8Array {
   sentBytes += answer.length;
   return answer;
@@ -99,10 +68,6 @@ function overwrite(path: string | Buffer, bytes: Uint8Array, position: number): 
   const fd = fs.openSync(path, 'r+');
   fs.writeSync(fd, bytes, 0, bytes.length, position);
   fs.closeSync(fd);
-}
-
-function mountTmpfs(path: string, size: string): void {
-  execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size}`, 'tmpfs', path]);
 }
 
 /** Maps a file for writing. Each `store` changes its first byte. */
@@ -127,20 +92,10 @@ view.close()`;
 }
 
 describe.skipIf(lacks('root', 'volumes'))('Mirror', () => {
-  let base = '';
-  // An ext4 of its own, in memory: a pass flushes the whole file system, which would wait for the writes of other tests.
-  beforeAll(() => {
-    base = fs.mkdtempSync(join(tmpdir(), 'mirror-'));
-    mountTmpfs(base, '128m');
-    run('mkdir disk; mkfs.ext4 -q -b 4096 -I 256 image 96M; mount -o loop image disk', base);
-  });
-  afterAll(() => {
-    execFileSync('umount', ['-l', base]);
-    fs.rmdirSync(base);
-  });
+  const base = useOwnDisk();
   beforeEach(() => {
     isRemote = false;
-    dir = fs.mkdtempSync(join(base, 'disk/case-'));
+    dir = fs.mkdtempSync(join(base(), 'disk/case-'));
     [source, target] = [join(dir, 'source'), join(dir, 'volume/target')];
     fs.mkdirSync(source);
     fs.mkdirSync(dirname(target));
@@ -294,60 +249,6 @@ os.chown('.', 999, 998)`;
     fc.assert(property, { numRuns: 100, seed: 1 });
   });
 
-  it("fills another machine's volume for the adopting machine only, and not once the attempt has ended", async () => {
-    run('echo photo >file; echo earlier >../volume/stray');
-    const { state } = story(init);
-    const adoption = { phase: 'copying', attempt: 'a', node: 'first' };
-    adoptions.put({ state, puts: new Map() } as never, 'photos', adoption as never);
-    const ctx = { driver: { peer: { state: () => state }, readCurrent: async () => {} } } as never;
-    const request = { task: 'app', volume: 'v', source: 'bind' } as const;
-    const holders = { basis: '', waiting: [], volumes: [{ ...request, directory: dirname(target) }] };
-    const open = (from: string) => {
-      const stream = async (_method: string, _route: string, _headers: object, input: PassThrough) => {
-        const payload = encodeCbor({ stack: 'photos', ...request });
-        return served(input, (far) => fillVolume(ctx, async () => holders, [from as NodeId, payload, far, never]));
-      };
-      return openRemoteMirror({ stream } as never, 'photos', request, source, untilTestEnds());
-    };
-    await expect(open('other')).rejects.toThrow('not adopting photos');
-    const mirror = await open('first');
-    await mirror.copyAhead(never, () => {});
-    run('echo later >file');
-    await mirror.finish(never);
-    expect(fs.readdirSync(dirname(target))).toEqual(['content']);
-    expect(describeTree(join(dirname(target), 'content'))).toEqual(describeTree(source));
-    adoption.attempt = '';
-    await expect(mirror.finish(never)).rejects.toThrow('not adopting photos');
-  });
-
-  it("reads another machine's mounted volume for an eject, unless it was mounted again meanwhile", async () => {
-    const [set, root] = [dataSetOf('app', 0), source];
-    source = join(root, 'volumes', set, 'library');
-    run(`mkdir -p ${source} ${source}/../empty; echo photo >${source}/file`, root);
-    const { state } = story(init);
-    const volume = { primary: 'second', mountId: 'm', active: { chosen: '' } };
-    replicatedVolumes.put({ state, puts: new Map() } as never, set, volume as never);
-    const volumes = { keepMounted: async () => root } as never;
-    const transport = {
-      request: (_to: string, _method: string, payload: Uint8Array) => answerListing(volumes, payload, never),
-      openStream: async (_to: string, _method: string, payload: Uint8Array) => {
-        const input = new PassThrough();
-        return { source: served(input, (far) => serveVolume(volumes, payload, far)), write: input.write.bind(input) };
-      },
-    };
-    const api = { self: 'first', driver: { peer: { state: () => state } } };
-    const ctx = { api, transport, volumes, signal: untilTestEnds() } as never;
-    const filled = (await listVolume(ctx, set, true)).filter(({ sizeBytes }) => sizeBytes > 0);
-    expect(filled).toEqual([{ path: 'volume/library/*', sizeBytes: 8192 }]);
-    const mirror = await mirrorVolume(ctx, set, 'volume/library', target);
-    await mirror.copyAhead(() => {});
-    run('echo later >file');
-    await mirror.finish();
-    expectEqualTrees();
-    volume.mountId = 'n';
-    await expect(mirror.finish()).rejects.toThrow('has moved during the copy');
-  });
-
   it('follows new holes', () => {
     fs.writeFileSync(at('db'), bytesOf(2 * MIB, 1));
     const mirror = mirrorHere();
@@ -360,7 +261,7 @@ os.chown('.', 999, 998)`;
 
   it.skipIf(lacks('program:python3'))('finds writes through a mapping, and refuses while it exists', async () => {
     // On another file system, whose flush does not clean the source's pages.
-    target = join(base, 'mapped');
+    target = join(base(), 'mapped');
     fs.writeFileSync(at('db'), Buffer.alloc(8192));
     const writer = await mapFile(at('db'));
     const mirror = mirrorHere();
