@@ -1,8 +1,7 @@
 import { replicationProblems, summarizeReplication, taskLosesNothing, worstReplication } from '../replication/text.ts';
-import { describeCopies } from '../../services/api/copies-text.ts';
+import { describeBackupProgress, describeCopies } from '../../services/api/copies-text.ts';
 import { describeRecovery } from '../../services/api/outage-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
-import { formatBytes } from '../../model/human-units.ts';
 import { shortId } from '../../model/terminal-text.ts';
 import { replicaCauseOf } from '../../model/released/causes.ts';
 
@@ -84,9 +83,7 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
   if (data.error && !data.progress)
     return risk('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`, isReplicated && data.recoveryPointAt !== null);
   const { progress } = data;
-  const done =
-    progress &&
-    `${formatBytes(progress.doneBytes)} of ${formatBytes(progress.totalBytes)} ${progress.isSending ? 'sent' : 'read'}`;
+  const done = progress && describeBackupProgress(progress);
   const percent = progress && Math.min(99, Math.floor((100 * progress.doneBytes) / Math.max(1, progress.totalBytes)));
   // Replication copies a mistake at once, so a volume without a backup is at risk even while it is in sync.
   if (data.recoveryPointAt === null && data.history !== 'offsite')

@@ -1,4 +1,7 @@
-// Wording about copies of data that the command line and the page share. The page bundles this file, so it imports nothing.
+import { formatBytes } from '../../model/human-units.ts';
+import type { VolumeView } from './schemas-data.ts';
+
+// Wording about copies of data that the command line and the page share. The page bundles this file, so it imports no schema's code.
 
 interface Resyncs {
   readonly catchingUp: readonly { readonly node: string; readonly percent: number }[];
@@ -16,3 +19,10 @@ export const wantedSlots = <Slot extends { readonly state: string }>(task: {
   readonly managed?: boolean | undefined;
   readonly slots: readonly Slot[];
 }): Slot[] => task.slots.filter(({ state }) => !task.managed || state !== 'finished');
+
+export const describeBackupProgress = ({
+  doneBytes,
+  totalBytes,
+  isSending,
+}: NonNullable<VolumeView['progress']>): string =>
+  `${formatBytes(doneBytes)} of ${formatBytes(totalBytes)} ${isSending ? 'sent' : 'read'}`;

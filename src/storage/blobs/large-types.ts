@@ -44,6 +44,8 @@ export interface Steps {
    */
   readonly receivers?: Set<NodeId> | undefined;
   readonly onProgress?: (doneBytes: number, totalBytes: number) => void;
+  /** The total for `onProgress` until a step has counted it. Without it, the first step shows no progress. */
+  readonly expectedBytes?: number | undefined;
   /** Default: 15 s. */
   readonly stepMs?: number | undefined;
 }

@@ -167,6 +167,16 @@ it('continues a first backup after all machines were down for long, and shows it
   for (const name of ['b', 'c']) await expectWholeOn(name);
 });
 
+it('shows the progress of a first backup within one large file', async () => {
+  await setUp();
+  writeFileSync(photo(0), randomBytes(24e6));
+  const progress = new Map();
+  const set = vi.spyOn(progress, 'set');
+  await backUpVolume({ progress });
+  expect(set.mock.calls.filter(([, { doneBytes }]) => doneBytes < 24e6)).not.toEqual([]);
+  expect(set.mock.calls[0]?.[1].totalBytes).toBe(2 ** 28);
+});
+
 it('gives a machine without room nothing, and keeps a backup itself instead if it has room', async () => {
   await setUp({ c: TOO_SMALL });
   expect((await backUpVolume()).holders).toEqual(['a', 'b']);

@@ -46,6 +46,12 @@ export async function storeBackup(
   }
 }
 
+/** Of the replicated volume's file system. */
+async function usedBytesOf({ disk, dataRoot }: BackupContext): Promise<number> {
+  const space = dataRoot === undefined ? undefined : await disk?.statfs(dataRoot);
+  return space ? (space.blocks - (space.bfree ?? space.bavail)) * space.bsize : 0;
+}
+
 /** With `receivers`, see `Steps`. `changes` replaces fields of the request. */
 function inSteps(
   ctx: BackupContext,
@@ -55,14 +61,15 @@ function inSteps(
 ): Pick<DataTrees, 'capture'> {
   const onProgress = (doneBytes: number, totalBytes: number) => ctx.progress?.set(set, { doneBytes, totalBytes });
   const steps = { key: set, receivers, onProgress, stepMs: ctx.stepMs };
+  const expectedBytes = async () => (receivers && newestOf(ctx, set) === undefined ? await usedBytesOf(ctx) : 0);
   // A stopped replica's backup counts as downtime, so in a replicated volume it relies on the tracking that is running.
   const ofVolume = ({ tracking = 'continue' }: CaptureRequest) =>
     ctx.dataRoot !== undefined && { tracking, ownsFileSystem: true };
   return {
-    capture: (request, signal) =>
-      ctx.blobs.captureInSteps(
+    capture: async (request, signal) =>
+      await ctx.blobs.captureInSteps(
         { ...request, ...ofVolume(request), ...changes, set: scanCacheOf(ctx, request.set) },
-        steps,
+        { ...steps, expectedBytes: await expectedBytes() },
         signal,
       ),
   };
@@ -163,8 +170,7 @@ async function receiversOf(
 ): Promise<Set<NodeId> | undefined> {
   const { peer, blobs } = ctx;
   if (ctx.dataRoot === undefined) return undefined;
-  const space = await ctx.disk?.statfs(ctx.dataRoot);
-  const usedBytes = space ? (space.blocks - (space.bfree ?? space.bavail)) * space.bsize : 0;
+  const usedBytes = await usedBytesOf(ctx);
   const newest = newestOf(ctx, set);
   if (!isOnOneMachine && !blobs.large.isLarge(Math.max(usedBytes, newest?.sizeBytes ?? 0))) return undefined;
   const { copies } = placement();

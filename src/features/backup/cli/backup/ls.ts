@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../../client/api-client.ts';
-import { describeCopies } from '../../../../services/api/copies-text.ts';
+import { describeBackupProgress, describeCopies } from '../../../../services/api/copies-text.ts';
 import type { BackupView, VolumeView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
 import {
@@ -54,6 +54,7 @@ export async function listBackups(client: ApiClient, task: string | undefined): 
     if (listing.items.length > 0)
       note(`These stay until you remove them: task-org backup rm ${task} $(task-org backup ls -q ${task})`);
   }
+  if (view?.data?.progress) note(`A backup of ${view.name} is running: ${describeBackupProgress(view.data.progress)}.`);
   if (view?.group && listing.items.length === 0)
     note(`The volumes of ${view.name} belong to its group's owner; name ${view.group} instead.`);
   return listing;
