@@ -1,3 +1,4 @@
+import { collectIfGrown } from '../../adapters/worker/release-memory.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { Capture } from '../../ports/data-trees.ts';
@@ -58,6 +59,8 @@ export function* captureTrees(
       yield { ask: 'resume' };
     }
   const begunAt = clock();
+  // The tree of the last full scan may still be on the heap.
+  collectIfGrown();
   const reused = new Set<ChunkId>();
   const hasChunk = (id: ChunkId): boolean => {
     if (chunks.exists(id)) reused.add(id);
@@ -69,6 +72,7 @@ export function* captureTrees(
       : (loadScanCache(cachePath, previous, mounts, hasChunk) ??
         loadSegmentedCache(cachePath, previous, mounts, hasChunk));
   const cache = loaded ?? loadRestoreCache(job, chunks, guard) ?? emptyScanCache();
+  collectIfGrown();
   tracker?.beforeFullScan(job, cache.parts, ctx.guard);
   yield* captureFrom(ctx, { cache, reused, isStale: loaded === undefined, begunAt });
 }
@@ -90,6 +94,7 @@ function* captureFrom(ctx: CaptureContext, start: CaptureStart): Generator<Stage
       else if (run.wasUnchanged()) break;
       else pauses++;
     }
+    collectIfGrown();
     yield { ask: 'nothing', captured: run.finish() };
   } finally {
     chunks.abandon();
