@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { HostLab } from '../fixtures/host-lab.ts';
 import { TwoMachines } from '../fixtures/two-machines.ts';
 import {
-  CHECKSUM_SCRIPT,
+  checksumScript,
   compareSizes,
   LONG_MS,
   measureStep,
@@ -52,7 +52,7 @@ async function measureSize({ trials, log }: BenchContext, lab: HostLab, sizeByte
         const path = photoPath(costs.length % 5);
         await inTask(`rm ${path}`);
         costs.push(await measureStep(site, verb, () => taskOrg(...verb.split(' '), '-y', `counter:/data/${path}`)));
-        if ((await inTask(`${CHECKSUM_SCRIPT}; sync -f .`)) !== checksum)
+        if ((await inTask(`${checksumScript('photo')}; sync -f .`)) !== checksum)
           throw new Error(`after ${verb}, the files differ from what was written`);
         // This throws if an acknowledged write is missing.
         await counter.counts();

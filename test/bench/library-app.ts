@@ -5,7 +5,7 @@ import type { UpdatesView } from '../../src/features/stack-updates/model.ts';
 import type { HostLab } from '../fixtures/host-lab.ts';
 import { PGDATA, postgresProgram } from '../fixtures/postgres-image.ts';
 import { shopProject, type shopVersions } from '../fixtures/shop-versions.ts';
-import { CHECKSUM_SCRIPT, LONG_MS, PEER_HOSTS, photoPath, taskOrgCommand } from './library-steps.ts';
+import { checksumScript, LONG_MS, PEER_HOSTS, photoPath, taskOrgCommand } from './library-steps.ts';
 
 export const LIBRARY = '/www/library';
 const START_MS = 120_000;
@@ -83,13 +83,19 @@ export class PhotoApp {
   /** Throws unless the photos, the rows and the version are what they must be after every step. */
   async verify(step: string): Promise<void> {
     // Reading changes access times. They are flushed here, so that their traffic does not count for the next step.
-    const script = `cd ${LIBRARY}; ${CHECKSUM_SCRIPT}; busybox cat /www/version; busybox sync -f .`;
+    const script = `cd ${LIBRARY}; ${checksumScript('photo')}; busybox cat /www/version; busybox sync -f .`;
     const found = (await this.#inside('app', '/bin/sh', '-ec', script)) + (await this.sql('select name from orders'));
     const wanted = `${this.#checksum}${this.#version}kept\n`;
     if (found !== wanted)
       throw new Error(
         `after ${step}, the checksum, version and rows are ${JSON.stringify(found)}, not ${JSON.stringify(wanted)}`,
       );
+  }
+
+  /** Reading a million files takes minutes, so this is done only once. */
+  async verifySmallFiles(checksum: string): Promise<void> {
+    const found = await this.#inside('app', '/bin/sh', '-ec', `cd ${LIBRARY}; ${checksumScript('small')}`);
+    if (found !== checksum) throw new Error(`the checksum of the small files is ${found}, not ${checksum}`);
   }
 
   async containerOf(service: string): Promise<{ readonly host: number; readonly name: string }> {

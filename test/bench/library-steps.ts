@@ -27,28 +27,31 @@ const FLOOR = { silenceMs: 1000, sentMb: 10 };
 export const photoPath = (index: number): string =>
   `${String(Math.floor(index / PHOTOS_PER_FOLDER)).padStart(5, '0')}/photo-${String(index).padStart(8, '0')}`;
 
-/** Prints one checksum of the names and contents of all photos below the current directory. */
-export const CHECKSUM_SCRIPT =
-  "busybox find . -name 'photo-*' | busybox sort | busybox xargs busybox sha256sum | busybox sha256sum";
+/** Prints one checksum of the names and contents of all files of that kind below the current directory. */
+export const checksumScript = (kind: 'photo' | 'small'): string =>
+  `busybox find . ${kind === 'photo' ? '-path ./small -prune -o ' : ''}-name '${kind}-*' -print | busybox sort | busybox xargs -r busybox sha256sum | busybox sha256sum`;
 
-/** Sorts after the photos. A million of them are in 10,000 folders. */
+/** A million of them are in 10,000 folders. */
 function smallPath(index: number): string {
   const digits = String(index).padStart(8, '0');
-  return `small/${digits.slice(0, 4)}/${digits.slice(4, 6)}/photo-${digits}`;
+  return `small/${digits.slice(0, 4)}/${digits.slice(4, 6)}/small-${digits}`;
 }
 
-/** Writes incompressible photos and small files, and returns what `CHECKSUM_SCRIPT` must print for them. */
-export function writePhotos(dir: string, sizeBytes: number, smallFiles = 0): string {
+/** Writes incompressible files, and returns what `checksumScript` must print for them. */
+function writeFiles(dir: string, count: number, bytes: number, pathOf: (index: number) => string): string {
   const checksum = createHash('sha256');
-  function write(path: string, content: Buffer): void {
+  for (let index = 0; index < count; index++) {
+    const [path, content] = [pathOf(index), randomBytes(bytes)];
     mkdirSync(dirname(join(dir, path)), { recursive: true });
     writeFileSync(join(dir, path), content);
     checksum.update(`${hash('sha256', content)}  ./${path}\n`);
   }
-  for (let index = 0; index < sizeBytes / PHOTO_BYTES; index++) write(photoPath(index), randomBytes(PHOTO_BYTES));
-  for (let index = 0; index < smallFiles; index++) write(smallPath(index), randomBytes(SMALL_BYTES));
   return `${checksum.digest('hex')}  -\n`;
 }
+
+export const writePhotos = (dir: string, sizeBytes: number): string =>
+  writeFiles(dir, sizeBytes / PHOTO_BYTES, PHOTO_BYTES, photoPath);
+export const writeSmallFiles = (dir: string, count: number): string => writeFiles(dir, count, SMALL_BYTES, smallPath);
 
 export interface StepCost {
   readonly step: string;

@@ -1,5 +1,4 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
-import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
@@ -10,6 +9,7 @@ import { composeFile, type Images, PhotoApp } from './library-app.ts';
 import { diskBytesOf, LibraryMeter } from './library-meter.ts';
 import {
   compareSizes,
+  LONG_MS,
   measureStep,
   PEER_HOSTS,
   type SizeCosts,
@@ -20,6 +20,7 @@ import {
   stepSeries,
   untilSettled,
   writePhotos,
+  writeSmallFiles,
 } from './library-steps.ts';
 import { copiesOfLibrary, type Library, measureFirstBackup, USES } from './library-uses.ts';
 import { OurCluster } from './ours.ts';
@@ -105,12 +106,16 @@ async function measureSize(
     const original = join(project, 'library');
     mkdirSync(project);
     writeFileSync(join(project, 'compose.yaml'), JSON.stringify(composeFile(address)));
-    const app = new PhotoApp(lab, images, writePhotos(original, size.sizeBytes, size.smallFiles));
+    const app = new PhotoApp(lab, images, writePhotos(original, size.sizeBytes));
+    const smallChecksum = writeSmallFiles(original, size.smallFiles);
     const libraryBytes = await diskBytesOf([original]);
     await app.startUnderDocker();
     await meter.time('adopt', () => app.taskOrg('adopt', '--yes'));
     const { fleet } = cluster;
-    await Promise.all([measureFirstBackup({ fleet, meter }), rm(original, { recursive: true })]);
+    await Promise.all([
+      measureFirstBackup({ fleet, meter }),
+      lab.run(1, ['rm', '-r', join(lab.homeInside, 'photos/library')], { timeoutMs: LONG_MS }),
+    ]);
     await app.sql("insert into orders values ('kept')");
     // The client asks the host without a copy, which neither the move nor the failover concerns.
     const copies = await copiesOfLibrary(fleet);
@@ -132,6 +137,7 @@ async function measureSize(
       if (parts.includes(part)) await use(library);
     }
     await app.verify('the last part');
+    await app.verifySmallFiles(smallChecksum);
     return { ...size, costs, ...meter.finish() };
   } finally {
     meter.close();
