@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { AdoptionChoices } from '../../../src/core/state/adoptions.ts';
-import { chooseReceiver, expectSendable } from '../../../src/features/adopt/plan/large-data.ts';
+import { chooseReceiver, expectRoomOn, expectSendable } from '../../../src/features/adopt/plan/large-data.ts';
 import {
   expectSpace,
   type Load,
@@ -72,12 +72,20 @@ describe('a library of 600 GiB on disks of 1000 GiB, beside a small machine', ()
     expect(() => chooseReceiver(machines, 'first')).toThrow('not another live machine');
   });
 
+  it('is not pinned in silence if the machine that --to names is too small for it', () => {
+    const fate = { bind: { storedAs: 'library' }, as: 'pinned', size: { bytes: 600 * GIB } };
+    expect(() => expectRoomOn(machine('small', 20), [{ ...fate, lacksSpace: true }] as never)).toThrow(
+      'small has 20 GiB free, which is too little for library (600 GiB)',
+    );
+    expect(() => expectRoomOn(second, [fate] as never)).not.toThrow();
+  });
+
   it('has a plan that offers the backups which fit', () => {
     const advice = view(specsWith([])).spaceAdvice.join('\n');
     expect(advice).toContain('--backup app=offsite');
-    expect(advice).not.toMatch(/one-machine|db/);
+    expect(advice).not.toMatch(/one-machine|db|=off /);
     const { space, spaceAdvice } = view(specsWith([{ service: 'app', choice: 'offsite' }]));
-    expect(spaceAdvice).toEqual([]);
+    expect(spaceAdvice).toEqual([expect.stringContaining('app has no backup until an off-site run')]);
     // The database has two live copies, and backups on the two machines that do not run it.
     expect(space.map(({ neededBytes }) => neededBytes / GIB)).toEqual([602, 604, 2]);
   });

@@ -1,7 +1,9 @@
 import type { AdoptionChoices } from '../../../core/state/adoptions.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
+import { formatBytes } from '../../../model/human-units.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { Project } from '../../compose/client.ts';
+import type { BindFate } from './bind-fates.ts';
 import type { Copy } from './copies.ts';
 import type { Load, Machine, Machines } from './space.ts';
 
@@ -27,6 +29,17 @@ export function chooseReceiver([, ...others]: Machines, wanted: string | undefin
   throw new TaskOrgError('refused', `--to: ${wanted} is not another live machine that can replicate volumes`, {
     hint: able.length > 0 ? `name one of ${able.map(({ name }) => name).join(', ')}` : 'see task-org node ls',
   });
+}
+
+/** Without `--to`, such a folder would be pinned. With it, other data would be sent in its place. */
+export function expectRoomOn({ name, freeBytes }: Machine, fates: readonly BindFate[]): void {
+  const { bind, size } = fates.find(({ lacksSpace }) => lacksSpace) ?? {};
+  if (bind !== undefined)
+    throw new TaskOrgError(
+      'disk_full',
+      `--to: ${name} has ${formatBytes(freeBytes)} free, which is too little for ${bind.storedAs} (${formatBytes(size?.bytes ?? 0)})`,
+      { hint: 'name a machine with more room (task-org df), or leave that folder here with --storage PATH=pinned' },
+    );
 }
 
 /** Throws unless each load that goes to another machine can be copied to it and run there. */

@@ -25,7 +25,7 @@ import { type Copy, expectData, planCopies } from './copies.ts';
 import { compareMounts, findBinds } from './find-mounts.ts';
 import type { FoundProject } from './find-project.ts';
 import { measureNeeds, type TaskNeed } from './needs.ts';
-import { chooseBackups, chooseReceiver, expectSendable } from './large-data.ts';
+import { chooseBackups, chooseReceiver, expectRoomOn, expectSendable } from './large-data.ts';
 import {
   expectSpace,
   type Load,
@@ -126,6 +126,7 @@ export async function planAdoption(
     },
   };
   const fates = await decideFates(await findBinds(project), ctx);
+  if (receiver !== undefined && flags.to !== undefined) expectRoomOn(receiver, fates);
   const given = (name?: string) => flags.priority?.findLast((one) => one.project === name)?.priority;
   const priority = given(found.name) ?? given() ?? adoption?.choices?.priority;
   const choices = {

@@ -137,7 +137,12 @@ export function viewSpace(machines: Machines, loads: readonly Load[], serviceOf:
     }
     const flag = `--backup ${serviceOf(spec)}=`;
     const [problem, ...choices] = describeSpaceNeeds(
-      { ...needs, machines: [] },
+      // Data that is sent away must be replicated.
+      {
+        ...needs,
+        machines: [],
+        choices: needs.choices.filter((one) => to === machines[0] || one.startsWith('history')),
+      },
       {
         'history-one-machine': `${flag}one-machine keeps its backups on one machine.`,
         'history-offsite': `${flag}offsite keeps its backups only off-site, which needs an off-site target.`,
@@ -145,6 +150,10 @@ export function viewSpace(machines: Machines, loads: readonly Load[], serviceOf:
       },
     );
     if (problem !== undefined) spaceAdvice.push(`${serviceOf(spec)}: ${problem}`, ...choices);
+    if (spec.backup?.history === 'offsite')
+      spaceAdvice.push(
+        `${serviceOf(spec)} has no backup until an off-site run has copied it: see task-org offsite ls.`,
+      );
   }
   const space = totals.map(({ machine, neededBytes, holds }, i) => ({
     machine: machine.name,
