@@ -8,6 +8,7 @@ import {
   type Machines,
   sendAway,
   viewSpace,
+  withCopiedBytes,
 } from '../../../src/features/adopt/plan/space.ts';
 import { withChoices } from '../../../src/features/compose/translate/adoption.ts';
 import { translateProject } from '../../../src/features/compose/translate/stack.ts';
@@ -88,6 +89,16 @@ describe('a library of 600 GiB on disks of 1000 GiB, beside a small machine', ()
     expect(spaceAdvice).toEqual([expect.stringContaining('app has no backup until an off-site run')]);
     // The database has two live copies, and backups on the two machines that do not run it.
     expect(space.map(({ neededBytes }) => neededBytes / GIB)).toEqual([602, 604, 2]);
+  });
+
+  it('needs only the rest when an interrupted copy continues', async () => {
+    const halfFull = machine('second', 690);
+    const now: Machines = [machines[0], halfFull];
+    const loads = sendAway(loadsOf(specsWith([{ choice: 'offsite' }])), now, halfFull).slice(0, 1);
+    const dataSets = [`${loads[0]?.spec.name}.0`, 'other.0'].map((id) => ({ id, liveBytes: 300 * GIB }));
+    const client = { get: async () => ({ items: [{ id: 'second', usage: { dataSets } }] }) };
+    const { space } = viewSpace(await withCopiedBytes(client as never, now, loads), loads, () => 'app');
+    expect(space.map(({ neededBytes }) => neededBytes / GIB)).toEqual([600, 300]);
   });
 
   it.each([

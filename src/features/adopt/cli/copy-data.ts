@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { formatBytes } from '../../../model/human-units.ts';
+import { formatBytes, formatDuration } from '../../../model/human-units.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
@@ -26,6 +26,7 @@ const PASSES = { max: 5, quickMs: 1000, gain: 0.6 };
 const ATTEMPTS = 3;
 const PENDING_MS = 60_000;
 const WATCH_MS = 250;
+const MINUTE_MS = 60_000;
 const PROGRESS_MS = 3000;
 /** The last copy may take `baseMs` plus `passes` times the previous pass, so a stalled volume cannot keep the project down. */
 const LAST_COPY = { baseMs: 120_000, passes: 10 };
@@ -137,7 +138,8 @@ async function copyAll(
   isSent: boolean,
   signal: AbortSignal,
 ): Promise<number> {
-  const total = formatBytes(mirrors.reduce((sum, { bytes }) => sum + bytes, 0));
+  const totalBytes = mirrors.reduce((sum, { bytes }) => sum + bytes, 0);
+  const total = formatBytes(totalBytes);
   const isCheck = isSent && pass === 2;
   if (pass === 1) say(`copying ${total} while Docker runs the project`);
   else say(isCheck ? 'comparing the copy with the original' : 'copying what has changed meanwhile');
@@ -149,7 +151,9 @@ async function copyAll(
       doneBytes = before + bytes;
       if (performance.now() - toldAt < PROGRESS_MS) return;
       toldAt = performance.now();
-      if (pass === 1 || isCheck) say(`${isCheck ? 'compared' : 'copied'} ${formatBytes(doneBytes)} of ${total}`);
+      const minutes = Math.round(((toldAt - begun) * (totalBytes - doneBytes)) / doneBytes / MINUTE_MS);
+      const left = doneBytes > 0 && minutes > 0 ? `, about ${formatDuration(minutes * MINUTE_MS)} left` : '';
+      if (pass === 1 || isCheck) say(`${isCheck ? 'compared' : 'copied'} ${formatBytes(doneBytes)} of ${total}${left}`);
     });
   }
   return performance.now() - begun;

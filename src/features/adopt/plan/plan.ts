@@ -35,6 +35,7 @@ import {
   machineName,
   maxFolderBytes,
   sendAway,
+  withCopiedBytes,
 } from './space.ts';
 import { isWithin } from '../../../model/host-access.ts';
 import { isDirectoryIn } from '../docker/container-files.ts';
@@ -185,7 +186,7 @@ export async function planAdoption(
     request,
     preview,
     allow,
-    machines,
+    machines: earlier === 'partial' && isCurrent ? await withCopiedBytes(client, machines, loads) : machines,
     loads,
     orphans,
     others,

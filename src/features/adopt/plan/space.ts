@@ -1,6 +1,7 @@
 import { stat, statfs } from 'node:fs/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { describeSpaceNeeds, LIVE_RESERVE_BYTES, spaceNeeds } from '../../../core/backup/space-needs.ts';
+import { dataSetOf } from '../../../model/backups.ts';
 import { ignoreEnoent, TaskOrgError } from '../../../model/errors.ts';
 import type { NodeLoad, NodeResources } from '../../../model/facts.ts';
 import { formatBytes } from '../../../model/human-units.ts';
@@ -8,6 +9,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { NodeView } from '../../../services/api/schemas.ts';
 import type { Listing } from '../../../terminal/output.ts';
+import type { MachineUsage } from '../../disk/schemas.ts';
 import type { LocalPeer } from '../schemas.ts';
 import type { Copy } from './copies.ts';
 
@@ -18,6 +20,8 @@ export interface Machine {
   /** The part of the free space that a copy may take. */
   readonly roomBytes: number;
   readonly canReplicate: boolean;
+  /** What an interrupted adoption has put there already. */
+  readonly copiedBytes?: number;
 }
 export type Machines = readonly [Machine, ...Machine[]];
 
@@ -64,6 +68,20 @@ export async function listMachines(client: ApiClient, peer: LocalPeer): Promise<
     { id: peer.id as NodeId, name: peer.name, canReplicate, ...(await spaceAt(peer.dataDir)) },
     ...others.sort((a, b) => b.freeBytes - a.freeBytes),
   ];
+}
+
+export async function withCopiedBytes(
+  client: ApiClient,
+  machines: Machines,
+  loads: readonly Load[],
+): Promise<Machines> {
+  const { items } = await client.get<Listing<MachineUsage>>('/v1/disk-usage');
+  const sets = new Set<string>(loads.map(({ spec }) => dataSetOf(spec.name, 0)));
+  const measured = (machine: Machine): Machine => {
+    const held = items.find(({ id }) => id === machine.id)?.usage?.dataSets.filter(({ id }) => sets.has(id)) ?? [];
+    return { ...machine, copiedBytes: held.reduce((sum, { liveBytes }) => sum + liveBytes, 0) };
+  };
+  return [measured(machines[0]), ...machines.slice(1).map(measured)];
 }
 
 /** The size of the largest folder that fits on this machine and, if there are other machines, on a second machine. */
@@ -120,7 +138,11 @@ const HOLDS = { live: 'the data', backup: 'backups', both: 'the data and its bac
 /** What each machine will need once the originals of the data that is sent away are deleted, and the choices if it does not fit. */
 export function viewSpace(machines: Machines, loads: readonly Load[], serviceOf: (spec: TaskSpec) => string) {
   const freedBytes = loads.reduce((sum, { to, originalBytes }) => sum + (to ? originalBytes : 0), 0);
-  const totals = machines.map((machine) => ({ machine, neededBytes: 0, holds: new Set<'live' | 'backup'>() }));
+  const totals = machines.map((machine) => ({
+    machine,
+    neededBytes: -(machine.copiedBytes ?? 0),
+    holds: new Set<'live' | 'backup'>(),
+  }));
   const spaceAdvice: string[] = [];
   for (const { spec, bytes, to = machines[0] } of loads) {
     const left = totals.map(({ machine, neededBytes }, i) => ({
@@ -128,7 +150,7 @@ export function viewSpace(machines: Machines, loads: readonly Load[], serviceOf:
       // `spaceNeeds` subtracts the reserve of a large disk.
       freeBytes: machine.roomBytes + LIVE_RESERVE_BYTES + (i === 0 ? freedBytes : 0) - neededBytes,
       backupRoomBytes: machine.roomBytes + (i === 0 ? freedBytes : 0) - neededBytes,
-      runsTask: machine === to,
+      runsTask: machine.id === to.id,
     }));
     const needs = spaceNeeds({ bytes, replication: spec.replication, backup: spec.backup }, left);
     for (const [i, total] of totals.entries()) {
@@ -141,7 +163,7 @@ export function viewSpace(machines: Machines, loads: readonly Load[], serviceOf:
       {
         ...needs,
         machines: [],
-        choices: needs.choices.filter((one) => to === machines[0] || one.startsWith('history')),
+        choices: needs.choices.filter((one) => to.id === machines[0].id || one.startsWith('history')),
       },
       {
         'history-one-machine': `${flag}one-machine keeps its backups on one machine.`,
@@ -158,7 +180,7 @@ export function viewSpace(machines: Machines, loads: readonly Load[], serviceOf:
   const space = totals.map(({ machine, neededBytes, holds }, i) => ({
     machine: machine.name,
     holds: holds.size === 0 ? 'nothing' : HOLDS[holds.size > 1 ? 'both' : holds.has('live') ? 'live' : 'backup'],
-    neededBytes,
+    neededBytes: Math.max(0, neededBytes),
     freeBytes: machine.freeBytes,
     /** The space that `--remove-originals` must free for that. */
     ...(i === 0 && freedBytes > 0 && { originalBytes: freedBytes }),
