@@ -26,3 +26,7 @@ export const describeBackupProgress = ({
   isSending,
 }: NonNullable<VolumeView['progress']>): string =>
   `${formatBytes(doneBytes)} of ${formatBytes(totalBytes)} ${isSending ? 'sent' : 'read'}`;
+
+/** The size of its newest backup. A replicated volume without one has only the space that it takes. */
+export const sizeOfVolume = ({ backups, sizeBytes, replication }: VolumeView): number =>
+  backups > 0 ? sizeBytes : (replication?.usedBytes ?? sizeBytes);

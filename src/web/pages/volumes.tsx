@@ -1,4 +1,4 @@
-import { describeCopies } from '../../services/api/copies-text.ts';
+import { describeCopies, sizeOfVolume } from '../../services/api/copies-text.ts';
 import type { TrialView, VolumeView } from '../../services/api/schemas-data.ts';
 import { Action, Search } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link } from '../components/layout.tsx';
@@ -18,7 +18,7 @@ async function verify(path: string): Promise<void> {
 }
 
 function Actions({ volume }: { volume: VolumeView }) {
-  const { id, task, removed, backups, sizeBytes } = volume;
+  const { id, task, removed, backups } = volume;
   const name = volumeName(volume);
   const path = v1`/volumes/${id}`;
   return (
@@ -39,7 +39,8 @@ function Actions({ volume }: { volume: VolumeView }) {
       {removed && !isProjectFiles(task) && (
         <Action label="Remove" done={`${id} removed`} run={() => call('DELETE', path)}>
           <p>
-            Delete the data of {id} ({bytes(sizeBytes)}) and all its backups from every machine? This cannot be undone.
+            Delete the data of {id} ({bytes(sizeOfVolume(volume))}) and all its backups from every machine? This cannot
+            be undone.
           </p>
         </Action>
       )}

@@ -170,6 +170,7 @@ it('verify does not say a bare "ok" without a comparison', () => {
   expect(describeTrial({ ...trial, notCompared: 'n2 is unreachable' }).join('\n')).toMatch(
     /^db\.0 ok \(restore only\): .*\n {2}not compared with the live volume: n2 is unreachable$/,
   );
+  expect(describeTrial({ ...trial, ms: 0 })[0]).toMatch(/ read on \w+, as it was saved$/);
 });
 
 it('a webhook for all earlier alert types gets the new ones, and a selective one does not', () => {

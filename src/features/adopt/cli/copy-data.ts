@@ -156,6 +156,7 @@ async function copyAll(
       if (pass === 1 || isCheck) say(`${isCheck ? 'compared' : 'copied'} ${formatBytes(doneBytes)} of ${total}${left}`);
     });
   }
+  if (isCheck) say('the comparison is complete; it skipped what an earlier pass had found equal');
   return performance.now() - begun;
 }
 

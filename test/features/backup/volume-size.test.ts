@@ -1,0 +1,8 @@
+import { expect, it } from 'vitest';
+import { sizeOfVolume } from '../../../src/services/api/copies-text.ts';
+
+it.each([
+  [{ backups: 1, sizeBytes: 10, replication: { usedBytes: 99 } }, 10],
+  [{ backups: 0, sizeBytes: 0, replication: { usedBytes: 99 } }, 99],
+  [{ backups: 0, sizeBytes: 0 }, 0],
+])('the volume %j has the size %i', (volume, bytes) => expect(sizeOfVolume(volume as never)).toBe(bytes));
