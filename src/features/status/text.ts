@@ -68,7 +68,11 @@ function taskProblems(task: TaskView): Problem[] {
   if (state === 'stopped' || state === 'finished') return [];
   if (state === 'copying')
     return [
-      { ...about, problem: 'its adoption is not complete, so only Docker can run it', next: `task-org adopt ${stack}` },
+      {
+        ...about,
+        problem: 'its adoption is not complete, so only Docker can run it; unless adopt is still running, repeat it',
+        next: `task-org adopt ${stack}`,
+      },
     ];
   if (state !== 'running' || error)
     return [{ ...about, problem: state === 'running' ? error : `${state}${error && `: ${error}`}` }];

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { formatBytes, formatDuration } from '../../../model/human-units.ts';
+import { formatBytes } from '../../../model/human-units.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
@@ -17,6 +17,7 @@ import type { FillRequest, Holders, LocalPeer } from '../schemas.ts';
 import { say, whileUnavailable } from './local-move.ts';
 import { openRemoteMirror } from './remote-mirror.ts';
 import { copyOut } from '../docker/container-files.ts';
+import { estimateTimeLeft } from './time-left.ts';
 
 // Fills the volumes of an adoption's holders from Docker's directories.
 
@@ -26,7 +27,6 @@ const PASSES = { max: 5, quickMs: 1000, gain: 0.6 };
 const ATTEMPTS = 3;
 const PENDING_MS = 60_000;
 const WATCH_MS = 250;
-const MINUTE_MS = 60_000;
 const PROGRESS_MS = 3000;
 /** The last copy may take `baseMs` plus `passes` times the previous pass, so a stalled volume cannot keep the project down. */
 const LAST_COPY = { baseMs: 120_000, passes: 10 };
@@ -145,14 +145,14 @@ async function copyAll(
   else say(isCheck ? 'comparing the copy with the original' : 'copying what has changed meanwhile');
   const begun = performance.now();
   let [doneBytes, toldAt] = [0, begun];
+  const timeLeft = estimateTimeLeft(totalBytes, begun);
   for (const { mirror } of mirrors) {
     const before = doneBytes;
     await mirror.copyAhead(signal, (bytes) => {
       doneBytes = before + bytes;
       if (performance.now() - toldAt < PROGRESS_MS) return;
       toldAt = performance.now();
-      const minutes = Math.round(((toldAt - begun) * (totalBytes - doneBytes)) / doneBytes / MINUTE_MS);
-      const left = doneBytes > 0 && minutes > 0 ? `, about ${formatDuration(minutes * MINUTE_MS)} left` : '';
+      const left = timeLeft(toldAt, doneBytes);
       if (pass === 1 || isCheck) say(`${isCheck ? 'compared' : 'copied'} ${formatBytes(doneBytes)} of ${total}${left}`);
     });
   }
