@@ -27,6 +27,11 @@ export const describeBackupProgress = ({
 }: NonNullable<VolumeView['progress']>): string =>
   `${formatBytes(doneBytes)} of ${formatBytes(totalBytes)} ${isSending ? 'sent' : 'read'}`;
 
-/** The size of its newest backup. A replicated volume without one has only the space that it takes. */
-export const sizeOfVolume = ({ backups, sizeBytes, replication }: VolumeView): number =>
-  backups > 0 ? sizeBytes : (replication?.usedBytes ?? sizeBytes);
+/** The size of its newest backup, or else the space that a mounted replicated volume takes. A removed task's copy is not measured. */
+export function describeVolumeSize(
+  { backups, sizeBytes, replication, removed }: VolumeView,
+  format: (bytes: number) => string,
+): string {
+  if (backups > 0) return format(sizeBytes);
+  return removed ? 'unknown' : format(replication?.usedBytes ?? sizeBytes);
+}

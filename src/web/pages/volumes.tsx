@@ -1,4 +1,4 @@
-import { describeCopies, sizeOfVolume } from '../../services/api/copies-text.ts';
+import { describeCopies, describeVolumeSize } from '../../services/api/copies-text.ts';
 import type { TrialView, VolumeView } from '../../services/api/schemas-data.ts';
 import { Action, Search } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link } from '../components/layout.tsx';
@@ -39,8 +39,8 @@ function Actions({ volume }: { volume: VolumeView }) {
       {removed && !isProjectFiles(task) && (
         <Action label="Remove" done={`${id} removed`} run={() => call('DELETE', path)}>
           <p>
-            Delete the data of {id} ({bytes(sizeOfVolume(volume))}) and all its backups from every machine? This cannot
-            be undone.
+            Delete the data of {id} ({describeVolumeSize(volume, bytes)}) and all its backups from every machine? This
+            cannot be undone.
           </p>
         </Action>
       )}

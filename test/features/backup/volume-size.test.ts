@@ -1,8 +1,9 @@
 import { expect, it } from 'vitest';
-import { sizeOfVolume } from '../../../src/services/api/copies-text.ts';
+import { describeVolumeSize } from '../../../src/services/api/copies-text.ts';
 
 it.each([
-  [{ backups: 1, sizeBytes: 10, replication: { usedBytes: 99 } }, 10],
-  [{ backups: 0, sizeBytes: 0, replication: { usedBytes: 99 } }, 99],
-  [{ backups: 0, sizeBytes: 0 }, 0],
-])('the volume %j has the size %i', (volume, bytes) => expect(sizeOfVolume(volume as never)).toBe(bytes));
+  [{ backups: 1, sizeBytes: 10, replication: { usedBytes: 99 } }, '10'],
+  [{ backups: 0, sizeBytes: 0, replication: { usedBytes: 99 } }, '99'],
+  [{ backups: 0, sizeBytes: 0, removed: true }, 'unknown'],
+  [{ backups: 0, sizeBytes: 0 }, '0'],
+])('the volume %j has the size %s', (volume, size) => expect(describeVolumeSize(volume as never, String)).toBe(size));

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { sizeOfVolume } from '../../../../services/api/copies-text.ts';
+import { describeVolumeSize } from '../../../../services/api/copies-text.ts';
 import type { VolumeView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
 import { age, bytes, type Column, type ListOptions, print, printList } from '../../../../terminal/output.ts';
@@ -52,7 +52,7 @@ export function lsCommand(volume: Command, hook: VolumeListHook): void {
             v.node ?? (new RegExp(SEED_PATTERN).test(v.task) ? '(uploaded files)' : v.removed ? '(task removed)' : '-'),
           width: 24,
         },
-        { title: 'SIZE', value: (v) => bytes(sizeOfVolume(v)) },
+        { title: 'SIZE', value: (v) => describeVolumeSize(v, bytes) },
         ...(listing.items.some(hook.column.value) ? [{ ...hook.column, priority: 'high' as const }] : []),
         {
           title: 'RECOVERY POINT',
