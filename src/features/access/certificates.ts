@@ -81,7 +81,7 @@ const serverExtensions = async (hosts: readonly string[], caKey: x509.PublicKeyT
  * certificate would refuse another after a failover. So the key is derived, and the signature is deterministic (RFC 6979).
  */
 export async function sharedCertificate(cluster: Cluster, address: string): Promise<KeyPair> {
-  const since = Date.now() - (Date.now() % (30 * DAY_MS));
+  const since = Math.floor(Date.now() / (30 * DAY_MS)) * 30 * DAY_MS;
   const [ca, keys] = [await authority(cluster), await derivedKeys(cluster, `task-org page v1 ${address} ${since}`)];
   const sign = async (_algorithm: unknown, _key: unknown, data: ArrayBuffer) =>
     p256.sign(new Uint8Array(data), ca.scalar);

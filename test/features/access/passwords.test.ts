@@ -1,5 +1,5 @@
 import { createPrivateKey, scryptSync, X509Certificate } from 'node:crypto';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { caCertificate, sharedCertificate } from '../../../src/features/access/certificates.ts';
 import { Passwords } from '../../../src/features/access/passwords.ts';
 import { clusterId } from '../../../src/model/ids.ts';
@@ -35,6 +35,10 @@ it('counts only wrong passwords, also parallel ones, and bounds the checks that 
 });
 
 it("gives every peer the same valid certificate for the cluster's address", async () => {
+  // The clock ticks between any two readings, by a varying amount.
+  let [now, readings] = [Date.UTC(2030, 0, 10, 12), 0];
+  const clock = vi.spyOn(Date, 'now').mockImplementation(() => (now += 1 + (++readings % 11)));
+  onTestFinished(() => clock.mockRestore());
   for (let byte = 0; byte < 20; byte++) {
     const cluster = { clusterId: clusterId('test'), dataKeys: [new Uint8Array(32).fill(byte)] };
     const pair = await sharedCertificate(cluster, '192.0.2.1');
