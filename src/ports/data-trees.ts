@@ -76,7 +76,7 @@ export interface DataTrees {
   changes(older: ChunkId, newer: ChunkId, signal: AbortSignal): AsyncIterable<readonly TreeChange[]>;
   /** Compares the directories with a snapshot byte by byte. Returns a description of the first difference, or ''. */
   difference(root: ChunkId, parts: readonly DataPart[], signal: AbortSignal): Promise<string>;
-  /** Decrypts and checks every chunk that a restore would need, and writes nothing. Throws what the restore would. */
+  /** Validates the index and decrypts every chunk that a restore would need. It cannot find what only a file system would refuse. */
   readAll(root: ChunkId, signal: AbortSignal): Promise<void>;
   /**
    * Compares directories that should equal a snapshot with it, by content, and durably repairs damaged files in place. Parts of

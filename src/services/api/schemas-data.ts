@@ -215,7 +215,9 @@ export const TrialView = Type.Object({
   node: Type.String({ description: 'where it was restored' }),
   at: Type.Number(),
   sizeBytes: Type.Number(),
-  ms: Type.Number({ description: 'of the restore; 0 for a large replicated volume, whose backup is only read' }),
+  ms: Type.Number({
+    description: 'of the restore; 0 if a large replicated volume had no room for it, and its backup was only read',
+  }),
   ok: Type.Boolean({ description: 'neither the restore nor the comparison with the live volume found a fault' }),
   error: Type.String(),
   restoreError: Type.Optional(Type.String({ description: 'of the restore alone; empty: it was as saved' })),

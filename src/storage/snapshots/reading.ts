@@ -13,7 +13,7 @@ import {
   readRoot,
   targetOf,
 } from './index-reader.ts';
-import { decodeIndex, idsOf, type Part, type Root } from './snapshot-format.ts';
+import { broken, decodeIndex, idsOf, type Part, type Root } from './snapshot-format.ts';
 import { printable } from '../../model/file-names.ts';
 
 // Queries that read a snapshot without restoring it. They are generators, so the worker produces each batch on demand.
@@ -174,15 +174,29 @@ export function* walk(
   }
 }
 
+/** Validates the index, and loads every piece of every file. */
 export function readAll(chunks: ChunkLoader, id: ChunkId, guard: () => void): void {
   const loaded = new LoadedChunks(chunks);
-  for (const part of readRoot(chunks, id).parts)
+  for (const part of readRoot(chunks, id).parts) {
+    /** The paths that hard links refer to, each with the leaf of such a link. */
+    const linked = new Map<string, ChunkId>();
     for (const leaf of entriesOf(chunks, part))
-      for (const entry of leaf)
+      for (const entry of leaf) {
+        guard();
+        if (entry.kind === 'same') linked.set(firstPathOf(entry), entry.leaf.id);
         for (const { chunk, from, length } of piecesOf(entry)) {
           guard();
           if (chunk !== undefined) loaded.piece(chunk, from, length);
         }
+      }
+    if (linked.size === 0) continue;
+    for (const leaf of entriesOf(chunks, part)) {
+      guard();
+      for (const { kind, path } of leaf) if (kind === 'file') linked.delete(path);
+    }
+    const [dangling] = linked.values();
+    if (dangling !== undefined) throw broken(dangling, 'a hard link to no file');
+  }
 }
 
 export const treeEntry = (part: string, entry: Entry): TreeEntry => ({

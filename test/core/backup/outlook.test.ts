@@ -31,8 +31,9 @@ describe('the expected time to be back', () => {
       recoveryMs(LEASE_MS, 'held', GIB, measured),
     );
   });
-  it('takes no pace from a trial that failed or moved next to nothing', () => {
+  it('takes no pace from a trial that failed, only read or moved next to nothing', () => {
     const usual = recoveryMs(LEASE_MS, 'held', GIB, undefined);
+    expect(recoveryMs(LEASE_MS, 'held', GIB, { verified: trial({ ms: 0 }) })).toBe(usual);
     expect(recoveryMs(LEASE_MS, 'held', GIB, { verified: trial({ error: 'spoiled' }) })).toBe(usual);
     expect(recoveryMs(LEASE_MS, 'held', GIB, { verified: trial({ sizeBytes: 10, ms: 50 }) })).toBe(usual);
   });

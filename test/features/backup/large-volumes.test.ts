@@ -11,6 +11,7 @@ import { repairBackups } from '../../../src/features/backup/service/repair.ts';
 import { createSurplusRelease } from '../../../src/features/backup/service/surplus-holders.ts';
 import { tryRestore } from '../../../src/features/backup/service/trial-restore.ts';
 import type { BackupRecord, DataSetRecord } from '../../../src/model/backups.ts';
+import { TaskOrgError } from '../../../src/model/errors.ts';
 import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import type { ChunkFilesOptions } from '../../../src/storage/chunks/chunk-files.ts';
@@ -275,7 +276,8 @@ it('tests a backup without a scratch copy, and finds a chunk that is damaged on 
   await backUpVolume();
   const set = cluster.records.latest.dataSets.get(SET) as DataSetRecord;
   const inScratch = vi.spyOn(ctxOf('b').blobs, 'inScratch');
-  expect(await tryRestore(ctxOf('b'), set, never)).toMatchObject({ root: cluster.newest?.root, ms: 0, error: '' });
+  const automatic = () => tryRestore(ctxOf('b'), set, 'automatic', never);
+  expect(await automatic()).toMatchObject({ root: cluster.newest?.root, ms: 0, error: '' });
   expect(inScratch).not.toHaveBeenCalled();
 
   for (const name of ['b', 'c'])
@@ -283,5 +285,23 @@ it('tests a backup without a scratch copy, and finds a chunk that is damaged on 
       const bytes = readFileSync(path);
       if (bytes.length > 100_000) writeFileSync(path, bytes.fill(0, 50_000, 50_100));
     }
-  expect((await tryRestore(ctxOf('b'), set, never)).error).toMatch(/damaged|lacks|no .*machine/);
+  expect((await automatic()).error).toMatch(/damaged|lacks|no .*machine/);
+});
+
+it('restores a backup on request, even while an automatic test reads it, and only reads it where the disk has no room', async () => {
+  await setUp();
+  await backUpVolume();
+  const set = cluster.records.latest.dataSets.get(SET) as DataSetRecord;
+  const test = (occasion: 'requested' | 'automatic') => tryRestore(ctxOf('b'), set, occasion, never);
+  const [, requested] = await Promise.all([test('automatic'), test('requested')]);
+  expect(requested.error).toBe('');
+  expect(requested.ms).toBeGreaterThan(0);
+
+  const [restore, readAll] = [vi.spyOn(ctxOf('b').trees, 'restore'), vi.spyOn(ctxOf('b').trees, 'readAll')];
+  restore.mockRejectedValueOnce(new TaskOrgError('internal', 'an entry cannot be created'));
+  expect(await test('requested')).toMatchObject({ error: 'an entry cannot be created' });
+  expect(readAll).not.toHaveBeenCalled();
+  restore.mockRejectedValueOnce(new TaskOrgError('disk_full', 'no room'));
+  expect(await test('requested')).toMatchObject({ ms: 0, error: '' });
+  expect(readAll).toHaveBeenCalledOnce();
 });

@@ -21,10 +21,13 @@ it('whoever asks for a trial that is under way waits for that one', async () => 
   await cluster.scheduler(ctx).backUpNow(SET);
   const restore = vi.spyOn(ctx.trees, 'restore');
   const set = records.latest.dataSets.get(SET) as DataSetRecord;
-  const [first, second] = await Promise.all([tryRestore(ctx, set, never), tryRestore(ctx, set, never)]);
+  const [first, second] = await Promise.all([
+    tryRestore(ctx, set, 'requested', never),
+    tryRestore(ctx, set, 'requested', never),
+  ]);
   expect(second).toBe(first);
   expect(first).toMatchObject({ root: cluster.newest?.root, error: '' });
   expect(restore).toHaveBeenCalledTimes(1);
-  await tryRestore(ctx, set, never);
+  await tryRestore(ctx, set, 'requested', never);
   expect(restore).toHaveBeenCalledTimes(2);
 });

@@ -72,6 +72,7 @@ describe('a snapshot that would write elsewhere, or without end', () => {
       message: expect.stringMatching(/^snapshot index bafkrei\w+ cannot be used: /),
     });
     expect(existsSync(target)).toBe(false);
+    await expect(trees.readAll(snapshotOf(rows), never)).rejects.toThrow(/cannot be used/);
     mkdirSync(target);
     const request = { set: target, from: snapshotOf([root]), root: snapshotOf(rows) };
     const updated = trees.update({ ...request, parts: [{ name: 'work', path: target }] }, never);
@@ -85,6 +86,17 @@ describe('a snapshot that would write elsewhere, or without end', () => {
     const result = await trees.update({ from: snapshotOf([root]), root: dangling, parts, isOnlyWay: true }, never);
     expect(result).toEqual({ refused: expect.stringContaining('a hard link to no earlier file') });
     expect(readdirSync(parts[0]?.path as string)).toEqual([]);
+  });
+
+  it.each<[string, Row[]]>([
+    ['nothing', [row('file', 'a')]],
+    ['a directory', [row('directory', 'b')]],
+  ])('fails a test by reading, as it fails a restore, if a hard link refers to %s', async (_, rows) => {
+    const link = row('same', 'c', { first: 'b' });
+    const parts = [{ name: 'work', path: mkdtempSync(join(dir, 'target-')) }];
+    await expect(trees.restore(snapshotOf([root, ...rows, link]), parts, never)).rejects.toThrow();
+    await expect(trees.readAll(snapshotOf([root, ...rows, link]), never)).rejects.toThrow(/a hard link to no/);
+    await expect(trees.readAll(snapshotOf([root, row('file', 'b'), link]), never)).resolves.toBeUndefined();
   });
 
   it('is refused when a few chunks expand to more than the free disk space', async () => {
@@ -102,6 +114,7 @@ describe('a snapshot that would write elsewhere, or without end', () => {
     await expect(trees.restore(beyond, [{ name: 'work', path: join(dir, 'beyond') }], never)).rejects.toThrow(
       /beyond the end of chunk/,
     );
+    await expect(trees.readAll(beyond, never)).rejects.toThrow(/beyond the end of chunk/);
   });
 
   it('makes no device, whatever it says', async () => {

@@ -264,7 +264,7 @@ export function createRemoteData(deps: {
         retryable: true,
       });
     if (set === undefined) throw new TaskOrgError('not_found', `nothing is kept of ${id}`);
-    return await tryRestore(ctx, set, signal);
+    return await tryRestore(ctx, set, 'requested', signal);
   }
 
   async function saveHere(set: DataSetId, signal: AbortSignal): Promise<void> {

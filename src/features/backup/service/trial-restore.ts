@@ -20,27 +20,31 @@ export const LOCAL_FAILURES = new Set(['disk_full', 'aborted', 'busy', 'unreacha
 const MAX_AUTOMATIC_BYTES = 8 * 1024 ** 3;
 const REPLACEMENT_POLL_MS = 500;
 
+type Occasion = 'requested' | 'automatic';
+
 /** The holders of a large replicated volume's backups have no room planned for a scratch copy, and no failover restores them. */
-const isOnlyRead = (ctx: BackupContext, set: DataSetRecord): boolean =>
+const mayOnlyRead = (ctx: BackupContext, set: DataSetRecord): boolean =>
   isInVolume(ctx, set.id) && ctx.blobs.large.isLarge(newestBackup(set)?.sizeBytes);
 
 /**
  * Restores the newest backup, compares the files with the snapshot and records the result. Throws if the trial could
  * not be attempted here. A data set has one trial at a time, and concurrent requests for the same backup share it.
+ * Where `mayOnlyRead`, an automatic trial reads the backup instead, and a requested one does so if the disk has no room.
  */
 export async function tryRestore(
   ctx: BackupContext,
   set: DataSetRecord,
+  occasion: Occasion,
   signal: AbortSignal,
 ): Promise<VerifiedRestore> {
   const backup = newestBackup(set);
   if (backup === undefined) throw new TaskOrgError('not_found', `${set.id} has no backup yet`);
   for (let current = ctx.trials.get(set.id); current !== undefined; current = ctx.trials.get(set.id)) {
     const verified = await current.catch(() => undefined);
-    if (verified?.root === backup.root) return verified;
+    if (verified?.root === backup.root && (verified.ms > 0 || occasion === 'automatic')) return verified;
     signal.throwIfAborted();
   }
-  const trial = restoreAndCompare(ctx, set, backup, signal);
+  const trial = restoreAndCompare(ctx, set, backup, occasion, signal);
   ctx.trials.set(set.id, trial);
   try {
     return await trial;
@@ -53,22 +57,29 @@ async function restoreAndCompare(
   ctx: BackupContext,
   set: DataSetRecord,
   backup: BackupRecord,
+  occasion: Occasion,
   signal: AbortSignal,
 ): Promise<VerifiedRestore> {
   const { peer, trees, clock, log } = ctx;
   const { root, sizeBytes } = backup;
   let ms = 0;
   let error = '';
+  const restore = async (): Promise<string> =>
+    await ctx.blobs.inScratch(await trees.parts(root, signal), async (parts) => {
+      const begun = clock.mono();
+      await trees.restore(root, parts, signal);
+      ms = Math.max(1, Math.round(clock.mono() - begun));
+      return await trees.difference(root, parts, signal);
+    });
+  const read = (): Promise<string> => trees.readAll(root, signal).then(() => '');
   try {
     await ctx.blobs.get(backup, signal);
-    if (isOnlyRead(ctx, set)) await trees.readAll(root, signal);
+    if (!mayOnlyRead(ctx, set)) error = await restore();
+    else if (occasion === 'automatic') error = await read();
     else
-      error = await ctx.blobs.inScratch(await trees.parts(root, signal), async (parts) => {
-        const begun = clock.mono();
-        await trees.restore(root, parts, signal);
-        ms = Math.max(1, Math.round(clock.mono() - begun));
-        return await trees.difference(root, parts, signal);
-      });
+      error = await restore().catch((cause) =>
+        toTaskOrgError(cause).code === 'disk_full' ? read() : Promise.reject(cause),
+      );
   } catch (cause) {
     const failure = toTaskOrgError(cause);
     if (signal.aborted || LOCAL_FAILURES.has(failure.code)) throw failure;
@@ -109,13 +120,13 @@ export function createTrials(
     try {
       const { availableBytes } = await ctx.blobs.usage(signal);
       const sizeBytes = newestBackup(set)?.sizeBytes ?? 0;
-      if (sizeBytes < availableBytes || isOnlyRead(ctx, set))
+      if (sizeBytes < availableBytes || mayOnlyRead(ctx, set))
         await stepIfDue(
           ctx,
           'trials',
           async () =>
             void (await withStallTimeout(LIMITS.dataStallMs, [untilInterrupted(ctx.gate, signal)], (s) =>
-              tryRestore(ctx, set, s),
+              tryRestore(ctx, set, 'automatic', s),
             )),
           (run) => unlessPostponed(ctx.gate, { kind: 'trial', set: set.id, sizeBytes }, run),
         );
