@@ -330,7 +330,8 @@ function onListing(ctx: ReconcileState, kind: RuntimeKind, replicas: readonly Ob
       replica.present = false;
       ended(ctx, replica, { exitCode: null, error: `it is gone from the ${kind} runtime`, unobserved: true });
     } else if (replica.phase === 'stopping') {
-      if (replica.stopsOut === 0 && !replica.startOut) stopDone(ctx, replica);
+      // Its last stop failed. Only one that succeeds hands its data over and resumes its backups.
+      if (replica.stopsOut === 0 && !replica.startOut) sendStop(ctx, replica, false, 'it is gone after a failed stop');
     } else if (replica.phase !== 'starting') replica.present = false;
   }
   releaseInherited(ctx, kind);

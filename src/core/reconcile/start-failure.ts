@@ -11,7 +11,8 @@ const ATTEMPTS_PER_MACHINE = 3;
 /** Retries a failed start here, or marks the replica as blocked so that the master tries another machine. */
 export function onStartFailed(ctx: ReconcileState, replica: Replica, event: EventOf<'start-failed'>): void {
   if (replica.phase === 'stopping') {
-    if (replica.stopsOut === 0) stopDone(ctx, replica);
+    // After a failed stop, the timer for the next one is set.
+    if (replica.stopsOut === 0 && replica.stopSeen) stopDone(ctx, replica);
     return;
   }
   if (replica.phase !== 'starting') return;

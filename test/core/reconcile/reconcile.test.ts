@@ -150,6 +150,29 @@ describe('stopping', () => {
     }
   });
 
+  test('a failed stop is repeated before the next start, although the start that it interrupted has failed', () => {
+    const b = bench();
+    b.listing([]);
+    b.desired([wanted(1)]);
+    b.desired([wanted(2)]);
+    const replicaId = 't.0.1.1.1';
+    b.run({ type: 'stop-failed', replicaId, error: 'timeout' });
+    expect(b.run({ type: 'start-failed', replicaId, error: 'aborted', retryable: true })).toEqual([]);
+    expect(b.until(b.now + 1000)).toEqual(['kill t.0.1.1.1']);
+    expect(b.stopped(wanted(1))).toEqual(['start t.0.1.2.1']);
+  });
+
+  test('a failed stop is repeated before the next start, although the replica is gone', () => {
+    const b = bench();
+    b.listing([]);
+    b.desired([wanted(1)]);
+    b.started(wanted(1));
+    b.desired([wanted(2)]);
+    b.run({ type: 'stop-failed', replicaId: 't.0.1.1.1', error: 'timeout' });
+    expect(b.listing([])).toEqual(['kill t.0.1.1.1']);
+    expect(b.stopped(wanted(1))).toEqual(['start t.0.1.2.1']);
+  });
+
   test('a start answered after the stop began is stopped again; nothing newer starts in between', () => {
     const b = bench();
     b.listing([]);
