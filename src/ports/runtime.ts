@@ -108,6 +108,7 @@ export type RuntimeEvent =
 export interface ReplicaStats {
   /** Cores in use, e.g. 1.5. */
   readonly cpuCores: number;
+  /** 0 if it cannot be measured, as without the kernel's memory cgroup. */
   readonly memoryBytes: number;
   /** The part of it that is no cache. Absent: unknown. */
   readonly unreclaimableBytes?: number;

@@ -66,12 +66,28 @@ export function readMemoryUse(root = '/'): { totalBytes: number; unreclaimableBy
     memoryDir && memoryBytes < bytesOf('MemTotal')
       ? unreclaimableOf(readCounters(join(memoryDir, 'memory.stat')))
       : undefined;
+  // lxcfs gives a container its own figures, but passes the host's through for the kernel's tables and huge pages.
+  const isOfContainer = /^\S+ \/proc\/meminfo fuse/m.test(readText(join(root, 'proc/self/mounts')) ?? '');
+  const zram = isOfContainer ? { usedBytes: 0, freeSwapBytes: 0 } : readZram(root);
+  const ofKernel = isOfContainer ? 0 : bytesOf('PageTables', 'Hugetlb') + zram.usedBytes;
   return {
     totalBytes: Math.min(memoryBytes, bytesOf('MemTotal')),
-    unreclaimableBytes:
-      ofGroup ?? bytesOf('Active(anon)', 'Inactive(anon)', 'Unevictable', 'SUnreclaim', 'PageTables', 'Hugetlb'),
-    freeSwapBytes: bytesOf('SwapFree'),
+    unreclaimableBytes: ofGroup ?? bytesOf('Active(anon)', 'Inactive(anon)', 'Unevictable', 'SUnreclaim') + ofKernel,
+    freeSwapBytes: Math.max(0, bytesOf('SwapFree') - zram.freeSwapBytes),
   };
+}
+
+/** Swap on zram keeps its pages in RAM: what it holds is memory in use, and what it has free is no further room. */
+function readZram(root: string): { usedBytes: number; freeSwapBytes: number } {
+  const total = { usedBytes: 0, freeSwapBytes: 0 };
+  const swaps = readText(join(root, 'proc/swaps')) ?? '';
+  for (const [, device = '', sizeKib, usedKib] of swaps.matchAll(/^(?:\/dev)?\/(zram\d+)\s+\S+\s+(\d+)\s+(\d+)/gm)) {
+    const [_original, _compressed, inRam = 0] =
+      readText(join(root, 'sys/block', device, 'mm_stat'))?.match(/\d+/g) ?? [];
+    total.usedBytes += Number(inRam);
+    total.freeSwapBytes += 1024 * (Number(sizeKib) - Number(usedKib));
+  }
+  return total;
 }
 
 /** MHz of the fastest core now; null where the machine does not tell. */

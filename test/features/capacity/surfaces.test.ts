@@ -6,6 +6,7 @@ import { readMemoryUse } from '../../../src/adapters/host/cpu-memory.ts';
 import { capacityWarnings } from '../../../src/features/adopt/plan/needs.ts';
 import { drainWarning } from '../../../src/features/capacity/client.ts';
 import { createCapacityService } from '../../../src/features/capacity/service.ts';
+import { Sampler } from '../../../src/features/capacity/service/sampler.ts';
 import { rebootCost } from '../../../src/features/power/core/readiness.ts';
 import { capacityAlert } from '../../../src/features/webhooks/conditions.ts';
 import { startViews } from '../../../src/features/what-if/service/views.ts';
@@ -49,6 +50,49 @@ test.each([
   ],
 ])('the memory in use of %s leaves out the page cache', (_, files, totalBytes, unreclaimableBytes) => {
   expect(readMemoryUse(machineWith(files))).toEqual({ totalBytes, unreclaimableBytes, freeSwapBytes: 2 * MIB });
+});
+
+test("the host's huge pages and page tables are not in use in a container of lxcfs", () => {
+  const meminfo = {
+    'proc/meminfo': 'MemTotal: 8192 kB\nActive(anon): 1024 kB\nPageTables: 1024 kB\nHugetlb: 4096 kB\n',
+  };
+  const mounts = { 'proc/self/mounts': 'proc /proc proc rw 0 0\nlxcfs /proc/meminfo fuse.lxcfs rw,nosuid 0 0\n' };
+  expect(readMemoryUse(machineWith(meminfo)).unreclaimableBytes).toBe(6 * MIB);
+  expect(readMemoryUse(machineWith({ ...meminfo, ...mounts })).unreclaimableBytes).toBe(MIB);
+});
+
+test('swap on zram is no room, and its pages are in use', () => {
+  const root = machineWith({
+    'proc/swaps':
+      'Filename Type Size Used Priority\n/dev/zram0  partition\t2048\t\t512\t\t100\n/swapfile file 512 0 -2\n',
+    'sys/block/zram0/mm_stat': '  524288   100000   131072        0   131072        0        0\n',
+  });
+  expect(readMemoryUse(root)).toMatchObject({ unreclaimableBytes: MIB + 131_072, freeSwapBytes: MIB / 2 });
+});
+
+test.each([
+  [0, []],
+  [100 * MIB, ['app']],
+])('a replica whose engine reports %i bytes of memory gets a need: %j', async (memoryBytes, measured) => {
+  const h = capacityBed({ A: 5000 });
+  h.add('app', A, 0);
+  const proposed: string[] = [];
+  const replica = { ...h.task('app').slots[0], taskId: 'app', state: 'running' };
+  const sampler = new Sampler({
+    driver: {
+      peer: { self: A, state: () => h.state, facts: () => new Map(), replicas: () => [replica] },
+      propose: async (command: object) => {
+        proposed.push(...(JSON.stringify(command).includes('"app"') ? ['app'] : []));
+        return { ok: true, result: { ok: true } };
+      },
+    },
+    clock: { mono: () => h.now, wall: () => h.now },
+    runtime: () => ({ stats: async () => ({ memoryBytes, cpuCores: 0 }) }),
+    settings: {},
+  } as never);
+  await sampler.round();
+  await sampler.round();
+  expect(proposed).toEqual(measured);
 });
 
 function tooSmall() {

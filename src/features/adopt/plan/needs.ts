@@ -24,7 +24,7 @@ async function measure({ container: { Id, State } }: ServiceContainer): Promise<
   const found = await containerStats(engineApi(), Id, sinceStart, 0, AbortSignal.timeout(STATS_TIMEOUT_MS)).catch(
     () => undefined,
   );
-  if (found === undefined) return [];
+  if (!found?.stats.memoryBytes) return [];
   const { memoryBytes, unreclaimableBytes = memoryBytes, cpuCores } = found.stats;
   return [firstMeasurement(unreclaimableBytes, Date.now() - sinceStart.atMs < SETTLED_MS ? 0 : cpuCores)];
 }

@@ -65,7 +65,7 @@ export class Sampler {
         const stats = await runtime(spec.runtime)
           ?.stats(id, AbortSignal.timeout(STATS_TIMEOUT_MS))
           .catch(() => undefined);
-        if (stats)
+        if (stats?.memoryBytes)
           meter.add({ memoryBytes: stats.unreclaimableBytes ?? stats.memoryBytes, cpus: stats.cpuCores }, clock.mono());
       }),
     );
