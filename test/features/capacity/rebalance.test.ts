@@ -54,6 +54,13 @@ test('status calls the cluster lopsided until its advice is followed', () => {
   expect(even.report().lopsided).toBeUndefined();
 });
 
+test('many small idle tasks on one machine do not make the cluster lopsided', () => {
+  const h = capacityBed({ A: 21_000, B: 21_000, C: 21_000 });
+  for (let i = 0; i < 13; i++) h.add(`p${i}`, A, 8, { copyOn: [B] });
+  expect(planRebalance(h.view())).not.toEqual([]);
+  expect(h.report().lopsided).toBeUndefined();
+});
+
 test('a task that waits for room beside its copy is named, and a rebalance makes that room', () => {
   const h = capacityBed({ A: 1000, B: 900, C: 5000 });
   h.add('high', B, 600, { priority: 5 });

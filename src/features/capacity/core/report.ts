@@ -9,7 +9,7 @@ import { replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
 import type { TaskSlot } from '../../../core/state/types.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { needOfTasks } from '../../../model/needs.ts';
+import { NO_NEED, needOfTasks } from '../../../model/needs.ts';
 import { reserved } from '../../../model/reservations.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { CapacityView, Shortfall } from '../model.ts';
@@ -31,11 +31,15 @@ function describeLoad(machine: Candidate): string {
   return `${name} runs ${used.replicas} ${used.replicas === 1 ? 'replica' : 'replicas'} in ${memory}`;
 }
 
+/** Without the nominal share of each replica, which spreads new tasks but is no reason to restart idle ones. */
+const neededShare = (machine: Candidate): number => loadOf(machine, NO_NEED, -machine.used.replicas);
+
 function imbalanceOf(view: ClusterView, machines: readonly Candidate[]): CapacityView['lopsided'] {
-  const byLoad = machines.toSorted((a, b) => loadOf(a) - loadOf(b));
+  const byLoad = machines.toSorted((a, b) => neededShare(a) - neededShare(b));
   const [idlest, busiest] = [byLoad[0], byLoad.at(-1)];
   const waiting = countWaiting(view, fleetOf(view.state));
-  if (!idlest || !busiest || (waiting.length === 0 && loadOf(busiest) - loadOf(idlest) < LOPSIDED_AT)) return undefined;
+  if (!idlest || !busiest || (waiting.length === 0 && neededShare(busiest) - neededShare(idlest) < LOPSIDED_AT))
+    return undefined;
   const moves = planRebalance(view, { copyData: true, maxMoves: waiting.length === 0 ? 1 : MAX_MOVES });
   if (moves.length === 0) return undefined;
   const helped = waiting.find(({ node }) => moves.some(({ from }) => from === node));
