@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process';
+import { hash } from 'node:crypto';
 import { once } from 'node:events';
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
@@ -38,7 +39,11 @@ function directory() {
   return { path, folder: join(path, 'ties'), ask: open({ location: { kind: 'directory', path }, credentials: {} }) };
 }
 
-async function bucket(condition: 'honours' | 'ignores' | 'checks too early' | 'rejects'): Promise<Contender['ask']> {
+async function bucket(
+  condition: 'honours' | 'ignores' | 'checks too early' | 'rejects',
+  writeEveryMs = 0,
+): Promise<Contender['ask']> {
+  const writtenAt = new Map<string | undefined, number>();
   const objects = new Map<string | undefined, string>();
   const refused = new WeakSet();
   const server = createServer(async (request, response) => {
@@ -47,7 +52,11 @@ async function bucket(condition: 'honours' | 'ignores' | 'checks too early' | 'r
     if (refused.has(request.socket)) return request.socket.destroy();
     const body = await text(request);
     if (method === 'GET') return response.writeHead(objects.has(url) ? 200 : 404).end(objects.get(url));
+    if (performance.now() - (writtenAt.get(url) ?? -Infinity) < writeEveryMs) return response.writeHead(429).end();
+    writtenAt.set(url, performance.now());
     if (method === 'DELETE') return response.writeHead(objects.delete(url) ? 204 : 404).end();
+    // As with Object Lock.
+    if (headers['content-md5'] !== hash('md5', body, 'base64')) return response.writeHead(400).end();
     if (condition === 'rejects') return response.writeHead(501).end('<Error><Code>NotImplemented</Code></Error>');
     if (condition !== 'ignores' && headers['if-none-match'] === '*' && objects.has(url)) {
       refused.add(request.socket);
@@ -111,6 +120,16 @@ describe('the stores of a tie-breaker', { timeout: 120_000 }, () => {
 
   it('pass the test in a bucket that honours the condition', async () => {
     expect(await prove(await bucket('honours'))).toBeGreaterThanOrEqual(20);
+  });
+
+  it('wait for a bucket that takes one write of a name each second, but not without end', async () => {
+    const [ask, askNever] = await Promise.all([bucket('honours', 1000), bucket('honours', Infinity)]);
+    const create = { op: 'create', name: 'a', value: 'x' } as const;
+    expect([await ask(create), await askNever(create)]).toEqual([{ value: 'x' }, { value: 'x' }]);
+    expect(await Promise.all([ask(create), askNever(create)])).toEqual([
+      { value: null },
+      { error: expect.stringContaining('429') },
+    ]);
   });
 
   it.each([
