@@ -77,12 +77,13 @@ test('poor quality switches a strategy and back, and no request on an open conne
   const port = await freePort();
   const quality = write('quality.json', { score: 0.9 });
   const { architectures, strategies } = client();
-  await architectures.add({
+  const server = {
     name: 'server',
     parameters: { answer: null },
     endpoint: { port: 80 },
     tasks: [{ name: 'api', command: SERVER, env: { ANSWER: `\${answer}`, QUALITY: quality } }],
-  });
+  };
+  expect((await architectures.add(server)).warnings).toEqual([]);
   const probe = { field: 'score', min: 0.5, interval: '100ms', timeout: '1m', window: 2 };
   const member = (name: string) => ({ architecture: 'server', name, parameters: { answer: name } });
   const file = write('web.json', {
@@ -123,6 +124,9 @@ test('poor quality switches a strategy and back, and no request on an open conne
   await expect(architectures.undeploy('web-best')).rejects.toThrow('strategy web controls it');
   await ok(1, 'strategy', 'stop', 'web');
   expect(await strategies.list()).toMatchObject([{ state: 'defined', active: null }]);
+  expect((await architectures.add(server)).warnings).toEqual([
+    'strategy web keeps the earlier server until you stop it and repeat task-org strategy define',
+  ]);
 }, 120_000);
 
 const answerAt = async (port: number, init: RequestInit = {}): Promise<string> =>

@@ -17,14 +17,14 @@ import { admitSpec, decrypt, encrypt, secretValue } from '../../secrets/service.
 import { throwIssues } from '../configure/architecture.ts';
 import type { Draft } from '../configure/draft.ts';
 import { withQuickStart } from '../configure/link.ts';
-import { addArchitecture } from '../core/architecture-commands.ts';
+import { addArchitecture, instancesOf } from '../core/architecture-commands.ts';
 import { configureInstance } from '../core/instance-commands.ts';
 import { mapVariants } from '../core/mapping.ts';
 import { defineStrategy } from '../core/strategy-commands.ts';
 import { ArchitectureDocument, StrategyDocument } from '../model/documents.ts';
 import { entitiesWithFiles } from '../model/files.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
-import { architectures, type Configuration, dataSets } from '../model/records.ts';
+import { architectures, type Configuration, dataSets, type Instance } from '../model/records.ts';
 import { ConfigureRequest } from '../schemas.ts';
 import type { strategyReaders } from '../worker.ts';
 import { commit, current, findArchitecture } from './requests.ts';
@@ -90,7 +90,16 @@ export async function add(api: ApiContext, body: unknown): Promise<{ name: strin
     sealed: encrypt(api.dataKeys, `architecture ${name}`, Buffer.from(JSON.stringify(document))),
     ...(seeds.length > 0 && { seeds }),
   });
-  return { name, warnings };
+  return { name, warnings: [...warnings, ...outdatedUsers(api, name)] };
+}
+
+/** An instance has its own copy of the tasks, which a replaced document does not change. */
+function outdatedUsers(api: ApiContext, architecture: string): Set<string> {
+  const warning = ({ name, strategy }: Instance): string =>
+    strategy === null
+      ? `instance ${name} keeps the earlier ${architecture} until you undeploy it and repeat task-org architecture configure`
+      : `strategy ${strategy} keeps the earlier ${architecture} until you stop it and repeat task-org strategy define`;
+  return new Set(instancesOf(api.driver.peer.state(), architecture).map(warning));
 }
 
 /** Returns the instance's name. */
