@@ -120,3 +120,6 @@ export const volumesAmong = (parts: readonly string[]): string[] =>
 
 export const backupOf = (set: DataSetRecord | undefined, root: ChunkId): BackupRecord | undefined =>
   set?.backups.find((b) => b.root === root) ?? set?.branches.find((b) => b.root === root);
+
+/** A running replica's backup is overdue after three intervals, but not before two minutes. */
+export const overdueAfterMs = (everyMs: number): number => Math.max(120_000, 3 * everyMs);

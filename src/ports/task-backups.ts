@@ -17,6 +17,8 @@ export interface LastBackup {
   readonly error: string;
   /** No replica runs, and the newest backup has everything that the last one wrote. */
   readonly isFinal?: boolean;
+  /** The replica runs, and no backup has completed for several intervals. */
+  readonly isOverdue?: boolean;
   readonly progress?: BackupProgress | undefined;
   /** The holders that could take over: the time in ms to make their standby usable, or null if they have none. */
   readonly standbys?: ReadonlyMap<NodeId, number | null>;

@@ -11,7 +11,7 @@ it('a holder that is asked to try a backup looks at the records of now', async (
   const given = {
     ctx: {
       peer: { state: () => state },
-      clock: {},
+      clock: { mono: () => 0 },
       catchUp: async () => {
         state.dataSets.set(id, { id, backups: [], branches: [] } as unknown as DataSetRecord);
         return true;

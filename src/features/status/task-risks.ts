@@ -96,6 +96,10 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
         );
   if (progress && progress.totalBytes - progress.doneBytes >= LONG_BACKUP_BYTES)
     return ofBackup(`BACKUP ${percent}%`, `a long backup is running: ${done}`, `backup ls ${name}`);
+  if (data.overdue) {
+    const problem = done ? `its backup is overdue and still running: ${done}` : 'its backup is overdue';
+    return risk('BACKUP OVERDUE', problem, `backup ${done ? 'ls' : 'now'} ${name}`);
+  }
   if (data.held?.[0]) return risk('BACKUP HELD', `a backup is held: ${data.held[0].reason}`, `backup ls ${name}`);
   if (data.drilledError)
     return ofBackup('DRILL FAILED', `its last drill failed: ${data.drilledError}`, `drill ${name}`);

@@ -1,5 +1,5 @@
 import { checkFailure } from '../../model/backup-checks.ts';
-import { type DataSetRecord, dataSetOf } from '../../model/backups.ts';
+import { type DataSetRecord, dataSetOf, overdueAfterMs } from '../../model/backups.ts';
 import type { OffsiteProblemView } from '../../model/offsite-views.ts';
 import type { CertificateProblem } from '../../model/task-domains.ts';
 import type { ClusterState } from '../../core/state/types.ts';
@@ -13,9 +13,6 @@ import { ORIGINAL_FAULTS } from '../../model/machine-faults.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { TieBreakerView } from '../../model/tie-breaker.ts';
 import { digestOf } from '../../core/state/stable.ts';
-
-/** A backup is stale after three intervals, but not before this. */
-const MIN_STALE_MS = 120_000;
 
 export const alert = (type: Alert['type'], subject: string, message: string, id = subject): Alert => ({
   key: `${type}/${id}`,
@@ -52,7 +49,7 @@ export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): 
   }
   const ageMs = now - Math.max(data?.recoveryPointAt ?? 0, startedAt ?? now);
   const isDue = data && data.history !== 'offsite' && slots.some(({ state }) => state === 'running');
-  if (isDue && ageMs > Math.max(MIN_STALE_MS, 3 * backupEveryMs)) {
+  if (isDue && ageMs > overdueAfterMs(backupEveryMs)) {
     const message = `task ${name} has had no backup for ${Math.round(ageMs / 60_000)} minutes`;
     alerts.push(alert('backup.stale', name, data.error ? `${message}: ${data.error}` : message));
   }

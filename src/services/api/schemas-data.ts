@@ -21,6 +21,9 @@ export const TaskDataView = Type.Object({
       description: 'it does not run, and its last machine confirms that the backup has all that it wrote',
     }),
   ),
+  overdue: Type.Optional(
+    Type.Boolean({ description: 'it runs, and no backup has completed for both three intervals and 2 minutes' }),
+  ),
   progress: Type.Optional(
     Type.Object(
       {

@@ -81,6 +81,7 @@ export function viewSlotData(
   return {
     recoveryPointAt,
     ...(look?.isFinal && { final: true }),
+    ...(look?.isOverdue && { overdue: true }),
     ...(look?.progress && { progress: look.progress }),
     ...copiesOf(
       { state: peer.state(), facts: peer.facts(), isAlive: isThere(peer) },
@@ -131,6 +132,7 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
   return {
     recoveryPointAt: worst((v) => v.recoveryPointAt, Math.min),
     ...(views.every((v) => v.final) && { final: true }),
+    ...(views.some((v) => v.overdue) && { overdue: true }),
     ...(progress && { progress }),
     copies: Math.min(...views.map((v) => v.copies)),
     copiesWanted: Math.max(...views.map((v) => v.copiesWanted)),

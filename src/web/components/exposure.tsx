@@ -15,9 +15,10 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
   if (task.shareProblems?.[0]) return { tone: 'bad', text: task.shareProblems[0] };
   if (task.noDataYet) return { tone: 'plain', text: 'nothing: it has never run' };
   if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };
+  const backupProblem = data?.error || (data?.overdue ? 'its backup is overdue' : '');
   if (taskLosesNothing(task)) {
     const problem = task.slots.flatMap((slot) => (slot.replication ? replicationProblems(slot.replication) : []))[0];
-    const caveat = problem ?? data?.error;
+    const caveat = problem ?? backupProblem;
     return { tone: caveat ? 'warn' : 'good', text: `unflushed writes${caveat ? `; ${caveat}` : ''}` };
   }
   if (!data && !group && task.shares)
@@ -35,7 +36,7 @@ export function exposureOf(task: TaskView): { tone: Tone; text: string } {
     return { tone: 'warn', text: `any writes after its backup of ${age(data.recoveryPointAt)} ago` };
   const text = `last ${age(data.recoveryPointAt)} of writes`;
   if (replication) return { tone: 'warn', text: `${text}: no second copy is in sync` };
-  return data.error ? { tone: 'warn', text: `${text}: ${data.error}` } : { tone: 'good', text };
+  return backupProblem ? { tone: 'warn', text: `${text}: ${backupProblem}` } : { tone: 'good', text };
 }
 
 export function Exposure({ task }: { task: TaskView }) {

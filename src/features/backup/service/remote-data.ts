@@ -10,6 +10,7 @@ import { prefetchData } from './restore.ts';
 import { freeSpace, measureRestore } from './restore-needs.ts';
 import { idleBackups, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
+import { overdueSets } from './overdue.ts';
 import { standbyTimes } from './standby-status.ts';
 import { tryRestore } from './trial-restore.ts';
 import type { BackupCoverage } from './backup-coverage.ts';
@@ -57,7 +58,14 @@ const MAX_STATUSES = 5000;
 /** Stopped slots for which one listing asks the holders. Any others count as unconfirmed. */
 const MAX_CONFIRMED = 64;
 
-type Status = { set: DataSetId; agoMs: number | null; error: string; isFinal?: boolean; progress?: BackupProgress };
+type Status = {
+  set: DataSetId;
+  agoMs: number | null;
+  error: string;
+  isFinal?: boolean;
+  isOverdue?: boolean;
+  progress?: BackupProgress;
+};
 
 const SetQuestion = checker(Type.Object({ set: DataSetIdSchema }));
 const StandbysAnswer = checker(
@@ -70,6 +78,7 @@ const StatusAnswer = checker(
       agoMs: Null(Whole()),
       error: Str(1024),
       isFinal: Type.Optional(Type.Boolean()),
+      isOverdue: Type.Optional(Type.Boolean()),
       progress: Type.Optional(
         Type.Object({ doneBytes: Whole(), totalBytes: Whole(), isSending: Type.Optional(Type.Boolean()) }),
       ),
@@ -106,6 +115,7 @@ export function createRemoteData(deps: {
   const { ctx, scheduler, drills, coverage, transport } = deps;
   const { peer, clock } = ctx;
   const isAlive = isThere(peer);
+  const begunAt = clock.mono();
 
   async function isFinal(set: DataSetId, ranLast: NodeId): Promise<boolean> {
     const [backup, owner] = [newestOf(ctx, set), ownerOf(peer.state(), set)];
@@ -142,10 +152,14 @@ export function createRemoteData(deps: {
       ...unsaved.map((set) => ({ set, agoMs: null, error })),
     ];
     const now = clock.wall();
-    const running = [...scheduler.statuses()].map(([set, { at, error }]) => ({
+    const statuses = new Map(scheduler.statuses());
+    const overdue = overdueSets(ctx, statuses, clock.mono() - begunAt);
+    for (const set of overdue) if (!statuses.has(set)) statuses.set(set, { at: null, error: '' });
+    const running = [...statuses].map(([set, { at, error }]) => ({
       set,
       agoMs: at === null ? null : Math.max(0, Math.round(now - at)),
       error: error.slice(0, 1024),
+      ...(overdue.has(set) && { isOverdue: true }),
     }));
     return [...running, ...stopped].slice(0, MAX_STATUSES).map((status) => {
       const progress = ctx.progress?.get(status.set);
@@ -285,12 +299,13 @@ export function createRemoteData(deps: {
       const [ofHolders, ...answers] = await Promise.all([standbys(), unconfirmed(), ...asked]);
       const now = clock.wall();
       return new Map(
-        answers.flat().map(({ set, agoMs, error, isFinal = false, progress }) => [
+        answers.flat().map(({ set, agoMs, error, isFinal = false, isOverdue = false, progress }) => [
           set,
           {
             at: agoMs === null ? null : wallMs(now - agoMs),
             error,
             isFinal,
+            isOverdue,
             progress,
             standbys: ofHolders.get(set) ?? new Map(),
           },
