@@ -1,9 +1,13 @@
 import type { ReplicaId } from '../../core/reconcile/types.ts';
+import { retry } from '../../driver/retry.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
 import { BackupPauses } from '../process/backup-pauses.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, ignoreEngineError } from './engine-api.ts';
+import { isEngineOutage } from './engine-outage.ts';
+
+const RETRY_MS = 1000;
 
 interface Paused {
   readonly id: string;
@@ -37,15 +41,38 @@ export class ContainerPauses {
     return this.#pauses.allowEnginePause(replicaId);
   }
 
-  async resume(replicaId: ReplicaId, { id, target }: Paused): Promise<void> {
-    if (this.#by.get(replicaId) === 'engine') await this.#unpause(id);
+  async resume(replicaId: ReplicaId, container: Paused): Promise<void> {
+    if (this.#by.get(replicaId) === 'engine')
+      await this.#unpause(container.id).catch((error: unknown) => {
+        this.#by.delete(replicaId);
+        this.#keepResuming(replicaId, container, error);
+      });
     this.#by.delete(replicaId);
-    await this.#pauses.resume(replicaId, target);
+    await this.#pauses.resume(replicaId, container.target);
   }
 
   /** An agent that died while it took a snapshot left its replica paused, one way or the other. */
-  async resumeLeft(replicaId: ReplicaId, { id, target }: Paused, state: string): Promise<void> {
+  async resumeLeft(replicaId: ReplicaId, container: Paused, state: string): Promise<void> {
     if (this.#by.has(replicaId)) return;
+    await this.#resumeUnowned(replicaId, container, state).catch((error: unknown) =>
+      this.#keepResuming(replicaId, container, error),
+    );
+  }
+
+  /** Rethrows `error`, and tries again until the engine answers. Nothing else would end the pause. */
+  #keepResuming(replicaId: ReplicaId, container: Paused, error: unknown): never {
+    const resume = async (): Promise<void> => {
+      if (this.#by.has(replicaId)) throw new Error('another snapshot is being taken');
+      await this.#resumeUnowned(replicaId, container, 'paused');
+    };
+    if (isEngineOutage(error)) {
+      const retryIf = (failure: unknown): boolean => isEngineOutage(failure) || this.#by.has(replicaId);
+      void retry(resume, { pauseMs: RETRY_MS, ref: false, retryIf }).catch(() => {});
+    }
+    throw error;
+  }
+
+  async #resumeUnowned(replicaId: ReplicaId, { id, target }: Paused, state: string): Promise<void> {
     // The engine's unpause would lift a fence, so it needs the supervisor's consent.
     if (state === 'paused')
       await this.allowEnginePause(replicaId).then(

@@ -7,9 +7,11 @@ import type { Log } from '../../ports/log.ts';
 import type { Runtime } from '../../ports/runtime.ts';
 import { nameOf, type Owner, volumeName } from './container-spec.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
+import { isEngineOutage } from './engine-outage.ts';
 import { imageVolumePrefix } from './image-volumes.ts';
 
 /** The engine removes a container in the background, and refuses to remove its volumes before. */
+const WHILE_ENGINE_IS_DOWN = { pauseMs: 10_000, ref: false, retryIf: isEngineOutage };
 const VOLUME_ATTEMPTS = 20;
 const VOLUME_RETRY_MS = 500;
 
@@ -26,7 +28,7 @@ export function withOneOffs(runtime: Runtime, api: EngineApi, owner: Owner & { r
     const replica = oneOffs.get(replicaId);
     oneOffs.delete(replicaId);
     if (replica !== undefined)
-      void removeOwnVolumes(api, owner, replica).catch((error: unknown) =>
+      void retry(() => removeOwnVolumes(api, owner, replica), WHILE_ENGINE_IS_DOWN).catch((error: unknown) =>
         owner.log.warn({ copyId: replicaId, error: String(error) }, 'volumes of a one-off task were not removed'),
       );
   };

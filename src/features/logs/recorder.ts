@@ -42,6 +42,8 @@ export class Recorder {
   readonly #recordings = new Map<ReplicaId, Recording>();
   /** Runs with output that is not on disk. */
   readonly #changed = new Set<RunFile>();
+  /** Replicas whose output could not be opened, and is tried again. */
+  readonly #unopened = new Set<string>();
   /** Listings are handled one at a time. */
   #adopting: Promise<void>;
   #floods = 0;
@@ -200,7 +202,10 @@ export class Recorder {
     const reader = await this.#ctx
       .runtime(runtime)
       ?.openOutput?.(replicaId, from, AbortSignal.timeout(OPEN_TIMEOUT_MS))
-      .catch((error: unknown) => this.#ctx.log.warn({ copyId: replicaId, error: String(error) }, 'output is not kept'));
+      .catch((error: unknown) => {
+        this.#ctx.log.warn({ copyId: replicaId, error: String(error) }, 'output is not kept');
+        if (from !== 'end') this.#unopened.add(replicaId);
+      });
     if (!reader || this.#recordings.has(replicaId)) return void reader?.close();
     const recording: Recording = {
       runtime,
@@ -231,12 +236,30 @@ export class Recorder {
     for (const run of this.#store.all()) {
       if (run.isOpen || run.info.ending || run.info.node !== this.#ctx.transport.self || run.info.runtime !== runtime)
         continue;
+      if (this.#unopened.has(run.info.replicaId)) continue;
       run.update({ info: { ...run.info, ending: interrupted } });
       this.#deps.onChanged(run);
     }
   }
 
+  /** An engine that is slow once must not end the log of a replica that goes on running. */
   async #resume(replica: ObservedReplica): Promise<void> {
+    const { replicaId } = replica;
+    this.#unopened.delete(replicaId);
+    await this.#tryResume(replica);
+    if (!replica.running) this.#unopened.delete(replicaId);
+    if (!this.#unopened.has(replicaId)) return;
+    const again = async (): Promise<void> => {
+      const runs = this.#ctx.driver.peer
+        .replicas()
+        .some(({ handle, state }) => handle === replica.handle && state === 'running');
+      if (this.#unopened.delete(replicaId) && !this.#recordings.has(replicaId))
+        await this.#resume({ ...replica, running: runs });
+    };
+    setTimeout(() => this.#serially(again), OPEN_TIMEOUT_MS).unref();
+  }
+
+  async #tryResume(replica: ObservedReplica): Promise<void> {
     const run = this.#latestRun(replica.replicaId);
     const source = run?.header.source;
     // After a power cut, the copy may hold output that this machine lost. Reading on would make the two differ.

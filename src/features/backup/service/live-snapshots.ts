@@ -11,7 +11,7 @@ import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
 import { groupWriters, type Pausable, pauseTogether } from './group-writers.ts';
 import { createSetLocks } from './set-locks.ts';
-import { HOOK_TIMEOUT_MS, MAX_PAUSE_MS, runHook } from './snapshots.ts';
+import { HOOK_TIMEOUT_MS, MAX_PAUSE_MS, runBeforeHook, runHook } from './snapshots.ts';
 import { dataOf } from './volume-context.ts';
 
 // Snapshots of a running replica whose content goes straight to an export, for `history: offsite`. No record names them. This machine
@@ -81,7 +81,7 @@ export function createLiveSnapshots(
       const signal = AbortSignal.any([until, stopped]);
       const at = ctx.clock.wall();
       wasUsed = true;
-      await runHook(writer, 'before', writer.policy.before, signal);
+      await runBeforeHook(writer, signal);
       let taken: Capture;
       try {
         const freeze = freezeOf(ctx, set, writer, signal);

@@ -2,7 +2,7 @@ import { realpath } from 'node:fs/promises';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import { firstCharacters, runInReplica } from '../../../driver/probe.ts';
 import type { DataPart } from '../../../model/backups.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import type { BackupPolicy } from '../../../model/task-spec.ts';
 import type { Capture, CaptureRequest, DataTrees } from '../../../ports/data-trees.ts';
 import type { LocalData } from '../../../ports/local-data.ts';
@@ -51,7 +51,7 @@ export async function takeSnapshot(
       ...pauseTogether([writer, ...(writer.members ?? [])], signal),
       maxMs: MAX_PAUSE_MS,
     };
-    await runHook(writer, 'before', policy.before, signal);
+    await runBeforeHook(writer, signal);
     try {
       const request = { set, parts, previous, freeze, tracking: writer.tracking, send: writer.send };
       const onMemoryMissing = writer.members?.length ? undefined : writer.onMemoryMissing;
@@ -82,6 +82,16 @@ export const resolveLayerLink = async ({ name, path }: DataPart): Promise<DataPa
   name,
   path: name === 'layer' ? await realpath(path).catch(() => path) : path,
 });
+
+/** A `before` command whose result is not known may have taken effect, so `after` follows it. One that reports a failure has not. */
+export async function runBeforeHook(writer: Writer, signal: AbortSignal): Promise<void> {
+  if (writer.policy.before.length > 0) signal.throwIfAborted();
+  await runHook(writer, 'before', writer.policy.before, signal).catch(async (error: unknown) => {
+    if (!hasCode(error, 'refused'))
+      await runHook(writer, 'after', writer.policy.after, AbortSignal.timeout(HOOK_TIMEOUT_MS)).catch(() => {});
+    throw error;
+  });
+}
 
 export async function runHook(
   { replicaId, runtime }: Writer,
