@@ -25,6 +25,9 @@ export const isAboutOriginals = ({ kind }: { readonly kind: string }): boolean =
   kind === ORIGINAL_FAULTS.containers || kind === ORIGINAL_FAULTS.files;
 
 export const VOLUME_SERVER_FAULT = 'volume-server';
+export const CLOCK_FAULT = 'clock';
+/** Clocks that differ by no more than this agree. */
+export const CLOCK_TOLERANCE_MS = 30_000;
 
 export interface MachineFault {
   /** The check that found it, such as `tunnel`. Unique on a machine. */

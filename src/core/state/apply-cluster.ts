@@ -6,7 +6,7 @@ import { CLUSTER_KEY, invitationKey, settingKey, VERSION_KEY } from './keys.ts';
 import { rememberName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
 import type { Change, ClusterState, CommandOf } from './types.ts';
-import { clusterVersion, VERSION_SETTING } from '../../model/cluster-version.ts';
+import { clusterSupports, clusterVersion, VERSION_SETTING } from '../../model/cluster-version.ts';
 
 // Applies the log's commands for the cluster record, peers, invitations and settings. Deterministic on every peer.
 
@@ -124,10 +124,15 @@ export function peerRemove(change: Change, { nodeId }: CommandOf<'peer.remove'>)
   return OK;
 }
 
+/** From this records version on, the master deletes expired credentials. Before, whichever machine added one did. */
+export const EXPIRY_VERSION = 13;
+
 export function invitationAdd(change: Change, { invitation }: CommandOf<'invitation.add'>): ApplyResult {
   if (change.state.invitations.has(invitation.id))
     return refused('already_exists', 'an invitation with this id exists');
-  const spent = [...change.state.invitations.values()].filter((i) => i.expiresAt <= change.at || i.usesLeft <= 0);
+  const { invitations } = change.state;
+  const trustsClock = !clusterSupports(change.state, EXPIRY_VERSION) || invitations.size >= LIMITS.invitations;
+  const spent = [...invitations.values()].filter((i) => (trustsClock && i.expiresAt <= change.at) || i.usesLeft <= 0);
   for (const id of spent.map((i) => i.id).sort()) deleteInvitation(change, id);
   if (change.state.invitations.size >= LIMITS.invitations)
     return refused('limit', `${LIMITS.invitations} invitations exist already; revoke some`);

@@ -1,10 +1,15 @@
 import { Type } from 'typebox';
+import { watchClocks } from '../../core/expiry.ts';
+import type { LeaderController } from '../../core/peer/controllers.ts';
 import type { FeatureCore } from '../../core/peer/feature.ts';
+import { deleteInvitation, EXPIRY_VERSION } from '../../core/state/apply-cluster.ts';
 import { addEvent } from '../../core/state/change.ts';
 import { defineCommand, defineRecord } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
 import type { Change, ClusterState } from '../../core/state/types.ts';
-import { Closed } from '../../model/record-schemas.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { monoMs } from '../../model/ids.ts';
+import { Closed, Str } from '../../model/record-schemas.ts';
 import {
   ACCESS_LIMITS,
   AuditEntry,
@@ -36,13 +41,10 @@ export const createToken = defineCommand({
   apply: (change, token) => {
     if (apiTokens.get(change.state, token.id) !== undefined) return OK;
     const all = [...apiTokens.all(change.state).values()];
-    const siblings = all.filter(
-      (other) =>
-        other.kind === token.kind &&
-        other.parent === token.parent &&
-        other.userStamp === token.userStamp &&
-        !isExpired(other, change.at),
+    const related = all.filter(
+      ({ kind, parent, userStamp }) => kind === token.kind && parent === token.parent && userStamp === token.userStamp,
     );
+    const siblings = related.filter((other) => !isExpired(other, change.at));
     if (token.kind === 'token') {
       if (siblings.some(({ name }) => name === token.name))
         return refused('already_exists', 'it exists; revoke it first, or choose another name');
@@ -57,11 +59,59 @@ export const createToken = defineCommand({
       siblings.sort((a, b) => b.createdAt - a.createdAt || (a.id < b.id ? -1 : 1));
       for (const { id } of siblings.slice(ACCESS_LIMITS.sessionsPerToken - 1)) apiTokens.delete(change, id);
     }
-    for (const other of all) if (isExpired(other, change.at)) apiTokens.delete(change, other.id);
+    if (!clusterSupports(change.state, EXPIRY_VERSION))
+      for (const other of all)
+        if (isExpired(other, change.at)) apiTokens.delete(change, other.id);
+        else {
+          // The proposer's clock may be wrong, so the controller deletes what has expired. This only bounds how many wait for it.
+          const expired = related.filter((other) => isExpired(other, change.at));
+          expired.sort((a, b) => (b.expiresAt ?? 0) - (a.expiresAt ?? 0) || (a.id < b.id ? -1 : 1));
+          for (const { id } of expired.slice(ACCESS_LIMITS.tokens)) apiTokens.delete(change, id);
+        }
     apiTokens.put(change, token.id, token);
     return OK;
   },
 });
+
+/** On a machine alone, this is the time to correct a clock that has jumped ahead. */
+const EXPIRED_KEPT_MS = 86_400_000;
+const EXPIRY_EVERY_MS = 60_000;
+const EXPIRED_AT_ONCE = 200;
+const Ids = Type.Array(Str(128), { maxItems: EXPIRED_AT_ONCE });
+
+const deleteExpired = defineCommand({
+  name: 'credentials.expire',
+  since: EXPIRY_VERSION,
+  leaderOnly: true,
+  schema: Closed({ tokens: Ids, invitations: Ids }),
+  apply: (change, { tokens, invitations }) => {
+    for (const id of tokens) apiTokens.delete(change, id);
+    for (const id of invitations) deleteInvitation(change, id);
+    return OK;
+  },
+});
+
+const expiry: LeaderController = {
+  name: 'credential-expiry',
+  isActive: (state) => clusterSupports(state, EXPIRY_VERSION) && apiTokens.all(state).size + state.invitations.size > 0,
+  create: () => {
+    const believedAgeMs = watchClocks('any');
+    let wakeAt = monoMs(0);
+    return (ctx, now) => {
+      if (now < wakeAt) return { wakeAt };
+      wakeAt = monoMs(now + EXPIRY_EVERY_MS);
+      if (believedAgeMs(ctx, now) < EXPIRED_KEPT_MS) return { wakeAt };
+      const expiredOf = (all: Iterable<Pick<TokenRecord, 'id' | 'expiresAt'>>): string[] =>
+        [...all].flatMap((one) => (isExpired(one, ctx.wall - EXPIRED_KEPT_MS) ? one.id : [])).slice(0, EXPIRED_AT_ONCE);
+      const [tokens, invitations] = [
+        expiredOf(apiTokens.all(ctx.state).values()),
+        expiredOf(ctx.state.invitations.values()),
+      ];
+      if (tokens.length + invitations.length === 0) return { wakeAt };
+      return { wakeAt, commands: [deleteExpired.create({ by: ctx.self, at: ctx.wall }, { tokens, invitations })] };
+    };
+  },
+};
 
 export const revokeToken = defineCommand({
   name: 'api-token.revoke',
@@ -142,5 +192,6 @@ export const appendAudit = defineCommand({
 
 export const accessCore: FeatureCore = {
   records: [apiTokens, auditEntries, users],
-  commands: [createToken, revokeToken, appendAudit, putUser, removeUser],
+  commands: [createToken, revokeToken, appendAudit, putUser, removeUser, deleteExpired],
+  controllers: [expiry],
 };

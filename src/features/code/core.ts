@@ -1,9 +1,11 @@
+import { watchClocks } from '../../core/expiry.ts';
 import type { LeaderController } from '../../core/peer/controllers.ts';
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { monoMs } from '../../model/ids.ts';
 import { changeAllowedImages, imageLists } from './core/allowed-images.ts';
 import { activeRuns, executors, finishedRuns, pruneRuns, runCommands } from './core/commands.ts';
 import { dispatch, expiredRuns } from './core/dispatch.ts';
+import { CODE_LIMITS } from './model.ts';
 
 const PRUNE_INTERVAL_MS = 60_000;
 const PRUNE_BATCH = 1000;
@@ -13,9 +15,11 @@ const retention: LeaderController = {
   isActive: (state) => finishedRuns.all(state).size > 0,
   create: () => {
     let wakeAt = monoMs(0);
-    return ({ state, self, wall }, now) => {
+    const believedAgeMs = watchClocks('any');
+    return (ctx, now) => {
       if (now < wakeAt) return { wakeAt };
-      const ids = expiredRuns(state, wall).slice(-PRUNE_BATCH);
+      const { state, self, wall } = ctx;
+      const ids = expiredRuns(state, believedAgeMs(ctx, now) < CODE_LIMITS.retentionMs ? 0 : wall).slice(-PRUNE_BATCH);
       if (ids.length < PRUNE_BATCH) wakeAt = monoMs(now + PRUNE_INTERVAL_MS);
       return { wakeAt, commands: ids.length > 0 ? [pruneRuns.create({ by: self, at: wall }, ids)] : [] };
     };

@@ -2,6 +2,7 @@ import type { BranchContainers } from '../../adapters/docker/branch-containers.t
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { MachineCheck } from '../../ports/machine-check.ts';
+import type { MayExpire } from '../../services/local-expiry.ts';
 
 const DAY_MS = 86_400_000;
 /** Such a container holds only its log. */
@@ -15,6 +16,7 @@ export function branchExpiry(deps: {
   readonly containers: BranchContainers;
   readonly hasEngine: () => boolean;
   readonly clock: Pick<Clock, 'mono' | 'wall'>;
+  readonly mayExpire: MayExpire;
   readonly log: Log;
 }): MachineCheck {
   const { containers, clock, log } = deps;
@@ -30,7 +32,7 @@ export function branchExpiry(deps: {
         if (!(clock.wall() - stoppedAt >= (hasFiles ? ANNOUNCE_AFTER_MS : KEEP_UNCHANGED_MS))) continue;
         const since = announcedAt.get(name) ?? clock.mono();
         if (hasFiles && clock.mono() - since < NOTICE_MS) announced.set(name, since);
-        else {
+        else if (hasFiles || deps.mayExpire(KEEP_UNCHANGED_MS)) {
           await containers.remove(id, signal);
           log[hasFiles ? 'warn' : 'info']({ container: name, hasFiles }, 'expired branch container removed');
         }

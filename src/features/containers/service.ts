@@ -3,6 +3,7 @@ import { unnamedContainers } from '../../adapters/docker/container-hostnames.ts'
 import { EngineApi } from '../../adapters/docker/engine-api.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
+import { localExpiry } from '../../services/local-expiry.ts';
 import { branchExpiry } from './branch-expiry.ts';
 import { withSlotHostname } from './core.ts';
 import { hostnameKeeper } from './hostname-keeper.ts';
@@ -24,6 +25,7 @@ export function createContainerService(
     containers: branchContainers(api, owner),
     hasEngine: () => peer.facts().get(peer.self)?.runtimes.includes('docker') === true,
     clock: ctx.clock,
+    mayExpire: localExpiry(peer, ctx.clock),
     log: ctx.log,
   });
   return {

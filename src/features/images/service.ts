@@ -20,6 +20,7 @@ import type { TaskSpec } from '../../model/task-spec.ts';
 import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
 import type { ImageCatalog } from '../../ports/image-catalog.ts';
 import type { ImageStore } from '../../ports/images.ts';
+import { localExpiry } from '../../services/local-expiry.ts';
 import { startRounds } from '../../services/rounds.ts';
 import { TaskImages } from './service/task-images.ts';
 import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
@@ -50,12 +51,13 @@ export interface ImageService extends FeatureService {
 }
 
 function startCleanup(
-  deps: Omit<CleanupDependencies, 'imagesOfContainers' | 'freeShare'> & Pick<FeatureContext, 'clock'>,
+  deps: Omit<CleanupDependencies, 'imagesOfContainers' | 'freeShare' | 'mayExpire'> & Pick<FeatureContext, 'clock'>,
 ) {
   const { driver, clock, log, keepUnusedMs } = deps;
   const api = new EngineApi();
   const cleanup: CleanupDependencies = {
     ...deps,
+    mayExpire: localExpiry(driver.peer, clock),
     imagesOfContainers: (signal) => imagesOfContainers(api, signal),
     freeShare: (signal, comingBytes) => freeShareForImages(api, signal, comingBytes),
   };

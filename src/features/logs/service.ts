@@ -14,6 +14,7 @@ import { isStateful, jobs } from '../jobs/core.ts';
 import { createAnswerer } from './answers.ts';
 import { Copier } from './copier.ts';
 import { COPY, type Method } from './messages.ts';
+import { localExpiry } from '../../services/local-expiry.ts';
 import { expiredRuns, LOG_LIMITS, LOGS_SINCE, type RunInfo } from './model.ts';
 import { LogReader } from './reader.ts';
 import { Recorder } from './recorder.ts';
@@ -65,12 +66,14 @@ export function createLogService(ctx: FeatureContext): LogService {
     return job ? jobs.get(peer.state(), job.name)?.index === job.index : peer.state().tasks.has(taskId);
   }
 
+  const mayExpire = localExpiry(peer, clock);
   async function prune(): Promise<void> {
     const runs = store.all();
-    if (expiredRuns(runs, isWanted, clock.wall()).length === 0) return;
+    const now = mayExpire(LOG_LIMITS.removedTaskMs) ? clock.wall() : 0;
+    if (expiredRuns(runs, isWanted, now).length === 0) return;
     // Records that lag may lack a new job. The limits of size hold without them.
     const isCurrent = (await driver.readCurrent()).ok;
-    for (const run of expiredRuns(runs, isCurrent ? isWanted : () => true, clock.wall())) await store.remove(run);
+    for (const run of expiredRuns(runs, isCurrent ? isWanted : () => true, now)) await store.remove(run);
   }
 
   const rounds: { stop(): Promise<void> }[] = [];

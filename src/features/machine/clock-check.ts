@@ -1,12 +1,11 @@
 import type { NodeId } from '../../model/ids.ts';
-import type { CheckResult } from '../../model/machine-faults.ts';
+import { type CheckResult, CLOCK_FAULT, CLOCK_TOLERANCE_MS } from '../../model/machine-faults.ts';
 import type { MachineCheck } from '../../ports/machine-check.ts';
 import type { FeatureContext } from '../context.ts';
 
 /** Answered with the wall clock in milliseconds, as decimal text. Earlier releases refuse it. */
 export const METHOD_CLOCK = 'clock.read';
 
-const TOLERANCE_MS = 30_000;
 const PEERS_ASKED = 4;
 const TIMEOUT_MS = 5000;
 const UNITS = [
@@ -38,7 +37,7 @@ export function judgeClock(samples: readonly ClockSample[]): CheckResult {
   const offsets = samples.map(aheadMs).sort((a, b) => Math.abs(a) - Math.abs(b));
   const median = offsets[Math.floor((offsets.length - 1) / 2)];
   if (median === undefined) return 'unknown';
-  if (Math.abs(median) <= TOLERANCE_MS) return 'healthy';
+  if (Math.abs(median) <= CLOCK_TOLERANCE_MS) return 'healthy';
   const isPair = offsets.length === 1;
   return {
     affects: [],
@@ -57,7 +56,7 @@ export function clockCheck({ driver: { peer }, transport, clock }: FeatureContex
     return /^\d{1,15}$/.test(text) ? [{ askedAt, roundTripMs: clock.mono() - began, answer: Number(text) }] : [];
   }
   return {
-    kind: 'clock',
+    kind: CLOCK_FAULT,
     everyMs: 20_000,
     // NTP gets the time to correct a machine that has just booted.
     raiseAfterMs: 40_000,

@@ -127,7 +127,7 @@ async function seedVolume(ctx: MountContext, target: Target, signal: AbortSignal
 }
 
 async function deliver(
-  { clock }: MountContext,
+  { clock, mayExpire }: MountContext,
   { dir, writable }: Target,
   state: VolumeState,
   { summary, moves, delivered }: MergePlan,
@@ -137,7 +137,8 @@ async function deliver(
   const isKept = moves.outgoing.length > 0 && (writable || choice === 'use-project');
   const added = isKept ? [{ id, at: clock.wall(), isChosen: choice !== 'merge', paths }] : [];
   const replaced = [...added, ...(state.replaced ?? [])].filter(
-    ({ at, isChosen }, i) => at > clock.wall() - UNDO.forMs && (isChosen || i < UNDO.unchosen),
+    ({ at, isChosen }, i) =>
+      (at > clock.wall() - UNDO.forMs || !mayExpire(UNDO.forMs)) && (isChosen || i < UNDO.unchosen),
   );
   const pending = { ...moves, from, to: join(REPLACED, id) };
   const last = { ...summary, id };

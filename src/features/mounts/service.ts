@@ -1,3 +1,4 @@
+import { localExpiry } from '../../services/local-expiry.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { groupOwner } from '../../core/state/groups.ts';
 import { dataSetOf } from '../../model/backups.ts';
@@ -52,7 +53,17 @@ export function createMountService(
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
 ): MountService {
   const [{ peer, propose }, selections] = [driver, new Set<StoredSnapshot>()];
-  const ctx: MountContext = { peer, propose, runtime, blobs, selections, clock, log, ...stacks };
+  const ctx: MountContext = {
+    peer,
+    propose,
+    runtime,
+    blobs,
+    selections,
+    clock,
+    log,
+    mayExpire: localExpiry(peer, clock),
+    ...stacks,
+  };
   blobs.register({
     inUse: () => selections.size > 0,
     snapshots: async () => ({ roots: [...selections].map(({ root }) => root), held: new Set() }),

@@ -6,6 +6,7 @@ import type { PacketRecord, Selection } from './model.ts';
 import { PacketLog } from './packet-log.ts';
 import { telemetryRoutes } from './routes.ts';
 import { Sampler } from './sampler.ts';
+import { localExpiry } from '../../services/local-expiry.ts';
 import { TelemetryStore } from './store.ts';
 import { usageRoute } from './usage.ts';
 
@@ -21,7 +22,7 @@ export interface TelemetryService extends FeatureService {
 
 export function createTelemetryService(ctx: FeatureContext): TelemetryService {
   const { settings, clock, log } = ctx;
-  const store = new TelemetryStore(join(ctx.dataDir, 'telemetry'), log);
+  const store = new TelemetryStore(join(ctx.dataDir, 'telemetry'), log, localExpiry(ctx.driver.peer, ctx.clock));
   const exchange = new TelemetryExchange(ctx, store);
   const sampler = new Sampler(ctx);
   const packets = new PacketLog(ctx, (sample) => {

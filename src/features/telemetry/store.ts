@@ -1,6 +1,7 @@
 import { rm } from 'node:fs/promises';
 import { Level } from 'level';
 import type { Log } from '../../ports/log.ts';
+import type { MayExpire } from '../../services/local-expiry.ts';
 import { bucketOf, downsample, isSelected } from './core.ts';
 import { RESOLUTIONS, type Resolution, type Sample, type Samples, type Selection } from './model.ts';
 
@@ -23,13 +24,15 @@ const put = (resolution: Resolution) => (value: Sample) =>
 export class TelemetryStore {
   readonly #path: string;
   readonly #log: Log;
+  readonly #mayExpire: MayExpire;
   #db: Level<string, Sample> | undefined;
   #pending: Sample[] = [];
   #writing: Promise<void> = Promise.resolve();
   #prunedAt = 0;
   #closed = false;
 
-  constructor(path: string, log: Log) {
+  constructor(path: string, log: Log, mayExpire: MayExpire = () => true) {
+    this.#mayExpire = mayExpire;
     this.#path = path;
     this.#log = log;
   }
@@ -99,7 +102,8 @@ export class TelemetryStore {
     this.#prunedAt = now;
     for (const table of TABLES)
       for (const [resolution, { keepMs }] of Object.entries(RESOLUTIONS))
-        await db.clear({ gte: keyAt(table, resolution, 0), lt: keyAt(table, resolution, now - keepMs) });
+        if (this.#mayExpire(keepMs))
+          await db.clear({ gte: keyAt(table, resolution, 0), lt: keyAt(table, resolution, now - keepMs) });
   }
 
   /** LevelDB refuses writes after an error until it is reopened. */

@@ -92,7 +92,7 @@ it('does not let another service start a removed volume empty', async () => {
   await backUpBoth();
   const { ctx } = await start('a', ['data']);
   const stacks = { dataOwnersOf: () => [], isStackData: () => false, movedVolumes: () => [] };
-  const mounts = { ...ctx, ...stacks, selections: new Set<never>() };
+  const mounts = { ...ctx, ...stacks, selections: new Set<never>(), mayExpire: () => true };
   const arrange = (task: string) => arrangeVolumes(mounts, 'shop', [{ task, volume: 'old', backedUp: true }], never);
   await expect(arrange('shop-web')).rejects.toThrow('has to move from db to shop-web');
   await expect(arrange('db')).resolves.toBeDefined();

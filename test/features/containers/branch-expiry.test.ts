@@ -6,7 +6,7 @@ import { SILENT_LOG } from '../../../src/ports/log.ts';
 const DAY_MS = 86_400_000;
 
 /** `firstDay`: the age of the containers when the agent starts. */
-function machine(firstDay: number) {
+function machine(firstDay: number, isClockTrusted = true) {
   const left = new Set(['empty', 'written']);
   let day = firstDay;
   const check = branchExpiry({
@@ -16,6 +16,7 @@ function machine(firstDay: number) {
     },
     hasEngine: () => true,
     clock: { mono: () => monoMs((day - firstDay) * DAY_MS), wall: () => wallMs(day * DAY_MS) },
+    mayExpire: () => isClockTrusted,
     log: SILENT_LOG,
   });
   return async (now: number) => {
@@ -38,4 +39,8 @@ it('gives the full notice for a container that is old when the agent starts', as
   const on = machine(100);
   expect(await on(100)).toEqual([NOTICE, 'written']);
   expect(await on(106)).toEqual([NOTICE, 'written']);
+});
+
+it('removes nothing by a clock that may be wrong', async () => {
+  expect(await machine(0, false)(2)).toEqual(['healthy', 'empty', 'written']);
 });

@@ -51,6 +51,7 @@ function machine() {
         imagesOfContainers: async () => world.containers,
         freeShare: async () => world.free,
         keepUnusedMs: WEEK,
+        mayExpire: () => true,
         onChanged: () => {},
         clock: { mono: () => world.mono, wall: () => world.wall },
         log: SILENT_LOG,

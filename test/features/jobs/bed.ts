@@ -31,6 +31,8 @@ export class Bed {
   readonly facts = new Map<string, Record<string, unknown>>();
   readonly #steps = (jobsCore.controllers ?? []).map((controller) => controller.create());
   now = 0;
+  /** How far the time of day is ahead. */
+  clockErrorMs = 0;
   agentDownMs = 5000;
 
   constructor(cores: readonly number[], settings: Partial<SchedulerSettings> = {}, version = 9) {
@@ -48,7 +50,7 @@ export class Bed {
   get context(): ControllerContext {
     const self = nodeId('leader');
     const known = { self, state: this.state, members: this.members, facts: this.facts } as unknown as ControllerContext;
-    const time = { since: monoMs(0), now: monoMs(this.now), wall: wallMs(START + this.now) };
+    const time = { since: monoMs(0), now: monoMs(this.now), wall: wallMs(START + this.now + this.clockErrorMs) };
     return { ...known, ...createClusterView(self, known, { ...time, agentDownMs: this.agentDownMs }) };
   }
 
@@ -56,7 +58,7 @@ export class Bed {
     return apply(this.state, logIndex(this.state.applied + 1), {
       ...draft,
       by: nodeId('n1'),
-      at: wallMs(START + this.now),
+      at: wallMs(START + this.now + this.clockErrorMs),
     } as Command).result;
   }
 

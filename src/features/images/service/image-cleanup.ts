@@ -6,6 +6,7 @@ import type { Clock } from '../../../ports/clock.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import type { ImageStore, LocalImage } from '../../../ports/images.ts';
 import type { Log } from '../../../ports/log.ts';
+import type { MayExpire } from '../../../services/local-expiry.ts';
 import type { FetchedImages } from './fetched-images.ts';
 
 // Removes the pinned tags and the fetched images that nothing uses. README.md says why that is safe.
@@ -28,6 +29,7 @@ export interface Dependencies {
   /** `comingBytes` count as used. */
   readonly freeShare: (signal: AbortSignal, comingBytes?: number) => Promise<number>;
   readonly keepUnusedMs: number;
+  readonly mayExpire: MayExpire;
   readonly onChanged: () => void;
   readonly clock: Pick<Clock, 'mono' | 'wall'>;
   readonly log: Log;
@@ -69,8 +71,9 @@ function expiredNames(deps: Dependencies, { id, references }: LocalImage, isShor
   if (idleMs < Math.min(keepUnusedMs, KEEP_AT_LEAST_MS)) return [];
   const pinned = references.filter(isPinnedReference);
   const entry = fetched.entries.get(id);
+  const isOld = deps.mayExpire(keepUnusedMs) && clock.wall() - (entry?.unusedSince ?? clock.wall()) >= keepUnusedMs;
   // An image whose tag has moved on is left with its digest, and is removed by id.
-  if (entry !== undefined && (isShort || clock.wall() - (entry.unusedSince ?? clock.wall()) >= keepUnusedMs))
+  if (entry !== undefined && (isShort || isOld))
     return [...new Set([...pinned, ...entry.names]), ...(references.length === 0 ? [id] : [])];
   return isShort || idleMs >= Math.min(keepUnusedMs, KEEP_PINNED_MS) ? pinned : [];
 }

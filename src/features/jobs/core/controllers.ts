@@ -1,3 +1,5 @@
+import { CLOCK_REPORTED_MS, watchClocks } from '../../../core/expiry.ts';
+import { CLOCK_TOLERANCE_MS } from '../../../model/machine-faults.ts';
 import type { ControllerContext, LeaderController, SlotEnd } from '../../../core/peer/controllers.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { Command } from '../../../model/commands.ts';
@@ -80,26 +82,37 @@ const MIN_RETENTION_MS = 10_000;
 export const retention: LeaderController = {
   name: 'job-retention',
   isActive: (state) => indexOf(state).finished.size > 0,
-  create:
-    () =>
-    ({ state, self, wall }, now) => {
+  create: () => {
+    const believedAgeMs = watchClocks('any');
+    /** Since when the oldest job has seemed long expired, as one does that ended on a machine whose clock is behind. */
+    let doubtedSince: number | undefined;
+    return (ctx, now) => {
+      const { state, self, wall } = ctx;
       const index = indexOf(state);
       const { retentionMs, maxFinished } = settingsOf(state);
+      const believedMs = believedAgeMs(ctx, now);
       let excessJobs = jobs.all(state).size - index.queued - index.running.size - maxFinished;
       let excessBytes = index.storedBytes - 0.75 * JOB_LIMITS.storedBytes;
       const commands: Command[] = [];
       for (const [name, finishedAt] of index.finished) {
         const spec = submissions.get(state, name)?.spec;
         if (spec === undefined || index.progress.get(name)?.dependents) continue;
-        const leftMs =
-          finishedAt -
-          wall +
-          (excessJobs > 0 || excessBytes > 0 ? Math.min(retentionMs, MIN_RETENTION_MS) : retentionMs);
+        const isExcess = excessJobs > 0 || excessBytes > 0;
+        const ageMs = wall - finishedAt;
+        // One that is dated in the future must not hold up the others.
+        if (ageMs < -CLOCK_TOLERANCE_MS && !isExcess) continue;
+        doubtedSince = ageMs > retentionMs + CLOCK_REPORTED_MS ? (doubtedSince ?? now) : undefined;
+        const doubtMs = doubtedSince === undefined ? 0 : doubtedSince + Math.min(retentionMs, CLOCK_REPORTED_MS) - now;
+        const leftMs = isExcess
+          ? Math.min(retentionMs, MIN_RETENTION_MS) - Math.abs(ageMs)
+          : Math.max(retentionMs - ageMs, Math.min(retentionMs - believedMs, CLOCK_REPORTED_MS), doubtMs);
         if (leftMs > 0) return { commands, wakeAt: monoMs(now + Math.min(leftMs, MAX_SLEEP_MS)) };
         if (commands.push(removeJob.create({ by: self, at: wall }, { name, force: false })) >= COMMANDS_PER_STEP) break;
         excessJobs -= spec.array?.count ?? 1;
         excessBytes -= weightOf(spec);
       }
+      if (commands.length === index.finished.size) doubtedSince = undefined;
       return { commands };
-    },
+    };
+  },
 };
