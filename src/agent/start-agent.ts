@@ -1,3 +1,4 @@
+import { knownAddresses } from '../adapters/host/known-addresses.ts';
 import { hostname } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { openAdapters } from './adapters.ts';
@@ -49,6 +50,7 @@ export async function startAgent(
   const onUnsaved = (error: unknown): void => exits.fatal(error, 'credentials not saved');
   const { adapters, persisted } = await openAdapters({ settings, dataDir, name, log, onUnsaved });
   const { credentials, runtimes, transport } = adapters;
+  knownAddresses.keepIn(dataDir);
 
   // Opened after the peer, which does without them until then.
   let features: FeatureServices | undefined;

@@ -5,6 +5,12 @@ const MAX_EXPONENT = 30;
 export const backoffMs = (firstMs: number, capMs: number, retries: number, factor = 2): number =>
   Math.min(capMs, firstMs * factor ** Math.min(retries, MAX_EXPONENT));
 
+/**
+ * The pause after the nth refused login in a row, from 0: 15 s, 1, 4 and then 15 minutes. Servers block an address after five or ten
+ * failures in a few minutes. The first pause is short, because a server that is starting may refuse a right password.
+ */
+export const refusedLoginPauseMs = (refusals: number): number => backoffMs(15_000, 900_000, refusals, 4);
+
 /** The header Retry-After: seconds or a date (RFC 9110, section 10.2.3). 0 if it is absent or invalid. */
 export function retryAfterMs(header: unknown, now: number): number {
   const text = String(header).trim();

@@ -1,3 +1,5 @@
+import { describeNetworkError } from './network-errors.ts';
+
 const CODES = [
   'invalid_input',
   'unauthorized',
@@ -157,7 +159,9 @@ export function toTaskOrgError(cause: unknown): TaskOrgError {
       retryable: true,
       hint: 'free some space on the disk of that machine',
     });
-  return new TaskOrgError('internal', message, { cause });
+  return new TaskOrgError('internal', (code !== undefined && describeNetworkError(cause as object)) || message, {
+    cause,
+  });
 }
 
 export const hasCode = (error: unknown, ...codes: ErrorCode[]): boolean =>

@@ -54,8 +54,17 @@ export const TieBreakerView = Type.Object(
     state: Type.Enum(['none', 'unused', 'pairing', 'ready', 'alone', 'waiting', 'failing']),
     message: Type.String(),
     next: Type.Optional(Type.String({ description: 'what to do; set if the message describes a problem' })),
+    withoutData: Type.Optional(
+      Type.Array(Type.Object({ node: Type.String(), tasks: Type.Array(Type.String()) }), {
+        description: "with state pairing: either machine can take over the vote, but this one lacks these tasks' data",
+      }),
+    ),
     atStake: Type.Optional(Type.String({ description: 'what a forced recovery on this machine would lose' })),
   },
   { description: 'absent unless the cluster has two machines or a tie-breaker' },
 );
 export type TieBreakerView = Static<typeof TieBreakerView>;
+
+/** Nothing is left to do but to copy data. */
+export const isSetUp = ({ state, withoutData }: TieBreakerView): boolean =>
+  state === 'ready' || state === 'unused' || withoutData !== undefined;

@@ -1,4 +1,9 @@
-import { getDefaultAutoSelectFamilyAttemptTimeout, setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net';
+import {
+  getDefaultAutoSelectFamilyAttemptTimeout,
+  isIP,
+  type LookupFunction,
+  setDefaultAutoSelectFamilyAttemptTimeout,
+} from 'node:net';
 
 /** This covers a round trip by satellite. It is also the delay that each silent address adds to a connection. */
 const ATTEMPT_MS = 1500;
@@ -10,3 +15,15 @@ const ATTEMPT_MS = 1500;
 export function allowSlowConnections(): void {
   setDefaultAutoSelectFamilyAttemptTimeout(Math.max(ATTEMPT_MS, getDefaultAutoSelectFamilyAttemptTimeout()));
 }
+
+/** The `lookup` option of a connection that takes its addresses from `resolve`. TLS still checks the host's name. */
+export const lookupBy =
+  (resolve: (host: string) => Promise<readonly string[]>): LookupFunction =>
+  (host, { all }, done) =>
+    void resolve(host).then(
+      (addresses) => {
+        const [first = ''] = addresses;
+        done(null, all ? addresses.map((address) => ({ address, family: isIP(address) })) : first, isIP(first));
+      },
+      (error) => done(error, ''),
+    );

@@ -1,27 +1,19 @@
-import type { LookupAddress } from 'node:dns';
-import { lookup } from 'node:dns/promises';
+import { isIP } from 'node:net';
 import { unlessAborted } from '../../model/unless-aborted.ts';
+import { knownAddresses } from '../host/known-addresses.ts';
 import { type AddressDialer, race } from './dialer.ts';
 
 // The TCP transport would connect to a name by itself, but the connection would then not tell its IP address.
 
 const MAX_IPS = 8;
 
-/** A lookup cannot be cancelled and holds a thread of libuv's pool, so dials share the one in progress. */
-const lookups = new Map<string, Promise<LookupAddress[]>>();
-
-function resolve(name: string): Promise<LookupAddress[]> {
-  const found = lookups.get(name) ?? lookup(name, { all: true }).finally(() => lookups.delete(name));
-  lookups.set(name, found);
-  return found;
-}
-
 /** Resolves `/dns`, `/dns4` and `/dns6` with the system's resolver at each dial, and races the name's addresses. */
 export const resolvingNames = (dialer: AddressDialer): AddressDialer => ({
   async dial(address, options) {
     const [, only, name, rest] = /^\/dns([46]?)\/([^/]+)(\/.*)$/.exec(address.toString()) ?? [];
     if (name === undefined) return dialer.dial(address, options);
-    const found = await unlessAborted(resolve(name), options.signal);
+    const addresses = await unlessAborted(knownAddresses.resolve(name), options.signal);
+    const found = addresses.map((address) => ({ address, family: isIP(address) }));
     const targets = [...new Set(found.map(({ family }) => family))]
       .filter((family) => only === '' || Number(only) === family)
       .flatMap((family) => found.filter((ip) => ip.family === family).slice(0, MAX_IPS / 2))

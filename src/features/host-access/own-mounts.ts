@@ -1,10 +1,14 @@
 import { hash } from 'node:crypto';
 import { mkdir, rmdir } from 'node:fs/promises';
+import { isIPv4 } from 'node:net';
 import { dirname, join } from 'node:path';
+import { knownAddresses } from '../../adapters/host/known-addresses.ts';
 import { readMounts } from '../../adapters/host/mounts.ts';
 import { serialQueue } from '../../driver/serial-queue.ts';
+import { refusedLoginPauseMs } from '../../model/backoff.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { isWithin } from '../../model/host-access.ts';
+import { describeNetworkError } from '../../model/network-errors.ts';
 import { type ShareReport, serverOf, shareName } from '../../model/shares.ts';
 import type { Bind, Share } from '../../model/task-container.ts';
 import type { FailedPath } from './examine.ts';
@@ -29,6 +33,8 @@ export class OwnMounts {
   readonly #provided = new Map<string, number>();
   /** Each mount point has a queue, so that two concurrent starts mount a share only once. */
   readonly #queues = new Map<string, ReturnType<typeof serialQueue>>();
+  /** By mount point: the last password that its server has refused. Another one is tried at once. */
+  readonly #refusals = new Map<string, { readonly password: string; readonly count: number; readonly until: number }>();
 
   constructor(dataDir: string) {
     this.#root = `/run/task-org-shares-${hash('sha256', dataDir).slice(0, 16)}`;
@@ -77,9 +83,15 @@ export class OwnMounts {
     await mkdir(path, { recursive: true, mode: 0o700 }).catch(() => {
       throw cannotMount(share, { cause: 'EPERM' });
     });
+    const refusal = this.#refusals.get(path)?.password === password ? this.#refusals.get(path) : undefined;
+    if (refusal !== undefined && performance.now() < refusal.until) throw cannotMount(share, { cause: 'EACCES' });
     const { type: fileSystem, options = '' } = share;
-    const request = { path, fileSystem, device: shareName(share), server: serverOf(share), options, password };
+    const request = { path, fileSystem, device: shareName(share), address: await addressOf(share), options, password };
     const found = await askHelper(path, { type: 'mount', ...request });
+    const count = refusal?.count ?? 0;
+    if (found.kind === 'failed' && found.cause === 'EACCES' && password !== undefined)
+      this.#refusals.set(path, { password, count: count + 1, until: performance.now() + refusedLoginPauseMs(count) });
+    else this.#refusals.delete(path);
     if (found.kind === 'failed') throw cannotMount(share, found);
   }
 
@@ -108,6 +120,7 @@ export class OwnMounts {
       if (this.#points().includes(path)) await askHelper(path, { type: 'unmount', path });
       if (this.#points().includes(path)) return;
       this.#provided.delete(path);
+      this.#refusals.delete(path);
       await rmdir(path).catch(() => {});
       if (!this.isInUse()) await rmdir(this.#root).catch(() => {});
     });
@@ -120,9 +133,21 @@ export class OwnMounts {
   }
 }
 
+async function addressOf(share: Share): Promise<string | undefined> {
+  if (serverOf(share) === '') return undefined;
+  const addresses = await knownAddresses.resolve(serverOf(share)).catch(({ code = 'EIO' }: NodeJS.ErrnoException) => {
+    throw cannotMount(share, { cause: code });
+  });
+  return addresses.find(isIPv4) ?? addresses[0];
+}
+
+const describeFailure = (code: string): string => {
+  if (code === 'hanging') return ', which does not answer';
+  const sentence = describeNetworkError({ code });
+  return sentence ? `: ${sentence}` : ` (${code})`;
+};
+
 const cannotMount = (share: Share, { cause }: Pick<FailedPath, 'cause'>): TaskOrgError =>
-  new TaskOrgError(
-    'runtime_failed',
-    `cannot mount the share ${shareName(share)}${cause === 'hanging' ? ', which does not answer' : ` (${cause})`}`,
-    { hint: ADVICE[cause] ?? 'check that its server runs, and that this machine reaches it' },
-  );
+  new TaskOrgError('runtime_failed', `cannot mount the share ${shareName(share)}${describeFailure(cause)}`, {
+    hint: ADVICE[cause] ?? 'check that its server runs, and that this machine reaches it',
+  });

@@ -1,4 +1,3 @@
-import { lookup } from 'node:dns/promises';
 import { statfs } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { getSystemErrorName } from 'node:util';
@@ -29,13 +28,12 @@ const callAside = (call: SystemCall): Promise<number> =>
     new Worker(new URL(import.meta.url), { workerData: call }).once('message', resolve).once('error', reject),
   );
 
-async function mountCall(request: Extract<HelperRequest, { type: 'mount' }>): Promise<SystemCall> {
+function mountCall(request: Extract<HelperRequest, { type: 'mount' }>): SystemCall {
   const options = request.options.split(',').filter((option) => option !== '' && !/^(addr|ip)=/.test(option));
   const flags = options.reduce((all, option) => all | (FLAGS.get(option) ?? 0), MS_NODEV);
   const data = [
     ...options.filter((option) => !FLAGS.has(option)),
-    // The kernel resolves no names.
-    ...(request.server === '' ? [] : [`addr=${(await lookup(request.server, { order: 'ipv4first' })).address}`]),
+    ...(request.address === undefined ? [] : [`addr=${request.address}`]),
     ...(request.password === undefined ? [] : [`password=${request.password.replaceAll(',', ',,')}`]),
   ];
   const args = [request.device, request.path, request.fileSystem, flags, data.join()];
@@ -47,7 +45,7 @@ async function answer(request: HelperRequest): Promise<HelperAnswer> {
   if (request.type === 'probe') return await statfs(request.path).then(() => ({ kind: 'data', path: request.path }));
   const errno = await callAside(
     request.type === 'mount'
-      ? await mountCall(request)
+      ? mountCall(request)
       : { signature: 'int umount2(str, int)', args: [request.path, MNT_DETACH] },
   );
   return errno === 0

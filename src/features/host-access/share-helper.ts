@@ -14,7 +14,8 @@ export type HelperRequest =
       readonly path: string;
       readonly fileSystem: string;
       readonly device: string;
-      readonly server: string;
+      /** Of the server, since the kernel resolves no names. */
+      readonly address: string | undefined;
       readonly options: string;
       readonly password: string | undefined;
     };

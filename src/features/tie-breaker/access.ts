@@ -24,7 +24,7 @@ export function connectionOfTarget({ driver, dataKeys }: FeatureContext, name: s
 }
 
 /** It follows new credentials of its off-site target, but stays at the location that was tested. */
-function accessOf(ctx: FeatureContext, { sealed, target }: TieBreakerRecord): StoreAccess {
+export function accessOf(ctx: FeatureContext, { sealed, target }: TieBreakerRecord): StoreAccess {
   const access = JSON.parse(decrypt(ctx.dataKeys, PURPOSE, sealed).toString()) as StoreAccess;
   const latest = target === undefined ? undefined : connectionOfTarget(ctx, target);
   return JSON.stringify(latest?.location) === JSON.stringify(access.location) ? { ...access, ...latest } : access;

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
-import { LOCATIONS_HINT, SET_TIE_BREAKER, type TieBreakerView } from '../../model/tie-breaker.ts';
+import { isSetUp, LOCATIONS_HINT, SET_TIE_BREAKER, type TieBreakerView } from '../../model/tie-breaker.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import {
   addConnectionOptions,
@@ -42,11 +42,15 @@ export function tieBreakerCommands(cluster: Command): void {
         hint: 'leave out the options, or give a URL',
       });
     const body = isTarget ? { target: location } : await readConnection(location, options);
-    note('Testing the store from two machines');
+    note('Testing the store');
     const view = await client.json<TieBreakerView & { races: number }>('PUT', PATH, body);
-    note(`They raced for ${view.races} records, and never both won.`);
+    note(
+      view.races > 0
+        ? `Two machines raced for ${view.races} records, and never both won.`
+        : 'It is the same store, and the credentials work.',
+    );
     printView(view);
-    if (view.state !== 'ready' && view.state !== 'unused')
+    if (view.races > 0 && !isSetUp(view))
       throw new TaskOrgError('timeout', 'the tie-breaker is set, but not ready yet', {
         hint: 'task-org cluster tie-breaker status',
       });

@@ -58,6 +58,15 @@ async function race(pair: Pair, name: string, waitMs: number): Promise<void> {
     throw refused('it does not return what was just written', OTHER_STORE);
 }
 
+/** Throws unless the credentials lead to the store that has the record `id`. */
+export async function proveCredentials(here: Contender, id: string): Promise<void> {
+  if ((await must(here, { op: 'read', name: id })) !== id)
+    throw refused(
+      'its records are gone, and only two machines can test it anew',
+      'restore its folder, or start the other machine',
+    );
+}
+
 /** Leaves the record `id` in the store, and returns the number of races. Throws if the store is unfit. */
 export async function proveStore(pair: Pair, id: string, owners: ReadonlyMap<string, string>): Promise<number> {
   const [here, there] = pair;

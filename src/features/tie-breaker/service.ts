@@ -7,17 +7,19 @@ import { encodeCbor, readMessage } from '../../model/cbor.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { Closed, checker, Null, Str } from '../../model/record-schemas.ts';
-import { locationUrl, type StoreConnection } from '../../model/store-location.ts';
-import { LOCATIONS_HINT, TIE_BREAKER_VERSION, TieBreakerView } from '../../model/tie-breaker.ts';
+import { locationUrl, type StoreConnection, type StoreLocation } from '../../model/store-location.ts';
+import { isSetUp, LOCATIONS_HINT, TIE_BREAKER_VERSION, TieBreakerView } from '../../model/tie-breaker.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, expectVersion } from '../../services/api/context.ts';
 import { fields, route } from '../../services/api/openapi.ts';
+import { quorumOf } from '../../services/api/quorum.ts';
 import { isThere } from '../../services/api/task-data.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { readConnection } from '../offsite/service.ts';
-import { connectionOfTarget, createStoreClient, type StoreClient, seal } from './access.ts';
-import { proveStore } from './proof.ts';
+import { accessOf, connectionOfTarget, createStoreClient, type StoreClient, seal } from './access.ts';
+import { proveCredentials, proveStore } from './proof.ts';
 import { HANG_MS } from './store-helper.ts';
+import { serverOf } from './stores/types.ts';
 import { viewTieBreaker } from './view.ts';
 
 const WHAT = 'the tie-breaker';
@@ -27,6 +29,9 @@ const METHOD = 'tie-breaker.request';
 const MAX_MESSAGE_BYTES = 128 * 1024;
 /** How long a change waits for the voters to follow. */
 const SETTLING = { everyMs: 100, timeoutMs: 15_000 };
+
+/** A machine with new credentials inspects the store for 12 s before it takes over. */
+const TAKING_OVER = { everyMs: 100, timeoutMs: 30_000 };
 
 const name = Type.String({ pattern: '^[a-z0-9][a-z0-9.]{0,63}$' });
 const checkRequest = checker(
@@ -60,6 +65,10 @@ function connectionOf(ctx: FeatureContext, { target, location, credentials }: St
   return connection;
 }
 
+/** Leaves out what identifies the server to a client, which may change together with the password. */
+const placeOf = (location: StoreLocation): string =>
+  JSON.stringify([locationUrl(location), location.kind === 's3' && [location.endpoint, location.region]]);
+
 /** The addresses of the machines, and the floating addresses of tasks. */
 function addressOwners({ driver: { peer } }: FeatureContext): Map<string, string> {
   const owners = new Map<string, string>();
@@ -75,9 +84,12 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
   const { peer } = driver;
   const askHere = createStoreClient(ctx);
   let isTesting = false;
+  /** New credentials that this machine uses while it has no vote to record them, and the record that they replace. */
+  let unrecorded: { readonly store: TieBreakerRecord; readonly replaces: TieBreakerRecord } | undefined;
   driver.useTieBreaker(async (request) => {
     const store = tieBreakerOf(peer.state());
-    return store === undefined ? { error: 'it was removed' } : await askHere(store, request);
+    if (store === undefined) return { error: 'it was removed' };
+    return await askHere(unrecorded?.replaces === store ? unrecorded.store : store, request);
   });
 
   const contender = (node: NodeId, store: TieBreakerRecord) => ({
@@ -89,13 +101,45 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
     },
   });
 
+  /** One machine cannot test a store, but it can show that other credentials lead to the one that was tested. */
+  async function renewCredentials(
+    api: ApiContext,
+    present: TieBreakerRecord,
+    connection: StoreConnection,
+    target: string | undefined,
+  ) {
+    const sealed = seal(ctx, { ...accessOf(ctx, present), ...connection });
+    const store = { id: present.id, url: present.url, ...(target !== undefined && { target }), sealed };
+    await askHere(store, { op: 'close' });
+    await proveCredentials(contender(peer.self, store), store.id);
+    unrecorded = { store, replaces: present };
+    if (!(await pollUntil(() => quorumOf(peer).ok, TAKING_OVER)))
+      throw new TaskOrgError(
+        'no_quorum',
+        `the credentials work, but cannot be recorded: ${viewTieBreaker(peer).message}`,
+        {
+          hint: 'this machine uses them until its peer restarts; repeat the command when the cluster works again',
+        },
+      );
+    expectOk(await driver.readCurrent(), WHAT);
+    if (tieBreakerOf(peer.state())?.id !== store.id)
+      throw new TaskOrgError('refused', 'the tie-breaker was changed meanwhile; repeat the command');
+    await commitAndApply(api, WHAT, setTieBreaker.create(metaOf(api), { store }));
+    await pollUntil(() => viewTieBreaker(peer).state !== 'failing', SETTLING);
+    return { ...viewTieBreaker(peer), races: 0 };
+  }
+
   async function set(
     api: ApiContext,
     body: Static<typeof SetBody>,
     isCancelled: () => boolean,
   ): Promise<TieBreakerView & { races: number }> {
-    expectOk(await driver.readCurrent(), WHAT);
+    const present = tieBreakerOf(peer.state());
+    const isAlone = [...peer.state().peers.keys()].filter(isThere(peer)).length === 1;
+    if (!isAlone || present === undefined) expectOk(await driver.readCurrent(), WHAT);
     const connection = connectionOf(ctx, body);
+    if (isAlone && present !== undefined && placeOf(accessOf(ctx, present).location) === placeOf(connection.location))
+      return await renewCredentials(api, present, connection, body.target);
     const others = [...peer.state().peers.keys()].filter((id) => id !== peer.self);
     const isUp = (id: NodeId) => isThere(peer)(id) && peer.members().get(id)?.connected && peer.facts().has(id);
     // A machine that has just joined takes a moment to connect.
@@ -121,7 +165,7 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
     });
     if (isCancelled()) throw new TaskOrgError('aborted', 'the client has gone, so the tie-breaker stays as it was');
     await commitAndApply(api, WHAT, setTieBreaker.create(metaOf(api), { store }));
-    await pollUntil(() => ['ready', 'unused'].includes(viewTieBreaker(peer).state), SETTLING);
+    await pollUntil(() => isSetUp(viewTieBreaker(peer)), SETTLING);
     return { ...viewTieBreaker(peer), races };
   }
 
@@ -137,6 +181,11 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
     views: {
       problemFields: () =>
         peer.state().peers.size === 2 || tieBreakerOf(peer.state()) ? { tieBreaker: viewTieBreaker(peer) } : {},
+      dependencies: () => {
+        const store = peer.state().peers.size === 2 ? tieBreakerOf(peer.state()) : undefined;
+        const server = store && serverOf(accessOf(ctx, store).location);
+        return server ? [{ host: server.host, port: server.port, neededFor: 'takeover', what: WHAT }] : [];
+      },
     },
     onRequest: (method, payload) => {
       if (method !== METHOD) return undefined;

@@ -1,7 +1,9 @@
 import { isPaired } from '../../core/consensus/take-over.ts';
 import type { Peer } from '../../core/peer/peer.ts';
+import { dataLocation } from '../../core/state/data-location.ts';
 import { peerName } from '../../core/state/peer-name.ts';
 import { tieBreakerOf } from '../../core/state/tie-breaker.ts';
+import type { ClusterState } from '../../core/state/types.ts';
 import { storeOf } from '../../core/tie-breaker/procedures.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { SET_TIE_BREAKER, type TieBreakerFact, type TieBreakerView } from '../../model/tie-breaker.ts';
@@ -51,6 +53,34 @@ function waiting(peer: Known, other: string, own: TieBreakerFact | undefined, pr
   return { state: 'waiting', message: `${self} misses ${other}, and asks the tie-breaker`, next: 'wait for 15 s' };
 }
 
+/** The tasks of the other machine whose data `node` is meant to have, and does not have yet. */
+function lackedBy(state: ClusterState, node: NodeId): string[] {
+  const lacking = [...state.tasks.values()].filter((task) =>
+    task.slots.some((slot) => {
+      const { backup, replication } = task.spec;
+      if (backup === undefined || slot.state.kind !== 'assigned' || slot.state.node === node) return false;
+      const data = dataLocation(state, task, slot);
+      if (data.kind === 'replicated') return replication?.copies !== 1 && !data.intact.includes(node);
+      return backup.history === undefined && backup.copies > 0 && !data.places?.holders.includes(node);
+    }),
+  );
+  return state.peers.get(node)?.witness ? [] : lacking.map(({ spec }) => spec.name).sort();
+}
+
+/** Both machines could win the vote. */
+function readiness(state: ClusterState, url: string): Report {
+  const withoutData = [...state.peers.values()]
+    .map(({ nodeId, name }) => ({ node: name, tasks: lackedBy(state, nodeId) }))
+    .filter(({ tasks }) => tasks.length > 0);
+  if (withoutData.length === 0)
+    return { state: 'ready', message: `either machine can take over, through the tie-breaker ${url}` };
+  const gaps = withoutData.map(
+    ({ node, tasks: [first, ...more] }) =>
+      `${node} cannot take over ${first}${more.length > 0 ? ` and ${more.length} more` : ''}`,
+  );
+  return { state: 'pairing', message: `${gaps.join(', and ')} until the data is copied`, withoutData };
+}
+
 function report(peer: Known, partner: NodeId, id: string, url: string): Report {
   const { membership } = peer.consensus();
   const name = (node: NodeId): string => peerName(peer.state(), node);
@@ -93,7 +123,7 @@ function report(peer: Known, partner: NodeId, id: string, url: string): Report {
   const { pairing = '', voters, outgoing } = membership;
   const isReady = facts.every((fact) => fact?.pairing === pairing && fact.state === 'ready');
   if (isReady && voters.length === 2 && outgoing === null && storeOf(pairing) === id)
-    return { state: 'ready', message: `either machine can take over, through the tie-breaker ${url}` };
+    return readiness(peer.state(), url);
   const risk = voters.length === 1 ? `the loss of ${voters.map(name)} stops every task with data` : 'a failover waits';
   const next = 'this takes seconds once both machines are healthy; see task-org node ls';
   return { state: 'pairing', message: `the tie-breaker is not ready yet, so ${risk}`, next };

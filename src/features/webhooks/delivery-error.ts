@@ -17,3 +17,5 @@ export const quoteReceiver = (text: string, password: string | undefined): strin
   withoutControls(password ? text.replaceAll(password, '(hidden)') : text)
     .slice(0, 200)
     .toWellFormed();
+
+export class LoginRefused extends DeliveryError {}

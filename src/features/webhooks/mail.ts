@@ -1,8 +1,11 @@
+import { isIP } from 'node:net';
 import { hostname as ownHostname } from 'node:os';
 import { unescape as decodePercent } from 'node:querystring';
 import { domainToASCII } from 'node:url';
 import { createTransport, type NodemailerError } from 'nodemailer';
-import { DeliveryError, quoteReceiver } from './delivery-error.ts';
+import { knownAddresses } from '../../adapters/host/known-addresses.ts';
+import { describeNetworkError } from '../../model/network-errors.ts';
+import { DeliveryError, LoginRefused, quoteReceiver } from './delivery-error.ts';
 import { type Notification, withoutControls } from './formats.ts';
 import type { Target, Webhook } from './model.ts';
 
@@ -70,7 +73,7 @@ function describeFailure(error: NodemailerError, password: string | undefined): 
   if (/CERT|SIGNATURE/.test(originalCode))
     return `the server's certificate is not trusted (${originalCode}); use a host name that it has, and --ca-file for a private CA`;
   if (originalCode.startsWith('ERR_SSL')) return `TLS failed (${originalCode}); check whether the port needs smtp://`;
-  return `the connection failed (${answer || originalCode || code})`;
+  return describeNetworkError({ code: originalCode }) ?? `the connection failed (${answer || originalCode || code})`;
 }
 
 /**
@@ -82,16 +85,31 @@ function greetingName(from: string): string | undefined {
   return names.find((name) => /\.(?!local$|localdomain$)[a-z][^.]*$/.test(name));
 }
 
+type Destination = Target & { readonly host: string };
+
 /** Throws DeliveryError unless a recipient was accepted. Returns the problem if other recipients were refused. */
-export async function sendMail(
-  hook: Webhook,
-  { url, from = '', password, ca }: Target,
-  mail: Mail,
-): Promise<string | undefined> {
+export async function sendMail(hook: Webhook, target: Target, mail: Mail): Promise<string | undefined> {
+  const host = new URL(target.url).hostname.replace(/^\[|\]$/g, '');
+  const { rejected } = await submit(hook, { ...target, host }, mail)
+    .catch((error: NodemailerError) => {
+      // Nodemailer resolves the name by itself.
+      const [address] = error.code === 'EDNS' ? knownAddresses.recall(host) : [];
+      if (address === undefined) throw error;
+      return submit(hook, { ...target, host: address }, mail);
+    })
+    .catch((error: NodemailerError) => {
+      throw new (error.code === 'EAUTH' ? LoginRefused : DeliveryError)(hook, describeFailure(error, target.password));
+    });
+  if (rejected.length === 0) return undefined;
+  return `webhook ${hook.name}: recipient refused (${quoteReceiver(rejected.join(', '), target.password)}); the others got the message`;
+}
+
+function submit(hook: Webhook, { url, from = '', password, ca, host }: Destination, mail: Mail) {
   const { protocol, hostname, port, username, searchParams } = new URL(url);
   const secure = protocol === 'smtps:' || port === '465';
   const transport = createTransport({
-    host: hostname.replace(/^\[|\]$/g, ''),
+    host,
+    ...(isIP(host) && !isIP(hostname) && !hostname.startsWith('[') && { servername: hostname }),
     port: port || (secure ? 465 : password ? 587 : 25),
     name: greetingName(from),
     secure,
@@ -101,18 +119,12 @@ export async function sendMail(
     allowInternalNetworkInterfaces: true,
     ...(password && { auth: { user: decodePercent(username), pass: password } }),
   });
-  const { rejected } = await transport
-    .sendMail({
-      ...mail,
-      from: { name: 'task-org', address: from },
-      to: hook.to,
-      // This header suppresses out-of-office replies (RFC 3834).
-      headers: { 'Auto-Submitted': 'auto-generated' },
-      signal: AbortSignal.timeout(TIMEOUT_MS),
-    })
-    .catch((error: NodemailerError) => {
-      throw new DeliveryError(hook, describeFailure(error, password));
-    });
-  if (rejected.length === 0) return undefined;
-  return `webhook ${hook.name}: recipient refused (${quoteReceiver(rejected.join(', '), password)}); the others got the message`;
+  return transport.sendMail({
+    ...mail,
+    from: { name: 'task-org', address: from },
+    to: hook.to,
+    // This header suppresses out-of-office replies (RFC 3834).
+    headers: { 'Auto-Submitted': 'auto-generated' },
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  });
 }

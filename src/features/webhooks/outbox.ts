@@ -1,10 +1,10 @@
-import { backoffMs } from '../../model/backoff.ts';
+import { backoffMs, refusedLoginPauseMs } from '../../model/backoff.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { quorumOf } from '../../services/api/quorum.ts';
 import { openAlerts, recordDelivery } from './core.ts';
 import { AlertTracker, type Delivery } from './core-tracker.ts';
-import { DeliveryError } from './delivery-error.ts';
+import { DeliveryError, LoginRefused } from './delivery-error.ts';
 import { type Alert, EVENT_ALERT_TYPES, type Webhook } from './model.ts';
 import { deliver } from './send.ts';
 
@@ -30,6 +30,7 @@ export class Outbox {
   #tracker = new AlertTracker();
   #isBusy = false;
   #failures = 0;
+  #refusals = 0;
   #retryAt = 0;
   #mailBucketFullAt = 0;
   /** Describes the problem if the last message reached only some of its recipients. */
@@ -73,7 +74,11 @@ export class Outbox {
     } catch (error) {
       this.error = toTaskOrgError(error).message;
       const askedMs = error instanceof DeliveryError ? error.retryAfterMs : 0;
-      this.#retryAt = clock.mono() + Math.max(askedMs, backoffMs(1000, MAX_BACKOFF_MS, this.#failures++));
+      const pauseMs =
+        error instanceof LoginRefused
+          ? refusedLoginPauseMs(this.#refusals++)
+          : backoffMs(1000, MAX_BACKOFF_MS, this.#failures++);
+      this.#retryAt = clock.mono() + Math.max(askedMs, pauseMs);
       log.warn({ error: this.error }, 'alert not delivered');
     } finally {
       this.#isBusy = false;
@@ -97,6 +102,7 @@ export class Outbox {
     }
     for (const one of message) this.#unrecorded.set(one.alert.key, one);
     this.#failures = 0;
+    this.#refusals = 0;
     this.error = '';
   }
 }

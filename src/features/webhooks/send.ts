@@ -1,7 +1,10 @@
 import { createHmac } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import { type Static, Type } from 'typebox';
+import { lookupBy } from '../../adapters/host/connect-attempts.ts';
+import { knownAddresses } from '../../adapters/host/known-addresses.ts';
 import { readTextStream } from '../../adapters/host/text-file.ts';
+import { describeNetworkError } from '../../model/network-errors.ts';
 import { checker } from '../../model/record-schemas.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { nodeName } from '../../services/api/views.ts';
@@ -18,6 +21,9 @@ export function sealTarget({ dataKeys }: ApiContext, { name, url, secret, from, 
   const target = Buffer.from(JSON.stringify({ url, secret, from, password, ca }));
   return Buffer.from(encrypt(dataKeys, `webhook/${name}`, target)).toString('base64');
 }
+
+export const openTarget = ({ dataKeys }: Pick<ApiContext, 'dataKeys'>, { name, sealed }: Webhook): Target =>
+  JSON.parse(decrypt(dataKeys, `webhook/${name}`, Buffer.from(sealed, 'base64')).toString());
 
 /** The header holds seconds or a date. */
 function retryAfterMs(header: string | undefined, nowMs: number): number {
@@ -59,13 +65,21 @@ async function call(api: ApiContext, hook: Webhook, target: Target, payload?: Pa
     method: payload ? 'POST' : 'GET',
     headers,
     agent: false,
+    lookup: lookupBy((host) => knownAddresses.resolve(host)),
     ca,
     signal: AbortSignal.timeout(TIMEOUT_MS),
   };
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     request(address, options, resolve)
       .on('error', (error: NodeJS.ErrnoException) =>
-        reject(new DeliveryError(hook, error.name === 'AbortError' ? 'timed out' : (error.code ?? error.message))),
+        reject(
+          new DeliveryError(
+            hook,
+            error.name === 'AbortError'
+              ? 'timed out'
+              : (describeNetworkError({ code: error.code }) ?? error.code ?? error.message),
+          ),
+        ),
       )
       .end(body);
   });
@@ -92,8 +106,7 @@ export async function deliver(
   hook: Webhook,
   alerts: readonly Pick<Notification, 'alert' | 'status'>[],
 ): Promise<string | undefined> {
-  const opened = decrypt(api.dataKeys, `webhook/${hook.name}`, Buffer.from(hook.sealed, 'base64'));
-  const target = JSON.parse(opened.toString()) as Target;
+  const target = openTarget(api, hook);
   const { clusterId, driver, clock } = api;
   const common = { clusterId, sender: nodeName(driver.peer, api.self), at: clock.wall(), chatId: hook.to?.[0] };
   if (hook.format === 'email') {

@@ -30,6 +30,8 @@ import { type Alert, eventsOf } from './model.ts';
 import { Outbox } from './outbox.ts';
 import { Pinger } from './pinger.ts';
 import { webhookRoutes } from './routes.ts';
+import { openTarget } from './send.ts';
+import { serverOfUrl } from '../../model/dependencies.ts';
 import { isBeingUpdated, updateAlerts } from './update-alerts.ts';
 import { FAULTS_VERSION } from '../../model/machine-faults.ts';
 
@@ -38,10 +40,13 @@ const CHECK_MS = 2000;
 const BACKUPS_EVERY_CHECKS = 5;
 
 /** The master sends the alerts. Without a majority, the caretaker of each side does. */
-export function createWebhookService(
-  { driver: { peer }, notices, clock, log }: FeatureContext,
-  capacity: () => Promise<CapacityView>,
-): FeatureService {
+export function createWebhookService(ctx: FeatureContext, capacity: () => Promise<CapacityView>): FeatureService {
+  const {
+    driver: { peer },
+    notices,
+    clock,
+    log,
+  } = ctx;
   const outboxes = new Map<string, Outbox>();
   const pingers = new Map<string, Pinger>();
   let timer: NodeJS.Timeout | undefined;
@@ -107,6 +112,14 @@ export function createWebhookService(
 
   return {
     routes: webhookRoutes,
+    views: {
+      dependencies: () =>
+        [...webhooks.all(peer.state()).values()].map((hook) => ({
+          ...serverOfUrl(new URL(openTarget(ctx, hook).url)),
+          neededFor: 'alerts',
+          what: `webhook ${hook.name}`,
+        })),
+    },
     problems: () =>
       [outboxes, pingers].flatMap((senders) =>
         [...senders.values()].flatMap(({ problem }) => problem ?? []).slice(0, 1),

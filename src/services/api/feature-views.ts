@@ -1,4 +1,5 @@
 import type { Rejection } from '../../core/scheduling/types.ts';
+import type { Dependency } from '../../model/dependencies.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
@@ -25,6 +26,8 @@ export interface ViewHook<Report = unknown> {
   whyFields?(task: TaskRecord, rejections: Rejections, report?: Report): Partial<WhyView>;
   /** Of the task list, the cluster's status and the page's updates. */
   problemFields?(): ProblemFields;
+  /** The servers that the feature needs when a machine fails. */
+  dependencies?(): Dependency[];
   /** About a spec that is submitted. `others`: the specs that are deployed with it. */
   warnings?(spec: TaskSpec, others: readonly TaskSpec[]): string[];
   /** About tasks that are created together. It may ask other machines. */
@@ -73,6 +76,10 @@ export class FeatureViews {
 
   problemFields(): ProblemFields {
     return merged(this.#hooks.map((hook) => hook.problemFields?.()));
+  }
+
+  dependencies(): Dependency[] {
+    return this.#hooks.flatMap((hook) => hook.dependencies?.() ?? []);
   }
 
   warnings(spec: TaskSpec, others: readonly TaskSpec[] = []): string[] {

@@ -284,6 +284,11 @@ export const WhatIfView = Type.Object({
   ),
   items: Type.Array(LossView),
   shortfall: Type.Optional(Type.Object({ problem: Type.String() }, { description: 'absent if everything has room' })),
+  circles: Type.Optional(
+    Type.Array(Type.Object({ task: Type.String(), problem: Type.String() }), {
+      description: 'what the failover needs from tasks that cannot run before it; absent if there is nothing',
+    }),
+  ),
   yields: Type.Optional(Type.Array(YieldView, { description: 'replicas on other machines that would be evicted' })),
   plans: Type.Optional(
     Type.Array(OutcomeView, { description: 'chains and strategies that would change, as they would be' }),

@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
+import ssh2 from 'ssh2';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { type Contender, proveStore } from '../../../src/features/tie-breaker/proof.ts';
 import { askStore, closeStore } from '../../../src/features/tie-breaker/store-helper.ts';
@@ -147,6 +148,38 @@ describe('the stores of a tie-breaker', { timeout: 120_000 }, () => {
     expect(await prove(open({ location, credentials }))).toBeGreaterThanOrEqual(20);
     const other = { ...location, hostKeys: ['ssh-ed25519 AAAA'] };
     await expect(prove(open({ location: other, credentials }))).rejects.toThrow('verification failed');
+  });
+
+  it('pause after a refused login, and try other credentials at once', async () => {
+    let logins = 0;
+    const hostKey = ssh2.utils.generateKeyPairSync('ecdsa', { bits: 256 });
+    const server = new ssh2.Server({ hostKeys: [hostKey.private] }, (client) => {
+      logins++;
+      client.on('authentication', (attempt) => attempt.reject(['password'])).on('error', () => {});
+    }).listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    onTestFinished(() => void server.close());
+    const { port } = server.address() as AddressInfo;
+    const location = {
+      kind: 'sftp',
+      user: 'keeper',
+      host: 'localhost',
+      port,
+      path: '/',
+      hostKeys: [hostKey.public],
+    } as const;
+    const askWith = (password: string) =>
+      open({ location: { ...location, hostKeys: [...location.hostKeys] }, credentials: { password } })({
+        op: 'read',
+        name: 'a',
+      });
+    for (let i = 0; i < 20; i++) {
+      expect(await askWith('old')).toEqual({ error: 'the server refuses the login of keeper' });
+      await delay(20);
+    }
+    expect(logins).toBe(1);
+    await askWith('new');
+    expect(logins).toBe(2);
   });
 
   it.skipIf(lacks('soak', 'program:rclone', 'program:weed'))(

@@ -180,3 +180,11 @@ it.each([
   await send(mailTo(url));
   expect(greetings).toEqual([name]);
 });
+
+it('tries a refused login four times in ten minutes', async () => {
+  const tls = certificate();
+  const { port, logins } = await serve({ ...tls, password });
+  const outbox = new Outbox(api, mailTo(`smtp://me@127.0.0.1:${port}`, { password: 'wrong', ca: tls.cert }));
+  for (; time.nowMs < 600_000; time.nowMs += 1000) await outbox.update([lost]);
+  expect(logins).toHaveLength(4);
+});

@@ -149,6 +149,7 @@ export function printLosses(found: WhatIfView, { format, stack }: Options): void
     const then = y.runsOn === null ? `wait: ${y.reason}` : `run on ${y.runsOn}`;
     print(`${name(y)} on ${y.node} would yield to ${y.yieldsTo}, and ${then}`);
   }
+  for (const { problem } of found.circles ?? []) print(`Circular dependency: ${problem}.`);
   if (found.shortfall) print(`Not everything fits: ${found.shortfall.problem}.`);
   for (const plan of found.plans ?? []) print(describePlan(plan));
   if (found.separates !== undefined)

@@ -1,4 +1,4 @@
-import { backoffMs } from '../../../model/backoff.ts';
+import { backoffMs, refusedLoginPauseMs } from '../../../model/backoff.ts';
 import { tryNextFiring } from '../../jobs/core.ts';
 import type { Schedule, Series, Target, TargetSettings } from '../model.ts';
 
@@ -24,12 +24,14 @@ const nextTimes = new WeakMap<Series, { readonly schedule: Schedule; readonly at
 const longestPauses = new WeakMap<Schedule, number>();
 
 function dueAt(series: Series, schedule: Schedule, wall: number): number {
-  const { lastAt, failures, hasCommitted } = series;
+  const { lastAt, failures, hasCommitted, error } = series;
   if (lastAt === undefined || lastAt > wall + CLOCK_SKEW_MS) return 0;
   let next = nextTimes.get(series);
   if (next?.schedule !== schedule) nextTimes.set(series, (next = { schedule, at: nextAfter(schedule, lastAt) }));
   if (failures === 0 || hasCommitted) return next.at;
-  return Math.min(next.at, lastAt + backoffMs(FIRST_RETRY_MS, MAX_RETRY_MS, failures - 1));
+  const pauseMs = backoffMs(FIRST_RETRY_MS, MAX_RETRY_MS, failures - 1);
+  // One run can try several logins, so it skips the shortest pause.
+  return Math.min(next.at, lastAt + Math.max(pauseMs, error?.code === 'refused' ? refusedLoginPauseMs(failures) : 0));
 }
 
 /** It follows from the last run alone, so any number of missed times are made up by one run. */

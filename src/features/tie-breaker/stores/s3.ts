@@ -2,16 +2,17 @@ import { hash } from 'node:crypto';
 import { once } from 'node:events';
 import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';
+import type { LookupFunction } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import aws4 from 'aws4';
 import { hasErrno } from '../../../model/errors.ts';
 import type { StoreCredentials, StoreLocation } from '../../../model/store-location.ts';
 import { STORE_TIMEOUT_MS } from '../../../model/tie-breaker.ts';
-import { RECORD_BYTES, type RecordStore } from './types.ts';
+import { DEFAULT_REGION, endpointOf, LoginRefused, RECORD_BYTES, type RecordStore } from './types.ts';
 
 type S3Location = Extract<StoreLocation, { kind: 's3' }>;
 
-const DEFAULT_REGION = 'us-east-1';
+const WRONG_KEY = ['InvalidAccessKeyId', 'SignatureDoesNotMatch'];
 /** 409 means that another write of the name was under way. */
 const NOT_CREATED = [409, 412];
 /** Cloudflare R2 takes one write of a name each second, and answers others with 429. */
@@ -23,10 +24,12 @@ const ADVICE: Readonly<Record<number, string>> = {
   501: '; it has no conditional writes',
 };
 
-export const endpointOf = ({ endpoint, region = DEFAULT_REGION }: S3Location): URL =>
-  new URL(endpoint ?? `https://s3.${region}.amazonaws.com`);
-
-export function s3Store(location: S3Location, credentials: StoreCredentials, folder: string): RecordStore {
+export function s3Store(
+  location: S3Location,
+  credentials: StoreCredentials,
+  folder: string,
+  lookup: LookupFunction,
+): RecordStore {
   const { bucket, region = DEFAULT_REGION, caCert: ca } = location;
   const url = endpointOf(location);
 
@@ -49,7 +52,14 @@ export function s3Store(location: S3Location, credentials: StoreCredentials, fol
       { service: 's3', region, host: url.host, method, path, headers, body },
       { accessKeyId: '', secretAccessKey: '', ...credentials },
     );
-    const options = { method, path, headers: signed.headers, ca, signal: AbortSignal.timeout(STORE_TIMEOUT_MS) };
+    const options = {
+      method,
+      path,
+      headers: signed.headers,
+      ca,
+      lookup,
+      signal: AbortSignal.timeout(STORE_TIMEOUT_MS),
+    };
     const request = (url.protocol === 'https:' ? https : http).request(url, options);
     // An error after the response has begun also ends the reading of its body.
     request.on('error', () => {}).end(body);
@@ -72,7 +82,8 @@ export function s3Store(location: S3Location, credentials: StoreCredentials, fol
       return await send(method, name, expected, body, retries - 1);
     }
     const code = /<Code>(\w+)</.exec(text)?.[1] ?? response.statusMessage;
-    throw new Error(`the server answers ${status} ${code}${ADVICE[status] ?? ''}`);
+    const Failure = status === 401 || WRONG_KEY.includes(code ?? '') ? LoginRefused : Error;
+    throw new Failure(`the server answers ${status} ${code}${ADVICE[status] ?? ''}`);
   }
 
   return {

@@ -1,20 +1,35 @@
+import { createConnection, type LookupFunction } from 'node:net';
 import { promisify } from 'node:util';
 import ssh2, { type ServerHostKeyAlgorithm, type SFTPWrapper } from 'ssh2';
 import { hostKeyAlgorithms, type SftpLocation, type StoreCredentials } from '../../../model/store-location.ts';
 import { STORE_TIMEOUT_MS } from '../../../model/tie-breaker.ts';
 import type { Files } from './files.ts';
+import { LoginRefused } from './types.ts';
 
 // rclone, which serves off-site targets, deletes what is in the way of a rename, so it cannot break a tie.
 
 const NO_SUCH_FILE = 2;
 
 /** `onClose` is called when the connection has ended, after which the files are unusable. */
-function connect(location: SftpLocation, credentials: StoreCredentials, onClose: () => void): Promise<SFTPWrapper> {
+function connect(
+  location: SftpLocation,
+  credentials: StoreCredentials,
+  lookup: LookupFunction,
+  onClose: () => void,
+): Promise<SFTPWrapper> {
   const { host, port, user: username, hostKeys } = location;
   const { privateKey, password } = credentials;
   const client = new ssh2.Client();
   return new Promise((resolve, reject) => {
-    client.on('error', reject).on('close', onClose);
+    client
+      .on('close', onClose)
+      .on('error', (error) =>
+        reject(
+          error.level === 'client-authentication'
+            ? new LoginRefused(`the server refuses the login of ${username}`)
+            : error,
+        ),
+      );
     client.on('keyboard-interactive', (_name, _text, _language, prompts, answer) =>
       answer(prompts.map(() => password ?? '')),
     );
@@ -26,8 +41,7 @@ function connect(location: SftpLocation, credentials: StoreCredentials, onClose:
       }),
     );
     client.connect({
-      host,
-      port,
+      sock: createConnection({ host, port, lookup }),
       username,
       ...(privateKey === undefined ? { password: password ?? '', tryKeyboard: true } : { privateKey }),
       algorithms: { serverHostKey: hostKeyAlgorithms(location) as ServerHostKeyAlgorithm[] },

@@ -1,5 +1,6 @@
-import type { StoreConnection } from '../../../model/store-location.ts';
-import type { StoreRequest } from '../../../model/tie-breaker.ts';
+import { type Server, serverOfUrl } from '../../../model/dependencies.ts';
+import type { StoreConnection, StoreLocation } from '../../../model/store-location.ts';
+import type { StoreReply, StoreRequest } from '../../../model/tie-breaker.ts';
 
 /** No more than this is read of a record. */
 export const RECORD_BYTES = 1024;
@@ -24,4 +25,20 @@ export interface StoreAccess extends StoreConnection {
 
 /** `locate` is answered with the server's addresses, separated by spaces, or with null for a local disk. */
 export type HelperRequest = StoreRequest | { readonly op: 'make-folder' } | { readonly op: 'locate' };
-export type StoreCall = { readonly access: StoreAccess; readonly request: HelperRequest };
+export interface StoreCall {
+  readonly access: StoreAccess;
+  readonly request: HelperRequest;
+  /** Of the server. The agent resolves its name, since it knows the last good addresses. */
+  readonly addresses: readonly string[];
+}
+export type HelperReply = StoreReply & { readonly isLoginRefused?: true };
+
+export class LoginRefused extends Error {}
+
+export const DEFAULT_REGION = 'us-east-1';
+export const endpointOf = ({ endpoint, region = DEFAULT_REGION }: Extract<StoreLocation, { kind: 's3' }>): URL =>
+  new URL(endpoint ?? `https://s3.${region}.amazonaws.com`);
+
+/** Undefined for a directory. */
+export const serverOf = (location: StoreLocation): Server | undefined =>
+  location.kind === 's3' ? serverOfUrl(endpointOf(location)) : location.kind === 'sftp' ? location : undefined;
