@@ -1,6 +1,7 @@
-import { expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { statusOf } from '../../src/cli/commands/status.ts';
 import { summarizeData } from '../../src/cli/commands/task/summaries.ts';
+import { problemLines } from '../../src/features/status/text.ts';
 import type { ClusterView, NodeView, TaskList, TaskView } from '../../src/services/api/schemas.ts';
 
 const data = { recoveryPointAt: Date.now() - 150_000, copies: 2, copiesWanted: 2, branches: 0, error: '' };
@@ -16,7 +17,7 @@ it.each([
   [{ data: { ...data, copies: 0 } }, '0/2 backup copies'],
   [{ data: { ...data, error: 'disk full' } }, 'BACKUP ERROR'],
   [{ data: { ...data, comparedError: 'differs' } }, 'CHECK FAILED'],
-  [{ slots: [{ replication }] }, 'in sync 2/2'],
+  [{ slots: [{ error: '', replication }] }, 'in sync 2/2'],
   [{ slots: [{ replication: { ...replication, state: 'degraded', inSync: ['a'] } }] }, 'degraded 1/2'],
   [{ slots: [{ replication: { ...replication, differingPieces: 1 } }] }, 'REPLICATION ERROR'],
 ])('summarizes the data of %j', (change, summary) => expect(summarizeData(task(change))).toBe(summary));
@@ -24,7 +25,11 @@ it.each([
 function status(hasQuorum: boolean, machine: string, items: TaskView[], more: Partial<TaskList> = {}) {
   const quorum = { ok: hasQuorum, alive: 1, needed: 2 };
   const cluster = { quorum, voters: ['a', 'b', 'c'], conflicts: [], unaccounted: [] } as unknown as ClusterView;
-  return statusOf(cluster, [{ name: 'b', status: machine } as NodeView], { items, ...more } as TaskList);
+  const nodes = [
+    { name: 'a', status: 'alive' },
+    { name: 'b', status: machine },
+  ] as NodeView[];
+  return statusOf(cluster, nodes, { items, ...more } as TaskList);
 }
 
 it('status lists machines, then tasks, then data', () => {
@@ -107,5 +112,67 @@ it('status counts the tasks that wait for their turn, and lists them after those
     queued: [{ name: 'shop', ms: 7000 }],
     overloaded: [{ node: 'b' }],
     problems: [{ name: 'db' }, { name: 'web', problem: 'queued' }],
+  });
+});
+
+describe('one cause is one line', () => {
+  const behind = { ...replication, state: 'degraded', inSync: ['a'], reason: 'b is down' };
+  const several = (change: object, prefix = 'db') =>
+    [1, 2, 3, 4].map((n) => task({ name: `${prefix}${n}`, ...change }));
+  const lines = (machine: string, items: TaskView[], more: Partial<TaskList> = {}) =>
+    problemLines(status(true, machine, items, more).problems);
+
+  it('a dead machine stands for the copies that it had, and the JSON still lists each', () => {
+    const items = several({ slots: [{ error: '', replication }], data: { ...data, copies: 1 } });
+    expect(lines('dead', items)).toMatchObject([
+      {
+        name: 'b',
+        severity: 'notice',
+        effect: 'db1, db2, db3 and 1 more are in sync, with fewer copies of their backups',
+      },
+    ]);
+    expect(status(true, 'dead', items).problems.map(({ causedBy }) => causedBy)).toEqual([
+      undefined,
+      'b',
+      'b',
+      'b',
+      'b',
+    ]);
+    expect(lines('dead', several({ slots: [{ error: '', replication: behind }] }))).toMatchObject([
+      { severity: 'warning' },
+    ]);
+  });
+
+  it('a task that waits for it is not moving', () => {
+    const items = [task({ state: 'moving', slots: [{ replication: behind, waitsFor: 'b' }] })];
+    expect(status(true, 'dead', items).tasks).toEqual({ waiting: 1 });
+    expect(lines('dead', items)).toMatchObject([{ name: 'b', severity: 'critical', effect: 'db waits for it' }]);
+  });
+
+  it.each([
+    [{ data: { ...data, copies: 0 } }],
+    [{ data: { ...data, comparedError: 'differs' } }],
+    [{ slots: [{ error: '', replication: { ...behind, hasLostData: true } }] }],
+    [{ slots: [{ error: '', replication: behind }], data: { ...data, overdue: true } }],
+  ])('it hides nothing that it does not explain: %j', (change) => {
+    expect(lines('dead', [task(change)]).map(({ kind }) => kind)).toEqual(['machine', 'data']);
+  });
+
+  it('nobody is told to push an image to it', () => {
+    expect(lines('dead', [], { soleImages: [{ image: 'shop:3', node: 'a', tasks: ['web'] }] })).toMatchObject([
+      { name: 'b', effect: 'shop:3 is on one machine only' },
+    ]);
+  });
+
+  it('a machine that catches up stands for its copies, and equal problems share a line', () => {
+    const catchingUp = { ...behind, state: 'catching-up', reason: '', catchingUp: [{ node: 'b', percent: 5 }] };
+    const items = [
+      ...several({ slots: [{ error: '', replication: catchingUp }] }),
+      ...several({ data: { ...data, error: 'full' } }, 'web'),
+    ];
+    expect(lines('alive', items).map(({ title, problem }) => `${title}: ${problem}`)).toEqual([
+      'b: its copies are catching up',
+      'web1 and 3 more: backup: full',
+    ]);
   });
 });

@@ -9,6 +9,7 @@ import {
   MAX_PROBLEMS,
   OUTDATED,
   type Problem,
+  problemLines,
   problemsOf,
   problemsShown,
 } from '../../features/status/text.ts';
@@ -95,7 +96,7 @@ function capacityLines({ capacity, tasks, queued }: Status): string[] {
   const verdict =
     unknown.length > 0 ? `not known yet for ${unmeasured}` : "each machine's tasks have room on the others";
   return [
-    ...(shortfalls.length === 0 && !tasks.pending && !tasks.moving ? [`Capacity  ${verdict}`] : []),
+    ...(shortfalls.length === 0 && !tasks.pending && !tasks.moving && !tasks.waiting ? [`Capacity  ${verdict}`] : []),
     ...(lopsided ? [`Lopsided  ${lopsided.problem}`, `          to even that out: ${lopsided.remedy}`] : []),
   ];
 }
@@ -151,7 +152,8 @@ function describeData({ tasks, atRisk }: Status['data']): string {
 }
 
 function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void {
-  const { hasQuorum, master, machines, tasks, data, outdated, problems } = status;
+  const { hasQuorum, master, machines, tasks, data, outdated } = status;
+  const problems = problemLines(status.problems);
   const width = (process.stdout.isTTY && process.stdout.columns) || Infinity;
   const list = (counts: Status['tasks']): string =>
     Object.entries(counts)
@@ -159,7 +161,7 @@ function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void 
       .join(', ');
   const lack = quorum.alive < quorum.needed ? 'NO QUORUM' : 'NO MASTER';
   print(`Machines  ${list(machines)}; ${hasQuorum ? `${master} is master` : lack}`);
-  if (tieBreaker?.state === 'ready' || tieBreaker?.state === 'alone')
+  if (tieBreaker?.state === 'ready' || tieBreaker?.state === 'alone' || tieBreaker?.withoutData)
     print(cutToWidth(`          ${escapeLine(tieBreaker.message)}`, width));
   print(`Tasks     ${list(tasks) || 'none'}${hasQuorum ? '' : ' (may be out of date)'}`);
   for (const line of [...startLines(status), ...capacityLines(status), ...operationLines(status)])
@@ -174,8 +176,9 @@ function printStatus(status: Status, { quorum, tieBreaker }: ClusterView): void 
     );
   print('');
   const shown = problemsShown(problems);
-  for (const { kind, name, problem, next } of shown) {
-    print(cutToWidth(escapeLine(`${kind === 'data' ? 'data of' : kind}${name && ` ${name}`}: ${problem}`), width));
+  for (const { kind, title, problem, next, effect, severity } of shown) {
+    print(cutToWidth(escapeLine(`${kind === 'data' ? 'data of' : kind}${title && ` ${title}`}: ${problem}`), width));
+    if (effect) print(cutToWidth(escapeLine(`  ${severity}: ${effect}`), width));
     print(`  next: ${escapeLine(next)}`);
   }
   if (problems.length > shown.length)

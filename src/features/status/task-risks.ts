@@ -15,6 +15,10 @@ export interface DataRisk {
   readonly next: string;
   /** It needs attention, but no write is in danger. */
   readonly isSafe: boolean;
+  /** Set if nothing is wrong but that this many copies are missing, of its volumes or of its backup. */
+  readonly missingCopies?: number;
+  /** The machines on which missing copies of its volumes are being made. */
+  readonly catchingUp?: readonly string[];
 }
 
 /** A later backup is shown while it has this much left, so that one of a busy database does not come and go. */
@@ -24,6 +28,7 @@ const LONG_BACKUP_BYTES = 1024 ** 3;
 export function briefState(task: TaskView): string {
   const { state, slots } = task;
   if (state === 'running' && slots.some((slot) => replicaCauseOf(slot)?.kind === 'frozen')) return 'frozen';
+  if (state === 'moving' && slots.some(({ waitsFor }) => waitsFor)) return 'waiting';
   if (state === 'preparing' && slots.some(({ cause }) => cause?.kind === 'queued')) return 'queued';
   return describeRecovery(task) ? 'recovering' : state;
 }
@@ -60,8 +65,15 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     const [problem] = task.slots.flatMap(({ replication }) => (replication ? replicationProblems(replication) : []));
     const isInSync = taskLosesNothing(task) && worst.state === 'in-sync';
     const summary = summarizeReplication(worst);
+    const isOnlyShort = !isInSync && !worst.error && !worst.hasLostData && !worst.differingPieces && !data?.overdue;
     if (problem !== undefined || !isInSync)
-      return risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`);
+      return {
+        ...risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`),
+        ...(isOnlyShort && {
+          missingCopies: worst.copies - worst.inSync.length,
+          catchingUp: worst.catchingUp.map(({ node }) => node),
+        }),
+      };
   }
   if (data === null) return undefined;
   if (data.history === 'offsite') {
@@ -75,13 +87,12 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
   }
   // From here on, a replicated volume is in sync, and its failover does not depend on its backup.
   const isReplicated = worst !== undefined;
-  const ofBackup = (label: string, problem: string, next: string): DataRisk => risk(label, problem, next, isReplicated);
+  const isSafe = isReplicated && data.recoveryPointAt !== null && !data.overdue;
+  const ofBackup = (label: string, problem: string, next: string): DataRisk => risk(label, problem, next, isSafe);
   const failedCheck = data.verifiedError || data.comparedError;
   const copies = describeCopies(data.copies, data.copiesWanted, '/');
-  if (failedCheck)
-    return ofBackup('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `backup verify ${name}`);
-  if (data.error && !data.progress)
-    return risk('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`, isReplicated && data.recoveryPointAt !== null);
+  if (failedCheck) return risk('CHECK FAILED', `its backup failed a check: ${failedCheck}`, `backup verify ${name}`);
+  if (data.error && !data.progress) return ofBackup('BACKUP ERROR', `backup: ${data.error}`, `why ${name}`);
   const { progress } = data;
   const done = progress && describeBackupProgress(progress);
   const percent = progress && Math.min(99, Math.floor((100 * progress.doneBytes) / Math.max(1, progress.totalBytes)));
@@ -104,7 +115,10 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
   if (data.drilledError)
     return ofBackup('DRILL FAILED', `its last drill failed: ${data.drilledError}`, `drill ${name}`);
   if (data.copies < data.copiesWanted)
-    return ofBackup(`${copies} backup copies`, `its backup has ${copies} copies in reach`, `backup ls ${name}`);
+    return {
+      ...ofBackup(`${copies} backup copies`, `its backup has ${copies} copies in reach`, `backup ls ${name}`),
+      missingCopies: data.copiesWanted - data.copies,
+    };
   if (data.branches > 0)
     return risk(
       'WRITES SET ASIDE',

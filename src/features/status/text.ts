@@ -1,24 +1,20 @@
 import { describeFault, isAboutOriginals } from '../../model/machine-faults.ts';
 import { describeRecovery } from '../../services/api/outage-text.ts';
 import { quorumText } from '../../services/api/quorum-text.ts';
-import type { NodeView, SlotView, TaskList, TaskView } from '../../services/api/schemas.ts';
+import type { NodeView, TaskList, TaskView } from '../../services/api/schemas.ts';
 import type { ConsensusView } from '../../services/api/views-consensus.ts';
 import type { ProblemFields } from '../../services/api/feature-views.ts';
 import type { CapacityView } from '../capacity/model.ts';
 import { ADDRESS_TASK } from '../domains/text.ts';
+import { causeOfRisk, explainCauses, isAway } from './causes.ts';
+import type { Problem } from './problem.ts';
 import { briefState, dataRiskOf } from './task-risks.ts';
 
 // The problems that `status` and the overview show. The page bundles this file, so it imports only types and wording.
 
+export { problemLines } from './causes.ts';
+export type { Problem, ProblemLine } from './problem.ts';
 export { briefState, dataRiskOf, hasData } from './task-risks.ts';
-
-export interface Problem {
-  readonly kind: 'cluster' | 'machine' | 'task' | 'data' | 'image' | 'offsite' | 'domain' | 'update' | 'capacity';
-  readonly name: string;
-  readonly problem: string;
-  readonly next: string;
-  readonly failoverWaits?: readonly SlotView['failoverWait'][];
-}
 
 /** Two lines each, on a screen of 24. */
 export const MAX_PROBLEMS = 7;
@@ -54,7 +50,7 @@ function machineProblems({ name, status, condition, faults = [] }: NodeView, has
 
 function taskProblems(task: TaskView): Problem[] {
   const { name, error, update, managed, stack, slots } = task;
-  const state = isQueued(task) ? 'queued' : task.state;
+  const state = ['queued', 'waiting'].find((word) => word === briefState(task)) ?? task.state;
   const failoverWaits = slots.flatMap(({ failoverWait }) => failoverWait ?? []);
   const about = {
     kind: 'task',
@@ -74,12 +70,29 @@ function taskProblems(task: TaskView): Problem[] {
         next: `task-org adopt ${stack}`,
       },
     ];
-  if (state !== 'running' || error)
-    return [{ ...about, problem: state === 'running' ? error : `${state}${error && `: ${error}`}` }];
+  const problem = state === 'running' ? error : `${state}${error && `: ${error}`}`;
+  // A deadline is worth a line of its own.
+  const causedBy = failoverWaits.length > 0 ? undefined : slots.find(({ waitsFor }) => waitsFor)?.waitsFor;
+  if (problem) return [{ ...about, problem, ...(causedBy && { causedBy }) }];
   const recovery = describeRecovery({ state, slots });
   if (recovery) return [{ ...about, problem: `recovering: ${recovery}` }];
   if (update?.status !== 'failed' && update?.status !== 'paused') return [];
   return [{ ...about, problem: `update ${update.status}: ${update.message}`, next: `task-org history ${name}` }];
+}
+
+function imageProblem(
+  { image, node, tasks }: NonNullable<TaskList['soleImages']>[number],
+  nodes: readonly NodeView[],
+): Problem {
+  const others = nodes.filter(({ name, role }) => name !== node && role !== 'witness');
+  const [target, away] = [others.find(({ status }) => status === 'alive'), others.find(isAway)];
+  return {
+    kind: 'image',
+    name: image,
+    problem: `it is on ${node}, and no other reachable machine has it or can pull it, so ${tasks.join(', ')} cannot fail over`,
+    next: target ? `task-org image push ${image} NODE` : 'start another machine, which then gets the image',
+    ...(!target && away && { causedBy: away.name }),
+  };
 }
 
 /** Most urgent first. Leave out `capacity` without a quorum, since it is then out of date. */
@@ -91,11 +104,14 @@ export function problemsOf(
 ): Problem[] {
   const { items, offsiteProblems, certificateProblems = [], rebootProblem, soleImages = [], imageCheckProblem } = tasks;
   const { tieBreaker } = cluster;
+  const away = nodes.filter(isAway).map(({ name }) => name);
   const risks = items.flatMap((task): Problem[] => {
-    const risk = dataRiskOf(task);
-    return risk ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next }] : [];
+    const [risk, causedBy] = [dataRiskOf(task), causeOfRisk(task, away)];
+    return risk
+      ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next, ...(causedBy && { causedBy }) }]
+      : [];
   });
-  return [
+  const all: Problem[] = [
     ...(tieBreaker?.next
       ? [{ kind: 'cluster', name: '', problem: tieBreaker.message, next: tieBreaker.next } as const]
       : []),
@@ -118,14 +134,7 @@ export function problemsOf(
     ...(capacity?.shortfalls ?? []).map(
       ({ problem, remedy }): Problem => ({ kind: 'capacity', name: '', problem, next: remedy }),
     ),
-    ...soleImages.map(
-      ({ image, node, tasks }): Problem => ({
-        kind: 'image',
-        name: image,
-        problem: `it is on ${node}, and no other reachable machine has it or can pull it, so ${tasks.join(', ')} cannot fail over`,
-        next: `task-org image push ${image} NODE`,
-      }),
-    ),
+    ...soleImages.map((sole) => imageProblem(sole, nodes)),
     ...(imageCheckProblem ? [{ kind: 'cluster', name: '', problem: imageCheckProblem, next: OUTDATED } as const] : []),
     ...(offsiteProblems ?? []).map(
       ({ cause, remedy }): Problem => ({ kind: 'offsite', name: '', problem: cause, next: remedy }),
@@ -134,10 +143,11 @@ export function problemsOf(
       ({ name, message }): Problem => ({ kind: 'domain', name, problem: message, next: 'task-org domain ls' }),
     ),
   ];
+  return explainCauses(all, nodes, items);
 }
 
 /** The first of each kind has precedence, so that many failing tasks do not hide a domain's problem. */
-export function problemsShown(problems: readonly Problem[]): Problem[] {
+export function problemsShown<T extends Problem>(problems: readonly T[]): T[] {
   const firsts = [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((ofKind) => ofKind.slice(0, 1));
   const shown = new Set([...new Set([...firsts, ...problems])].slice(0, Math.max(MAX_PROBLEMS, firsts.length)));
   return problems.filter((problem) => shown.has(problem));

@@ -84,6 +84,7 @@ export const SlotView = Type.Object({
   handle: Type.String(),
   fault: Type.Optional(FaultView),
   failoverWait: Type.Optional(FailoverWaitView),
+  waitsFor: Type.Optional(Type.String({ description: 'its last machine, if that is away and no other has taken it' })),
   outage: Type.Optional(
     Type.Object(
       { ...OUTAGE_FIELDS, seconds: Type.Number({ description: 'so far' }) },

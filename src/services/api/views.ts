@@ -210,6 +210,9 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
       : slot.state.node;
   const ended = slot.state.kind === 'finished' || slot.state.kind === 'failed';
   const fault = node === null || ended ? undefined : activeFault(l.peer, node, task.spec);
+  const isStranded =
+    state === 'lost' ||
+    (state === 'moving' && node !== null && l.peer.state().peers.has(node) && !isThere(l.peer)(node));
   const isUnplaced = !provisional && (slot.state.kind === 'pending' || slot.state.kind === 'closed');
   const cause = (isUnplaced ? l.waiting.get(task.id)?.rejections?.find((one) => one.cause) : replica)?.cause;
   return {
@@ -224,6 +227,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     restarts: replica?.restarts ?? 0,
     error,
     ...(wait && awaited && { error: describeFailoverWait(wait, awaited), failoverWait: { ...wait, node: awaited } }),
+    ...(isStranded && node !== null && { waitsFor: nodeName(l.peer, node) }),
     ...(cause && { cause }),
     handle: replica?.handle ?? '',
     ...(fault && { fault: viewFault(fault) }),

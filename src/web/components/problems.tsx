@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import type { CapacityView } from '../../features/capacity/model.ts';
-import { type Problem, problemsOf, problemsShown } from '../../features/status/text.ts';
+import { type Problem, type ProblemLine, problemLines, problemsOf, problemsShown } from '../../features/status/text.ts';
 import { connectionError, useCluster } from '../state/cluster.ts';
 import { useQuery } from '../state/query.ts';
 import { href } from '../state/router.ts';
@@ -20,14 +20,15 @@ const SUBJECTS: Record<Problem['kind'], [title: string, route: (name: string) =>
   capacity: ['Not enough room', () => ['machines']],
 };
 
-function Item({ kind, name, problem, next }: Problem) {
-  const [title, route] = SUBJECTS[kind];
+function Item({ kind, name, title, problem, next, effect, severity }: ProblemLine) {
+  const [subject, route] = SUBJECTS[kind];
   const isAdopting = useCluster().tasks.some((task) => task.name === name && task.state === 'copying');
   const isNextLinked = kind === 'domain' || kind === 'update' || (kind === 'task' && !isAdopting);
   return (
     <li>
-      <a href={href(...route(name))}>{`${title} ${name}`.trim()}</a>
+      <a href={href(...route(name))}>{`${subject} ${title}`.trim()}</a>
       <p>{problem}</p>
+      {effect && <p>{`${severity}: ${effect}`}</p>}
       {!isNextLinked && <small>Next: {next}</small>}
     </li>
   );
@@ -40,7 +41,7 @@ export function Problems() {
   const error = useStore(connectionError) ?? query.error;
   const [showsAll, setShowsAll] = useState(false);
   const capacity = cluster.quorum.ok ? query.data : undefined;
-  const all = problemsOf(cluster, cluster.nodes, { ...cluster, items: cluster.tasks }, capacity);
+  const all = problemLines(problemsOf(cluster, cluster.nodes, { ...cluster, items: cluster.tasks }, capacity));
   const first = problemsShown(all);
   const toggle = all.length > first.length && (
     <button type="button" onClick={() => setShowsAll(!showsAll)}>

@@ -2,10 +2,12 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { createRemoteData } from '../../../src/features/backup/service/remote-data.ts';
 import { dataRiskOf } from '../../../src/features/status/text.ts';
 import { overdueAfterMs } from '../../../src/model/backups.ts';
+import { encodeCbor } from '../../../src/model/cbor.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { look, viewTask } from '../../../src/services/api/views.ts';
+import { HOUR, START } from '../../core/state/fixtures.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
-import { replicatedCluster } from '../../fixtures/replicated-cluster.ts';
+import { N1, replicatedCluster } from '../../fixtures/replicated-cluster.ts';
 
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
 
@@ -14,9 +16,13 @@ it('a running replica without a completed backup becomes overdue, whether or not
   onTestFinished(() => cluster.machines.end());
   cluster.records.assign(cluster.slot, nodeId('source'));
   const real = await cluster.ctx(cluster.machines.add('source'));
-  const limitMs = overdueAfterMs(cluster.records.task.spec.backup?.everyMs as number);
-  let [now, startedAt, state] = [1e12, 0, 'running'];
-  const peer = { ...real.peer, replicas: () => real.peer.replicas().map((one) => ({ ...one, startedAt, state })) };
+  const everyMs = cluster.records.task.spec.backup?.everyMs as number;
+  const limitMs = overdueAfterMs(everyMs);
+  let [now, startedAt, state, restarts] = [2e12, 0, 'running', 0];
+  const peer = {
+    ...real.peer,
+    replicas: () => real.peer.replicas().map((one) => ({ ...one, startedAt, state, restarts })),
+  };
   const ctx = { ...real, peer, clock: { ...real.clock, mono: () => now, wall: () => now } };
   const statuses = new Map();
   const data = createRemoteData({ ctx, scheduler: { statuses: () => statuses } } as never);
@@ -24,12 +30,17 @@ it('a running replica without a completed backup becomes overdue, whether or not
     now += ms;
     return (await data.looks()).get(SET)?.isOverdue === true;
   };
-  // The replica is older than the agent, which gets the time for a backup of its own.
-  expect([await isOverdueAfter(limitMs), await isOverdueAfter(1)]).toEqual([false, true]);
+  // The replica is older than the agent, which gets one interval for a backup of its own.
+  expect([await isOverdueAfter(everyMs + 120_000), await isOverdueAfter(1)]).toEqual([false, true]);
   statuses.set(SET, { at: now, error: '' });
   expect([await isOverdueAfter(limitMs), await isOverdueAfter(1)]).toEqual([false, true]);
   startedAt = now;
   expect([await isOverdueAfter(limitMs), await isOverdueAfter(1)]).toEqual([false, true]);
+  [startedAt, restarts] = [now, 1];
+  expect(await isOverdueAfter(1)).toBe(true);
+  // The clock was ahead at the last backup.
+  statuses.set(SET, { at: now + 1e10, error: '' });
+  expect(await isOverdueAfter(1)).toBe(true);
   state = 'stopping';
   expect(await isOverdueAfter(1)).toBe(false);
 });
@@ -37,10 +48,32 @@ it('a running replica without a completed backup becomes overdue, whether or not
 it('an overdue backup puts data at risk, although its copies are in sync', () => {
   const { driver, views } = replicatedCluster();
   const task = [...driver.peer.state().tasks.values()][0];
-  const riskIf = (isOverdue: boolean) => {
-    const looks = new Map([[SET, { at: null, error: '', isOverdue }]]);
+  const riskIf = (isOverdue: boolean, error = '') => {
+    const looks = new Map([[SET, { at: null, error, isOverdue }]]);
     return dataRiskOf(viewTask(look(driver.peer, new Map(), looks, views), task as never));
   };
   expect(riskIf(false)).toMatchObject({ isSafe: true });
   expect(riskIf(true)).toMatchObject({ label: 'BACKUP OVERDUE', next: 'task-org backup now db', isSafe: false });
+  expect([riskIf(false, 'it fails')?.isSafe, riskIf(true, 'it fails')?.isSafe]).toEqual([true, false]);
+});
+
+it('a machine that does not answer is asked again, and then does not count as backed up', async () => {
+  const { driver, facts, task } = replicatedCluster();
+  Object.assign(facts.get(N1) ?? {}, { copies: [{ taskId: task('db').id, slot: 0, state: 'running' }] });
+  const looksAt = async (wall: number, slowMs: number) => {
+    const request = async (
+      _node: unknown,
+      _method: unknown,
+      _payload: unknown,
+      { timeoutMs }: { timeoutMs: number },
+    ) => (timeoutMs > slowMs ? encodeCbor([{ set: SET, agoMs: 0, error: '' }]) : Promise.reject(new Error('timeout')));
+    const ctx = { peer: driver.peer, clock: { mono: () => 0, wall: () => wall } };
+    return (await createRemoteData({ ctx, transport: { request } } as never).looks()).get(SET);
+  };
+  expect(await looksAt(START + 60_000, Infinity)).toBeUndefined();
+  expect(await looksAt(START + HOUR, 1000)).toMatchObject({ isOverdue: false, error: '' });
+  expect(await looksAt(START + HOUR, Infinity)).toMatchObject({
+    isOverdue: true,
+    error: expect.stringContaining('does not answer'),
+  });
 });

@@ -10,7 +10,7 @@ import { prefetchData } from './restore.ts';
 import { freeSpace, measureRestore } from './restore-needs.ts';
 import { idleBackups, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
-import { overdueSets } from './overdue.ts';
+import { overdueByRecords, overdueSets } from './overdue.ts';
 import { standbyTimes } from './standby-status.ts';
 import { tryRestore } from './trial-restore.ts';
 import type { BackupCoverage } from './backup-coverage.ts';
@@ -52,6 +52,7 @@ const METHOD_STATUSES = 'data.looks';
 const METHOD_STANDBYS = 'data.standbys';
 const METHOD_CHECKS = 'data.checks';
 const STATUS_TIMEOUT_MS = 400;
+const SLOW_STATUS_TIMEOUT_MS = 1500;
 /** Limit on the data sets in one response, at about 100 bytes each. */
 const MAX_STATUSES = 5000;
 
@@ -168,8 +169,19 @@ export function createRemoteData(deps: {
   }
 
   const ownStandbys = () => standbyTimes(ctx).slice(0, MAX_STATUSES);
-  const statusesOf = (node: NodeId) =>
-    node === peer.self ? ownStatuses() : listOf(node, METHOD_STATUSES, StatusAnswer);
+
+  /** A slow machine gets a second try if the records do not show that its backups are recent. */
+  async function statusesOf(node: NodeId): Promise<Status[]> {
+    if (node === peer.self) return await ownStatuses();
+    const ask = (timeoutMs: number) => tryAsk(transport, node, METHOD_STATUSES, StatusAnswer, { timeoutMs });
+    const answer = await ask(STATUS_TIMEOUT_MS);
+    if (answer !== undefined || overdueByRecords(ctx, node).length === 0) return answer ?? [];
+    const error = `${node} does not answer, and no recent backup is recorded`;
+    return (
+      (await ask(SLOW_STATUS_TIMEOUT_MS)) ??
+      overdueByRecords(ctx, node).map((set) => ({ set, agoMs: null, error, isOverdue: true }))
+    );
+  }
 
   /** A machine remembers its checks of a task that has left, in case the task returns. */
   function ownChecks(): CheckProgress[] {

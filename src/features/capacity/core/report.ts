@@ -38,8 +38,10 @@ function imbalanceOf(view: ClusterView, machines: readonly Candidate[]): Capacit
   const byLoad = machines.toSorted((a, b) => neededShare(a) - neededShare(b));
   const [idlest, busiest] = [byLoad[0], byLoad.at(-1)];
   const waiting = countWaiting(view, fleetOf(view.state));
-  if (!idlest || !busiest || (waiting.length === 0 && neededShare(busiest) - neededShare(idlest) < LOPSIDED_AT))
-    return undefined;
+  if (!idlest || !busiest) return undefined;
+  // While a machine is away, moves would restart tasks for a balance that its return changes again.
+  const isWhole = [...view.state.peers.keys()].every(view.isAlive);
+  if (waiting.length === 0 && (!isWhole || neededShare(busiest) - neededShare(idlest) < LOPSIDED_AT)) return undefined;
   const moves = planRebalance(view, { copyData: true, maxMoves: waiting.length === 0 ? 1 : MAX_MOVES });
   if (moves.length === 0) return undefined;
   const helped = waiting.find(({ node }) => moves.some(({ from }) => from === node));
