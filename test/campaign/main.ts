@@ -12,6 +12,7 @@ import { runPowerCuts } from './power-cuts/campaign.ts';
 import { formatPowerCuts, powerCutsPassed } from './power-cuts/report.ts';
 import { replicationMain } from './replication/main.ts';
 import { campaignHeld, formatCampaign } from './report.ts';
+import { yearMain } from './year/main.ts';
 
 const DEFAULTS = { hosts: '5', kills: '300', partitions: '60', freezes: '20' };
 
@@ -20,6 +21,7 @@ export const CAMPAIGN_USAGE = `usage: npm run campaign -- [options]
   replication        instead: faults under replicated volumes; see 'replication --help'
   damage             instead: damage to one copy of a replicated volume; see 'damage --help'
   commands           instead: random sequences of a user's commands must lose no write; see 'commands --help'
+  year               instead: an owner's commands and faults together, and whether status is right; see 'year --help'
   load               instead: saturated CPUs and a lossy network must disturb nothing; see 'load --help'
   --kills N          of agent, boot, both, engine, host, leader in turn (default ${DEFAULTS.kills})
   --partitions N     cut, half, ring, one-way, flapping in turn (default ${DEFAULTS.partitions})
@@ -52,6 +54,7 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
     if (argv[0] === 'replication') return await replicationMain(argv.slice(1), out, err);
     if (argv[0] === 'damage') return await damageMain(argv.slice(1), out, err);
     if (argv[0] === 'commands') return await commandsMain(argv.slice(1), out, err);
+    if (argv[0] === 'year') return await yearMain(argv.slice(1), out, err);
     if (argv[0] === 'load') return await loadMain(argv.slice(1), out, err);
     const { values } = parseArgs({
       args: [...argv],

@@ -5,7 +5,10 @@ import type { PowerCutReport } from '../campaign/power-cuts/report.ts';
 import type { ReplicationReport } from '../campaign/replication/report.ts';
 import { KINDS } from '../campaign/replication/schedule.ts';
 import type { CampaignReport } from '../campaign/report.ts';
+import type { YearReport } from '../campaign/year/campaign.ts';
+import { HOME_NEEDS } from '../fixtures/home.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
+import { REGISTRY_NEEDS } from '../fixtures/registry.ts';
 
 // A short piece of the safety campaign on real hosts. The long one is `npm run campaign`.
 
@@ -109,6 +112,17 @@ describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
       ).toBe(true);
     });
   });
+
+  it.skipIf(lacks(...HOME_NEEDS, REGISTRY_NEEDS, 'program:docker-compose'))(
+    "status is right through 20 steps of an owner's year",
+    { timeout: 1_520_000 },
+    async () => {
+      const args = ['year', '--steps', '20', '--seed', 'ci', '--no-clean-up'];
+      const { code, report, said } = await campaign<YearReport>(args, 1_500_000);
+      expect(code, said).toBe(0);
+      expect(report.steps).toHaveLength(20);
+    },
+  );
 
   describe.skipIf(lacks('volumes', 'program:cc'))('with one damaged copy', () => {
     it('12 rounds lose no write and read no wrong byte', { timeout: 620_000 }, async () => {

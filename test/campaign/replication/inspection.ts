@@ -21,7 +21,7 @@ function mountsOf(pid: number | 'self'): { readonly source: string; readonly tar
 }
 
 /** The mounts that the host's peer has made in its data directory. */
-const peerMounts = (lab: HostLab, host: number) =>
+export const peerMounts = (lab: HostLab, host: number) =>
   mountsOf(lab.initPid(host)).filter(({ target }) => target.startsWith(`${lab.homeInside}/`));
 
 function mountedLoops(lab: HostLab): LoopDevice[] {
