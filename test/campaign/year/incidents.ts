@@ -16,6 +16,9 @@ const WAIT_MS = 120_000;
 /** For a failover of which there is no estimate. */
 const FAILOVER_MS = 60_000;
 
+const machineOf = async ({ fleet }: Site, task: string): Promise<number> =>
+  (await fleet.tasks()).find(({ name }) => name === task)?.slots[0]?.node ?? 1;
+
 async function cut({ site, machine }: Pick<Turn, 'site' | 'machine'>): Promise<void> {
   const expectedMs = await estimateMs(site, machine);
   const tookMs = await survive(site, machine, 2 * expectedMs, 'false-calm');
@@ -41,7 +44,7 @@ async function inTurn({ site, machine }: Turn): Promise<void> {
 /** The engine takes a minute to start a container, and meanwhile the other machines stall until its lease has run out. */
 async function slowStart({ site, project }: Turn): Promise<void> {
   const task = `${project}-app`;
-  const host = (await site.fleet.tasks()).find(({ name }) => name === task)?.slots[0]?.node ?? 1;
+  const host = await machineOf(site, task);
   await site.must(host, ['stop', task]);
   const log = join(site.lab.paths(host).log, 'task-org-peer');
   const timedOutStops = (): number => readFileSync(log, 'utf8').split('replica did not stop').length;
@@ -62,14 +65,14 @@ async function slowStart({ site, project }: Turn): Promise<void> {
   await site.cli(host, ['migrate', task, '--to', nodeName(host)]);
 }
 
-/** What expires or is pruned by its age. The newest backups come and go. */
+/** What a wrong clock might prune. Retention keeps the first backup and the first snapshot, while later ones come and go. */
 async function readKept(site: Site, host: number): Promise<string[]> {
-  const tokens = await site.must(host, ['api-token', 'ls', '--quiet']);
-  const oldest = Map.groupBy(await listBackups(site), ({ task }) => task).values();
-  const backups = [...oldest].map((all) => all.reduce((a, b) => (a.at <= b.at ? a : b)));
+  const lines = async (...args: string[]) => (await site.must(host, [...args, '--quiet'])).split('\n');
+  const backups = [...Map.groupBy(await listBackups(site), ({ task }) => task).values()];
   return [
-    ...tokens.split('\n').map((name) => `the API token ${name}`),
-    ...backups.map(({ task }) => task).map((task) => `a backup of ${task}`),
+    ...(await lines('api-token', 'ls')).map((id) => `the API token ${id}`),
+    ...backups.map((all) => `the backup ${all.at(-1)?.id} of ${all[0]?.task}`),
+    `the off-site snapshot ${(await lines('offsite', 'snapshots')).at(-1)}`,
   ];
 }
 
@@ -95,7 +98,11 @@ async function wrongClock({ site, machine, clock, project, number }: Turn): Prom
 }
 
 export const INCIDENT_PLAYS: Readonly<Record<Incident, (turn: Turn) => Promise<unknown>>> = {
-  cut: (turn) => cut(turn).then(() => turn.site.powerOn(turn.machine)),
+  cut: async ({ site, project }) => {
+    const machine = await machineOf(site, `${project}-app`);
+    await cut({ site, machine });
+    await site.powerOn(machine);
+  },
   'in-turn': inTurn,
   'slow-start': slowStart,
   'wrong-clock': wrongClock,

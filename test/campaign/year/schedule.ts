@@ -79,7 +79,7 @@ export function scheduleYear({ seed, steps, machines, kinds, faults, isAlwaysFau
 }
 
 export function describeStep({ number, kind, project, from, machine, clock, fault }: Step): string {
-  const isAboutMachine = kind === 'drain' || (isIncident(kind) && kind !== 'slow-start');
+  const isAboutMachine = kind === 'drain' || (isIncident(kind) && kind !== 'slow-start' && kind !== 'cut');
   const what = `${number}: ${kind} ${isAboutMachine ? `node${machine}` : project}${kind === 'wrong-clock' ? ` (${clock})` : ''}`;
   if (isIncident(kind)) return what;
   const name = fault?.kind === 'clock' ? `clock (${clock})` : fault?.kind;
