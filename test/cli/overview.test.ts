@@ -146,12 +146,16 @@ describe('one cause is one line', () => {
   it('a task that waits for it is not moving', () => {
     const items = [task({ state: 'moving', slots: [{ replication: behind, waitsFor: 'b' }] })];
     expect(status(true, 'dead', items).tasks).toEqual({ waiting: 1 });
-    expect(lines('dead', items)).toMatchObject([{ name: 'b', severity: 'critical', effect: 'db waits for it' }]);
+    expect(lines('dead', items)).toMatchObject([
+      { name: 'b', severity: 'critical', effect: 'db waits for it (see task-org why db)' },
+    ]);
   });
 
   it.each([
     [{ data: { ...data, copies: 0 } }],
     [{ data: { ...data, comparedError: 'differs' } }],
+    [{ slots: [{ error: '', replication: { ...behind, writesWaiting: 'too few copies' } }] }],
+    [{ slots: [{ error: '', replication: { ...replication, inSync: ['a'], copies: 1 } }] }],
     [{ slots: [{ error: '', replication: { ...behind, hasLostData: true } }] }],
     [{ slots: [{ error: '', replication: behind }], data: { ...data, overdue: true } }],
   ])('it hides nothing that it does not explain: %j', (change) => {

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -114,6 +115,24 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'file:/usr/sbin/sshd'))('two mac
       await fault(rng.int(1, 2));
       console.log(`${name}: ${(await site.counts()).count} writes so far`);
     }
+  });
+
+  it('take new credentials on a machine that waits alone because of the old ones', async () => {
+    expect(await set(...sftp)).toContain('ready');
+    await site.untilWhole();
+    await site.powerOff(1, 2);
+    const key = sftp[sftp.indexOf('--ssh-key') + 1] ?? '';
+    cpSync(key, `${key}.old`);
+    execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key], { input: 'y\n' });
+    await site.powerOn(1);
+    await site.untilState(1, 'failing', /refuses the login/);
+    expect(await set(...sftp.map((word) => (word === key ? `${key}.old` : word)))).toMatch(
+      /refuses the login.*exit 1/s,
+    );
+    expect(await set(...sftp)).toMatch(/state +alone/);
+    expect(await site.counts()).toMatchObject({ host: 1 });
+    await site.powerOn(2);
+    await pullPlug(await site.untilWhole());
   });
 
   it('use the tie-breaker again after a third machine has come and gone', async () => {

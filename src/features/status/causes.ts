@@ -31,7 +31,7 @@ function withEffects(machine: Problem, effects: readonly Problem[], tasks: Reado
   const [exposed, safe] = [data.filter((one) => !isSafe(one)), data.filter(isSafe)];
   const images = effects.filter(({ kind }) => kind === 'image');
   const effect = [
-    ...listed(down, 'waits for it', 'wait for it'),
+    ...listed(down, 'waits for it', 'wait for it').map((text) => `${text} (see ${down[0]?.next})`),
     ...listed(exposed, 'lacks a copy of its data', 'lack a copy of their data'),
     ...listed(safe, 'is in sync, with fewer copies of its backups', 'are in sync, with fewer copies of their backups'),
     ...listed(images, 'is on one machine only', 'are on one machine only'),

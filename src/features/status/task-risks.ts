@@ -65,7 +65,9 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
     const [problem] = task.slots.flatMap(({ replication }) => (replication ? replicationProblems(replication) : []));
     const isInSync = taskLosesNothing(task) && worst.state === 'in-sync';
     const summary = summarizeReplication(worst);
-    const isOnlyShort = !isInSync && !worst.error && !worst.hasLostData && !worst.differingPieces && !data?.overdue;
+    const hasOtherProblem =
+      worst.error || worst.writesWaiting || worst.hasLostData || worst.differingPieces || data?.overdue;
+    const isOnlyShort = worst.inSync.length < worst.copies && !hasOtherProblem;
     if (problem !== undefined || !isInSync)
       return {
         ...risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`),

@@ -72,7 +72,8 @@ function taskProblems(task: TaskView): Problem[] {
     ];
   const problem = state === 'running' ? error : `${state}${error && `: ${error}`}`;
   // A deadline is worth a line of its own.
-  const causedBy = failoverWaits.length > 0 ? undefined : slots.find(({ waitsFor }) => waitsFor)?.waitsFor;
+  const isStranded = failoverWaits.length === 0 && (state === 'lost' || state === 'waiting');
+  const causedBy = isStranded ? slots.find(({ waitsFor }) => waitsFor)?.waitsFor : undefined;
   if (problem) return [{ ...about, problem, ...(causedBy && { causedBy }) }];
   const recovery = describeRecovery({ state, slots });
   if (recovery) return [{ ...about, problem: `recovering: ${recovery}` }];
@@ -104,7 +105,7 @@ export function problemsOf(
 ): Problem[] {
   const { items, offsiteProblems, certificateProblems = [], rebootProblem, soleImages = [], imageCheckProblem } = tasks;
   const { tieBreaker } = cluster;
-  const away = nodes.filter(isAway).map(({ name }) => name);
+  const away = nodes.filter((node) => isAway(node) && node.role !== 'witness').map(({ name }) => name);
   const risks = items.flatMap((task): Problem[] => {
     const [risk, causedBy] = [dataRiskOf(task), causeOfRisk(task, away)];
     return risk
