@@ -113,7 +113,10 @@ export function createFactsSync(
 
   /** Anti-entropy: repairs lost deltas, and spreads load where there is no full mesh. */
   function compare(): void {
-    if (ctx.peerCount() === 1) return;
+    if (ctx.peerCount() === 1) {
+      compareAt = undefined;
+      return;
+    }
     if (compareAt !== undefined && compareAt > ctx.now()) return;
     const first = compareAt === undefined;
     const every = Math.max(ctx.config.factsCompareMs, (ctx.peerCount() * ctx.config.factsPerPeerMs) / 10);

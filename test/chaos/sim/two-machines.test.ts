@@ -55,6 +55,17 @@ describe('two machines with a tie-breaker', () => {
     expect(world.tieStore.records.size).toBe(3);
   });
 
+  it.each([0, 1])('sleep between their timers after the dead machine %i is removed', (index) => {
+    const { world, a, b, wait } = two();
+    const [victim, survivor] = index === 0 ? [a, b] : [b, a];
+    victim.powerOff();
+    wait(20_000);
+    world.propose(survivor, { type: 'peer.remove', nodeId: victim.id });
+    wait(20_000);
+    expect([running(survivor), view(survivor).state]).toEqual([2, 'unused']);
+    expect(survivor.peer?.nextWake()).toBeGreaterThan(survivor.now() - 100);
+  });
+
   it.each([0, 1])('leave the tasks on machine %i, which runs them, when the cable is cut', (index) => {
     const { world, a, b, wait } = two();
     const [busy, idle] = index === 0 ? [a, b] : [b, a];
