@@ -140,7 +140,7 @@ async function readLocation(kind: Kind, url: string, options: ConnectionOptions)
 
 /** Also for new credentials of a known location. */
 export async function readCredentials(
-  location: StoreLocation,
+  location: StoreLocation | { readonly kind: 'sftp' },
   options: ConnectionOptions,
   env: Environment = process.env,
 ): Promise<StoreCredentials> {
@@ -217,7 +217,7 @@ async function readHostKeys(host: string, port: number, file: string | undefined
     );
   if (keys.length === 0)
     throw new TaskOrgError('unreachable', `no SSH server answers at ${host} port ${port}`, {
-      hint: 'check the address, the port and the firewall',
+      hint: 'check that the name resolves on this machine, and check the address, the port and the firewall',
     });
   if (file === undefined) note([`Trusting these host keys of ${name}:`, ...keys.map(fingerprint)].join('\n  '));
   return keys;

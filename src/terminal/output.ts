@@ -140,6 +140,8 @@ export function printTable<T>(columns: readonly Column<T>[], items: readonly T[]
 
 export function age(epochMs: number | null): string {
   if (epochMs === null) return '';
+  // Only a wrong clock gives such a time.
+  if (epochMs > Date.now() + 120_000) return 'in the future';
   const s = Math.max(0, Math.round((Date.now() - epochMs) / 1000));
   const [n, unit] =
     s < 60

@@ -5,7 +5,15 @@ import { problemLines } from '../../src/features/status/text.ts';
 import type { ClusterView, NodeView, TaskList, TaskView } from '../../src/services/api/schemas.ts';
 
 const data = { recoveryPointAt: Date.now() - 150_000, copies: 2, copiesWanted: 2, branches: 0, error: '' };
-const replication = { state: 'in-sync', inSync: ['a', 'b'], copies: 2, catchingUp: [], writesWaiting: '', reason: '' };
+const replication = {
+  state: 'in-sync',
+  inSync: ['a', 'b'],
+  copies: 2,
+  catchingUp: [],
+  connecting: [],
+  writesWaiting: '',
+  reason: '',
+};
 const task = (change: object): TaskView =>
   ({ name: 'db', state: 'running', error: '', slots: [], data, ...change }) as unknown as TaskView;
 
@@ -164,7 +172,7 @@ describe('one cause is one line', () => {
 
   it('nobody is told to push an image to it', () => {
     expect(lines('dead', [], { soleImages: [{ image: 'shop:3', node: 'a', tasks: ['web'] }] })).toMatchObject([
-      { name: 'b', effect: 'shop:3 is on one machine only' },
+      { name: 'b', effect: 'shop:3 is an image that only one machine has' },
     ]);
   });
 
@@ -172,6 +180,7 @@ describe('one cause is one line', () => {
     const catchingUp = { ...behind, state: 'catching-up', reason: '', catchingUp: [{ node: 'b', percent: 5 }] };
     const items = [
       ...several({ slots: [{ error: '', replication: catchingUp }] }),
+      task({ name: 'wiki', data: { ...data, copies: 1 } }),
       ...several({ data: { ...data, error: 'full' } }, 'web'),
     ];
     expect(lines('alive', items).map(({ title, problem }) => `${title}: ${problem}`)).toEqual([

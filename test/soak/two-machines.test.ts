@@ -129,7 +129,9 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'file:/usr/sbin/sshd'))('two mac
     expect(await set(...sftp.map((word) => (word === key ? `${key}.old` : word)))).toMatch(
       /refuses the login.*exit 1/s,
     );
-    expect(await set(...sftp)).toMatch(/state +alone/);
+    // Without --known-hosts, it keeps the host keys that it has.
+    expect(await set(sftp[0] ?? '', '--ssh-key', key)).toMatch(/^Testing the store\nIt is the same store/m);
+    await site.untilState(1, 'alone');
     expect(await site.counts()).toMatchObject({ host: 1 });
     await site.powerOn(2);
     await pullPlug(await site.untilWhole());

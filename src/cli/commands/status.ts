@@ -78,8 +78,8 @@ function startsOf({ items, overloaded }: TaskList): Pick<Status, 'queued' | 'fai
 }
 
 /** The slowest machine's failover stands for all, and is left out while a recovery is under way. */
-function startLines({ queued, failover: [slowest] = [], overloaded = [] }: Status): string[] {
-  const names = overloaded.map(({ node }) => node).join(', ');
+function startLines({ queued, failover: [slowest] = [], overloaded = [], machines }: Status): string[] {
+  const names = machines.alive === 1 ? '' : overloaded.map(({ node }) => node).join(', ');
   const leaseMs = Math.max(0, ...overloaded.map((one) => one.leaseMs));
   return [
     ...(queued ? [`Queued    ${listStackTimes(queued, MAX_STACKS)}`] : []),

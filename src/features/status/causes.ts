@@ -17,11 +17,15 @@ function listed(problems: readonly Problem[], one: string, several: string): str
 export const isAway = ({ status }: Pick<NodeView, 'status'>): boolean => status !== 'alive' && status !== 'left';
 
 /** The machine that explains why a task's data lacks copies. */
-export function causeOfRisk(task: TaskView, away: readonly string[]): string | undefined {
-  const { missingCopies, catchingUp = [] } = dataRiskOf(task) ?? {};
+export function causeOfRisk(
+  task: TaskView,
+  away: readonly string[],
+  catchingUp: readonly string[],
+): string | undefined {
+  const { missingCopies, catchingUp: own = [] } = dataRiskOf(task) ?? {};
   if (missingCopies === undefined) return undefined;
   if (missingCopies <= away.length) return task.slots.find(({ waitsFor }) => waitsFor)?.waitsFor ?? away[0];
-  return missingCopies <= catchingUp.length ? catchingUp[0] : undefined;
+  return missingCopies <= catchingUp.length ? (own[0] ?? catchingUp[0]) : undefined;
 }
 
 function withEffects(machine: Problem, effects: readonly Problem[], tasks: ReadonlyMap<string, TaskView>): Problem {
@@ -34,7 +38,7 @@ function withEffects(machine: Problem, effects: readonly Problem[], tasks: Reado
     ...listed(down, 'waits for it', 'wait for it').map((text) => `${text} (see ${down[0]?.next})`),
     ...listed(exposed, 'lacks a copy of its data', 'lack a copy of their data'),
     ...listed(safe, 'is in sync, with fewer copies of its backups', 'are in sync, with fewer copies of their backups'),
-    ...listed(images, 'is on one machine only', 'are on one machine only'),
+    ...listed(images, 'is an image that only one machine has', 'are images that only one machine has'),
   ].join('; ');
   const severity = down.length > 0 ? 'critical' : exposed.length + images.length > 0 ? 'warning' : 'notice';
   return { ...machine, effect, severity };

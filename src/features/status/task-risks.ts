@@ -73,7 +73,7 @@ export function dataRiskOf(task: TaskView): DataRisk | undefined {
         ...risk(isInSync ? 'REPLICATION ERROR' : summary, problem ?? `replication is ${summary}`, `why ${name}`),
         ...(isOnlyShort && {
           missingCopies: worst.copies - worst.inSync.length,
-          catchingUp: worst.catchingUp.map(({ node }) => node),
+          catchingUp: [...worst.catchingUp, ...worst.connecting.filter(({ error }) => !error)].map(({ node }) => node),
         }),
       };
   }

@@ -106,11 +106,12 @@ export function problemsOf(
   const { items, offsiteProblems, certificateProblems = [], rebootProblem, soleImages = [], imageCheckProblem } = tasks;
   const { tieBreaker } = cluster;
   const away = nodes.filter((node) => isAway(node) && node.role !== 'witness').map(({ name }) => name);
+  const catchingUp = [...new Set(items.flatMap((task) => dataRiskOf(task)?.catchingUp ?? []))];
   const risks = items.flatMap((task): Problem[] => {
-    const [risk, causedBy] = [dataRiskOf(task), causeOfRisk(task, away)];
-    return risk
-      ? [{ kind: 'data', name: task.name, problem: risk.problem, next: risk.next, ...(causedBy && { causedBy }) }]
-      : [];
+    const [risk, causedBy] = [dataRiskOf(task), causeOfRisk(task, away, catchingUp)];
+    if (risk === undefined) return [];
+    const next = risk.missingCopies && nodes.length === 1 ? 'join another machine: task-org token' : risk.next;
+    return [{ kind: 'data', name: task.name, problem: risk.problem, next, ...(causedBy && { causedBy }) }];
   });
   const all: Problem[] = [
     ...(tieBreaker?.next

@@ -1,13 +1,16 @@
 import type { Command } from 'commander';
+import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
 import { isSetUp, LOCATIONS_HINT, SET_TIE_BREAKER, type TieBreakerView } from '../../model/tie-breaker.ts';
+import type { ClusterView } from '../../services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import {
   addConnectionOptions,
   type ConnectionOptions,
   hasConnectionOptions,
   readConnection,
+  readCredentials,
 } from '../../terminal/connection-options.ts';
 import { note, print } from '../../terminal/output.ts';
 
@@ -17,6 +20,19 @@ function printView({ location, state, message, next }: TieBreakerView): void {
   print(`location  ${escapeLine(location ?? 'none')}`);
   print(`state     ${state}: ${escapeLine(message)}`);
   if (next !== undefined) print(`next      ${escapeLine(next)}`);
+}
+
+/** A machine that is alone keeps the host keys that it has. Asking the server needs its name, and the name server may be down too. */
+async function connectionFor(client: ApiClient, location: string, options: ConnectionOptions) {
+  if (location.startsWith('sftp://') && options.knownHosts === undefined) {
+    const { tieBreaker, peers } = await client.get<ClusterView>('/v1/cluster');
+    if (
+      tieBreaker?.location === location.replace(/\/+$/, '') &&
+      peers.filter(({ status }) => status === 'alive').length === 1
+    )
+      return { credentials: await readCredentials({ kind: 'sftp' }, options) };
+  }
+  return await readConnection(location, options);
 }
 
 export function tieBreakerCommands(cluster: Command): void {
@@ -41,7 +57,7 @@ export function tieBreakerCommands(cluster: Command): void {
       throw new TaskOrgError('invalid_input', 'an off-site target has its own credentials', {
         hint: 'leave out the options, or give a URL',
       });
-    const body = isTarget ? { target: location } : await readConnection(location, options);
+    const body = isTarget ? { target: location } : await connectionFor(client, location, options);
     note('Testing the store');
     const view = await client.json<TieBreakerView & { races: number }>('PUT', PATH, body);
     note(

@@ -50,14 +50,18 @@ const checkReply = checker(Type.Union([Closed({ value: Null(Str(4096)) }), Close
 // The connection is checked by hand, because a schema error would quote the credentials.
 const SetBody = fields({
   target: Type.Optional(Type.String({ maxLength: 128, description: 'an off-site target, instead of a location' })),
-  location: Type.Optional(Type.Unknown({ description: 'as for an off-site target' })),
+  location: Type.Optional(Type.Unknown({ description: 'as for an off-site target; default: the present one' })),
   credentials: Type.Optional(Type.Unknown()),
 });
 
 function connectionOf(ctx: FeatureContext, { target, location, credentials }: Static<typeof SetBody>): StoreConnection {
   if (target !== undefined && (location ?? credentials) !== undefined)
     throw new TaskOrgError('invalid_input', 'expected either target, or location and credentials');
-  const connection = target === undefined ? readConnection(location, credentials) : connectionOfTarget(ctx, target);
+  const present = credentials === undefined ? undefined : tieBreakerOf(ctx.driver.peer.state());
+  const connection =
+    target === undefined
+      ? readConnection(location ?? (present && accessOf(ctx, present).location), credentials)
+      : connectionOfTarget(ctx, target);
   const hint = LOCATIONS_HINT;
   if (connection === undefined) throw new TaskOrgError('not_found', `there is no off-site target ${target}`, { hint });
   if (connection.location.kind === 'rclone')
@@ -146,7 +150,7 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
     const partner = others.length > 0 ? await pollUntil(() => others.find(isUp), SETTLING) : undefined;
     if (partner === undefined)
       throw new TaskOrgError('refused', 'a tie-breaker is tested by two machines, and only this one is up', {
-        hint: 'start the other machine, or join one with task-org token',
+        hint: `start the other machine, or join one with task-org token${present ? `; to change only the credentials, give the location ${present.url}` : ''}`,
       });
     expectVersion(api, TIE_BREAKER_VERSION, 'a tie-breaker', 'finish the upgrade; task-org node ls shows the releases');
     if (isTesting) throw new TaskOrgError('busy', 'another tie-breaker is being tested', { retryable: true });

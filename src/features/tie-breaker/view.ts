@@ -22,7 +22,10 @@ function storeProblem(fact: TieBreakerFact | undefined, url: string, name: strin
   });
   switch (fact?.state) {
     case 'failing':
-      return failing(`fails (${fact.error})`, `check the store from ${name}, or run ${SET_TIE_BREAKER} again`);
+      return failing(
+        `fails (${fact.error})`,
+        `check the store from ${name}, or run ${SET_TIE_BREAKER} again with its present credentials`,
+      );
     case 'missing':
       return failing(
         'is empty or not mounted',

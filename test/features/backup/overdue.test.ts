@@ -1,4 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { overdueSets } from '../../../src/features/backup/service/overdue.ts';
 import { createRemoteData } from '../../../src/features/backup/service/remote-data.ts';
 import { dataRiskOf } from '../../../src/features/status/text.ts';
 import { overdueAfterMs } from '../../../src/model/backups.ts';
@@ -76,4 +77,16 @@ it('a machine that does not answer is asked again, and then does not count as ba
     isOverdue: true,
     error: expect.stringContaining('does not answer'),
   });
+});
+
+it('a failover does not hide a long backup that is overdue', () => {
+  const { driver, task } = replicatedCluster();
+  const replicas = () => [{ taskId: task('db').id, slot: 0, state: 'running', restarts: 0, startedAt: START + HOUR }];
+  const overdueWith = (progress: object) =>
+    overdueSets(
+      { peer: { ...driver.peer, replicas }, clock: { wall: () => START + HOUR }, progress } as never,
+      new Map(),
+      HOUR,
+    ).size;
+  expect([overdueWith(new Map()), overdueWith(new Map([[SET, { doneBytes: 1, totalBytes: 9 }]]))]).toEqual([0, 1]);
 });

@@ -11,14 +11,17 @@ import type { BackupContext } from './context.ts';
 
 type Context = Pick<BackupContext, 'peer' | 'clock'>;
 
-/** Undefined if the slot is not backed up in the cluster. `recorded` has the times of its newest backup and of its assignment. */
+/** Undefined if the slot is not backed up in the cluster. */
 function dueBackup(state: ClusterState, { taskId, slot }: { readonly taskId: TaskId; readonly slot: number }) {
   const { spec, slots } = state.tasks.get(taskId) ?? {};
   if (spec?.backup === undefined || isOffsiteOnly(spec) || adoptionPhase(state, spec) === 'copying') return undefined;
   const set = dataSetOf(spec.name, slot);
   const held = slots?.[slot]?.state;
-  const recorded = [newestBackup(state.dataSets.get(set))?.at, held?.kind === 'assigned' ? held.at : undefined];
-  return { set, everyMs: spec.backup.everyMs, recorded };
+  const [backupAt, assignedAt] = [
+    newestBackup(state.dataSets.get(set))?.at,
+    held?.kind === 'assigned' ? held.at : undefined,
+  ];
+  return { set, everyMs: spec.backup.everyMs, backupAt, assignedAt };
 }
 
 /** The time since the latest of these. One in the future comes from a wrong clock, and would hide every delay until then. */
@@ -31,7 +34,7 @@ function msSince(times: readonly (number | null | undefined)[], wall: number): n
  * so an agent that has run for only `observedMs` gets one interval to find that out.
  */
 export function overdueSets(
-  { peer, clock }: Context,
+  { peer, clock, progress }: Context & Pick<BackupContext, 'progress'>,
   completed: ReadonlyMap<DataSetId, Pick<LastBackup, 'at'>>,
   observedMs: number,
 ): Set<DataSetId> {
@@ -39,8 +42,10 @@ export function overdueSets(
   for (const replica of peer.replicas()) {
     const due = replica.state === 'running' ? dueBackup(peer.state(), replica) : undefined;
     if (due === undefined || observedMs <= due.everyMs + overdueAfterMs(0)) continue;
-    // A task that keeps crashing does not get a new allowance at each start.
-    const times = [completed.get(due.set)?.at, ...due.recorded, replica.restarts === 0 ? replica.startedAt : null];
+    // A start gets time for its first backup, unless the task keeps crashing or that backup turns out to be long.
+    const started =
+      progress?.get(due.set) && due.backupAt ? [] : [due.assignedAt, replica.restarts === 0 ? replica.startedAt : null];
+    const times = [completed.get(due.set)?.at, due.backupAt, ...started];
     if (msSince(times, clock.wall()) > overdueAfterMs(due.everyMs)) overdue.add(due.set);
   }
   return overdue;
@@ -55,6 +60,6 @@ export function overdueByRecords({ peer, clock }: Context, node: NodeId): DataSe
       ?.copies.filter(({ state }) => state === 'running') ?? [];
   return running.flatMap((replica) => {
     const due = dueBackup(peer.state(), replica);
-    return due && msSince(due.recorded, clock.wall()) > overdueAfterMs(due.everyMs) ? due.set : [];
+    return due && msSince([due.backupAt, due.assignedAt], clock.wall()) > overdueAfterMs(due.everyMs) ? due.set : [];
   });
 }
