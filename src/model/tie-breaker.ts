@@ -64,7 +64,3 @@ export const TieBreakerView = Type.Object(
   { description: 'absent unless the cluster has two machines or a tie-breaker' },
 );
 export type TieBreakerView = Static<typeof TieBreakerView>;
-
-/** Nothing is left to do but to copy data. */
-export const isSetUp = ({ state, withoutData }: TieBreakerView): boolean =>
-  state === 'ready' || state === 'unused' || withoutData !== undefined;

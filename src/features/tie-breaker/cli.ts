@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { escapeLine } from '../../model/terminal-text.ts';
-import { isSetUp, LOCATIONS_HINT, SET_TIE_BREAKER, type TieBreakerView } from '../../model/tie-breaker.ts';
+import { LOCATIONS_HINT, SET_TIE_BREAKER, type TieBreakerView } from '../../model/tie-breaker.ts';
 import type { ClusterView } from '../../services/api/schemas.ts';
 import { clientAction, examples, formatOption } from '../../terminal/command.ts';
 import {
@@ -66,7 +66,10 @@ export function tieBreakerCommands(cluster: Command): void {
         : 'It is the same store, and the credentials work.',
     );
     printView(view);
-    if (view.races > 0 && !isSetUp(view))
+    // Copying data can take hours, and a machine that is alone has only changed the credentials.
+    const isDone =
+      view.state === 'ready' || view.state === 'unused' || view.withoutData !== undefined || view.races === 0;
+    if (!isDone)
       throw new TaskOrgError('timeout', 'the tie-breaker is set, but not ready yet', {
         hint: 'task-org cluster tie-breaker status',
       });

@@ -8,7 +8,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { Closed, checker, Null, Str } from '../../model/record-schemas.ts';
 import { locationUrl, type StoreConnection, type StoreLocation } from '../../model/store-location.ts';
-import { isSetUp, LOCATIONS_HINT, TIE_BREAKER_VERSION, TieBreakerView } from '../../model/tie-breaker.ts';
+import { LOCATIONS_HINT, TIE_BREAKER_VERSION, TieBreakerView } from '../../model/tie-breaker.ts';
 import { type ApiContext, commitAndApply, expectOk, metaOf, expectVersion } from '../../services/api/context.ts';
 import { fields, route } from '../../services/api/openapi.ts';
 import { quorumOf } from '../../services/api/quorum.ts';
@@ -169,7 +169,7 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
     });
     if (isCancelled()) throw new TaskOrgError('aborted', 'the client has gone, so the tie-breaker stays as it was');
     await commitAndApply(api, WHAT, setTieBreaker.create(metaOf(api), { store }));
-    await pollUntil(() => isSetUp(viewTieBreaker(peer)), SETTLING);
+    await pollUntil(() => ['ready', 'unused'].includes(viewTieBreaker(peer).state), SETTLING);
     return { ...viewTieBreaker(peer), races };
   }
 
