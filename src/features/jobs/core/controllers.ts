@@ -86,6 +86,8 @@ export const retention: LeaderController = {
     const believedAgeMs = watchClocks('any');
     /** Since when the oldest job has seemed long expired, as one does that ended on a machine whose clock is behind. */
     let doubtedSince: number | undefined;
+    /** Those that other jobs have kept, which explains their age. */
+    const needed = new Set<string>();
     return (ctx, now) => {
       const { state, self, wall } = ctx;
       const index = indexOf(state);
@@ -94,14 +96,17 @@ export const retention: LeaderController = {
       let excessJobs = jobs.all(state).size - index.queued - index.running.size - maxFinished;
       let excessBytes = index.storedBytes - 0.75 * JOB_LIMITS.storedBytes;
       const commands: Command[] = [];
+      for (const name of needed) if (!index.finished.has(name)) needed.delete(name);
       for (const [name, finishedAt] of index.finished) {
         const spec = submissions.get(state, name)?.spec;
-        if (spec === undefined || index.progress.get(name)?.dependents) continue;
+        const isNeeded = Boolean(index.progress.get(name)?.dependents);
+        if (isNeeded) needed.add(name);
+        if (spec === undefined || isNeeded) continue;
         const isExcess = excessJobs > 0 || excessBytes > 0;
         const ageMs = wall - finishedAt;
         // One that is dated in the future must not hold up the others.
         if (ageMs < -CLOCK_TOLERANCE_MS && !isExcess) continue;
-        doubtedSince = ageMs > retentionMs + CLOCK_REPORTED_MS ? (doubtedSince ?? now) : undefined;
+        doubtedSince = ageMs > retentionMs + CLOCK_REPORTED_MS && !needed.has(name) ? (doubtedSince ?? now) : undefined;
         const doubtMs = doubtedSince === undefined ? 0 : doubtedSince + Math.min(retentionMs, CLOCK_REPORTED_MS) - now;
         const leftMs = isExcess
           ? Math.min(retentionMs, MIN_RETENTION_MS) - Math.abs(ageMs)
