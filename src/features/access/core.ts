@@ -34,6 +34,9 @@ export const isOutdated = (
   { name, userStamp }: Pick<TokenRecord, 'name' | 'userStamp'>,
 ): boolean => userStamp !== undefined && users.get(state, name)?.stamp !== userStamp;
 
+const latestExpiryFirst = (a: TokenRecord, b: TokenRecord): number =>
+  (b.expiresAt ?? 0) - (a.expiresAt ?? 0) || (a.id < b.id ? -1 : 1);
+
 export const createToken = defineCommand({
   name: 'api-token.create',
   since: 8,
@@ -59,15 +62,12 @@ export const createToken = defineCommand({
       siblings.sort((a, b) => b.createdAt - a.createdAt || (a.id < b.id ? -1 : 1));
       for (const { id } of siblings.slice(ACCESS_LIMITS.sessionsPerToken - 1)) apiTokens.delete(change, id);
     }
-    if (!clusterSupports(change.state, EXPIRY_VERSION))
-      for (const other of all)
-        if (isExpired(other, change.at)) apiTokens.delete(change, other.id);
-        else {
-          // The proposer's clock may be wrong, so the controller deletes what has expired. This only bounds how many wait for it.
-          const expired = related.filter((other) => isExpired(other, change.at));
-          expired.sort((a, b) => (b.expiresAt ?? 0) - (a.expiresAt ?? 0) || (a.id < b.id ? -1 : 1));
-          for (const { id } of expired.slice(ACCESS_LIMITS.tokens)) apiTokens.delete(change, id);
-        }
+    const hasExpired = (other: TokenRecord): boolean => isExpired(other, change.at);
+    // The proposer's clock may be wrong, so the controller deletes what has expired. This only bounds how many wait for it.
+    const dropped = clusterSupports(change.state, EXPIRY_VERSION)
+      ? related.filter(hasExpired).sort(latestExpiryFirst).slice(ACCESS_LIMITS.tokens)
+      : all.filter(hasExpired);
+    for (const { id } of dropped) apiTokens.delete(change, id);
     apiTokens.put(change, token.id, token);
     return OK;
   },

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
 import { accessCore, apiTokens, createToken } from '../../../src/features/access/core.ts';
+import { ACCESS_LIMITS } from '../../../src/features/access/model.ts';
 import { monoMs, wallMs } from '../../../src/model/ids.ts';
 import { HOUR, START } from '../../core/state/fixtures.ts';
 import { Bed } from '../jobs/bed.ts';
@@ -77,3 +78,13 @@ it.each([100 * DAY, -100 * DAY, -START])(
     expect([keptAfter(60_000), keptAfter(7 * DAY), keptAfter(30 * DAY)]).toEqual([ALL, ALL, []]);
   },
 );
+
+it('expired tokens do not pile up while the master deletes none', () => {
+  const { bed, issue } = cluster();
+  for (let i = 0; i < ACCESS_LIMITS.tokens + 10; i++) {
+    bed.now += 31 * DAY;
+    issue('ci', 'token');
+  }
+  const kept = [...apiTokens.all(bed.state).values()].filter(({ kind }) => kind === 'token');
+  expect(kept).toHaveLength(ACCESS_LIMITS.tokens + 1);
+});
