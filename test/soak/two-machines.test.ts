@@ -130,7 +130,9 @@ describe.skipIf(lacks('soak', 'lab', 'volumes', 'file:/usr/sbin/sshd'))('two mac
       /refuses the login.*exit 1/s,
     );
     // Without --known-hosts, it keeps the host keys that it has.
-    expect(await set(sftp[0] ?? '', '--ssh-key', key)).toMatch(/^Testing the store\nIt is the same store/m);
+    expect(await set(sftp[0] ?? '', '--ssh-key', key)).toMatch(
+      /alone: .*It is the same store, and the credentials work\.\n$/s,
+    );
     await site.untilState(1, 'alone');
     expect(await site.counts()).toMatchObject({ host: 1 });
     await site.powerOn(2);

@@ -67,9 +67,8 @@ export function tieBreakerCommands(cluster: Command): void {
     );
     printView(view);
     // Copying data can take hours, and a machine that is alone has only changed the credentials.
-    const isDone =
-      view.state === 'ready' || view.state === 'unused' || view.withoutData !== undefined || view.races === 0;
-    if (!isDone)
+    const isUsable = view.withoutData !== undefined || (view.races === 0 && view.state === 'alone');
+    if (view.state !== 'ready' && view.state !== 'unused' && !isUsable)
       throw new TaskOrgError('timeout', 'the tie-breaker is set, but not ready yet', {
         hint: 'task-org cluster tie-breaker status',
       });

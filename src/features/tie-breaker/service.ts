@@ -139,12 +139,13 @@ export function createTieBreakerService(ctx: FeatureContext): FeatureService {
     isCancelled: () => boolean,
   ): Promise<TieBreakerView & { races: number }> {
     const present = tieBreakerOf(peer.state());
-    const isAlone = [...peer.state().peers.keys()].filter(isThere(peer)).length === 1;
+    const others = [...peer.state().peers.keys()].filter((id) => id !== peer.self);
+    // For some seconds after a start, a member counts as alive although it has never connected.
+    const isAlone = !others.some((id) => isThere(peer)(id) && (peer.members().get(id)?.connected || quorumOf(peer).ok));
     if (!isAlone || present === undefined) expectOk(await driver.readCurrent(), WHAT);
     const connection = connectionOf(ctx, body);
     if (isAlone && present !== undefined && placeOf(accessOf(ctx, present).location) === placeOf(connection.location))
       return await renewCredentials(api, present, connection, body.target);
-    const others = [...peer.state().peers.keys()].filter((id) => id !== peer.self);
     const isUp = (id: NodeId) => isThere(peer)(id) && peer.members().get(id)?.connected && peer.facts().has(id);
     // A machine that has just joined takes a moment to connect.
     const partner = others.length > 0 ? await pollUntil(() => others.find(isUp), SETTLING) : undefined;

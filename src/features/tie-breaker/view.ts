@@ -24,7 +24,7 @@ function storeProblem(fact: TieBreakerFact | undefined, url: string, name: strin
     case 'failing':
       return failing(
         `fails (${fact.error})`,
-        `check the store from ${name}, or run ${SET_TIE_BREAKER} again with its present credentials`,
+        `check the store from ${name}, or run ${SET_TIE_BREAKER} again if its credentials have changed`,
       );
     case 'missing':
       return failing(
